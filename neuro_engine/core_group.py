@@ -13,6 +13,7 @@ from neuro_engine.cost import Cost, cost
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.precision import FP16, loss_scaler
 from neuro_engine.precision import precision as precision_of
+from neuro_engine.replay import Graphs
 from neuro_engine.trace import Engine, TensorClass, TensorCount, Trace, gradients_written, weights_updated
 
 
@@ -44,6 +45,7 @@ class CoreGroup:
 
     Attributes:
         scaler: scales the loss where gradients are stored as float16.
+        graphs: replay the layers on a GPU.
     """
 
     def __init__(
@@ -52,6 +54,7 @@ class CoreGroup:
         self.network, self.chip, self.tracing = network, chip, tracing
         self.precision = precision_of(precision)
         network.set_precision(precision)
+        self.graphs = Graphs()
         self.reset()
 
     def reset(self) -> None:
@@ -79,7 +82,7 @@ class CoreGroup:
         """
         trace = Trace() if self.tracing else None
         optimizer.zero_grad(set_to_none=True)
-        with self.network.recording(trace):
+        with self.network.recording(trace, self.graphs):
             outputs = self.network(inputs)
             value = loss(outputs, targets)
             self.scaler.scale(value).backward()

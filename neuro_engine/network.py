@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 
 from torch import Tensor, nn
 
 from neuro_engine.engines.deferred import Deferred
 from neuro_engine.layers import Chain, EngineLayer, engine_layers
+from neuro_engine.layers.base import counting_into
 from neuro_engine.precision import precision
+from neuro_engine.replay import Graphs
 from neuro_engine.trace import Trace
 
 
@@ -47,20 +50,20 @@ class SpikingNetwork(nn.Module):
         return self.layers(x)  # type: ignore[no-any-return]
 
     @contextmanager
-    def recording(self, trace: Trace | None) -> Iterator[None]:
+    def recording(self, trace: Trace | None, graphs: Graphs | None = None) -> Iterator[None]:
         """Context manager: count what the engines do into `trace`. With None nothing is counted.
 
-        On a GPU, the numbers are in the trace at the end of the context.
+        On a GPU, the numbers are in the trace at the end of the context. With `graphs`, the layers are replayed there,
+        and the context must be one training step that begins without gradients.
 
         Raises:
             ValueError: at the end of the context, if weights on a GPU were not finite.
         """
         deferred = Deferred()
-        for _, layer in self.engine_layers():
-            layer.trace, layer._deferred = trace, deferred
-        try:
-            yield
+        with counting_into(self.engine_layers(), trace, deferred):
+            self.layers._replay = graphs and partial(graphs.run, self.layers, trace=trace, deferred=deferred)
+            try:
+                yield
+            finally:
+                self.layers._replay = None
             deferred.read()
-        finally:
-            for _, layer in self.engine_layers():
-                layer.trace = layer._deferred = None

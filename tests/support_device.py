@@ -8,7 +8,8 @@ which every version of torch has.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
+from functools import partial
 from typing import Any
 
 import torch
@@ -86,7 +87,10 @@ def _run(func: Any, args: Any, kwargs: dict[str, Any]) -> Any:
     to_cpu = kwargs.get("device") == torch.device("cpu")
     plain = pytree.tree_map_only(Pretended, lambda x: x.held, (args, kwargs))
     plain = pytree.tree_map_only(torch.device, lambda _: torch.device("cpu"), plain)
-    result = func(*plain[0], **plain[1])
+    if _captures and (to_cpu or strangers or name == "_local_scalar_dense"):
+        raise RuntimeError(f"{name}: operation not permitted when stream is capturing")
+    work = partial(func, *plain[0], **plain[1])
+    result = _capture(work, name.endswith("_"), plain) if _captures else work()
     if to_cpu or name == "_local_scalar_dense":
         if name != "empty_like":
             host_reads.append(name)
@@ -94,6 +98,51 @@ def _run(func: Any, args: Any, kwargs: dict[str, Any]) -> Any:
     if name.endswith("_"):  # in place
         return args[0] if func._schema.returns else None
     return pytree.tree_map_only(Tensor, Pretended, result)
+
+
+_captures: list[list[Any]] = []
+"""The work of the graph that is being captured."""
+
+
+def _capture(work: Any, in_place: bool, operands: Any) -> Any:
+    """Add an operation to the graph. As on a GPU, its results have memory, but no values before a replay."""
+    if in_place:
+        _captures[-1].append(work)
+        return None
+    result = work()
+    old = {x.untyped_storage().data_ptr() for x in pytree.tree_leaves(operands) if isinstance(x, Tensor)}
+    leaves = enumerate(pytree.tree_leaves(result))
+    new = {n: x.zero_() for n, x in leaves if isinstance(x, Tensor) and x.untyped_storage().data_ptr() not in old}
+
+    def again() -> None:
+        found = pytree.tree_leaves(work())
+        for n, x in new.items():
+            x.copy_(found[n])
+
+    _captures[-1].append(again)
+    return result
+
+
+class Capturer:
+    """CUDA's graphs on this device: operations are repeated on the same memory, with the same arguments."""
+
+    def __init__(self, device: torch.device) -> None:
+        self.warming_up = nullcontext
+
+    @contextmanager
+    def capturing(self) -> Iterator[Any]:
+        graph: list[Any] = []
+
+        def replay() -> None:
+            with _disable_current_modes():
+                for work in graph:
+                    work()
+
+        _captures.append(graph)
+        try:
+            yield replay
+        finally:
+            _captures.pop()
 
 
 @contextmanager
@@ -110,12 +159,19 @@ def use_gpu_kernels(monkeypatch: Any) -> None:
     from neuro_engine.kernels.fused import bits, counts, launch, maps, neuron, norm, weights
 
     start = launch.run
+    monkeypatch.setattr("neuro_engine.replay.cuda.Capturer", Capturer)
 
     def run(kernel: Any, grid: Any, *arguments: Any, **constants: Any) -> None:
         strangers = [x for x in arguments if isinstance(x, Tensor) and not isinstance(x, Pretended)]
         assert not strangers, f"{kernel}: expected tensors on the device, got {len(strangers)} on the CPU"
+        work = partial(
+            start, kernel, grid, *(x.held if isinstance(x, Pretended) else x for x in arguments), **constants
+        )
+        if _captures:
+            _captures[-1].append(work)
+            return
         with _disable_current_modes():
-            start(kernel, grid, *(x.held if isinstance(x, Pretended) else x for x in arguments), **constants)
+            work()
 
     for module in (bits, counts, maps, neuron, norm, weights):
         monkeypatch.setattr(module, "run", run)

@@ -36,6 +36,7 @@ _BUDGET_S = 600.0
 PARTS: Mapping[str, Callable[[torch.device, bool], Part]] = {
     "facts": checks.facts,
     "kernels, tested": checks.kernels,
+    "graphs, tested": checks.graphs,
     "same bits": checks.same_bits,
     "kernels, speed": speed.kernels,
     **{f"steps of {job}": job for job in steps.JOBS},

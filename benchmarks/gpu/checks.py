@@ -24,7 +24,7 @@ from neuro_engine.core_group import CoreGroup
 from neuro_engine.device import choose, make_deterministic
 from neuro_engine.kernels.choice import kernels_of
 
-_TESTS = Path(__file__).parents[2] / "tests" / "property" / "test_fused_kernels.py"
+_TESTS = Path(__file__).parents[2] / "tests"
 _ROUNDS, _STEPS = 2, 3
 
 
@@ -50,11 +50,20 @@ def facts(device: torch.device, quick: bool) -> Part:
 
 def kernels(device: torch.device, quick: bool) -> Part:
     """The kernels' tests. Here Triton compiles what its interpreter runs on other machines."""
-    done = subprocess.run([sys.executable, "-m", "pytest", "-q", _TESTS], capture_output=True, text=True, check=False)
+    return _tested("kernels", _TESTS / "property" / "test_fused_kernels.py")
+
+
+def graphs(device: torch.device, quick: bool) -> Part:
+    """The tests of the graphs: weights and counts are those of steps without. Other machines imitate CUDA for them."""
+    return _tested("graphs", _TESTS / "unit" / "neuro_engine" / "test_replay.py")
+
+
+def _tested(name: str, file: Path) -> Part:
+    done = subprocess.run([sys.executable, "-m", "pytest", "-q", file], capture_output=True, text=True, check=False)
     print(done.stdout[-3000:])
     numbers = {word: int(n) for n, word in re.findall(r"(\d+) (passed|failed|error)", done.stdout)}
     failed = numbers.get("failed", 0) + numbers.get("error", 0) if numbers.get("passed") else None
-    return Part([{"tests": "kernels", **numbers}], [must("failed tests of the kernels", failed, "==", 0)])
+    return Part([{"tests": name, **numbers}], [must(f"failed tests of the {name}", failed, "==", 0)])
 
 
 def same_bits(device: torch.device, quick: bool) -> Part:

@@ -111,15 +111,18 @@ class Job:
 
 
 def _peak_mb(trainer: Trainer, inputs: Tensor, targets: Tensor, device: torch.device) -> float:
-    """Peak memory of a step, above what was in use before it, in MB (10^6 bytes). The steps before it warm up."""
-    for _ in range(timing.WARM_UP_STEPS):
-        trainer.step(inputs, targets)
+    """Peak memory of the steps that warm up, above what was in use after the first, in MB (10^6 bytes).
+
+    The first step compiles kernels. The second captures our graphs, whose replays take no further memory.
+    """
+    trainer.step(inputs, targets)
     wait(device)
     if device.type != "cuda":
         return 0.0
     torch.cuda.reset_peak_memory_stats(device)
     before_bytes = torch.cuda.memory_allocated(device)
-    trainer.step(inputs, targets)
+    for _ in range(timing.WARM_UP_STEPS):
+        trainer.step(inputs, targets)
     return (torch.cuda.max_memory_allocated(device) - before_bytes) / 1e6
 
 

@@ -28,10 +28,21 @@ class Deferred:
 
     def read(self) -> None:
         """Read all numbers and call the functions, in the order in which they were added."""
+        if taken := self.take():
+            numbers, use = taken
+            use([tuple(numbers.tolist())])
+
+    def take(self) -> tuple[Tensor, Use] | None:
+        """Remove all that waits. Returns the numbers as one tensor, and one function for it; None if nothing waits."""
         waiting, self._waiting = self._waiting, []
         if not waiting:
-            return
+            return None
         tensors = [x.flatten() for numbers, _ in waiting for x in numbers]
-        values = iter(torch.cat([x.to(tensors[0].device) for x in tensors]).to(torch.int64).tolist())
-        for numbers, use in waiting:
-            use([tuple(islice(values, x.numel())) for x in numbers])
+        uses = [([x.numel() for x in numbers], use) for numbers, use in waiting]
+
+        def use_all(joined: Sequence[Numbers]) -> None:
+            values = iter(joined[0])
+            for sizes, use in uses:
+                use([tuple(islice(values, size)) for size in sizes])
+
+        return torch.cat([x.to(tensors[0].device) for x in tensors]).to(torch.int64), use_all

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from typing import Protocol, runtime_checkable
 
 from torch import Tensor, nn
@@ -57,6 +58,19 @@ def engine_layers(module: nn.Module) -> Iterator[tuple[str, EngineLayer]]:
     for name, layer in module.named_modules():
         if isinstance(layer, EngineLayer):
             yield name, layer
+
+
+@contextmanager
+def counting_into(layers: Iterable[tuple[str, EngineLayer]], trace: Trace | None, deferred: Deferred) -> Iterator[None]:
+    """Context manager: the layers count into `trace`, and their numbers on a GPU wait in `deferred`."""
+    before = [(layer, layer.trace, layer._deferred) for _, layer in layers]
+    for layer, _, _ in before:
+        layer.trace, layer._deferred = trace, deferred
+    try:
+        yield
+    finally:
+        for layer, its_trace, its_deferred in before:
+            layer.trace, layer._deferred = its_trace, its_deferred
 
 
 @runtime_checkable

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Literal, get_args
 
 from torch import Tensor, nn
@@ -19,11 +19,16 @@ class Chain(nn.ModuleDict):
         layers: the layers by name, in order.
     """
 
+    _replay: Callable[[Tensor], Tensor | None] | None = None
+    """Runs the layers as a CUDA graph, if it can. A network sets it while `recording`."""
+
     def __init__(self, layers: Mapping[str, nn.Module]) -> None:
         super().__init__(layers)
 
     def forward(self, x: Tensor) -> Tensor:
         """Run the layers on the input (T, B, ...) and return the output of the last one."""
+        if self._replay and (replayed := self._replay(x)) is not None:
+            return replayed
         for layer in self.values():
             x = layer(x)
         return x

@@ -75,6 +75,8 @@ class Backbones(nn.Module):
         neuron: see `backbone`.
     """
 
+    replayable = True
+
     def __init__(self, channels: int, leak: float, *, flow: bool, neuron: Neuron) -> None:
         super().__init__()
         self.static = backbone(FRAME_CHANNELS, channels, leak, analog=True, neuron=neuron)
