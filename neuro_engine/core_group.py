@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
+import torch
 from torch import Tensor
 from torch.optim import Optimizer
 
@@ -46,6 +48,8 @@ class CoreGroup:
     Attributes:
         scaler: scales the loss where gradients are stored as float16.
         graphs: replay the layers on a GPU.
+        micro_batch: most examples in memory at once; 0 means a whole batch. The gradients of a batch's parts are added
+            up for one update. Batch norms see one part, and the trace counts each part as a batch.
     """
 
     def __init__(
@@ -55,6 +59,7 @@ class CoreGroup:
         self.precision = precision_of(precision)
         network.set_precision(precision)
         self.graphs = Graphs()
+        self.micro_batch = 0
         self.reset()
 
     def reset(self) -> None:
@@ -82,23 +87,37 @@ class CoreGroup:
         """
         trace = Trace() if self.tracing else None
         optimizer.zero_grad(set_to_none=True)
+        size = inputs.shape[1]
+        parts = math.ceil(size / self.micro_batch) if self.micro_batch else 1
         with self.network.recording(trace, self.graphs):
-            outputs = self.network(inputs)
-            value = loss(outputs, targets)
-            self.scaler.scale(value).backward()
+            if parts > 1:
+                pairs = zip(inputs.tensor_split(parts, 1), targets.tensor_split(parts), strict=True)
+                values, found = zip(*(self._add_gradients(x, y, loss, len(y) / size) for x, y in pairs), strict=True)
+                value, outputs = torch.stack(values).sum(), torch.cat(found)
+            else:
+                value, outputs = self._add_gradients(inputs, targets, loss, 1.0)
         self.scaler.step(optimizer)
         self.scaler.update()
         before, self._scale = self._scale, self.scaler.get_scale()
         applied = self._scale >= before
         if trace is not None:
-            trace.steps, trace.samples = 1, inputs.shape[1]
+            trace.steps, trace.samples = parts, size
             if applied:
                 self._count_update(trace, optimizer)
-        return Step(value.item(), outputs.detach(), trace, applied)
+        return Step(value.item(), outputs, trace, applied)
 
     def bill(self, trace: Trace) -> Cost:
         """The modelled cost of `trace` on this chip: cycles, energy and DRAM traffic."""
         return cost(trace, self.chip)
+
+    def _add_gradients(
+        self, inputs: Tensor, targets: Tensor, loss: Callable[[Tensor, Tensor], Tensor], share: float
+    ) -> tuple[Tensor, Tensor]:
+        """Forward and backward for a share of a batch. Returns its share of the loss, and its outputs."""
+        outputs = self.network(inputs)
+        value = loss(outputs, targets) * share
+        self.scaler.scale(value).backward()
+        return value.detach(), outputs.detach()
 
     def _count_update(self, trace: Trace, optimizer: Optimizer) -> None:
         for name, layer in self.network.engine_layers():
@@ -108,8 +127,9 @@ class CoreGroup:
                 trace.count(synapse, Engine.WG).writes.get(TensorClass.WEIGHT_GRADIENT, TensorCount()).elements
                 for synapse in (name, f"{name}.recurrent")
             )
-            if weights > summed:  # no array computes the gradients of gains and biases, but they are written too
-                trace.record(name, Engine.WG, gradients_written(weights - summed))
+            # No array computes the gradients of gains and biases, but they are written too
+            if (others := weights * trace.steps - summed) > 0:
+                trace.record(name, Engine.WG, gradients_written(others))
             moments = sum(
                 sum(1 for v in optimizer.state[p].values() if getattr(v, "shape", None) == p.shape) * p.numel()
                 for p in parameters

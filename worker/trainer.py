@@ -94,6 +94,7 @@ class Trainer:
         device.place(network)
         self.chip = load_chip(run.chip or chip_name)
         self._group = CoreGroup(network, self.chip, tracing=run.trace, precision=self.task.precision)
+        self._group.micro_batch = getattr(self.task, "micro_batch", 0)
 
     def use(self, own: OwnData) -> None:
         """Use this worker's private data for all further training and evaluation.

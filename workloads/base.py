@@ -51,7 +51,10 @@ class Batch:
 
 
 class FederatedTask(Protocol):
-    """What a run trains: a workload with fixed settings and a fixed seed."""
+    """What a run trains: a workload with fixed settings and a fixed seed.
+
+    A task whose loss is a mean over the examples may also have an attribute `micro_batch`, see `CoreGroup`.
+    """
 
     @property
     def epochs(self) -> int:

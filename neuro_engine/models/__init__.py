@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from neuro_engine.models.building import Norm, assemble
-from neuro_engine.models.topology import Block, Conv, Flatten, GlobalPool, Layer, Linear, Pool, Readout
+from neuro_engine.models.topology import Block, Conv, Flatten, GlobalPool, Layer, Linear, Pool, Readout, scaled
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.surrogate import Surrogate
 
@@ -69,6 +69,7 @@ def build(
     classes: int,
     channels: int = 0,
     side: int = 0,
+    width: float = 1.0,
     norm: Norm = "weight",
     leak: float = 0.5,
     surrogate: Surrogate | None = None,
@@ -81,6 +82,7 @@ def build(
         classes: outputs of the readout.
         channels: channels of the input; 0 for the usual ones.
         side: rows and columns of the input; 0 for the usual ones.
+        width: factor on the channels of all hidden layers. 0.25 leaves a sixteenth of the parameters.
         norm: norm of the convolutions. With "batch", fully connected layers have none.
         leak: fraction of a membrane's potential that is left after one time step.
         surrogate: gradient of the spikes; None for `triangle()`.
@@ -97,7 +99,7 @@ def build(
     model = MODELS[name]
     try:
         return assemble(
-            (*model.layers, Readout(classes)),
+            (*(scaled(layer, width) for layer in model.layers), Readout(classes)),
             channels=channels or model.channels,
             side=side or model.side,
             norm=norm,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +51,16 @@ class Readout:
 
 
 Layer = Conv | Block | Pool | GlobalPool | Flatten | Linear | Readout
+
+
+def scaled(layer: Layer, width: float) -> Layer:
+    """A hidden layer with `width` times as many channels or features, and at least two."""
+    match layer:
+        case Conv() | Block():
+            return replace(layer, channels=max(2, round(layer.channels * width)))
+        case Linear(features):
+            return Linear(max(2, round(features * width)))
+    return layer
 
 
 def walk(layers: Sequence[Layer], channels: int, side: int) -> Iterator[tuple[Layer, int]]:

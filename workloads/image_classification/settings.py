@@ -34,6 +34,8 @@ class Settings:
     """The network. `conv3` has three convolutions; the others are those of `neuro_engine.models`."""
     channels: Annotated[int, Range(1)] = 32
     """For the model `conv3`: channels of the first convolution. The second has twice as many, the third three times."""
+    width: Annotated[float, Range(0.01)] = 1.0
+    """For the other models: factor on the channels of all hidden layers."""
     norm: Literal["weight", "batch"] = "weight"
     """Normalisation in the convolutions: of the weights, or of the currents in a batch."""
     leak: Annotated[float, Range(0.0, 1.0)] = 0.5
@@ -52,6 +54,8 @@ class Settings:
     """Momentum of the optimizer `sgd`."""
     batch_size: Annotated[int, Range(1)] = 20
     """Number of images in a training batch."""
+    micro_batch: Annotated[int, Range(0)] = 0
+    """Number of images of a batch that are in memory at once; 0 means all. Batch norms see only these."""
     precision: Literal["fp16", "fp16-stochastic", "fp32", "bf16"] = "fp16"
     """Number format in which workers train. `fp16` is that of the chip."""
     local_epochs: Annotated[int, Range(1)] = 1

@@ -92,6 +92,11 @@ class ImageClassification:
         """Number format in which workers train."""
         return self._settings.precision
 
+    @property
+    def micro_batch(self) -> int:
+        """Number of images of a batch that are in memory at once; 0 means all."""
+        return self._settings.micro_batch
+
     def use_own_data(self, own: OwnData) -> None:
         """Train and evaluate on these images. Images of other classes are left out."""
         self._shared = False
@@ -105,7 +110,7 @@ class ImageClassification:
             if s.model == "conv3":
                 return build(classes=classes, size=s.size, channels=s.channels, leak=s.leak, norm=s.norm)
             try:
-                return models.build(s.model, classes=classes, channels=3, side=s.size, norm=s.norm, leak=s.leak)
+                return models.build(s.model, classes=classes, channels=3, side=s.size, width=s.width, norm=s.norm, leak=s.leak)
             except ValueError as error:
                 raise ConfigError(f"setting 'size': {error}") from None
 
