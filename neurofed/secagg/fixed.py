@@ -16,11 +16,12 @@ import numpy as np
 
 from neurofed.errors import UpdateError
 from neurofed.secagg.keystream import Words
-from neurofed.transport.tensors import Array, floating
+from neurofed.transport import tensors
+from neurofed.transport.tensors import Array, floating, value_limit
 
 FRACTION_BITS = 40
-MAX_ABS = 64.0
 """The same as in `server.aggregation`; a test compares them."""
+MAX_ABS = tensors.MAX_ABS
 MAX_EXAMPLES = 1 << 22
 """Most examples of one worker, the same as in `server.aggregation`."""
 _PIECE = 1 << 16
@@ -48,7 +49,7 @@ def weighted(model: Mapping[str, Array], examples: int, workers: int) -> Words:
         (parameters + 1,) integers in two's complement.
 
     Raises:
-        UpdateError: without examples, with values that are NaN or above 64, or if the sum could overflow.
+        UpdateError: without examples, with values that are NaN or too large, or if the sum could overflow.
     """
     if not 1 <= examples <= MAX_EXAMPLES:
         raise UpdateError(f"expected 1 to {MAX_EXAMPLES} examples, got {examples}")
@@ -58,10 +59,11 @@ def weighted(model: Mapping[str, Array], examples: int, workers: int) -> Words:
         for first in range(0, flat.size, _PIECE):
             wide = flat[first : first + _PIECE].astype(np.float64)
             top = float(np.abs(wide).max())
-            if not top <= MAX_ABS:  # also refuses NaN
-                raise UpdateError(f"tensor {name!r}: expected values of at most {MAX_ABS:g}, got {top:g}")
+            if not top <= value_limit(name):  # also refuses NaN
+                raise UpdateError(f"tensor {name!r}: expected values of at most {value_limit(name):g}, got {top:g}")
             largest = max(largest, top)
-            vector[start : start + wide.size] = np.rint(wide * 2.0**FRACTION_BITS)
+            with np.errstate(invalid="ignore"):  # what does not fit is refused below
+                vector[start : start + wide.size] = np.rint(wide * 2.0**FRACTION_BITS)
             start += wide.size
     most = ((1 << 63) - 1) // workers
     if int(np.rint(largest * 2.0**FRACTION_BITS)) * examples > most:

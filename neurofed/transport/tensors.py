@@ -37,6 +37,8 @@ _DTYPES: dict[int, np.dtype[Any]] = {
 """The types that may be sent."""
 BFLOAT16 = _DTYPES[pb.ELEMENT_TYPE_BFLOAT16]
 _ELEMENT_TYPES = {dtype: element for element, dtype in _DTYPES.items()}
+MAX_ABS = 64.0
+"""Largest magnitude of a trained value in an update."""
 
 
 def is_floating(array: Array) -> bool:
@@ -47,6 +49,16 @@ def is_floating(array: Array) -> bool:
 def floating(model: Mapping[str, Array]) -> dict[str, Array]:
     """The floating-point tensors of a model, in its order."""
     return {name: array for name, array in model.items() if is_floating(array)}
+
+
+def is_statistic(name: str) -> bool:
+    """Whether a tensor is a running statistic of a batch norm. It is measured, not trained, and can be large."""
+    return name.endswith(("running_mean", "running_var"))
+
+
+def value_limit(name: str) -> float:
+    """Largest magnitude of a value of this tensor in an update."""
+    return 2.0**24 if is_statistic(name) else MAX_ABS
 
 
 def manifest_of(arrays: Mapping[str, Array]) -> pb.Manifest:

@@ -18,7 +18,8 @@ from typing import Any, Generic, Protocol, TypeVar
 import numpy.typing as npt
 
 from neurofed.errors import UpdateError
-from neurofed.transport.tensors import floating
+from neurofed.transport import tensors
+from neurofed.transport.tensors import floating, value_limit
 
 Array = npt.NDArray[Any]
 
@@ -30,8 +31,7 @@ Memory = Mapping[str, Array]
 
 NOTHING: Memory = {}
 
-MAX_ABS = 64.0
-"""Largest magnitude of a value in an update."""
+MAX_ABS = tensors.MAX_ABS
 MAX_EXAMPLES = (1 << 31) - 1
 """Most examples in a round."""
 _MAX_CLAIM = 1 << 22
@@ -154,9 +154,9 @@ def require_bounded(name: str, largest: float) -> None:
     """Check the largest magnitude of a tensor.
 
     Raises:
-        UpdateError: if it is NaN, infinite, or above `MAX_ABS`.
+        UpdateError: if it is NaN, infinite, or above its `value_limit`.
     """
     if not math.isfinite(largest):
         raise UpdateError(f"tensor {name!r}: expected finite values, got NaN or infinity")
-    if largest > MAX_ABS:
-        raise UpdateError(f"tensor {name!r}: expected values of at most {MAX_ABS:g}, got {largest:g}")
+    if largest > value_limit(name):
+        raise UpdateError(f"tensor {name!r}: expected values of at most {value_limit(name):g}, got {largest:g}")

@@ -5,20 +5,22 @@ weight * q uses integers, whose order does not matter. The rounding error of 2^-
 32-bit result if |x| > 2^-17.
 
 There is no overflow: each value must have |x| <= 64, and 64 bits can hold 64 * 2^40 * 2^17. If the weights of a round
-exceed 2^17, the sums are moved regularly into a second, upper word. These carries are exact, too.
+exceed 2^17, the sums are moved regularly into a second, upper word. These carries are exact, too. Statistics of
+batch norms may be larger: their multiples of 64 go straight into the upper word.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import accumulate
 
 import numpy as np
 import numpy.typing as npt
 
 from neurofed.errors import UpdateError
-from neurofed.transport.tensors import floating
+from neurofed.transport.tensors import floating, is_statistic, value_limit
 from server.aggregation import native
-from server.aggregation.base import MAX_EXAMPLES, Array, Model, pieces, require_bounded, require_same
+from server.aggregation.base import MAX_ABS, MAX_EXAMPLES, Array, Model, pieces, require_bounded, require_same
 
 FRACTION_BITS = 40
 LOW_BITS = 46
@@ -46,7 +48,11 @@ class ExactSum:
         self._like = floating(model)
         self._low = np.empty(sum(array.size for array in self._like.values()), np.int64)
         self._untouched = True
-        self._high: npt.NDArray[np.int32] | None = None
+        self._high: Array | None = None
+        stops = accumulate(array.size for array in self._like.values())
+        self._places = {
+            name: slice(stop - self._like[name].size, stop) for name, stop in zip(self._like, stops, strict=True)
+        }
         self._room = LOW_WEIGHT
 
     def add(self, arrays: Model, weight: int) -> None:
@@ -58,7 +64,7 @@ class ExactSum:
         require_same(arrays, self.model)
         if not 1 <= weight <= MAX_EXAMPLES - self.weight:
             raise UpdateError(f"expected a weight of 1 to {MAX_EXAMPLES - self.weight}, got {weight}")
-        values = self._flat(arrays)
+        values, multiples = self._split(arrays)
         share = self._share(weight)
         self._add_checked(values, share)
         self._room -= share
@@ -68,24 +74,31 @@ class ExactSum:
             self._add(values, share)
             self._room -= share
             left -= share
+        self._add_multiples(multiples, weight)
         self.weight += weight
 
     def take_back(self, arrays: Model, weight: int) -> None:
         """Undo an `add` with a weight of at most `LOW_WEIGHT`."""
-        self._add(self._flat(arrays), -weight)
+        values, multiples = self._split(arrays)
+        self._add(values, -weight)
+        self._add_multiples(multiples, -weight)
         self.weight -= weight
 
     def words(self) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.int32]]:
         """The sums as vectors: the lower word, from 0 to 2^46 - 1, and the upper one, in units of 2^46.
 
         Raises:
-            UpdateError: if nothing was added.
+            UpdateError: if nothing was added, or statistics are too large for the upper word.
         """
         if not self.weight:
             raise UpdateError("expected at least one update, got none")
         self._carry()
-        assert self._high is not None
-        return self._low, self._high
+        high = self._upper().astype(np.int32, copy=False)
+        if not np.array_equal(high, self._upper()):
+            raise UpdateError(
+                "expected examples times statistics of batch norms below 2^37, got more: lower the learning rate"
+            )
+        return self._low, high
 
     def merge(self, low: npt.NDArray[np.int64], high: npt.NDArray[np.int32], weight: int) -> None:
         """Add the `words` of another sum with the total weight `weight`.
@@ -95,16 +108,17 @@ class ExactSum:
         """
         if not 1 <= weight <= MAX_EXAMPLES - self.weight:
             raise UpdateError(f"expected a weight of 1 to {MAX_EXAMPLES - self.weight}, got {weight}")
-        for words, least, most in ((low, 0, (1 << LOW_BITS) - 1), (high, -weight, weight)):
+        for words in (low, high):
             if words.shape != self._low.shape:
                 raise UpdateError(f"expected {self._low.size} sums, got an array of shape {words.shape}")
-            if words.size and not least <= int(words.min()) <= int(words.max()) <= most:
-                raise UpdateError(f"expected sums with a total weight of {weight}, got larger values")
+        for name, place in self._places.items():
+            reach = weight * int(value_limit(name) / MAX_ABS)
+            for words, least, most in ((low[place], 0, (1 << LOW_BITS) - 1), (high[place], -reach, reach)):
+                if words.size and not least <= int(words.min()) <= int(words.max()) <= most:
+                    raise UpdateError(f"expected sums with a total weight of {weight}, got larger values")
         self._room -= self._share(1)  # the lower word is below 2^46, like one value of weight 1
-        if self._high is None:
-            self._high = np.zeros(self._low.size, np.int32)
         np.add(0 if self._untouched else self._low, low, out=self._low)
-        self._high += high
+        self._upper()[:] += high
         self._untouched = False
         self.weight += weight
 
@@ -118,13 +132,12 @@ class ExactSum:
             raise UpdateError("expected at least one update, got none")
         if self._high is not None:
             self._carry()  # makes the two words independent of the order
-        start, used, places = 0, 0, {}
+        used, places = 0, {}
         for name, like in self._like.items():
             # An element is not larger than its sum, so writing never reaches sums that are still needed.
             places[name] = used
-            stop = start + like.size
-            self._settle(name, slice(start, stop), self._place(used, like), step)
-            start, used = stop, used + -(-like.nbytes // self._low.itemsize)
+            self._settle(name, self._places[name], self._place(used, like), step)
+            used += -(-like.nbytes // self._low.itemsize)
         self._low.resize(used, refcheck=False)
         self.weight = 0
         arrays = {
@@ -149,15 +162,31 @@ class ExactSum:
             mean *= unit
             values[piece] = mean if step is None else step(name, piece, mean)
 
-    def _flat(self, arrays: Model) -> list[Array]:
-        return [np.ascontiguousarray(arrays[name]).reshape(-1) for name in self._like]
+    def _split(self, arrays: Model) -> tuple[list[Array], dict[str, Array]]:
+        """The flat values for the lower word, and the multiples of 64 that were taken out of large statistics."""
+        flat, multiples = {name: np.ascontiguousarray(arrays[name]).reshape(-1) for name in self._like}, {}
+        for name in filter(is_statistic, self._like):
+            wide = flat[name].astype(np.float64)
+            require_bounded(name, largest := float(np.abs(wide).max(initial=0.0)))
+            if largest > MAX_ABS:
+                multiples[name], flat[name] = (wide / MAX_ABS).astype(np.int64), np.fmod(wide, MAX_ABS)
+        return list(flat.values()), multiples
+
+    def _add_multiples(self, multiples: Model, weight: int) -> None:
+        for name, values in multiples.items():
+            self._upper()[self._places[name]] += weight * values
+
+    def _upper(self) -> Array:
+        """The upper word. Most rounds need none."""
+        if self._high is None:
+            self._high = np.zeros(self._low.size, np.int64 if any(map(is_statistic, self._like)) else np.int32)
+        return self._high
 
     def _add(self, values: list[Array], weight: int) -> list[float]:
         """Add to the lower word, and return the largest magnitude of each tensor."""
-        stops = np.cumsum([one.size for one in values])
         largest = [
-            _add(self._low[stop - one.size : stop], one, weight, self._untouched)
-            for one, stop in zip(values, stops, strict=True)
+            _add(self._low[place], one, weight, self._untouched)
+            for one, place in zip(values, self._places.values(), strict=True)
         ]
         self._untouched = False
         return largest
@@ -180,10 +209,9 @@ class ExactSum:
 
     def _carry(self) -> None:
         """Move all but the lowest bits into the upper word."""
-        if self._high is None:
-            self._high = np.zeros(self._low.size, np.int32)
+        high = self._upper()
         for piece in pieces(self._low.size):
-            self._high[piece] += (self._low[piece] >> LOW_BITS).astype(np.int32)
+            high[piece] += (self._low[piece] >> LOW_BITS).astype(np.int32)
             self._low[piece] &= (1 << LOW_BITS) - 1
         self._room = LOW_WEIGHT
 

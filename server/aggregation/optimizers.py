@@ -23,7 +23,7 @@ from typing import Annotated, Any
 import numpy as np
 
 from neurofed.settings import Range
-from neurofed.transport.tensors import floating
+from neurofed.transport.tensors import floating, is_statistic
 from server.aggregation import fedavg
 from server.aggregation.base import NOTHING, Memory, Model, Rule, Update
 from server.aggregation.exact import Wide
@@ -93,6 +93,8 @@ def _finish(advance: Advance, state: Optimizing) -> Model:
     memory[ROUNDS] = memory[ROUNDS] + 1
 
     def step(name: str, piece: slice, mean: Wide) -> Wide:
+        if is_statistic(name):  # momentum could make a variance negative
+            return mean
         old = model[name].reshape(-1)[piece].astype(np.float64)
         return old + advance(mean - old, memory, name, piece)
 

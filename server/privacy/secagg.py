@@ -22,8 +22,8 @@ from neurofed.secagg import messages
 from neurofed.secagg.keystream import Keystream, Words
 from neurofed.secagg.messages import Keys, Shares, Table
 from neurofed.secagg.shamir import Joiner, number_of
-from neurofed.transport.tensors import floating
-from server.aggregation.base import MAX_ABS, MAX_EXAMPLES, Array, Model
+from neurofed.transport.tensors import floating, value_limit
+from server.aggregation.base import MAX_EXAMPLES, Array, Model
 from server.aggregation.exact import FRACTION_BITS
 from server.rounds.collection import too_few
 
@@ -227,14 +227,14 @@ def mean_of(total: Words, model: Model, workers: int) -> tuple[Model, int]:
     sums, examples = total[:-1].view(np.int64), int(total[-1])
     if not workers <= examples <= MAX_EXAMPLES:
         raise UpdateError(f"secure aggregation: expected {workers} to {MAX_EXAMPLES} examples in total, got {examples}")
-    largest = max(abs(int(sums.max(initial=0))), abs(int(sums.min(initial=0))))
-    if largest > (int(MAX_ABS) << FRACTION_BITS) * examples:
-        raise UpdateError(
-            f"secure aggregation: expected mean values of at most {MAX_ABS:g}, got larger ones: an update was wrong"
-        )
     result, start = dict(model), 0
     for name, like in sorted(floating(model).items()):
-        mean = sums[start : start + like.size].astype(np.float64)
+        own, limit = sums[start : start + like.size], int(value_limit(name))
+        if max(int(own.max(initial=0)), -int(own.min(initial=0))) > (limit << FRACTION_BITS) * examples:
+            raise UpdateError(
+                f"secure aggregation: expected mean values of at most {limit}, got larger ones: an update was wrong"
+            )
+        mean = own.astype(np.float64)
         mean *= 2.0**-FRACTION_BITS / examples
         result[name] = mean.astype(like.dtype).reshape(like.shape)
         start += like.size

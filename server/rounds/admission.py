@@ -16,7 +16,7 @@ import numpy as np
 import numpy.typing as npt
 
 from neurofed.errors import UpdateError
-from neurofed.transport.tensors import is_floating
+from neurofed.transport.tensors import is_floating, is_statistic
 from server.aggregation import native
 from server.aggregation.base import Model, pieces
 
@@ -66,7 +66,9 @@ def _norm(model: Model, other: Model) -> float:
     for name, array in model.items():
         if is_floating(array):
             fits = name in other and other[name].shape == array.shape
-            total += _squared(array, other[name] if fits else np.broadcast_to(array.dtype.type(0), array.shape))
+            pair = array, other[name] if fits else np.broadcast_to(array.dtype.type(0), array.shape)
+            # Statistics of batch norms grow by factors, and would hide all weights
+            total += _squared(*map(np.arcsinh, pair)) if is_statistic(name) else _squared(*pair)
     return math.sqrt(total) if math.isfinite(total) else math.inf
 
 

@@ -88,7 +88,6 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             lr_drops="40,60,80",
             momentum=0.95,
             batch_size=32,
-            precision="fp32",
             local_epochs=5,
             alpha=0.5,
             clients=10,

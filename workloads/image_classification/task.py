@@ -110,7 +110,9 @@ class ImageClassification:
             if s.model == "conv3":
                 return build(classes=classes, size=s.size, channels=s.channels, leak=s.leak, norm=s.norm)
             try:
-                return models.build(s.model, classes=classes, channels=3, side=s.size, width=s.width, norm=s.norm, leak=s.leak)
+                return models.build(
+                    s.model, classes=classes, channels=3, side=s.size, width=s.width, norm=s.norm, leak=s.leak
+                )
             except ValueError as error:
                 raise ConfigError(f"setting 'size': {error}") from None
 
