@@ -51,6 +51,7 @@ _VGG11 = (
 )
 _STAGES = (Block(64), Block(64), Block(128, 2), Block(128), Block(256, 2), Block(256), Block(512, 2), Block(512))
 _DVS_GESTURE = (*(Conv(128), Pool()) * 5, Flatten(), Linear(512))
+_NMNIST = (*(Conv(128), Pool()) * 2, Flatten(), Linear(2048))
 
 MODELS: Mapping[str, Model] = MappingProxyType(
     {
@@ -58,6 +59,7 @@ MODELS: Mapping[str, Model] = MappingProxyType(
         "vgg11": Model(_VGG11, 3, 32, "Simonyan and Zisserman, ICLR 2015, column A"),
         "sew_resnet18": Model((Conv(64), *_STAGES, GlobalPool(), Flatten()), 3, 32, "Fang et al., NeurIPS 2021"),
         "dvs_gesture": Model(_DVS_GESTURE, 2, 128, "Fang et al., ICCV 2021 (PLIF)"),
+        "nmnist": Model(_NMNIST, 2, 34, "Fang et al., ICCV 2021 (PLIF)"),
     }
 )
 """All networks, by name."""

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Literal
 
 import torch
@@ -13,16 +15,19 @@ from torch import Tensor, nn
 
 from neuro_engine.engines.storage import widened
 from neuro_engine.layers import Chain, MaxPool2d, SpikingConv2d, follow
+from neuro_engine.models import MODELS, assemble
+from neuro_engine.models.topology import Block, Conv, Pool, scaled
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import triangle
 from workloads.tclsta.collaboration import CollaborationHead, Verdict
 from workloads.tclsta.heads import StreamHeads, StreamView
-from workloads.tclsta.settings import Collaboration, Neuron
+from workloads.tclsta.settings import Collaboration, Neuron, Settings
 from workloads.tclsta.stages import Clock, Stage
 
 FRAME_CHANNELS, EVENT_CHANNELS = 1, 2
 """Channels of an input: first the frame, then its ON and OFF events."""
+Published = Callable[[int, bool], Chain]
 
 
 class RectifiedConv2d(SpikingConv2d):
@@ -65,6 +70,15 @@ def backbone(inputs: int, channels: int, leak: float, *, analog: bool, neuron: N
     return Chain(layers)
 
 
+def published_backbone(settings: Settings, leak: float, inputs: int, analog: bool) -> Chain:
+    """The layers of `settings.model` whose output is a map."""
+    maps = takewhile(lambda layer: isinstance(layer, Conv | Block | Pool), MODELS[settings.model].layers)
+    layers = [scaled(layer, settings.width) for layer in maps]
+    return assemble(
+        layers, channels=inputs, side=settings.size, norm=settings.norm, leak=leak, analog_input=analog
+    ).layers
+
+
 class Backbones(nn.Module):
     """Both backbones, each with its own channels of the input.
 
@@ -73,15 +87,33 @@ class Backbones(nn.Module):
         leak: fraction of a membrane's potential that is left after one frame.
         flow: True if the motion stream gets optical flow, not events.
         neuron: see `backbone`.
+        published: builds other backbones, from the channels of their input and whether it is values.
+
+    Attributes:
+        features: channels of the output.
     """
 
     replayable = True
 
-    def __init__(self, channels: int, leak: float, *, flow: bool, neuron: Neuron) -> None:
+    def __init__(
+        self, channels: int, leak: float, *, flow: bool, neuron: Neuron, published: Published | None = None
+    ) -> None:
         super().__init__()
-        self.static = backbone(FRAME_CHANNELS, channels, leak, analog=True, neuron=neuron)
-        self.motion = backbone(EVENT_CHANNELS, channels, leak, analog=flow, neuron=neuron)
+        self.static, self.motion = (
+            published(inputs, analog) if published else backbone(inputs, channels, leak, analog=analog, neuron=neuron)
+            for inputs, analog in ((FRAME_CHANNELS, True), (EVENT_CHANNELS, flow))
+        )
+        self.features = [len(layer.weight) for layer in self.static.modules() if isinstance(layer, SpikingConv2d)][-1]
         self._flow = flow
+
+    def side(self, size: int) -> int:
+        """Rows and columns of the output, from those of a frame."""
+        for name, layer in self.static.named_modules():
+            if isinstance(layer, MaxPool2d):
+                size //= 2
+            elif isinstance(layer, SpikingConv2d) and "shortcut" not in name:
+                size = -(-size // layer.synapse.stride)
+        return size
 
     def forward(self, x: Tensor) -> Tensor:
         """Map (T, B, 3, S, S) to spikes (2, T, B, C, H, W). Those of the static stream come first."""
@@ -194,6 +226,7 @@ def build(
     clock: Clock,
     flow: bool = False,
     neuron: Neuron = "lif",
+    published: Published | None = None,
 ) -> TwoStreams:
     """Build the network. It gets one frame per time step and keeps its membranes through the whole clip.
 
@@ -208,10 +241,11 @@ def build(
         clock: knows the current stage.
         flow: see `Backbones`.
         neuron: see `backbone`.
+        published: see `Backbones`.
     """
-    features = 3 * channels
     # The collaboration is built last, so that all its variants start with the same streams.
-    backbones = Backbones(channels, leak, flow=flow, neuron=neuron)
+    backbones = Backbones(channels, leak, flow=flow, neuron=neuron, published=published)
+    features = backbones.features
     static, motion = (
         StreamHeads(features, hidden, classes, temporal=temporal, weighted=weighted_pool) for _ in ("static", "motion")
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal, TypeAlias
 
@@ -63,8 +63,16 @@ class Settings:
     """Number of frames in a clip, and of time steps of the network."""
     size: Annotated[int, Range(16)] = 24
     """Rows and columns of a frame, in pixels."""
+    model: Literal["conv3", "vgg9", "vgg11", "sew_resnet18", "dvs_gesture", "nmnist"] = "conv3"
+    """The backbone of each stream: three convolutions, or the convolutions of a network of `neuro_engine.models`."""
+    streams: Literal["both", "motion"] = "both"
+    """`motion`: the whole `model` classifies the motion stream alone, without the heads of TCLSTA."""
+    width: Annotated[float, Range(0.01)] = 1.0
+    """For other models than `conv3`: factor on the channels of all hidden layers."""
+    norm: Literal["weight", "batch"] = "weight"
+    """For other models than `conv3`: normalisation of the weights, or of the currents in a batch."""
     channels: Annotated[int, Range(1)] = 16
-    """Channels of a backbone's first convolution. The second has twice as many, the third three times."""
+    """For `conv3`: channels of the first convolution. The second has twice as many, the third three times."""
     hidden: Annotated[int, Range(1)] = 64
     """Width of the heads on the host: CAM filters, LSTM and attention."""
     neuron: Neuron = "lif"
@@ -109,8 +117,25 @@ class Settings:
     """Concentration of the Dirichlet partition. With a small value, each worker has few classes."""
     classes_per_worker: Annotated[int, Range(1)] = 2
     """Approximate number of classes of each worker in the partition `classes`."""
+    clients: Annotated[int, Range(0)] = 0
+    """Number of clients in `neurofed simulate`, unless the command sets another. 0 is that of `--workers`."""
+    per_round: Annotated[int, Range(0)] = 0
+    """Number of these clients that are selected in each round. 0 means all."""
 
 
+_ABAD = Settings(
+    rounds=10,
+    frames=16,
+    streams="motion",
+    norm="batch",
+    augment=False,
+    lr=1e-3,
+    batch_size=16,
+    alpha=0.5,
+    clients=10,
+    per_round=5,
+)
+"""The federation of Abad et al. (ESORICS 2025), without their attacker."""
 PRESETS: Mapping[str, Settings] = MappingProxyType(
     {
         "small": Settings(),
@@ -136,6 +161,8 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "nmnist": Settings(data="nmnist", size=17),
         "dvs-gesture": Settings(data="dvs-gesture", size=32, frames=16),
         "ucf101": Settings(data="ucf101", size=32, frames=10, motion="dis", partition="group"),
+        "fed-nmnist": replace(_ABAD, data="nmnist", model="nmnist", size=34, leak=1.0),
+        "fed-dvs-gesture": replace(_ABAD, data="dvs-gesture", model="dvs_gesture", size=128),
     }
 )
-"""`small` is the default. `tiny` is for tests: it takes seconds and learns little. The last three need `folder`."""
+"""`small` is the default. `tiny` is for tests: it takes seconds and learns little. The last five need `folder`."""

@@ -26,6 +26,7 @@ from workloads.tclsta.decoding import SIDE, cached_input
 from workloads.tclsta.events import Floats, clips_to_inputs, events_to_input
 from workloads.tclsta.recordings import FORMATS, Recording
 from workloads.tclsta.settings import Settings
+from workloads.tclsta.spool import Spool
 
 Indices = Sequence[int] | NDArray[np.int64]
 _log = logging.getLogger(__name__)
@@ -141,8 +142,8 @@ class Recordings(Source):
         return _taken(self._load(split)[0], indices, take)
 
     @functools.cache  # noqa: B019 - a source lives as long as its task
-    def _load(self, split: Split) -> tuple[NDArray[np.float16], NDArray[np.int64]]:
-        examples, classes = [], []
+    def _load(self, split: Split) -> tuple[Spool, NDArray[np.int64]]:
+        examples, classes = Spool(), []
         for path, group in _by_file(self._format.listed(self._folder, split)):
             try:
                 events = self._format.read(path)
@@ -161,7 +162,7 @@ class Recordings(Source):
                 f"setting 'folder': expected {split} recordings in {self._folder}, but none can be read: see the "
                 "log for the reasons"
             )
-        return np.stack(examples).astype(np.float16), np.array(classes, dtype=np.int64)
+        return examples, np.array(classes, dtype=np.int64)
 
     def _skip(self, path: Path, reason: str) -> None:
         self.skipped.append(path)
@@ -199,8 +200,8 @@ class Videos(Source):
         return _taken(self._load(split)[0], indices, take)
 
     @functools.cache  # noqa: B019 - a source lives as long as its task
-    def _load(self, split: Split) -> tuple[NDArray[np.float16], list[videos.Clip]]:
-        s, examples, kept = self._settings, [], []
+    def _load(self, split: Split) -> tuple[Spool, list[videos.Clip]]:
+        s, examples, kept = self._settings, Spool(), []
         clips = videos.listed(s.data, self._folder, split, s.split)[1]
         hidden = not sys.stderr.isatty()
         with click.progressbar(clips, label=f"{split} clips", file=sys.stderr, hidden=hidden) as bar:
@@ -211,19 +212,19 @@ class Videos(Source):
                     self.skipped.append(clip.path)
                     _log.warning("skipped clip %d, %s: %s", len(self.skipped), clip.path, reason_of(clip.path, error))
                     continue
-                examples.append(example.astype(np.float16))
+                examples.append(example)
                 kept.append(clip)
         if not kept:
             raise ConfigError(
                 f"setting 'folder': expected {split} clips in {self._folder}, but none can be decoded: see the "
                 "log for the reasons"
             )
-        return np.stack(examples), kept
+        return examples, kept
 
 
-def _taken(examples: NDArray[np.float16], indices: Indices, take: int) -> Floats:
+def _taken(examples: Spool, indices: Indices, take: int) -> Floats:
     """Some of the examples (N, T, 3, S, S) as (T, B, 3, S, S). In a take other than 0 they are shifted."""
-    chosen = examples[np.asarray(indices, dtype=np.int64)].astype(np.float32)
+    chosen = np.stack([examples[int(index)] for index in indices])
     if take:
         chosen = np.stack([shifted(example, (int(n), take)) for n, example in zip(indices, chosen, strict=True)])
     return np.ascontiguousarray(chosen.swapaxes(0, 1))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import math
 from collections.abc import Iterator
+from functools import partial
 
 import numpy as np
 import torch
@@ -13,7 +14,9 @@ from torch import Tensor, nn
 from torch.utils.flop_counter import FlopCounterMode
 
 from neuro_engine.calibration import calibrate
+from neuro_engine.network import SpikingNetwork
 from neurofed import metrics
+from neurofed.errors import ConfigError
 from workloads import partition
 from workloads.base import Batch
 from workloads.optimizers import adam_or_sgd
@@ -22,7 +25,7 @@ from workloads.prediction import FileInput
 from workloads.samples import Sample
 from workloads.settings import require
 from workloads.tclsta.file_input import input_of
-from workloads.tclsta.model import TwoStreams, build
+from workloads.tclsta.model import Backbones, TwoStreams, build, published_backbone
 from workloads.tclsta.own import OwnFiles
 from workloads.tclsta.pictures import confusion, fusion, show
 from workloads.tclsta.settings import Settings
@@ -33,6 +36,8 @@ from workloads.tclsta.videos import by_group
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.
 _PARTITION, _ORDER, _NOISE = 101, 102, 103
 _CALIBRATION_CLIPS = 48
+_FEW_CLIPS = 4
+"""Clips that calibrate a published network. It has many more neurons for each."""
 _TEST_BATCH = 120
 _SAMPLES = 6
 _CONFUSED = 240
@@ -54,7 +59,14 @@ class Tclsta:
         self.settings = settings
         self.source = OwnFiles(settings) if settings.data == "own" else open_source(settings, seed)
         self.clock = Clock()
-        self._seed = seed
+        self._seed, self._published = seed, settings.model != "conv3"
+        self._leak = settings.leak if settings.carry_state else 0.0
+        self._flow = isinstance(self.source, (Videos, OwnFiles)) and settings.motion != "events"
+        self._test_batch = settings.batch_size if self._published else _TEST_BATCH
+        require(
+            settings.neuron == "lif" or not self._published,
+            f"setting 'neuron': 'relu' needs workload.model=conv3, got {settings.model!r}",
+        )
 
     @property
     def epochs(self) -> int:
@@ -70,23 +82,30 @@ class Tclsta:
         """Train and evaluate on these clips and recordings from now on. Clips of unknown classes are left out."""
         self.source = OwnFiles(self.settings, own)
 
-    def build_model(self) -> TwoStreams:
+    def build_model(self) -> SpikingNetwork:
         """Build the initial model, the same at every call. Torch's random generator does not change."""
-        s = self.settings
         with torch.random.fork_rng(devices=[]):
             torch.manual_seed(self._seed)
-            return build(
-                classes=len(self.source.classes),
-                channels=s.channels,
-                hidden=s.hidden,
-                leak=s.leak if s.carry_state else 0.0,
-                temporal=s.temporal,
-                weighted_pool=s.weighted_pool,
-                collaboration=s.collaboration,
-                clock=self.clock,
-                flow=isinstance(self.source, (Videos, OwnFiles)) and s.motion != "events",
-                neuron=s.neuron,
-            )
+            try:
+                return self._build()
+            except ValueError as error:
+                raise ConfigError(f"setting 'size': {error}") from None
+
+    def _build(self) -> SpikingNetwork:
+        s = self.settings
+        return build(
+            classes=len(self.source.classes),
+            channels=s.channels,
+            hidden=s.hidden,
+            leak=self._leak,
+            temporal=s.temporal,
+            weighted_pool=s.weighted_pool,
+            collaboration=s.collaboration,
+            clock=self.clock,
+            flow=self._flow,
+            neuron=s.neuron,
+            published=partial(published_backbone, s, self._leak) if self._published else None,
+        )
 
     def calibrate(self, model: nn.Module) -> None:
         """Set the gains of the backbones in place. Uses generated clips that neither training nor test uses.
@@ -94,7 +113,8 @@ class Tclsta:
         It uses generated clips even if the task's examples are recordings, because recordings belong to a worker.
         """
         clips = Clips(dataclasses.replace(self.settings, data="actions12"), self._seed)
-        calibrate(model, torch.from_numpy(clips.inputs("calibration", range(_CALIBRATION_CLIPS))))
+        count = _FEW_CLIPS if self._published else _CALIBRATION_CLIPS
+        calibrate(model, torch.from_numpy(clips.inputs("calibration", range(count))))
 
     def partition_sizes(self, partitions: int) -> list[int]:
         """Number of clips in each partition.
@@ -128,8 +148,8 @@ class Tclsta:
     def test_batches(self) -> Iterator[Batch]:
         """The test clips in order."""
         count = len(self.source.labels("test"))
-        for start in range(0, count, _TEST_BATCH):
-            inputs, labels = self.source.examples("test", np.arange(start, min(start + _TEST_BATCH, count)))
+        for start in range(0, count, self._test_batch):
+            inputs, labels = self.source.examples("test", np.arange(start, min(start + self._test_batch, count)))
             if len(labels):
                 yield Batch(torch.from_numpy(inputs), torch.from_numpy(labels))
 
@@ -192,7 +212,7 @@ class Tclsta:
         inputs, training = torch.from_numpy(clips), model.training
         model.eval()
         view = model.view(inputs)
-        named = model(torch.from_numpy(some)).argmax(1).numpy()
+        named = torch.cat([model(part) for part in torch.from_numpy(some).split(self._test_batch, 1)]).argmax(1).numpy()
         model.train(training)
         classes = self.source.classes
         films = show(inputs, view, classes, shown_labels)
@@ -245,8 +265,9 @@ def host_macs(model: TwoStreams, frames: int, size: int) -> dict[str, int]:
     Returns:
         The count for `inference`, and for each stage that of its forward and backward pass in training.
     """
-    channels = model.heads.static.connection.in_features
-    maps = torch.zeros(2, frames, 1, channels, size // 8, size // 8)
+    backbones = model.layers["backbones"]
+    assert isinstance(backbones, Backbones)
+    maps = torch.zeros(2, frames, 1, backbones.features, backbones.side(size), backbones.side(size))
     macs = {"inference": _macs(model, maps, Stage.TOGETHER, backward=False)}
     for stage in Stage:
         if stage is Stage.COLLABORATION and not model.heads(maps, stage).verdict.losses:

@@ -47,10 +47,29 @@ def test_each_network_trains_and_its_operations_are_counted(name, norm):
 
 
 def test_a_wrong_name_lists_the_right_ones():
-    with pytest.raises(ValueError, match="models vgg9, vgg11, sew_resnet18, dvs_gesture, got 'vgg'"):
+    with pytest.raises(ValueError, match=f"models {', '.join(MODELS)}, got 'vgg'"):
         build("vgg", classes=10)
 
 
 def test_an_input_that_is_too_small_is_refused():
     with pytest.raises(ValueError, match="vgg11: expected an input of at least 32 rows"):
         build("vgg11", classes=10, side=16)
+
+
+def test_half_the_width_has_a_quarter_of_the_hidden_weights():
+    whole, half = (weights(build("sew_resnet18", classes=10, width=width)) for width in (1.0, 0.5))
+    assert [a / b for a, b in zip(whole, half, strict=True)] == [2, *[4] * 19, 2]
+
+
+def test_a_batch_in_parts_has_the_update_and_the_operations_of_the_whole():
+    found = []
+    for micro_batch in (0, 2):
+        torch.manual_seed(0)
+        model, inputs = build("vgg9", classes=5, side=8, width=0.1).double(), torch.randn(2, 5, 3, 8, 8).double()
+        calibrate(model, inputs)
+        group = CoreGroup(model, Chip.load("core20_28nm"), precision="fp32")
+        group.micro_batch = micro_batch
+        step = group.train_step(inputs, torch.arange(5), cross_entropy, torch.optim.SGD(model.parameters(), lr=0.1))
+        assert (step.trace.steps, step.trace.samples) == (3 if micro_batch else 1, 5)
+        found.append((step.loss, step.outputs, model.state_dict(), [count.executed_ops for *_, count in step.trace]))
+    torch.testing.assert_close(*found)

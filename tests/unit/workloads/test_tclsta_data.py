@@ -18,6 +18,7 @@ from workloads.tclsta.actions import ALL_MOTIONS, MOTIONS, Actions, draw, pose
 from workloads.tclsta.events import Events, changes, clips_to_inputs, events_to_input
 from workloads.tclsta.recordings import dvs_gesture, nmnist, read_aedat31, read_nmnist
 from workloads.tclsta.sources import Recordings, open_source
+from workloads.tclsta.spool import Spool
 
 HEADER = b"#!AER-DAT3.1\r\n#Format: RAW\r\n#Source 1: DVS128\r\n#!END-HEADER\r\n"
 
@@ -401,3 +402,59 @@ def test_two_digits_meet_or_part():
     middle = [clips[:, :, :, 13:19].mean((0, 2, 3)) for clips in (meet, part)]
     assert middle[0][0] < middle[0][-1] / 2
     assert middle[1][-1] < middle[1][0] / 2
+
+
+@pytest.mark.parametrize("memory_bytes", [100, 1 << 20])
+def test_spooled_examples_come_back_from_disk_and_from_memory(memory_bytes):
+    spool, examples = Spool(memory_bytes), np.random.default_rng(0).random((5, 2, 3, 4, 4)).astype(np.float16)
+    for example in examples:
+        spool.append(example)
+        assert np.array_equal(spool[0], examples[0])
+    assert np.array_equal([spool[n] for n in (4, 1, 2)], examples[[4, 1, 2]])
+
+
+@pytest.mark.parametrize("preset", ["fed-nmnist", "fed-dvs-gesture"])
+def test_a_published_protocol_learns_its_recordings_from_their_events(tmp_path, preset):
+    table = "class,startTime_usec,endTime_usec\n2,0,50\n11,50,101\n"
+    folder = nmnist_folder(tmp_path) if preset == "fed-nmnist" else gesture_folder(tmp_path, table)
+    task = WORKLOAD.prepare(settings(preset, folder=folder, width=0.05, frames=2), 0)
+    model, batch, losses = task.build_model(), next(task.train_batches(0, 1, 1, 0)), []
+    task.calibrate(model)
+    optimizer = task.optimizer(model)
+    batch.inputs[:, :, 0] = float("nan")  # the static stream
+    for _ in range(15):
+        optimizer.zero_grad()
+        losses.append(task.loss(model(batch.inputs), batch.targets))
+        losses[-1].backward()
+        optimizer.step()
+    assert losses[-1] < losses[0]
+    assert set(task.evaluate(model)) == {"accuracy", "loss"}
+
+
+@pytest.mark.parametrize("name", ["vgg9", "vgg11", "sew_resnet18", "dvs_gesture", "nmnist"])
+def test_a_published_network_is_the_backbone_of_both_streams(name):
+    task = WORKLOAD.prepare(settings("tiny", model=name, width=0.05, size=34, test_clips=2, batch_size=2), 0)
+    model, batch = task.build_model(), next(task.train_batches(0, 1, 1, 0))
+    task.calibrate(model)
+    optimizer = task.optimizer(model)
+    for _ in range(2):  # the heads start with zeros, which pass no gradient on
+        task.loss(model(batch.inputs), batch.targets).backward()
+        optimizer.step()
+    backbones = model.layers["backbones"]
+    assert all(stream["conv1"].weight.grad.any() for stream in (backbones.static, backbones.motion))
+    assert backbones(batch.inputs).shape[3:] == (backbones.features, backbones.side(34), backbones.side(34))
+    assert task.evaluate(model)["host-macs/inference"] > 0
+    assert task.samples(model)
+
+
+@pytest.mark.parametrize(
+    ("given", "text"),
+    [
+        ({"model": "vgg11"}, "'size': expected an input of at least 32"),
+        ({"streams": "motion"}, "set workload.model"),
+        ({"model": "vgg9", "neuron": "relu"}, "needs workload.model=conv3"),
+    ],
+)
+def test_settings_that_do_not_go_with_the_model_are_named(given, text):
+    with pytest.raises(ConfigError, match=text):
+        WORKLOAD.prepare(settings("tiny", **given), 0).build_model()
