@@ -12,6 +12,7 @@ worker has. Some rows say that it is on images that the workers hold out. Withou
 
 from __future__ import annotations
 
+import json
 import os
 import statistics
 import subprocess
@@ -34,6 +35,7 @@ from neurofed.client import AggregatorClient
 from neurofed.events.summary import is_over
 from neurofed.local_fleet import LocalData, LocalFleet
 from neurofed.spec import default_spec
+from neurofed.v1.control_pb2 import RunSpec
 from workloads.own_data import Layout, listed
 
 SEEDS = (0, 1, 2)
@@ -55,9 +57,9 @@ def digits(folder: Path, classes: int = 10) -> Path:
     return folder
 
 
-def photos(archive: Path, folder: Path, each: int) -> Path:
-    """Write the first images of each class of CIFAR-10: `each` for training, `TESTS` for test. Returns the folder."""
-    limits = {"train": each, "test": TESTS}
+def photos(archive: Path, folder: Path, each: int, tests: int = TESTS) -> Path:
+    """Write the first images of each class of CIFAR-10: `each` for training, `tests` for test. Returns the folder."""
+    limits = {"train": each, "test": tests}
     taken: dict[Path, int] = {}
     with tarfile.open(archive) as tar:
         for member in tar:
@@ -151,18 +153,24 @@ def worker_mib(folder: Path, images: Path, each: int) -> float:
     run = default_spec()
     run.workload, run.data, run.workers, run.rounds = "image-classification", "photos", 1, 1
     run.settings.update({"steps": "20", "local_epochs": "5" if each == EACH else "1", "size": "32"})
-    data = LocalData("photos", parts)
+    return worker_usage(folder, run, LocalData("photos", parts))[0]
+
+
+def worker_usage(folder: Path, run: RunSpec, data: LocalData | None = None) -> tuple[float, float]:
+    """Peak memory in MiB and CPU seconds of the only worker of a run."""
     with (
         LocalFleet("127.0.0.1:0", folder / "runs", folder / "logs", ("core20_28nm",), data=data) as fleet,
         AggregatorClient(fleet.address) as client,
     ):
         name = client.submit(run)
-        peak = 0.0
         while not is_over(next(entry.state for entry in client.runs() if entry.run_id == name)):
-            status = Path(f"/proc/{fleet.workers[0]}/status").read_text()
-            peak = max(peak, int(status.partition("VmHWM:")[2].split()[0]) / 1024)
             time.sleep(0.5)
-    return peak
+        status, stat = (Path(f"/proc/{fleet.workers[0]}/{file}").read_text() for file in ("status", "stat"))
+    report = json.loads((folder / "runs" / name / "report.json").read_text())
+    if report["exit_code"]:
+        raise RuntimeError(f"the run failed: {report['reason']}")
+    ticks = sum(map(int, stat.rpartition(")")[2].split()[11:13]))
+    return int(status.partition("VmHWM:")[2].split()[0]) / 1024, ticks / os.sysconf("SC_CLK_TCK")
 
 
 def listing_cpu_s(folder: Path) -> float:

@@ -1,0 +1,134 @@
+"""Published protocols in a size for CPUs: as accurate as a loop in SpikingJelly, and at what cost?
+
+    protocol     `fedsnn-cifar10` with 2000 images, 10 rounds, 4 time steps, a quarter of the channels
+    full step    training steps of that preset as it is
+    N-MNIST      `fed-nmnist` on 800 recordings, a quarter of the channels; each seed tests on 200 others
+    norm         that narrow VGG-9 on one worker: 12,000 images, 4 passes
+    worker       memory and time of a worker: 5 passes, 20 time steps
+    trade-off    five aggregation rules, with and without compression; `benchmarks.published.figure` draws them
+
+Images are CIFAR-10 (JPEG) of NEUROFED_DATA; with --quick they are digits. SpikingJelly is in the extra `bench`.
+"""
+
+from __future__ import annotations
+
+import os
+import statistics
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from functools import cache, partial
+from itertools import product
+from pathlib import Path
+
+import numpy as np
+
+from benchmarks.common import finish, must
+from benchmarks.ledger import Row, gap, in_parallel, mean_of, parser, summary
+from benchmarks.own_data import digits, photos
+from benchmarks.published import training
+from benchmarks.published.figure import CODECS, PARTITIONS, RULES, variant_of
+from benchmarks.published.training import Training
+from benchmarks.recordings import nmnist
+
+SEEDS = (0, 1, 2)
+FEDSNN = "fedsnn-cifar10"
+_PROTOCOL = {"width": 0.25, "steps": 4, "rounds": 10, "lr_drops": "4,6,8"}
+_NORM = {"model": "vgg9", "width": 0.25, "rounds": 4, "lr_drops": 3}
+_TRADE_OFF = {"channels": 16, "steps": 2, "rounds": 8}
+_QUICK = {"width": 0.05, "channels": 4, "size": 8, "steps": 2, "rounds": 1, "local_epochs": 1, "batch_size": 128}
+_SMALL_WORKER, _WORKER = "worker, conv3, 1000 images", "worker, conv3, 5000 images"
+_PARTS_WORKER = "worker, VGG-9, 8 steps, micro_batch=4"
+
+Job = tuple[str, Callable[[Training], Row], Training]
+Images = Callable[[int, int], dict[str, object]]
+"""Gives the settings for a folder with so many images for training and for the test."""
+
+
+def _of_seed(images: Images, seed: int, folds: Sequence[Path]) -> Iterator[Job]:
+    for name in ("iid", "dirichlet"):
+        settings = {**images(2000, 1000), **_PROTOCOL, "partition": name}
+        yield f"protocol, {name}", training.beside_peer, Training(FEDSNN, settings, seed)
+    for norm in ("weight", "batch"):
+        settings = {**images(12_000, 3000), **_NORM, "norm": norm}
+        yield f"norm, {norm}", training.accuracy, Training("small", settings, seed, "--workers 1")
+    if folds:
+        settings = {"folder": folds[seed], "width": 0.25}
+        yield "N-MNIST", training.accuracy, Training("fed-nmnist", settings, seed, workload="tclsta")
+    for partition, rule, codec in product(PARTITIONS, RULES, CODECS):
+        settings = {**images(2000, 1000), **_TRADE_OFF, **PARTITIONS[partition]}
+        options = f"--workers 5 --strategy {rule} {RULES[rule]} {CODECS[codec]}"
+        yield variant_of(partition, rule, codec), training.curves, Training("small", settings, seed, options)
+
+
+def _once(images: Images) -> Iterator[Job]:
+    passes = {"steps": 20, "local_epochs": 5}
+    yield _WORKER, training.worker, Training("small", {**images(5000, 10), **passes})
+    yield _SMALL_WORKER, training.worker, Training("small", {**images(1000, 10), **passes})
+    whole = Training(FEDSNN, images(5000, 10))
+    in_parts = Training(FEDSNN, {**whole.settings, "micro_batch": 4})
+    yield _PARTS_WORKER, partial(training.worker, local_steps=8), in_parts
+    yield "worker, VGG-9, 3 steps", partial(training.worker, local_steps=3), whole
+    yield "full step", training.steps_beside_peer, whole
+
+
+def _quick(folder: Path) -> list[Job]:
+    """One job of each kind, with a tiny network."""
+    images: dict[str, object] = {"data": "folder", "folder": digits(folder, 3)}
+    jobs = [*_of_seed(lambda *_: images, 0, ()), *_once(lambda *_: images)]
+    kinds = {job[0].partition(",")[0]: job for job in reversed(jobs)}
+    return [(name, measure, replace(run, settings={**run.settings, **_QUICK})) for name, measure, run in kinds.values()]
+
+
+def _full(folder: Path, folds: Sequence[Path]) -> list[Job]:
+    archive = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "cifar10/cifar10.tar.gz"
+    if not archive.is_file():
+        sys.exit(f"expected CIFAR-10 in {archive}, got no such file: set NEUROFED_DATA, or use --quick")
+
+    @cache
+    def images(train: int, test: int) -> dict[str, object]:
+        return {"data": "folder", "folder": photos(archive, folder / f"{train}-{test}", train // 10, test // 10)}
+
+    return [*_once(images), *(job for seed in SEEDS for job in _of_seed(images, seed, folds))]
+
+
+def table(rows: Sequence[Row]) -> list[Row]:
+    """Means over the seeds, also of the curves."""
+    lines = summary([{name: value for name, value in row.items() if name != "curve"} for row in rows])
+    for line in lines:
+        if curves := [row["curve"] for row in rows if row["variant"] == line["variant"] and "curve" in row]:
+            line["curve"] = dict(zip(training.CURVES, np.mean(curves, 0).T.round(4).tolist(), strict=True))
+    return lines
+
+
+def musts(rows: Sequence[Row]) -> Iterator[Row]:
+    """The aims."""
+    mean = partial(mean_of, rows)
+    for name in ("protocol, iid", "protocol, dirichlet"):
+        yield must(f"{name}: accuracy minus SpikingJelly's", gap(mean(name), mean(name, "peer_accuracy")), ">=", -0.005)
+    ratio = statistics.median(row["time_over_peer"] for row in rows if "round_s" in row)
+    yield must("protocol: CPU time of a round over SpikingJelly's", ratio, "<=", 0.5)
+    yield must("full step: CPU time over SpikingJelly's", mean("full step", "time_over_peer"), "<=", 0.5)
+    yield must("accuracy of weight minus batch norm", gap(mean("norm, weight"), mean("norm, batch")), ">=", -0.01)
+    for name in (_WORKER, _PARTS_WORKER, "worker, VGG-9, 3 steps"):
+        yield must(f"{name}: peak memory, MiB", mean(name, "peak_mib"), "<=", 800)
+    many_s, few_s = mean(_WORKER, "worker_s"), mean(_SMALL_WORKER, "worker_s")
+    yield must("worker: CPU time of 5000 images over 1000", many_s / few_s if many_s and few_s else None, "<=", 5)
+    yield must("CPU minutes of all rows", sum(row["cpu_s"] + row.get("worker_s", 0) for row in rows) / 60, "<=", 240)
+
+
+def main() -> None:
+    """Run the benchmark."""
+    options = parser(__doc__).parse_args()
+    with tempfile.TemporaryDirectory() as folder, nmnist() as folds:
+        jobs = _quick(Path(folder)) if options.quick else _full(Path(folder), folds)
+        work = [({"variant": name, "seed": run.seed}, partial(measure, run)) for name, measure, run in jobs]
+        rows = in_parallel(options.keep, work)
+    finish(
+        "published", options, SEEDS[:1] if options.quick else SEEDS, table(rows), list(musts(rows)), ["spikingjelly"]
+    )
+
+
+if __name__ == "__main__":
+    main()

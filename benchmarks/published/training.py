@@ -1,0 +1,127 @@
+"""Runs of `neurofed simulate` on real data, and what each one adds to the results."""
+
+from __future__ import annotations
+
+import io
+import json
+import statistics
+import tempfile
+import time
+from collections.abc import Mapping
+from contextlib import redirect_stdout, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from benchmarks.ledger import Row
+from benchmarks.own_data import worker_usage
+from benchmarks.published import spikingjelly_loop
+from neuro_engine.chip import Chip
+from neuro_engine.core_group import CoreGroup
+from neurofed.cli.simulate import simulate
+from neurofed.spec import default_spec
+from workloads import registry
+from workloads.base import FederatedTask
+
+CURVES = ("accuracy", "bytes", "energy_j")
+"""What `curves` has for each round: measured, counted in both directions, and modelled for chips and links."""
+
+
+@dataclass(frozen=True, slots=True)
+class Training:
+    """The arguments of `neurofed simulate`."""
+
+    preset: str
+    settings: Mapping[str, object]
+    seed: int = 0
+    options: str = ""
+    workload: str = "image-classification"
+
+    def report(self) -> dict[str, Any]:
+        """Train in this process, so that its CPU time is that of the whole run."""
+        chosen = f"--workload {self.workload} --preset {self.preset} --seed {self.seed} {self.options}".split()
+        chosen += [f"--set=workload.{name}={value}" for name, value in self.settings.items()]
+        with tempfile.TemporaryDirectory() as out, redirect_stdout(io.StringIO()) as text, suppress(SystemExit):
+            simulate.main([*chosen, "--processes", "1", "--json", "--out", out], standalone_mode=False)
+        report: dict[str, Any] = json.loads(text.getvalue())
+        if report["exit_code"]:
+            raise RuntimeError(f"{self}: {report['reason']}")
+        return report
+
+    def task(self) -> FederatedTask:
+        """The task of the run."""
+        workload = registry.load(self.workload)
+        given = {name: str(value) for name, value in self.settings.items()}
+        return workload.prepare(workload.settings(self.preset, given), self.seed)
+
+
+def accuracy(training: Training) -> Row:
+    """The last model's accuracy, the density of the convolutions' gradients, and the modelled energy of the run."""
+    final = training.report()["final"]
+    densities = [density for layer, density in final["gradient_densities"].items() if layer.startswith("conv")]
+    return {
+        "accuracy": final["accuracy"],
+        "gradient_density": statistics.mean(densities),
+        "energy_j": final["energy_j"],
+    }
+
+
+def curves(training: Training) -> Row:
+    """Accuracy after each round, with the bytes and the energy up to then."""
+    points, sent_bytes, energy_j = [], 0, 0.0
+    for one in training.report()["rounds"]:
+        sent_bytes += one["bytes_up"] + one["bytes_down"]
+        energy_j += one["energy_j"] + one["link_j"]
+        points.append((one["accuracy"], sent_bytes, energy_j))
+    return {**dict(zip(CURVES, points[-1], strict=True)), "curve": points}
+
+
+def beside_peer(training: Training) -> Row:
+    """Our run, then the same in SpikingJelly. Both read the images, calibrate, and evaluate each model."""
+    began_s = time.process_time()
+    report = training.report()
+    ours_s = time.process_time() - began_s
+    task = training.task()
+    model = spikingjelly_loop.initial_model(task)
+    scores = task.evaluate(model)
+    for one in report["rounds"]:
+        chosen = [int(worker["name"].removeprefix("worker-")) for worker in one["workers"]]
+        spikingjelly_loop.train_round(model, task, chosen, report["workers"], one["round"])
+        scores = task.evaluate(model)
+    return {
+        "accuracy": report["final"]["accuracy"],
+        "peer_accuracy": scores["accuracy"],
+        "round_s": ours_s / len(report["rounds"]),
+        "time_over_peer": ours_s / (time.process_time() - began_s - ours_s),
+    }
+
+
+def steps_beside_peer(training: Training) -> Row:
+    """Median CPU time of three training steps, in turn with SpikingJelly's, after one that warms up."""
+    task = training.task()
+    ours = task.build_model()
+    task.calibrate(ours)
+    peer, group = (
+        spikingjelly_loop.Twin(ours.layers),
+        CoreGroup(ours, Chip.load("core20_28nm"), precision=task.precision),
+    )
+    optimizer, peer_optimizer = task.optimizer(ours), task.optimizer(peer)
+    ours_s, ratios = [], []
+    for epoch in range(4):
+        batch, began_s = next(task.train_batches(0, 1, 1, epoch)), time.process_time()
+        group.train_step(batch.inputs, batch.targets, task.loss, optimizer)
+        ours_s.append(time.process_time() - began_s)
+        spikingjelly_loop.train_step(peer, task, batch, peer_optimizer)
+        ratios.append(ours_s[-1] / (time.process_time() - began_s - ours_s[-1]))
+    return {"step_s": statistics.median(ours_s[1:]), "time_over_peer": statistics.median(ratios[1:])}
+
+
+def worker(training: Training, local_steps: int = 0) -> Row:
+    """Peak memory and CPU time of a real worker's process that has all images, in one round."""
+    run = default_spec()
+    run.workload, run.preset, run.workers, run.rounds = training.workload, training.preset, 1, 1
+    run.local_steps = local_steps
+    run.settings.update({name: str(value) for name, value in training.settings.items()})
+    with tempfile.TemporaryDirectory() as folder:
+        peak_mib, worker_s = worker_usage(Path(folder), run)
+    return {"peak_mib": peak_mib, "worker_s": worker_s}
