@@ -25,6 +25,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import Arrays, Trainer
 from workloads.parameters import load_state, state_arrays
 from workloads.tclsta import WORKLOAD
+from workloads.tclsta.model import TwoStreams
 from workloads.tclsta.stages import stage_of
 from workloads.tclsta.task import HOST_MACS, Tclsta, parts
 
@@ -112,6 +113,7 @@ class Federation:
 
     def _order_pairs(self) -> float:
         """How often the static stream prefers the true class to the class that has the same frames in reverse order."""
+        assert isinstance(self.model, TwoStreams)
         right = []
         self.model.eval()
         for batch in self.task.test_batches():

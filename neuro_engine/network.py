@@ -61,7 +61,8 @@ class SpikingNetwork(nn.Module):
         """
         deferred = Deferred()
         with counting_into(self.engine_layers(), trace, deferred):
-            self.layers._replay = graphs and partial(graphs.run, self.layers, trace=trace, deferred=deferred)
+            if graphs:
+                self.layers._replay = partial(graphs.run, self.layers, trace=trace, deferred=deferred)
             try:
                 yield
             finally:
