@@ -32,8 +32,13 @@ WORKLOAD = "video-captioning"
     type=click.Path(dir_okay=False, path_type=Path),
     help="PNG file for the clip with its trajectories. Default: captions/NAME.png in the run's folder.",
 )
+@click.option(
+    "--boxes",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Boxes of your object detector: rows FRAME,ID,LEFT,TOP,WIDTH,HEIGHT,SCORE. Default: areas that move.",
+)
 @json_option
-def caption(video: str, run_id: str, out: Path, picture: Path | None, as_json: bool) -> None:
+def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Path | None, as_json: bool) -> None:
     """Caption VIDEO with the newest model of RUN, and draw the trajectories of its objects.
 
     VIDEO is a video file (extra `video`), or test:N for clip N of the run's test set.
@@ -51,7 +56,7 @@ def caption(video: str, run_id: str, out: Path, picture: Path | None, as_json: b
     with uncollected():
         task = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)
     scores = next((view.metrics for view in reversed(snapshot.rounds) if view.metrics), snapshot.initial_metrics)
-    result = task.caption(checkpoint.model, dict(scores), video)  # type: ignore[attr-defined]
+    result = task.caption(checkpoint.model, dict(scores), video, boxes)  # type: ignore[attr-defined]
     target = picture or folder / "captions" / f"{_file_name(video)}.png"
     write_atomically(target, result.png)
     if as_json:

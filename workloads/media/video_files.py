@@ -33,6 +33,10 @@ class Film(NamedTuple):
     times_s: NDArray[np.float64]
     """(N,): the time at which each frame is shown."""
 
+    def numbers(self, count: int) -> NDArray[np.int64]:
+        """The numbers of the frames that `evenly(count)` returns, from 0."""
+        return _evenly(self.times_s, count)
+
     def evenly(self, count: int, following: int = 0) -> Bytes:
         """The frames at evenly spaced times, from the first frame to the last. A short film repeats some frames.
 
@@ -78,9 +82,16 @@ def check_video(path: Path) -> None:
         ConfigError: if PyAV is not installed.
         DataError: if the frame cannot be decoded. The message has the reason.
     """
+    frame_size(path)
+
+
+def frame_size(path: Path) -> tuple[int, int]:
+    """Columns and rows of the first frame, upright. Errors are as in `check_video`."""
     with _decoded(path) as frames:
-        if next(frames, None) is None:
+        if (frame := next(frames, None)) is None:
             raise DataError(f"{path.name}: expected a video, got a file without frames")
+        rows, columns = _upright(frame, np.empty((frame.height, frame.width), np.uint8)).shape
+    return columns, rows
 
 
 def read_film(path: Path, side: int) -> Film:

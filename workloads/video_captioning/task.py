@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -263,15 +264,19 @@ class VideoCaptioning:
         picture = show(clip, regions_of(clip, given, s), s, attention[0, : len(words)].numpy(), first)
         return words, picture
 
-    def caption(self, arrays: Mapping[str, NDArray[Any]], scores: Mapping[str, float], video: str) -> Told:
+    def caption(
+        self, arrays: Mapping[str, NDArray[Any]], scores: Mapping[str, float], video: str, boxes: Path | None = None
+    ) -> Told:
         """Write a caption for a video file or, with "test:N", for a test clip. Errors are those of `telling.tell`.
 
         Args:
             arrays: a trained model.
             scores: scores of the model's evaluation. They contain the weights of the branches.
             video: the video file, or "test:N".
+            boxes: a detector's boxes for the video file.
         """
-        return tell(self, arrays, scores.get(FUSION, FUSION_WEIGHTS[len(FUSION_WEIGHTS) // 2]), video)
+        task = VideoCaptioning(replace(self.settings, regions="given"), self._seed) if boxes else self
+        return tell(task, arrays, scores.get(FUSION, FUSION_WEIGHTS[len(FUSION_WEIGHTS) // 2]), video, boxes)
 
     @property
     def _layout(self) -> Layout:

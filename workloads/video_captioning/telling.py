@@ -13,6 +13,7 @@ import numpy.typing as npt
 from neurofed.errors import ConfigError
 from workloads.parameters import load_state
 from workloads.samples import png
+from workloads.video_captioning.clips.detections import read_detections
 from workloads.video_captioning.clips.regions import Regions
 from workloads.video_captioning.clips.sources import Source, Words, read_clip
 from workloads.video_captioning.graph import Floats
@@ -52,7 +53,9 @@ class Told:
     """A picture of the clip with its trajectories, and of the attention of each word to them."""
 
 
-def tell(task: Describes, arrays: Mapping[str, npt.NDArray[Any]], weight: float, video: str) -> Told:
+def tell(
+    task: Describes, arrays: Mapping[str, npt.NDArray[Any]], weight: float, video: str, boxes: Path | None = None
+) -> Told:
     """Write a caption for a clip.
 
     Args:
@@ -60,12 +63,17 @@ def tell(task: Describes, arrays: Mapping[str, npt.NDArray[Any]], weight: float,
         arrays: the trained model.
         weight: weight of the second branch.
         video: a video file, or "test:N" for test clip N.
+        boxes: a detector's boxes for the video file, see `read_detections`.
 
     Raises:
         ConfigError: if the file or test clip does not exist.
         DataError: if the file is not a video.
     """
     clip, regions, references = _clip(task, video)
+    if boxes:
+        if video.startswith(TEST):
+            raise ConfigError(f"--boxes: expected a video file, got the test clip {video!r}: leave the option out")
+        regions = read_detections(boxes, Path(video), task.settings)
     model = task.build_model()
     load_state(model, arrays)
     model.eval()

@@ -1,0 +1,53 @@
+"""Reads the boxes of an object detector, in the MOTChallenge format that detectors and trackers write."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from pathlib import Path
+
+import numpy as np
+
+from neurofed.errors import DataError
+from neurofed.storage.text_files import read_numbers
+from workloads.media.video_files import frame_size, read_film
+from workloads.video_captioning.clips.regions import Regions, gather, suppress
+from workloads.video_captioning.settings import Settings
+
+_ROW = "FRAME,ID,LEFT,TOP,WIDTH,HEIGHT[,SCORE] with frames from 1 and sizes in pixels"
+
+
+def read_detections(path: Path, video: Path, settings: Settings) -> Regions:
+    """The best boxes in the frames of a video that the model sees, in the size in which it sees them.
+
+    Raises:
+        DataError: if a row is wrong, or no box is in these frames.
+    """
+    s, film = settings, read_film(video, settings.size)
+    found, scale = _by_frame(path), np.array([s.size / side for side in frame_size(video) * 2], np.float32)
+    numbers = film.numbers(s.frames) + 1
+    frames = [np.array(found[int(number)], np.float32).reshape(-1, 5) for number in numbers]
+    regions = gather(
+        [rows[suppress(rows[:, :4], rows[:, 4]), :4] * scale for rows in frames], s.objects, s.size, s.size
+    )
+    if not regions.present.any():
+        raise DataError(
+            f"{path}: expected boxes in the frames {', '.join(map(str, numbers))} of {video.name}, got none inside "
+            f"them: write rows {_ROW}"
+        )
+    return regions
+
+
+def _by_frame(path: Path) -> defaultdict[int, list[tuple[float, ...]]]:
+    """Left, top, right, bottom and score of each box."""
+    found: defaultdict[int, list[tuple[float, ...]]] = defaultdict(list)
+    for line, cells in read_numbers(path, "a table of boxes", DataError):
+        try:
+            frame, _, left, top, width, height, score = map(float, [*cells, "1"][:7])
+            right = frame.is_integer() and frame >= 1 and min(width, height) >= 0
+        except ValueError:
+            right = False
+        if not right or not math.isfinite(left + top + width + height + score):
+            raise DataError(f"{path}, line {line}: expected {_ROW}, got {','.join(cells)[:80]!r}")
+        found[int(frame)].append((left, top, left + width, top + height, score))
+    return found
