@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import logging
+import mmap
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, Protocol, runtime_checkable
+from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
 
+import numpy as np
 import numpy.typing as npt
 
 from neurofed.errors import DataError
@@ -16,6 +18,7 @@ from workloads.own_data.listing import Example
 
 KEPT_BYTES: Final = 64 << 20
 """Most memory for decoded examples."""
+_SLAB_BYTES, _ALIGNMENT_BYTES = 32 << 10, 16
 _LOG = logging.getLogger(__name__)
 
 Array = npt.NDArray[Any]
@@ -78,6 +81,24 @@ class OwnData:
         return found
 
 
+class _Packed(NamedTuple):
+    """An array outside of the C library's heap.
+
+    Small blocks that stay in the heap split the gaps that training steps leave there, so later steps cannot use them. A
+    cached array of 3 KiB then costs 160 KiB (measured). Even the shape of a numpy array is such a block.
+    """
+
+    slab: mmap.mmap
+    offset: int
+    nbytes: int
+    shape: tuple[int, ...]
+    dtype: np.dtype[Any]
+
+    def array(self) -> Array:
+        """The array, without a copy."""
+        return np.ndarray(self.shape, self.dtype, self.slab, self.offset)
+
+
 class Decoded:
     """A cache of decoded files, as many as fit. A file that has changed is read again.
 
@@ -88,7 +109,9 @@ class Decoded:
     def __init__(self, limit_bytes: int = KEPT_BYTES) -> None:
         self._limit_bytes, self._bytes = limit_bytes, 0
         self._decode: Decode | None = None
-        self._kept: dict[Path, tuple[tuple[int, int], Array | None]] = {}
+        self._kept: dict[Path, tuple[tuple[int, int], _Packed | None]] = {}
+        self._slab: mmap.mmap | None = None
+        self._used_bytes = 0
 
     def read(self, path: Path, decode: Decode) -> Array | None:
         """Read a file with `decode`. Returns None if it cannot be read; the worker's log has the reason."""
@@ -96,14 +119,15 @@ class Decoded:
             self._decode, self._bytes, self._kept = decode, 0, {}
         version = _version(path)
         if path in self._kept and self._kept[path][0] == version:
-            return self._kept[path][1]
+            packed = self._kept[path][1]
+            return packed.array() if packed else None
         content = None
         try:
             content = decode(path)
         except (DataError, OSError) as error:
             _LOG.warning("%s is left out: %s", path, reason_of(path, error))
-        self._keep(path, version, content)
-        return content
+        packed = self._keep(path, version, content)
+        return packed.array() if packed else content
 
     def forget_others(self, folder: Path, paths: Collection[Path]) -> None:
         """Remove all other files of a folder from the cache, such as deleted ones."""
@@ -112,13 +136,27 @@ class Decoded:
             content = self._kept.pop(path)[1]
             self._bytes -= 0 if content is None else content.nbytes
 
-    def _keep(self, path: Path, version: tuple[int, int], content: Array | None) -> None:
+    def _keep(self, path: Path, version: tuple[int, int], content: Array | None) -> _Packed | None:
         size_bytes = 0 if content is None else content.nbytes
         earlier = self._kept.pop(path, None)
         self._bytes -= earlier[1].nbytes if earlier and earlier[1] is not None else 0
-        if self._bytes + size_bytes <= self._limit_bytes:
-            self._kept[path] = version, content
-            self._bytes += size_bytes
+        if self._bytes + size_bytes > self._limit_bytes:
+            return None
+        if content is not None and (not isinstance(content, np.ndarray) or content.dtype.hasobject):
+            return None  # it is more than its bytes
+        packed = None if content is None else self._pack(content)
+        self._kept[path] = version, packed
+        self._bytes += size_bytes
+        return packed
+
+    def _pack(self, content: Array) -> _Packed:
+        """Copy an array into the newest slab. A slab is freed with its last array."""
+        if self._slab is None or self._used_bytes + content.nbytes > len(self._slab):
+            self._slab, self._used_bytes = mmap.mmap(-1, max(_SLAB_BYTES, content.nbytes), mmap.MAP_PRIVATE), 0
+        packed = _Packed(self._slab, self._used_bytes, content.nbytes, content.shape, content.dtype)
+        packed.array()[...] = content
+        self._used_bytes += content.nbytes + -content.nbytes % _ALIGNMENT_BYTES
+        return packed
 
 
 def reason_of(path: Path, error: Exception) -> str:

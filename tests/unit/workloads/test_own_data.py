@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import unicodedata
+import weakref
 
 import numpy as np
 import pytest
@@ -195,7 +196,7 @@ class Counting:
 def test_a_file_is_decoded_once_until_it_is_changed(tmp_path):
     folder_of(tmp_path, "a")
     decoded, decode = Decoded(), Counting()
-    assert decoded.read(tmp_path / "a", decode) is decoded.read(tmp_path / "a", decode)
+    assert np.shares_memory(decoded.read(tmp_path / "a", decode), decoded.read(tmp_path / "a", decode))
     assert decode.read == ["a"]
     (tmp_path / "a").write_bytes(b"changed")
     os.utime(tmp_path / "a", ns=(1, 1))
@@ -283,3 +284,16 @@ def test_deleted_files_make_room(tmp_path):
         decoded.read(paths[2], decode)
         decoded.read(paths[1], decode)
     assert read == ["0.png", "1.png", "2.png", "2.png"]
+
+
+def test_the_cache_keeps_values_but_no_arrays_in_the_heap(tmp_path):
+    def decode(path):
+        size = int(path.name)
+        return np.arange(3 * size).astype(np.float32 if size % 2 else np.uint8).reshape(3, size).T
+
+    decoded, paths = Decoded(), [tmp_path / str(size) for size in (0, 2, 1, 2001, 1001, 50_000, 7)]
+    references = [weakref.ref(decoded.read(path, decode)) for path in paths]
+    assert all(reference() is None for reference in references)
+    for path in paths:
+        np.testing.assert_array_equal(decoded.read(path, decode), decode(path), strict=True)
+        assert decoded.read(path, decode).flags.aligned
