@@ -128,7 +128,7 @@ def runs_native(x: Tensor, spec: LayerSpec) -> bool:
     """True if kernels can run the neuron's part of a layer, for tensors shaped like `x`."""
     return (
         kernels_of(x) is not None
-        and native.supports(spec.neuron, spec.surrogate)
+        and native.supports(spec.neuron, spec.surrogate, gpu=as_on_gpu(x))
         and x.dtype != torch.float64
         and x.dim() in (3, 5)
     )

@@ -193,7 +193,7 @@ neurons = st.builds(
 )
 surrogates = st.builds(
     Surrogate,
-    st.sampled_from(["rectangle", "triangle", "atan", "fast_sigmoid"]),
+    st.sampled_from(["rectangle", "triangle", "atan", "fast_sigmoid", "sigmoid"]),
     st.sampled_from([0.5, 1.0, 2.0]),
 )
 

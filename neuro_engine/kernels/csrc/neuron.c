@@ -2,7 +2,7 @@
  * [steps][pixels][channels]. */
 #include "neuron.h"
 
-enum { RECTANGLE, TRIANGLE, ATAN, FAST_SIGMOID };
+enum { RECTANGLE, TRIANGLE, ATAN, FAST_SIGMOID, SIGMOID };
 enum { BLOCK = 2048 }; /* approximate number of neurons in a block */
 
 INLINE int64_t block_pixels(int64_t channels) {
@@ -69,6 +69,17 @@ int neuron_forward(const neuron *n, const void *current, int current_is_half, in
     return failed;
 }
 
+/* e^-x for x >= 0, as 2^-n e^r with |r| <= ln(2) / 2 and the Taylor series of e^r; 0 where no normal float is as small. */
+INLINE vec decay(vec x) {
+    mask inside = x < 87.f;
+    x = blend(inside, x, splat(0.f));
+    mask n = __builtin_convertvector(x * 1.44269504f + 0.5f, mask);
+    vec whole = __builtin_convertvector(n, vec), sum = splat(1.f);
+    vec r = (whole * 0.693359375f - x) - whole * 2.12194440e-4f; /* ln(2) in two parts: the first product is exact */
+    for (int k = 7; k; k--) sum = sum * (r * (1.f / k)) + 1.f;
+    return blend(inside, sum * (vec)((127 - n) << 23), splat(0.f));
+}
+
 INLINE vec surrogate(vec x, const neuron *n) {
     float k = n->scale;
     vec size = absolute(x);
@@ -77,6 +88,10 @@ INLINE vec surrogate(vec x, const neuron *n) {
     if (n->surrogate == ATAN) {
         vec y = x * (1.57079632679489662f * k);
         return 0.5f * k / (y * y + 1.f);
+    }
+    if (n->surrogate == SIGMOID) {
+        vec e = decay(size * k);
+        return k * e / ((e + 1.f) * (e + 1.f));
     }
     vec y = size * k + 1.f;
     return 1.f / (y * y);

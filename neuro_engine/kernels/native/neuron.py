@@ -16,7 +16,7 @@ from neuro_engine.surrogate import Surrogate
 
 _NEURONS = 2048  # as in csrc
 _RESETS = {"hard": 0, "soft": 1, "none": 2}
-_SURROGATES = {"rectangle": 0, "triangle": 1, "atan": 2, "fast_sigmoid": 3}
+_SURROGATES = {"rectangle": 0, "triangle": 1, "atan": 2, "fast_sigmoid": 3, "sigmoid": 4}
 
 
 class Parameters(ctypes.Structure):
@@ -28,10 +28,12 @@ class Parameters(ctypes.Structure):
     )
 
 
-def supports(neuron: LIF, surrogate: Surrogate | None) -> bool:
-    """True if the kernels support this neuron and its surrogate."""
+def supports(neuron: LIF, surrogate: Surrogate | None, *, gpu: bool = False) -> bool:
+    """True if the kernels support this neuron and its surrogate. Those for GPUs have no sigmoid."""
     plain = not (neuron.synapse_leak or neuron.adaptation or neuron.learn_leak)
-    return plain and surrogate is not None and surrogate.name in _SURROGATES
+    return (
+        plain and surrogate is not None and surrogate.name in _SURROGATES and not (gpu and surrogate.name == "sigmoid")
+    )
 
 
 def parameters(neuron: LIF, surrogate: Surrogate) -> Parameters:
