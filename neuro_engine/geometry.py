@@ -30,6 +30,7 @@ class Geometry:
         static: True if the input is the same at all time steps, so that its synaptic current is computed once.
         sources: names of the layers whose spikes this layer reads. Empty means the layer before it, or the network's
             input.
+        per_sample: True if each sample and time step has weights of its own, as in the products of attention.
 
     Raises:
         ValueError: if a size is below 1, or the number of channels is not a multiple of the groups.
@@ -45,12 +46,13 @@ class Geometry:
     transposed: bool = False
     static: bool = False
     sources: tuple[str, ...] = ()
+    per_sample: bool = False
 
     def __post_init__(self) -> None:
         for entry in fields(self):
             value = getattr(self, entry.name)
             sizes = value if isinstance(value, tuple) else (value,)
-            if entry.name not in ("transposed", "static", "sources") and min(sizes) < 1:
+            if entry.name not in ("transposed", "static", "sources", "per_sample") and min(sizes) < 1:
                 raise ValueError(f"geometry: expected {entry.name} to be at least 1, got {value}")
         if self.in_channels % self.groups or self.out_channels % self.groups:
             raise ValueError(

@@ -124,7 +124,12 @@ def fire(
 
     Returns:
         Spikes (T, B, ...) as 0.0 or 1.0, and the membrane before the reset h (T, B, ...). BP needs nothing else.
+
+    Raises:
+        ValueError: if the neuron has several spikes in a step.
     """
+    if neuron.max_spikes > 1:
+        raise ValueError(f"expected max_spikes=1, got {neuron.max_spikes}: use the layer Neurons for several spikes")
     storage = storage or current.dtype
     dtype = _compute_type(storage)
     factor, gain = _factors(neuron, leak, dtype)

@@ -30,10 +30,14 @@ class LIF:
             threshold. For fixed ones, set `reset_by` to threshold / leak instead.
         learn_threshold: True if the threshold is a trained parameter of the layer that starts at `threshold`. Such
             neurons run step by step, which is slower.
+        max_spikes: most spikes of a neuron in one time step. It fires again while a soft reset leaves the membrane
+            at the threshold or above. The surrogate gradient is that of the nearest of these thresholds. With more
+            than 1, neurons run step by step, and their output counts as values.
 
     Raises:
         ValueError: if a leak is outside 0..1, a learned leak is 0 or 1, the reset is unknown, an option for learned
-            leaks is set without `learn_leak`, or `reset_after_leak` without a soft reset and `detach_reset`.
+            leaks is set without `learn_leak`, or `reset_after_leak` without a soft reset and `detach_reset`, or
+            several spikes without a soft reset and a fixed threshold.
     """
 
     leak: float = 0.5
@@ -50,6 +54,7 @@ class LIF:
     leak_by_channel: bool = False
     reset_after_leak: bool = False
     learn_threshold: bool = False
+    max_spikes: int = 1
 
     def __post_init__(self) -> None:
         for name in ("leak", "synapse_leak", "adaptation_leak"):
@@ -66,6 +71,10 @@ class LIF:
         learned = self.learn_leak or self.learn_threshold
         if self.reset_after_leak and not (learned and self.reset == "soft" and self.detach_reset):
             raise ValueError("reset_after_leak needs learn_leak=True, reset='soft' and detach_reset=True")
+        if self.max_spikes < 1:
+            raise ValueError(f"expected max_spikes to be at least 1, got {self.max_spikes!r}")
+        if self.max_spikes > 1 and (self.reset != "soft" or self.drop <= 0 or self.learn_threshold):
+            raise ValueError("max_spikes above 1 needs reset='soft' by more than 0, and learn_threshold=False")
 
     @property
     def drop(self) -> float:

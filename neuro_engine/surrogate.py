@@ -1,7 +1,8 @@
 """Surrogate gradients of the spike: BP uses them instead of the derivative of a step function.
 
-With x = h - threshold, each one is a bump around 0. Its area is 1, except for the fast sigmoid. Rectangle and triangle
-are exactly zero outside their width, which lets BP and WG skip work. The others are never zero.
+With x = h - threshold, each one but `straight_through` is a bump around 0. Its area is 1, except for the fast sigmoid.
+Rectangle and triangle are exactly zero outside their width, which lets BP and WG skip work.
+The others are never zero.
 """
 
 from __future__ import annotations
@@ -35,12 +36,18 @@ def _fast_sigmoid(x: Tensor, scale: float) -> Tensor:
     return x.abs().mul_(scale).add_(1.0).square_().reciprocal_()
 
 
+def _erf(x: Tensor, scale: float) -> Tensor:
+    return (x * scale).square_().neg_().exp_().mul_(scale / math.sqrt(math.pi))
+
+
 _DERIVATIVES: dict[str, Callable[[Tensor, float], Tensor]] = {
     "rectangle": _rectangle,
     "triangle": _triangle,
     "sigmoid": _sigmoid,
     "atan": _atan,
     "fast_sigmoid": _fast_sigmoid,
+    "erf": _erf,
+    "straight_through": lambda x, scale: torch.full_like(x, scale),
 }
 
 
@@ -49,7 +56,7 @@ class Surrogate:
     """A surrogate gradient: its family and that family's one parameter.
 
     Attributes:
-        name: `rectangle`, `triangle`, `sigmoid`, `atan` or `fast_sigmoid`.
+        name: `rectangle`, `triangle`, `sigmoid`, `atan`, `fast_sigmoid`, `erf` or `straight_through`.
         scale: the family's parameter: height, width or slope, see the functions of the same names.
     """
 
@@ -94,3 +101,13 @@ def fast_sigmoid(slope: float = 25.0) -> Surrogate:
     It is not snnTorch's default surrogate: that is `atan()` with the same slope of 2.
     """
     return Surrogate("fast_sigmoid", slope)
+
+
+def erf(slope: float = 2.0) -> Surrogate:
+    """A Gaussian, slope / sqrt(pi) exp(-(slope x)^2): the default of SpikingJelly's LSTM and GRU."""
+    return Surrogate("erf", slope)
+
+
+def straight_through(height: float = 1.0) -> Surrogate:
+    """`height` everywhere (Bengio et al. 2013)."""
+    return Surrogate("straight_through", height)

@@ -20,7 +20,7 @@ move through the lanes are read only if they are not zero, together with a bitma
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -110,6 +110,8 @@ def array_work(
         cycles = math.ceil(taken / (rows * columns))
         reads = Reads(*(taken * part for part in full_tile(chip.dataflow.of(engine), rows, columns)))
         return ArrayWork(cycles, cycles, ideal, operations, reads)
+    if shape.per_sample:  # a tile cannot use its weights for other samples or steps
+        batches, shape = count.dense_ops // shape.synapses, replace(shape, steps=1)
     steps = 1 if engine is Engine.WG else tile_steps(engine, count, shape, chip)
     dataflow = chip.dataflow
     plan = _plan(engine, shape, count.dense_ops, batches, steps, dataflow.of(engine), dataflow.feed, rows, columns)

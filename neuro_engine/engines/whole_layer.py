@@ -36,7 +36,7 @@ def can_run(x: Tensor, weight: Tensor, spec: LayerSpec) -> bool:
 def accepts(x: Tensor, spec: LayerSpec) -> bool:
     """True if the layer runs as a whole for the input `x` (T, B, ...) and any weights but float64."""
     return (
-        spec.synapse.groups == 1
+        spec.synapse.plain
         and not spec.precision.stochastic
         and kernels_of(x) is native
         and runs_native(x, spec)

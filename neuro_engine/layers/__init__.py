@@ -17,12 +17,17 @@ A learned leak adds `leak_logit`, a recurrent layer adds `recurrent_weight`. A r
 `SpikingNetwork` the keys begin with `layers.NAME.`, and in a `Residual` block `body.` or `shortcut.` follows.
 """
 
+from neuro_engine.layers.attention import MatMul, SpikingSelfAttention, SpikingTransformerBlock
 from neuro_engine.layers.base import EngineLayer, engine_layers, follow
 from neuro_engine.layers.blocks import Chain, Residual
-from neuro_engine.layers.current import Current, Neurons
-from neuro_engine.layers.filters import Delay, Scale, SynapseFilter
-from neuro_engine.layers.graph import Complement, Concatenate, Graph, Multiply, OverTime
+from neuro_engine.layers.conv1d import SpikingConv1d
+from neuro_engine.layers.current import AlphaNeurons, Current, Membranes, Neurons
+from neuro_engine.layers.filters import Constant, Delay, Scale, SynapseFilter
+from neuro_engine.layers.gated import SpikingGRU, SpikingLSTM, ThresholdLSTM
+from neuro_engine.layers.graph import Complement, Concatenate, Graph, Loop, Multiply, OverTime
+from neuro_engine.layers.masking import Masked, pad_sequences
 from neuro_engine.layers.norms import BatchNorm, FrozenAffine, Norm, NormFactory, NormName, WeightNorm, standardise
+from neuro_engine.layers.parallel import ParallelNeurons
 from neuro_engine.layers.recurrent import SpikingRecurrent
 from neuro_engine.layers.shaping import (
     AvgPool2d,
@@ -30,18 +35,23 @@ from neuro_engine.layers.shaping import (
     Flatten,
     GlobalAvgPool2d,
     MaxPool2d,
+    Operation,
+    RateMaxPool2d,
     SumPool2d,
     Unflatten,
     Vote,
 )
 from neuro_engine.layers.spiking import Readout, SpikingConv2d, SpikingConvTranspose2d, SpikingLayer, SpikingLinear
+from neuro_engine.layers.stateful import KeptState, keep_state, record_membranes
 
 __all__ = [
+    "AlphaNeurons",
     "AvgPool2d",
     "BatchNorm",
     "Chain",
     "Complement",
     "Concatenate",
+    "Constant",
     "Current",
     "Delay",
     "Dropout",
@@ -50,27 +60,44 @@ __all__ = [
     "FrozenAffine",
     "GlobalAvgPool2d",
     "Graph",
+    "KeptState",
+    "Loop",
+    "Masked",
+    "MatMul",
     "MaxPool2d",
+    "Membranes",
     "Multiply",
     "Neurons",
     "Norm",
     "NormFactory",
     "NormName",
+    "Operation",
     "OverTime",
+    "ParallelNeurons",
+    "RateMaxPool2d",
     "Readout",
     "Residual",
     "Scale",
+    "SpikingConv1d",
     "SpikingConv2d",
     "SpikingConvTranspose2d",
+    "SpikingGRU",
+    "SpikingLSTM",
     "SpikingLayer",
     "SpikingLinear",
     "SpikingRecurrent",
+    "SpikingSelfAttention",
+    "SpikingTransformerBlock",
     "SumPool2d",
     "SynapseFilter",
+    "ThresholdLSTM",
     "Unflatten",
     "Vote",
     "WeightNorm",
     "engine_layers",
     "follow",
+    "keep_state",
+    "pad_sequences",
+    "record_membranes",
     "standardise",
 ]

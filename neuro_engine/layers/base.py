@@ -16,8 +16,47 @@ from neuro_engine.surrogate import Surrogate
 from neuro_engine.synapse import Synapse
 from neuro_engine.trace import Trace
 
+Variables = dict[str, Tensor]
+"""The state of a layer after a time step, by name. Each tensor is (B, ...). A variable that is missing is 0."""
 
-class EngineLayer(nn.Module):
+
+class Temporal(nn.Module):
+    """A layer whose time steps depend on each other. `keep_state`, `record_membranes` and `Masked` act on it."""
+
+    _kept: dict[nn.Module, Variables] | None = None
+    _membranes: dict[str, Tensor] | None = None
+    _mask: Tensor | None = None
+
+    @property
+    def _watched(self) -> bool:
+        return self._kept is not None or self._membranes is not None
+
+    def _variables(self, x: Tensor) -> Variables:
+        """The state with which the input (T, B, ...) begins. The layer updates it."""
+        if self._kept is None:
+            return {}
+        state = self._kept.setdefault(self, {})
+        if other := {len(variable) for variable in state.values()} - {x.shape[1]}:
+            raise ValueError(
+                f"keep_state: expected a batch of {other.pop()} as in the call before, got {x.shape[1]}: call reset() "
+                f"of the state before a new sequence"
+            )
+        return state
+
+
+def masked(x: Tensor, mask: Tensor | None) -> Tensor:
+    """Set (T, B, ...) to 0 where the mask (T, B) is False. What is already reduced over time does not change."""
+    if mask is None or len(x) != len(mask):
+        return x
+    return x.where(mask.view(*mask.shape, *[1] * (x.dim() - 2)), 0.0)
+
+
+def mean_over_time(x: Tensor, mask: Tensor | None) -> Tensor:
+    """The mean of (T, B, ...) over the time steps where the mask (T, B) is True."""
+    return x.mean(0) if mask is None else masked(x, mask).sum(0) / masked(x.new_ones(x.shape), mask).sum(0)
+
+
+class EngineLayer(Temporal):
     """A layer that runs on the engines. A network sets its name, and its trace while `recording`.
 
     Args:
@@ -48,9 +87,23 @@ class EngineLayer(nn.Module):
         )  # fmt: skip
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. The output is spikes, except that of a readout."""
+        """See `Follows`. The output is spikes, except that of a readout, and numbers of spikes."""
         self.analog_input |= values
-        return self.surrogate is None
+        return self.surrogate is None or self.neuron.max_spikes > 1
+
+    @property
+    def _stepwise(self) -> bool:
+        """True if the neurons need what only `neuro_engine.layers.stepping` does."""
+        return self.neuron.learn_threshold or self.neuron.max_spikes > 1 or self._watched
+
+    @property
+    def _whole(self) -> bool:
+        """True if nothing happens between synapse and neurons, so that the engines can run both in one call."""
+        return not self._stepwise and self._mask is None
+
+    def _record(self, membrane: Tensor) -> None:
+        if self._membranes is not None:
+            self._membranes[self.name] = membrane
 
 
 def engine_layers(module: nn.Module) -> Iterator[tuple[str, EngineLayer]]:
@@ -108,3 +161,9 @@ def check_input(name: str, x: Tensor, *features: int | str) -> None:
     if not fits or any(isinstance(f, int) and f != side for f, side in zip(features, x.shape[2:], strict=True)):
         wanted = ", ".join(str(f) for f in ("T", "B", *features))
         raise ValueError(f"{name}: expected an input ({wanted}) with T and B at least 1, got {tuple(x.shape)}")
+
+
+def check_sequence(name: str, x: Tensor) -> None:
+    """Raise a ValueError unless the input is (T, B, ...) with at least one time step and one sample."""
+    if x.dim() < 3 or not min(x.shape[:2]):
+        raise ValueError(f"{name}: expected an input (T, B, ...) with T and B at least 1, got {tuple(x.shape)}")

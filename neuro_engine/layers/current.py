@@ -5,15 +5,17 @@ The current between them goes through memory, as 16-bit values. A whole spiking 
 
 from __future__ import annotations
 
+import math
+
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.engines.function import run_neuron
+from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.storage import widened
 from neuro_engine.engines.untraced import untraced
-from neuro_engine.layers.base import EngineLayer, follow
+from neuro_engine.layers.base import EngineLayer, Variables, check_sequence, follow
 from neuro_engine.layers.spiking import SpikingLayer
-from neuro_engine.layers.stepping import run_steps
+from neuro_engine.layers.stepping import fire_once, lif_step, run_lif, run_steps
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate, triangle
 from neuro_engine.synapse import LinearSynapse
@@ -87,15 +89,58 @@ class Neurons(EngineLayer):
         Raises:
             ValueError: if the input has no axes for time and batch.
         """
-        if current.dim() < 3 or not min(current.shape[:2]):
-            raise ValueError(
-                f"{self.name}: expected an input (T, B, ...) with T and B at least 1, got {tuple(current.shape)}"
-            )
+        check_sequence(self.name, current)
         if self.trace is not None:
             _count(self.trace, self.name, current, read=True)
-        if self.surrogate is not None and self.neuron.learn_threshold:
-            return run_steps(widened(current), self.spec, self.leak, self.threshold)
-        return run_neuron(widened(current), self.spec, self.leak)
+        return self._fire(widened(current))
+
+    def _fire(self, current: Tensor) -> Tensor:
+        return run_lif(self, current, self.leak, self.threshold)
+
+
+class Membranes(Neurons):
+    """`Neurons` that fire and reset, but whose output is their membrane before the reset."""
+
+    def _fire(self, current: Tensor) -> Tensor:
+        return run_steps(self, current, lif_step(self.neuron, self.leak, self.threshold), membranes=True)
+
+    def follow(self, values: bool) -> bool:
+        """See `Follows`. A membrane is values."""
+        return True
+
+
+class AlphaNeurons(Neurons):
+    """Neurons whose membrane rises and falls after an input: a current (T, B, ...) to spikes of the same shape.
+
+        e[t] = alpha e[t-1] + I[t];   i[t] = beta i[t-1] - I[t];   h[t] = (e[t] + i[t]) ln beta / ln(beta / alpha)
+
+    In the step after a spike, all three are 0.
+
+    Args:
+        alpha: factor on the excitatory current from one time step to the next.
+        beta: factor on the inhibitory current.
+        threshold: membrane at which the neuron fires.
+        surrogate: the surrogate gradient of the spike; None for a triangle.
+
+    Raises:
+        ValueError: unless 0 < beta < alpha <= 1.
+    """
+
+    def __init__(self, alpha: float, beta: float, threshold: float = 1.0, surrogate: Surrogate | None = None) -> None:
+        if not 0 < beta < alpha <= 1:
+            raise ValueError(f"expected 0 < beta < alpha <= 1, got beta={beta} and alpha={alpha}")
+        super().__init__(LIF(beta, math.log(beta) / math.log(beta / alpha), threshold, synapse_leak=alpha), surrogate)
+
+    def _fire(self, current: Tensor) -> Tensor:
+        return run_steps(self, current, self._step)
+
+    def _step(self, current: Tensor, state: Variables, spec: LayerSpec) -> tuple[Tensor, Tensor]:
+        neuron, silent = self.neuron, 1 - state.get("spikes", 0.0)
+        state["e"] = silent * (neuron.synapse_leak * state.get("e", 0.0) + current)
+        state["i"] = silent * (neuron.leak * state.get("i", 0.0) - current)
+        spikes, membrane = fire_once(neuron.gain * (state["e"] + state["i"]), neuron.threshold, spec)
+        state["spikes"] = spikes.detach()
+        return spikes, membrane
 
 
 def _count(trace: Trace, name: str, current: Tensor, *, read: bool) -> None:

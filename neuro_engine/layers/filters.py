@@ -6,6 +6,7 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.engines.storage import widened
+from neuro_engine.layers.base import Temporal
 
 
 class Scale(nn.Module):
@@ -28,7 +29,24 @@ class Scale(nn.Module):
         return True
 
 
-class Delay(nn.Module):
+class Constant(nn.Module):
+    """A tensor that a `Graph` adds to an output or multiplies it with, such as positions. `state_dict`: `value`.
+
+    Args:
+        value: the tensor, in a shape that broadcasts to the features of one sample.
+        learn: True if it is trained.
+    """
+
+    def __init__(self, value: Tensor, *, learn: bool = True) -> None:
+        super().__init__()
+        self.value = nn.Parameter(widened(value.detach()).clone(), learn)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Return the tensor, whatever the input is."""
+        return self.value
+
+
+class Delay(Temporal):
     """Pass each feature on some time steps later, and zeros before.
 
     Args:
@@ -45,18 +63,21 @@ class Delay(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Delay the input (T, B, ...)."""
+        state, new = self._variables(x), len(x)
+        x = torch.cat([state["past"].transpose(0, 1), x]) if state else x
+        state["past"] = x[max(0, len(x) - int(self.steps.max())) :].transpose(0, 1)
         late = torch.zeros_like(x)
         for steps in self.steps.unique().tolist():
             kept = (self.steps == steps).to(x.dtype)
             late[steps:] += x[: max(0, len(x) - steps)] * kept
-        return late
+        return late[-new:]
 
     def follow(self, values: bool) -> bool:
         """See `Follows`. Spikes stay spikes."""
         return values
 
 
-class SynapseFilter(nn.Module):
+class SynapseFilter(Temporal):
     """A current that each spike raises by 1, and that decays while no spike comes: (T, B, ...) to values (T, B, ...).
 
         i[t] = i[t-1] - (1 - x[t]) i[t-1] / tau + x[t]
@@ -84,10 +105,11 @@ class SynapseFilter(nn.Module):
     def forward(self, x: Tensor) -> Tensor:
         """Filter the spikes."""
         rate = 1.0 / self.tau if self.rate_logit is None else torch.sigmoid(self.rate_logit)
-        currents: list[Tensor] = []
+        state, currents = self._variables(x), []
         for frame in widened(x):
-            before = currents[-1] if currents else torch.zeros_like(frame)
-            currents.append(before - (1 - frame) * before * rate + frame)
+            before = state.get("current", 0.0)
+            state["current"] = before - (1 - frame) * before * rate + frame
+            currents.append(state["current"])
         return torch.stack(currents)
 
     def follow(self, values: bool) -> bool:

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from typing import Literal, get_args
 
 import torch
 from torch import Tensor, nn
 
 from neuro_engine.engines.storage import widened
-from neuro_engine.layers.base import follow
+from neuro_engine.layers.attention import MatMul
+from neuro_engine.layers.base import Temporal, engine_layers, follow, masked, mean_over_time
+from neuro_engine.layers.stateful import setting
+from neuro_engine.layers.stepping import at_step
 
 
 class Graph(nn.Module):
     """Layers that each take the sum of the outputs of other layers. The output is that of the last layer.
 
-    A layer of type `Multiply` or `Concatenate` takes the outputs one by one instead.
+    A layer of type `Multiply`, `MatMul` or `Concatenate` takes the outputs one by one instead.
 
     Args:
         layers: the layers by name, in an order in which they can run.
@@ -29,21 +33,82 @@ class Graph(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Run the layers on the input (T, B, ...) and return the output of the last one."""
-        outputs = {"": x}
+        return self._run({"": x})
+
+    def _run(self, outputs: dict[str, Tensor]) -> Tensor:
+        x = outputs[""]
         for name, layer in self.layers.items():
             first, *others = (outputs[source] for source in self.sources[name])
-            joins = isinstance(layer, Multiply | Concatenate)
-            outputs[name] = x = layer(first, *others) if joins else layer(sum(others, first))
+            outputs[name] = x = layer(first, *others) if _joins(layer) else layer(sum(others, first))
         return x
 
     def follow(self, values: bool) -> bool:
         """Tell the layers whether their inputs are values or spikes. A sum of several outputs is values."""
-        flows = {"": values}
+        return self._follow({"": values})
+
+    def _follow(self, flows: dict[str, bool]) -> bool:
+        values = flows[""]
         for name, layer in self.layers.items():
             fed = [flows[source] for source in self.sources[name]]
-            joins = isinstance(layer, Multiply | Concatenate)
-            flows[name] = values = follow(layer, any(fed) if joins else len(fed) > 1 or fed[0])
+            if isinstance(layer, MatMul):
+                layer.analog_inputs = fed[0], fed[1]
+            flows[name] = values = follow(layer, any(fed) if _joins(layer) else len(fed) > 1 or fed[0])
         return values
+
+
+def _joins(layer: nn.Module) -> bool:
+    return isinstance(layer, Multiply | MatMul | Concatenate)
+
+
+class Loop(Graph, Temporal):
+    """A `Graph` that runs step by step. A source that is not before a layer gives its output of the step before.
+
+    Args:
+        layers: as in `Graph`.
+        sources: as in `Graph`.
+        shapes: features of the outputs that return, for their zeros at the first step. Default: those of the input.
+    """
+
+    def __init__(
+        self,
+        layers: Mapping[str, nn.Module],
+        sources: Mapping[str, Sequence[str]],
+        shapes: Mapping[str, Sequence[int]] | None = None,
+    ) -> None:
+        super().__init__(layers, sources)
+        names, self.shapes = list(layers), dict(shapes or {})
+        self._returning = [s for n, name in enumerate(names) for s in sources[name] if s in names[n:]]
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Run the layers on the input (T, B, ...) and return the output of the last one."""
+        state, inner, results = self._variables(x), list(self.layers.modules()), []
+        for name in self._returning:
+            state.setdefault(name, x.new_zeros(x.shape[1], *self.shapes.get(name, x.shape[2:])))
+        specs = {layer: layer.spec for _, layer in engine_layers(self)}
+        membranes = {layer: list[Tensor]() for layer in specs}
+        with setting(inner, "_kept", {} if self._kept is None else self._kept), ExitStack() as undo:
+            for layer in specs:
+                undo.callback(setattr, layer, "trace", layer.trace)
+            for t, frame in enumerate(x):
+                for layer, spec in specs.items():
+                    layer.trace = at_step(spec, t, len(x)).trace
+                outputs = {name: y[None] for name, y in {"": frame, **state}.items()}
+                results.append(self._run(outputs))
+                state.update({name: outputs[name][0] for name in self._returning})
+                for layer, steps in membranes.items():
+                    if layer._membranes and layer.name in layer._membranes:
+                        steps.append(layer._membranes.pop(layer.name))
+        for layer, steps in membranes.items():
+            if steps and layer._membranes is not None:
+                layer._membranes[layer.name] = torch.cat(steps)
+        return masked(torch.cat(results), self._mask)
+
+    def follow(self, values: bool) -> bool:
+        """See `Graph`. It goes round once more for each connection that returns."""
+        flows = {"": values, **dict.fromkeys(self._returning, False)}
+        for _ in self._returning:
+            self._follow(flows)
+        return self._follow(flows)
 
 
 class Multiply(nn.Module):
@@ -59,11 +124,19 @@ class Multiply(nn.Module):
 
 
 class Concatenate(nn.Module):
-    """Several outputs (T, B, C, ...) behind each other on the axis of the channels or features."""
+    """Several outputs (T, B, C, ...) behind each other on the axis `dim`; by default the channels or features."""
+
+    def __init__(self, dim: int = 2) -> None:
+        super().__init__()
+        self.dim = dim
+
+    def extra_repr(self) -> str:
+        """The arguments, for `print`."""
+        return f"dim={self.dim}"
 
     def forward(self, *outputs: Tensor) -> Tensor:
         """Concatenate the outputs."""
-        return torch.cat(outputs, 2)
+        return torch.cat(outputs, self.dim)
 
     def follow(self, values: bool) -> bool:
         """See `Follows`. Spikes stay spikes."""
@@ -82,14 +155,14 @@ class Complement(nn.Module):
         return values
 
 
-Reduction = Literal["mean", "sum", "last"]
+Reduction = Literal["mean", "sum", "max", "last"]
 
 
-class OverTime(nn.Module):
+class OverTime(Temporal):
     """One value for all time steps: (T, B, ...) to (B, ...).
 
     Args:
-        how: "mean" (for spikes the firing rate), "sum" (the number of spikes) or "last" (the last time step).
+        how: "mean" (for spikes the firing rate), "sum" (the number of spikes), "max" or "last" (the last time step).
 
     Raises:
         ValueError: if `how` has another value.
@@ -101,11 +174,18 @@ class OverTime(nn.Module):
             raise ValueError(f"expected how to be one of {sorted(get_args(Reduction))}, got {how!r}")
         self.how = how
 
+    def extra_repr(self) -> str:
+        """The arguments, for `print`."""
+        return repr(self.how)
+
     def forward(self, x: Tensor) -> Tensor:
         """Reduce the axis of the time steps."""
+        mask = self._mask if len(x) > 1 else None
         if self.how == "last":
-            return x[-1]
-        return widened(x).mean(0) if self.how == "mean" else widened(x).sum(0)
+            return x[-1] if mask is None else x[mask.sum(0) - 1, torch.arange(x.shape[1], device=x.device)]
+        if self.how == "max":
+            return (x if mask is None else masked(x, mask) + masked(x[:1].expand_as(x), ~mask)).max(0).values
+        return mean_over_time(widened(x), mask) if self.how == "mean" else masked(widened(x), mask).sum(0)
 
     def follow(self, values: bool) -> bool:
         """See `Follows`. Only the last step of spikes is spikes."""

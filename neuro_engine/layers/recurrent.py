@@ -13,14 +13,14 @@ from dataclasses import replace
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.engines.function import run_synapse
+from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.untraced import untraced
+from neuro_engine.layers.base import Variables
 from neuro_engine.layers.norms import NormFactory, NormName
 from neuro_engine.layers.spiking import SpikingLinear
-from neuro_engine.layers.stepping import State, StepTrace
+from neuro_engine.layers.stepping import lif_step, recurrent_current, run_steps
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
-from neuro_engine.synapse import LinearSynapse
 
 
 class SpikingRecurrent(SpikingLinear):
@@ -64,14 +64,13 @@ class SpikingRecurrent(SpikingLinear):
         Raises:
             ValueError: if the input has the wrong shape.
         """
-        spec, leak = self.spec, self.leak
-        state = State(self.neuron, leak, self.threshold)
-        outputs: list[Tensor] = []
-        for t, fed in enumerate(self.current(x)):
-            here = replace(spec, trace=None if spec.trace is None else StepTrace(spec.trace, t, len(x)))
-            current = fed
-            if outputs:
-                synapse = replace(here, name=f"{self.name}.recurrent", synapse=LinearSynapse(), analog_input=False)
-                current = fed + run_synapse(outputs[-1][None], self.recurrent_weight, None, synapse)[0]
-            outputs.append(state.step(current, here))
-        return torch.stack(outputs)
+        fire = lif_step(self.neuron, self.leak, self.threshold)
+
+        def step(current: Tensor, state: Variables, spec: LayerSpec) -> tuple[Tensor, Tensor]:
+            if "spikes" in state:
+                synapse = replace(spec, analog_input=self.neuron.max_spikes > 1)
+                current = current + recurrent_current(state["spikes"], self.recurrent_weight, synapse)
+            state["spikes"], membrane = fire(current, state, spec)
+            return state["spikes"], membrane
+
+        return run_steps(self, self.current(x), step)

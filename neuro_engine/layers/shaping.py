@@ -11,7 +11,7 @@ from torch import Tensor, nn
 
 from neuro_engine.engines.pool import max_pool
 from neuro_engine.engines.storage import widened
-from neuro_engine.layers.base import check_input
+from neuro_engine.layers.base import Temporal, check_input
 
 
 def _check_maps(module: nn.Module, x: Tensor, kernel_size: int = 1) -> None:
@@ -68,6 +68,22 @@ class MaxPool2d(nn.Module):
         return values
 
 
+class RateMaxPool2d(MaxPool2d, Temporal):
+    """A pool that fires as often as the most active neuron of its window. `MaxPool2d` fires whenever any of them does.
+
+    Its output is the increase of the largest number of spikes so far. The arguments are those of `MaxPool2d`.
+    """
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Pool the sums over time."""
+        _check_maps(self, x)
+        state = self._variables(x)
+        before = state["sums"][None] if state else torch.zeros_like(widened(x[:1]))
+        sums = torch.cat([before, widened(x)]).cumsum(0)
+        state["sums"] = sums[-1]
+        return super().forward(sums).diff(dim=0).to(x.dtype)
+
+
 class AvgPool2d(nn.Module):
     """Mean over square windows: (T, B, C, H, W) to values (T, B, C, H', W').
 
@@ -117,12 +133,20 @@ class SumPool2d(nn.Module):
 
 
 class GlobalAvgPool2d(nn.Module):
-    """Mean over all pixels of a channel: (T, B, C, H, W) to values (T, B, C)."""
+    """Mean over all pixels of a channel: (T, B, C, H, W) to values (T, B, C), with `keepdim` (T, B, C, 1, 1)."""
+
+    def __init__(self, *, keepdim: bool = False) -> None:
+        super().__init__()
+        self.keepdim = keepdim
+
+    def extra_repr(self) -> str:
+        """The arguments, for `print`."""
+        return f"keepdim={self.keepdim}"
 
     def forward(self, x: Tensor) -> Tensor:
         """Pool each time step."""
         _check_maps(self, x)
-        return widened(x).mean((3, 4))
+        return widened(x).mean((3, 4), self.keepdim)
 
     def follow(self, values: bool) -> bool:
         """See `Follows`. A mean counts as values."""
@@ -224,3 +248,36 @@ class Dropout(nn.Module):
     def follow(self, values: bool) -> bool:
         """See `Follows`. Scaled spikes count as values."""
         return values or self.scaled
+
+
+class Operation(nn.Module):
+    """A method of tensors, as in `Operation("softmax", -1)`. Count axes from the end, and leave time and batch alone.
+
+    Args:
+        method: the method's name.
+        arguments: its arguments.
+
+    Raises:
+        ValueError: if tensors have no such method.
+    """
+
+    _KEEP_SPIKES = ("amax", "flatten", "movedim", "narrow", "select", "transpose", "unflatten", "unfold", "unsqueeze")
+
+    def __init__(self, method: str, *arguments: object) -> None:
+        super().__init__()
+        if not hasattr(Tensor, method):
+            raise ValueError(f"expected the name of a method of torch.Tensor, got {method!r}")
+        self.method, self.arguments = method, arguments
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Call the method."""
+        result: Tensor = getattr(x if self.method in self._KEEP_SPIKES else widened(x), self.method)(*self.arguments)
+        return result
+
+    def follow(self, values: bool) -> bool:
+        """See `Follows`. Spikes stay spikes if they are only moved or selected."""
+        return values or self.method not in self._KEEP_SPIKES
+
+    def extra_repr(self) -> str:
+        """The arguments, for `print`."""
+        return ", ".join(map(repr, (self.method, *self.arguments)))

@@ -7,14 +7,15 @@ import math
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.engines.function import run_layer, run_neuron, run_synapse
+from neuro_engine.engines.function import run_layer, run_synapse
 from neuro_engine.engines.residual import run_residual
 from neuro_engine.engines.storage import widened
 from neuro_engine.engines.untraced import untraced
-from neuro_engine.layers.base import EngineLayer, check_input
+from neuro_engine.layers.base import EngineLayer, check_input, mean_over_time
 from neuro_engine.layers.norms import BatchNorm, NormFactory, NormName, WeightNorm, make_norm
-from neuro_engine.layers.stepping import run_steps
+from neuro_engine.layers.stepping import run_lif
 from neuro_engine.neuron import LIF
+from neuro_engine.padded_synapse import conv_synapse, margins_of
 from neuro_engine.surrogate import Surrogate, triangle
 from neuro_engine.synapse import ConvSynapse, ConvTransposeSynapse, LinearSynapse, Synapse
 from neuro_engine.trace import batch_norm_passes
@@ -87,8 +88,8 @@ class SpikingLayer(EngineLayer):
         Raises:
             ValueError: if the input has the wrong shape.
         """
-        if self.neuron.learn_threshold:
-            return run_steps(self.current(x), self.spec, self.leak, self.threshold)
+        if not self._whole:
+            return run_lif(self, self._current(x), self.leak, self.threshold)
         self._check(x)
         if self.norm.on_current:
             self._count_norm(x)
@@ -98,6 +99,9 @@ class SpikingLayer(EngineLayer):
     @untraced
     def current(self, x: Tensor) -> Tensor:
         """Compute the current (T, B, ...) that the neurons receive, from the input (T, B, ...)."""
+        return self._current(x)
+
+    def _current(self, x: Tensor) -> Tensor:
         self._check(x)
         self._count_norm(x)
         return self.norm(run_synapse(x, *self.synapse_weights(), self.spec))  # type: ignore[no-any-return]
@@ -113,10 +117,10 @@ class SpikingLayer(EngineLayer):
         Returns:
             The spikes, and the current that the neurons received, both (T, B, ...).
         """
-        if self.norm.on_current or self.leak_logit is not None:
-            current = self.current(x)
+        if self.norm.on_current or self.leak_logit is not None or not self._whole:
+            current = self._current(x)
             current = current if skip is None else current + skip
-            return run_neuron(current, self.spec, self.leak), current
+            return run_lif(self, current, self.leak, self.threshold), current
         self._check(x)
         return run_residual(x, *self.synapse_weights(), skip, self.spec)
 
@@ -181,9 +185,9 @@ class SpikingConv2d(SpikingLayer):
     Args:
         in_channels: C.
         out_channels: C'.
-        kernel_size: side of the square kernel.
+        kernel_size: side of the kernel, or its rows and columns.
         stride: step of the kernel.
-        padding: zeros added at each border.
+        padding: zeros added at each border; or rows and columns of them, "same" or "valid".
         groups: groups of channels without connections between them. C groups make the convolution depthwise.
         dilation: distance between the pixels that the kernel meets.
         norm: "weight", "batch", "threshold", "affine", "none", or a function that makes the norm.
@@ -201,9 +205,9 @@ class SpikingConv2d(SpikingLayer):
         self,
         in_channels: int,
         out_channels: int,
-        kernel_size: int,
+        kernel_size: int | tuple[int, int],
         stride: int = 1,
-        padding: int = 0,
+        padding: int | tuple[int, int] | str = 0,
         *,
         groups: int = 1,
         dilation: int = 1,
@@ -213,23 +217,17 @@ class SpikingConv2d(SpikingLayer):
         analog_input: bool = False,
     ) -> None:
         _check_groups(in_channels, out_channels, groups)
+        kernel = kernel_size if isinstance(kernel_size, tuple) else (kernel_size, kernel_size)
         super().__init__(
-            (out_channels, in_channels // groups, kernel_size, kernel_size),
+            (out_channels, in_channels // groups, *kernel),
             out_channels,
-            ConvSynapse(stride, padding, groups, dilation),
+            conv_synapse(stride, margins_of(padding, kernel, stride, dilation), groups, dilation),
             (in_channels, "H", "W"),
             norm=norm,
             neuron=neuron,
             surrogate=surrogate,
             analog_input=analog_input,
         )
-
-    @untraced
-    def forward(self, x: Tensor) -> Tensor:
-        """See `SpikingLayer`."""
-        if self.synapse.dilation == 1 or self.neuron.learn_threshold:
-            return super().forward(x)
-        return run_neuron(self.current(x), self.spec, self.leak)  # no kernel runs such a layer as a whole
 
 
 class SpikingConvTranspose2d(SpikingLayer):
@@ -358,5 +356,8 @@ class Readout(EngineLayer):
             ValueError: if the input has the wrong shape.
         """
         check_input(self.name, x, self.weight.shape[1])
-        membrane = run_layer(x, self.weight, self.bias, self.spec)
-        return membrane.mean(0) if self.mean else membrane
+        if self._whole:
+            membrane = run_layer(x, self.weight, self.bias, self.spec)
+        else:
+            membrane = run_lif(self, run_synapse(x, self.weight, self.bias, self.spec), None, None)
+        return mean_over_time(membrane, self._mask) if self.mean else membrane

@@ -1,10 +1,11 @@
-"""Neurons that run step by step, for connections back in time and for learned thresholds.
+"""Neurons that run step by step: for recurrence, learned thresholds, several spikes, kept state and recordings.
 
 They use plain torch operations with the equations of `neuro_engine.neuron`, so that autograd can go back through time.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -14,23 +15,28 @@ from torch.autograd.function import once_differentiable
 
 from neuro_engine.engines.counting import counted
 from neuro_engine.engines.forward import LayerSpec, count_neuron
+from neuro_engine.engines.function import run_neuron, run_synapse
 from neuro_engine.engines.storage import widened
 from neuro_engine.engines.untraced import untraced
 from neuro_engine.geometry import Geometry
+from neuro_engine.kernels.native import Steps
+from neuro_engine.layers.base import EngineLayer, Variables, masked
 from neuro_engine.neuron import LIF, after_reset
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
+
+_RECURRENT = ".recurrent"
 
 
 class StepTrace(Trace):
     """Records one time step of a recurrent layer at its position in time.
 
     The weights stay in the core from step to step, and their gradient stays in its accumulators, so both are counted
-    once. The layer's own synapse already counts the write of the current's gradient.
+    once, at the step `first`. For NAME.recurrent, the layer's own synapse counts the write of the current's gradient.
     """
 
-    def __init__(self, trace: Trace, step: int, of_steps: int) -> None:
+    def __init__(self, trace: Trace, step: int, of_steps: int, first: int) -> None:
         super().__init__()
-        self._trace, self._step, self._of_steps = trace, step, of_steps
+        self._trace, self._step, self._of_steps, self._first = trace, step, of_steps, first
 
     def describe(self, layer: str, geometry: Geometry) -> None:
         """Store the shape of a layer's synapses. The recurrent synapse runs at each step but the first."""
@@ -38,8 +44,9 @@ class StepTrace(Trace):
 
     def record(self, layer: str, engine: Engine, count: EngineCount) -> None:
         """Add a count of what `engine` did for `layer` in this step."""
-        once = {TensorClass.WEIGHTS, TensorClass.WEIGHT_GRADIENT} if self._step > 1 else set()
-        writes = {k: replace(v, bytes=0) if k is TensorClass.GRADIENT else v for k, v in count.writes.items()}
+        once = {TensorClass.WEIGHTS, TensorClass.WEIGHT_GRADIENT} if self._step > self._first else set()
+        shared = TensorClass.GRADIENT if layer.endswith(_RECURRENT) else None
+        writes = {k: replace(v, bytes=0) if k is shared else v for k, v in count.writes.items()}
         before = (0,) * self._step
         self._trace.record(
             layer,
@@ -54,6 +61,16 @@ class StepTrace(Trace):
         )
 
 
+def at_step(spec: LayerSpec, step: int, of_steps: int, first: int = 0) -> LayerSpec:
+    """The layer at one time step. `first` is the step at which its synapse runs for the first time."""
+    return spec if spec.trace is None else replace(spec, trace=StepTrace(spec.trace, step, of_steps, first))
+
+
+def recurrent_current(before: Tensor, weight: Tensor, spec: LayerSpec) -> Tensor:
+    """The current that a layer's output of the step before (B, O) causes."""
+    return run_synapse(before[None], weight, None, replace(spec, name=spec.name + _RECURRENT))[0]
+
+
 class _Fire(torch.autograd.Function):
     """Rounds the membrane of one step and fires. The backward pass uses the surrogate gradient."""
 
@@ -63,12 +80,16 @@ class _Fire(torch.autograd.Function):
         membrane = h.to(storage).to(h.dtype)
         above = membrane - threshold
         spikes = (above >= 0).to(storage)
+        if spec.neuron.max_spikes > 1:
+            levels, most = above / spec.neuron.drop, spec.neuron.max_spikes
+            spikes = (levels.floor() + 1).clamp(0, most).to(storage)
+            above = above - levels.round().clamp(0, most - 1) * spec.neuron.drop
         ctx.save_for_backward(above)
         ctx.spec = spec
         if spec.trace is not None:
             elements = h.numel()
             fired = counted(torch.count_nonzero(spikes).view(1))
-            spec.record_when_known(Engine.FP, [fired], lambda found: count_neuron(elements, found[0], spec))
+            spec.record_when_known(Engine.FP, [fired], lambda found: _count(elements, found[0], spec))
         return spikes, membrane
 
     @staticmethod
@@ -86,53 +107,71 @@ class _Fire(torch.autograd.Function):
         return through_spikes + grad_membrane, -through_spikes, None
 
 
-class State:
-    """The state of the neurons from step to step. `neuro_engine.neuron` has the equations."""
+def _count(elements: int, fired: Steps, spec: LayerSpec) -> None:
+    count_neuron(elements, fired, spec)
+    if spec.trace is not None and spec.neuron.max_spikes > 1:  # numbers of spikes are stored as values, not as bits
+        more = TensorCount.values(elements, 0).bytes - TensorCount.bitmap(elements, 0).bytes
+        spec.trace.record(spec.name, Engine.FP, EngineCount(writes={TensorClass.SPIKES: TensorCount(bytes=more)}))
 
-    def __init__(self, neuron: LIF, leak: Tensor | None = None, threshold: Tensor | None = None) -> None:
-        self._neuron, self._leak = neuron, neuron.leak if leak is None else leak
-        self._threshold = neuron.threshold if threshold is None else threshold
-        self._drop = self._threshold if neuron.reset_by is None else neuron.reset_by
-        self._gain = neuron.gain * (1 - self._leak) if neuron.decay_input else neuron.gain
-        self._i: float | Tensor = 0.0
-        self._v: float | Tensor = 0.0
-        self._a: float | Tensor = 0.0
-        self._late: float | Tensor = 0.0  # what a reset subtracts after the leak
 
-    def step(self, current: Tensor, spec: LayerSpec) -> Tensor:
-        """Run one time step and return its spikes."""
-        neuron = self._neuron
-        self._i = current + neuron.synapse_leak * self._i
-        h = self._gain * self._i + self._leak * self._v - self._late
-        threshold = self._threshold + neuron.adaptation * self._a
-        if not isinstance(threshold, Tensor):
-            threshold = h.new_full((), threshold)
-        spikes, h = _Fire.apply(h, threshold.expand_as(h), spec)  # type: ignore[no-untyped-call]
+def fire_once(h: Tensor, threshold: float | Tensor, spec: LayerSpec) -> tuple[Tensor, Tensor]:
+    """The spikes for the membrane of one time step, and that membrane as it is stored."""
+    if not isinstance(threshold, Tensor):
+        threshold = h.new_full((), threshold)
+    return _Fire.apply(h, threshold.expand_as(h), spec)  # type: ignore[no-untyped-call, no-any-return]
+
+
+Step = Callable[[Tensor, Variables, LayerSpec], tuple[Tensor, Tensor]]
+"""Runs one time step: takes the current and the state, updates the state, and returns output and membrane."""
+
+
+def lif_step(neuron: LIF, learned_leak: Tensor | None, learned_threshold: Tensor | None) -> Step:
+    """The time step of the neurons of `neuro_engine.neuron`."""
+    leak = neuron.leak if learned_leak is None else learned_leak
+    threshold = neuron.threshold if learned_threshold is None else learned_threshold
+    drop = threshold if neuron.reset_by is None else neuron.reset_by
+    gain = neuron.gain * (1 - leak) if neuron.decay_input else neuron.gain
+
+    def step(current: Tensor, state: Variables, spec: LayerSpec) -> tuple[Tensor, Tensor]:
+        if neuron.synapse_leak:
+            current = state["i"] = current + neuron.synapse_leak * state.get("i", 0.0)
+        h = gain * current + leak * state.get("v", 0.0) - state.get("late", 0.0)
+        if spec.surrogate is None:  # the engines only count these neurons
+            h = state["v"] = run_neuron(h[None], replace(spec, neuron=LIF(reset="none")))[0]
+            return h, h
+        spikes, h = fire_once(h, threshold + neuron.adaptation * state.get("a", 0.0), spec)
         s = widened(spikes).detach() if neuron.detach_reset else widened(spikes)
-        self._a = neuron.adaptation_leak * self._a + s
-        if neuron.reset == "soft" and not neuron.reset_after_leak:
-            self._v = h - s * self._drop
+        if neuron.adaptation:
+            state["a"] = neuron.adaptation_leak * state.get("a", 0.0) + s
+        if neuron.reset_after_leak:
+            state.update(v=h, late=drop * s)
         else:
-            self._v = after_reset(h, s, neuron)
-        self._late = self._drop * s if neuron.reset_after_leak else 0.0
-        return spikes  # type: ignore[no-any-return]
+            state["v"] = h - s * drop if neuron.reset == "soft" else after_reset(h, s, neuron)
+        return spikes, h
+
+    return step
 
 
-def run_steps(current: Tensor, spec: LayerSpec, leak: Tensor | None, threshold: Tensor | None) -> Tensor:
-    """Run neurons on their current (T, B, ...), differentiably, also by their threshold.
+def run_steps(layer: EngineLayer, current: Tensor, step: Step, *, membranes: bool = False) -> Tensor:
+    """Run a layer's neurons step by step on their current (T, B, ...). Returns their output, or their membranes."""
+    state, spec = layer._variables(current), layer.spec
+    first = int(not state)  # without a state, a recurrent synapse has no input at step 0
+    frames = enumerate(masked(current, layer._mask))
+    outputs, potentials = zip(*(step(x, state, at_step(spec, t, len(current), first)) for t, x in frames), strict=True)
+    if layer._membranes is not None:
+        layer._record(torch.stack(potentials))
+    return masked(torch.stack(potentials if membranes else outputs), layer._mask)
+
+
+def run_lif(layer: EngineLayer, current: Tensor, leak: Tensor | None, threshold: Tensor | None) -> Tensor:
+    """Run a layer's neurons on their current (T, B, ...): all steps at once if they allow it.
 
     Args:
+        layer: the layer.
         current: the synaptic current.
-        spec: the layer.
         leak: a learned leak; None uses the leak of the neuron's parameters.
         threshold: a learned threshold; None uses that of the neuron's parameters.
-
-    Returns:
-        Spikes (T, B, ...).
     """
-    state = State(spec.neuron, leak, threshold)
-    steps = (
-        (frame, replace(spec, trace=None if spec.trace is None else StepTrace(spec.trace, t, len(current))))
-        for t, frame in enumerate(current)
-    )
-    return torch.stack([state.step(frame, here) for frame, here in steps])
+    if layer._stepwise:
+        return run_steps(layer, current, lif_step(layer.neuron, leak, threshold))
+    return masked(run_neuron(masked(current, layer._mask), layer.spec, leak), layer._mask)

@@ -17,6 +17,7 @@ from neuro_engine import layers
 from neuro_engine.engines.deferred import Deferred
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.layers import norms
+from neuro_engine.layers.base import Temporal
 from neuro_engine.replay.captured import Captured
 from neuro_engine.trace import Trace
 
@@ -85,6 +86,8 @@ def _replayable(module: nn.Module) -> bool:
     if module._forward_hooks or module._forward_pre_hooks or module._backward_hooks or module._backward_pre_hooks:
         return False
     if isinstance(module, layers.EngineLayer) and (module.precision.stochastic or not module.synapse.plain):
+        return False
+    if isinstance(module, Temporal) and module._watched:
         return False
     return type(module) in _REPLAYABLE or vars(type(module)).get("replayable") is True
 
