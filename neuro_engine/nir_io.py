@@ -28,9 +28,11 @@ from neuro_engine.layers import (
     Flatten,
     GlobalAvgPool2d,
     Graph,
+    Loop,
     Neurons,
     Readout,
     Residual,
+    SpikingConv1d,
     SpikingLayer,
     SpikingRecurrent,
     SumPool2d,
@@ -38,6 +40,7 @@ from neuro_engine.layers import (
 from neuro_engine.named import named, parts
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
+from neuro_engine.padded_synapse import PaddedConvSynapse
 from neuro_engine.synapse import ConvSynapse, LinearSynapse
 
 if TYPE_CHECKING:
@@ -115,7 +118,7 @@ class _Exporter:
             a, body = self.layer(f"{name}.body", layer.body, x, sources)
             s, shortcut = self.layer(f"{name}.shortcut", layer.shortcut, x, sources)
             return a + s, body + shortcut
-        if isinstance(layer, Graph):
+        if isinstance(layer, Graph) and not isinstance(layer, Loop):
             return self.graph(name, layer, x, sources)
         with named(name):
             return self.nodes_of(name, layer, x, sources)
@@ -138,11 +141,13 @@ class _Exporter:
             return y, self.add(f"{name}.neuron", neuron, self.add(name, synapse, sources))
         if isinstance(layer, Current):
             return layer(x), self.add(name, self.synapse(layer.layer, x), sources)
-        if isinstance(layer, Neurons):
+        if type(layer) is Neurons:
             return layer(x), self.add(name, self.neuron(layer, x.shape[2:]), sources)
         if isinstance(layer, GlobalAvgPool2d):
             window = np.array(x.shape[3:])
             sources = self.add(f"{name}.mean", self.nir.AvgPool2d(window, window, np.zeros(2, int)), sources)
+            if layer.keepdim:
+                return layer(x), sources
             node = self.nir.Flatten({"input": np.array((x.shape[2], 1, 1))}, 0, -1)
         elif isinstance(layer, Flatten):
             node = self.nir.Flatten({"input": np.array(x.shape[2:])}, 0, -1)
@@ -163,7 +168,15 @@ class _Exporter:
         if isinstance(layer.synapse, LinearSynapse):
             return self.nir.Affine(weight, bias)
         conv = layer.synapse
-        node = self.nir.Conv2d(tuple(x.shape[3:]), weight, conv.stride, conv.padding, conv.dilation, conv.groups, bias)
+        left, right, top, bottom = conv.margins if isinstance(conv, PaddedConvSynapse) else [conv.padding] * 4
+        same, rest = "same" if (left, top) != (right, bottom) else "", (conv.dilation, conv.groups, bias)
+        if isinstance(layer, SpikingConv1d):
+            node = self.nir.Conv1d(x.shape[3], weight[:, :, 0], conv.stride, left, *rest)
+            node.padding = same or left  # the constructor of nir 1.0.4 fails with "same"
+        else:
+            node = self.nir.Conv2d(tuple(x.shape[3:]), weight, conv.stride, same or (top, left), *rest)
+        if weight.shape[2] != weight.shape[3]:  # nir takes the kernel for square
+            node.output_type = {"output": np.array(layer(x).shape[2:])}
         node.input_type = {"input": np.array(x.shape[2:])}  # nir would set the channels of one group
         return node
 

@@ -92,6 +92,8 @@ def _by_channel(name: str, value: Any) -> NDArray[np.float64]:
     """One value for each channel of maps, or for each neuron of a vector."""
     rows = np.asarray(value, np.float64)
     rows = rows.reshape(len(rows) if rows.ndim else 1, -1)
+    if np.unique(rows).size == 1:
+        return rows[:1, 0]
     if np.any(rows != rows[:, :1]):
         raise ValueError(f"expected the same {name} at all positions of a map, got {rows.min()} to {rows.max()}")
     return rows[:, 0]

@@ -3,17 +3,31 @@
 from __future__ import annotations
 
 import copy
+import math
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 
 from neuro_engine.interop.nir_differing import Differing, differ, differing
+from neuro_engine.interop.nir_graph import check_shapes, completed, features, of_kind, returning
 from neuro_engine.interop.nir_layers import neurons, neurons_alone, readout, spiking, stateless
 from neuro_engine.interop.nir_neuron import DT, FIRING, SILENT, Population, Reset, from_node
 from neuro_engine.interop.nir_wiring import inlined, wiring
-from neuro_engine.layers import Current, Graph
+from neuro_engine.layers import (
+    Chain,
+    Concatenate,
+    Current,
+    Flatten,
+    Graph,
+    Loop,
+    Operation,
+    OverTime,
+    Readout,
+    Unflatten,
+)
 from neuro_engine.named import named
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
@@ -22,6 +36,7 @@ if TYPE_CHECKING:
     import nir
 
 _LINEAR = ("Linear", "Affine")
+_SYNAPSES = (*_LINEAR, "Conv1d", "Conv2d")
 
 
 def from_nir(
@@ -30,11 +45,12 @@ def from_nir(
     """Convert a NIR graph to a network. Its layers have `norm="none"` and the names of the synapse nodes.
 
     A linear node at the end of the graph, alone or with an integrator, becomes a `Readout`, whose output is the mean
-    over time. If a node feeds several others, the whole graph becomes one layer with the name "graph".
+    over time. If a node feeds several others, the whole graph becomes one layer with the name "graph". For several
+    inputs, call the network with `convert.join_inputs`. Several outputs come flat and behind each other (T, B, F). Both
+    are in the order of their names.
 
     Args:
-        graph: a graph of all nodes of NIR but Conv1d, also with nested graphs and with neurons whose spikes return to
-            them through a Linear or Affine.
+        graph: the graph. It may have nested graphs and loops.
         dt: duration of a time step in seconds.
         reset: what a spike does to the membrane of neurons that `to_nir` did not write: "hard", "soft", "none", or
             "subtract" for snnTorch's reset, after the leak. None follows the installed version of nir: up to 1.0.4 a
@@ -48,12 +64,7 @@ def from_nir(
     for name in importer.order:
         with named(name):
             importer.visit(name)
-    layers, sources = importer.layers, importer.sources
-    before = ["", *layers]
-    if all(fed == [source] for fed, source in zip(sources.values(), before, strict=False)):
-        network = SpikingNetwork({name: m for name, m in layers.items() if not isinstance(m, nn.Identity)})
-    else:
-        network = SpikingNetwork({"graph": Graph(layers, sources)})
+    network = importer.network()
     if analog_input:
         network.layers.follow(True)
     return network
@@ -63,21 +74,59 @@ class _Importer:
     """Builds the layers node by node, and stores which layers feed each of them."""
 
     def __init__(self, graph: Any, dt: float, reset: Reset | None) -> None:
-        nodes, edges = inlined(graph.nodes, graph.edges)
+        nodes, edges = completed(*inlined(graph.nodes, graph.edges))
         self.nodes, self.dt, self.reset = {name: _with_arrays(node) for name, node in nodes.items()}, dt, reset
         self.recurrent = {neurons: synapse for synapse, neurons in self._loops(edges)}
         back = set(self.recurrent.values())
-        self.order, self.before, self.after = wiring(
-            {name: node for name, node in nodes.items() if name not in back},
-            [edge for edge in edges if not back.intersection(edge)],
-        )
+        nodes = {name: node for name, node in nodes.items() if name not in back}
+        edges = [edge for edge in edges if not back.intersection(edge)]
+        self.late = returning(nodes, edges)
+        order, self.before, self.after = wiring(nodes, [edge for edge in edges if edge not in self.late])
+        for source, target in self.late:
+            self.before[target].append(source)
+            self.after[source].append(target)
+        self.inputs, self.outputs = of_kind(nodes, "Input"), of_kind(nodes, "Output")
+        if not (self.inputs and self.outputs):
+            raise ValueError(f"{next(iter(nodes), 'graph')}: expected an Input and an Output, got only {list(nodes)}")
+        self.order = [name for name in order if name not in self.outputs] + self.outputs
         self.layers: dict[str, nn.Module] = {}
         self.sources: dict[str, list[str]] = {}
         self._layer_of: dict[str, str] = {}
-        for end in ("Input", "Output"):
-            found = [name for name in self.order if self.kind(name) == end]
-            if len(found) != 1:
-                raise ValueError(f"expected one {end} node, got {found} among the nodes {list(self.nodes)}")
+
+    def network(self) -> SpikingNetwork:
+        """The network, after all nodes were visited."""
+        if len(self.outputs) > 1:
+            self.layers[":outputs"], self.sources[":outputs"] = Concatenate(), self.outputs
+        layers, sources = self.layers, {key: [self._layer_of[s] for s in fed] for key, fed in self.sources.items()}
+        if self.late:
+            shapes = {self._layer_of[source]: features(self.nodes[source]) for source, _ in self.late}
+            readouts = [layer for layer in layers.values() if isinstance(layer, Readout)]
+            for layer in readouts:
+                layer.mean = False
+            network = SpikingNetwork(
+                {"graph": Loop(layers, sources, shapes), **({"mean": OverTime()} if readouts else {})}
+            )
+        elif all(fed == [source] for fed, source in zip(sources.values(), ["", *layers], strict=False)):
+            network = SpikingNetwork({name: m for name, m in layers.items() if not isinstance(m, nn.Identity)})
+        else:
+            network = SpikingNetwork({"graph": Graph(layers, sources)})
+        sizes = [self.shape(name) for name in self.inputs]
+        check_shapes(network, layers, sizes[0] if len(sizes) == 1 else [sum(map(math.prod, sizes))])
+        return network
+
+    def shape(self, name: str) -> tuple[int, ...]:
+        """The shape of an input. The weights of a linear node after it count more than what the node says."""
+        linear = [self.nodes[after] for after in self.after[name] if self.kind(after) in _LINEAR]
+        return linear[0].weight.shape[-1:] if linear else features(self.nodes[name])
+
+    def input(self, name: str) -> None:
+        """Add the layer that takes one of several inputs from the network's input."""
+        self._layer_of[name] = self._layer_of[""] = ""
+        if len(self.inputs) > 1:
+            *sizes, size = (math.prod(self.shape(other)) for other in self.inputs[: self.inputs.index(name) + 1])
+            self.before[name].append("")
+            part = Operation("narrow", -1, sum(sizes), size)
+            self.put(name, Chain({"part": part, "shape": Unflatten(self.shape(name))}), name)
 
     def kind(self, name: str) -> str:
         return type(self.nodes[name]).__name__
@@ -86,12 +135,12 @@ class _Importer:
         """Add the layer of a node. Its sources must have been visited before."""
         node, kind = self.nodes[name], self.kind(name)
         if kind == "Input":
-            self._layer_of[name] = ""
+            self.input(name)
         elif kind == "Output":
-            self.put(name, nn.Identity(), name)
+            self.put(name, Flatten() if len(self.outputs) > 1 else nn.Identity(), name)
         elif kind in (*FIRING, *SILENT):
             self.neurons(name)
-        elif kind in (*_LINEAR, "Conv2d"):
+        elif kind in _SYNAPSES:
             if kind in _LINEAR and self.ends(name):
                 self.put(name, readout(node, Population(LIF(leak=0.0, reset="none"))), name)
             elif not self.feeds_neurons(name):
@@ -105,7 +154,7 @@ class _Importer:
         if key in self.layers:
             raise ValueError(f"two nodes are named {key!r} after dots are replaced by _: rename one of them")
         self.layers[key], self._layer_of[node] = layer, key
-        self.sources[key] = [self._layer_of[source] for source in self.before[name]]
+        self.sources[key] = self.before[name]
         if not self.sources[key]:
             raise ValueError("expected a node with an input, got one that no other node feeds")
 
@@ -115,18 +164,26 @@ class _Importer:
         return len(after) == 1 and self.kind(after[0]) in (*FIRING, *SILENT) and self.before[after[0]] == [name]
 
     def ends(self, name: str) -> bool:
-        return [self.kind(after) for after in self.after[name]] == ["Output"]
+        """Whether a node's output is all that the graph returns, or is added only to those of its like."""
+        if len(self.outputs) > 1 or self.after[name] != self.outputs:
+            return False
+        others = self.before[self.outputs[0]]
+        return others == [name] or all(self._reads_out(s) and self.after[s] == self.outputs for s in others)
+
+    def _reads_out(self, name: str) -> bool:
+        """Whether a node is linear, or equal integrators after a linear node."""
+        if self.kind(name) not in SILENT or differ(self.nodes[name]):
+            return self.kind(name) in _LINEAR
+        return all(self.kind(source) in _LINEAR and self.feeds_neurons(source) for source in self.before[name])
 
     def neurons(self, name: str) -> None:
         """Add neurons, together with the synapse before them if nothing else takes its output."""
         node, before, fires = self.nodes[name], self.before[name], self.kind(name) in FIRING
         found: Population | Differing = (differing if differ(node) else from_node)(node, self.dt, self.reset)
         back = self.nodes.get(self.recurrent.get(name, ""))
-        synapse = before[0] if len(before) == 1 and self.kind(before[0]) in (*_LINEAR, "Conv2d") else ""
+        synapse = before[0] if len(before) == 1 and self.kind(before[0]) in _SYNAPSES else ""
         if not synapse or not self.feeds_neurons(synapse):
-            if back is not None:
-                raise ValueError(f"expected one Linear or Affine before recurrent neurons, got {before}")
-            self.put(name, neurons_alone(found, fires=fires), name)
+            self.put(name, neurons_alone(found, np.asarray(node.r), fires=fires), name)
             return
         with named(synapse):
             part, linear = self.nodes[synapse], self.kind(synapse) in _LINEAR
@@ -137,24 +194,29 @@ class _Importer:
             else:
                 self.put(synapse, Current(spiking(part, found)), synapse)
         if not fires and name not in self._layer_of:
-            self.put(name, neurons(found, fires=False), name)
+            self.put(name, neurons(found, part.weight[0], fires=False), name)
 
     def _loops(self, edges: Sequence[tuple[str, str]]) -> Iterator[tuple[str, str]]:
-        """The synapses that only lead from neurons back to them, and these neurons."""
+        """The synapses that only lead from neurons back to them, and these neurons, if they make one layer."""
         for name in self.nodes:
             sources, targets = [s for s, t in edges if t == name], [t for s, t in edges if s == name]
             alone = self.kind(name) in _LINEAR and len(sources) == 1 and sources == targets
             if alone and sources[0] in self.nodes and self.kind(sources[0]) in FIRING:
-                yield name, sources[0]
+                fed = [s for s, t in edges if t == sources[0] and s != name and s in self.nodes]
+                if len(fed) == 1 and self.kind(fed[0]) in _LINEAR and [t for s, t in edges if s == fed[0]] == sources:
+                    yield name, sources[0]
 
 
 def _with_arrays(node: Any) -> Any:
-    """A copy of the node with arrays instead of torch tensors, which several libraries write."""
+    """A copy of the node with arrays instead of torch tensors, which several libraries write, and real weights."""
     arrays = {
         field: (value.float() if value.dtype == torch.bfloat16 else value).detach().cpu().numpy()
         for field, value in vars(node).items()
         if isinstance(value, Tensor)
     }
+    weight = arrays.get("weight", getattr(node, "weight", None))
+    if weight is not None and weight.dtype.kind != "f":
+        arrays["weight"] = weight.astype(np.float32)
     if not arrays:
         return node
     changed = copy.copy(node)

@@ -16,13 +16,14 @@ from neuro_engine.layers import (
     Delay,
     Flatten,
     Neurons,
+    Operation,
     Readout,
     Scale,
+    SpikingConv1d,
     SpikingConv2d,
     SpikingLinear,
     SpikingRecurrent,
     SumPool2d,
-    Unflatten,
 )
 from neuro_engine.neuron import LIF
 
@@ -39,8 +40,12 @@ def readout(node: Any, found: Population | Differing) -> Readout:
 def _scaled(node: Any, found: Population | Differing, gain: float = 1.0) -> tuple[Any, Any]:
     """The weights and the bias of a synapse, times the gain of its neurons."""
     weight, bias = node.weight, _bias(node)
+    if np.shape(bias) != weight.shape[:1]:
+        raise ValueError(f"expected a bias for each of {len(weight)} outputs, got the shape {np.shape(bias)}")
     if isinstance(found, Population):
         return (weight, bias) if gain == 1.0 else (weight * gain, bias * gain)
+    if len(found.factor) not in (1, len(weight)):
+        raise ValueError(f"expected {len(weight)} neurons after this node, got {len(found.factor)}")
     factor = found.factor.astype(weight.dtype)
     return weight * _by_row(factor, weight), (bias * factor + found.shift).astype(weight.dtype)
 
@@ -58,7 +63,7 @@ def stateless(node: Any, dt: float) -> nn.Module:
     if kind == "Flatten" and node.start_dim in (0, 1) and node.end_dim == -1:  # 1 if the shape has a batch axis
         return Flatten()
     if kind == "Flatten":
-        return Unflatten([int(side) for side in node.output_type["output"]])
+        return Operation("flatten", *(int(axis) + 2 * int(axis >= 0) for axis in (node.start_dim, node.end_dim)))
     if kind == "Scale":
         return Scale(torch.tensor(node.scale, dtype=torch.get_default_dtype()))
     if kind == "Threshold":
@@ -72,26 +77,28 @@ def _comparison(threshold: Any) -> nn.Module:
     """Neurons without memory, which fire at a threshold."""
     if np.unique(threshold).size == 1:
         return Neurons(LIF(leak=0.0, threshold=float(threshold.flat[0]), reset="none"))
+    if np.any(threshold <= 0):
+        raise ValueError(f"expected thresholds that are equal or all above 0, got {threshold}")
     scale = Scale(torch.tensor(1.0 / threshold, dtype=torch.get_default_dtype()))
     return Chain({"scale": scale, "neurons": Neurons(LIF(leak=0.0, reset="none"))})
 
 
-def neurons(found: Population | Differing, *, fires: bool) -> Neurons:
-    """The layer for neurons after a synapse that already has their factors."""
+def neurons(found: Population | Differing, like: Any, *, fires: bool) -> Neurons:
+    """The layer for neurons after a synapse that already has their factors. `like` has their axes."""
     layer = Neurons(found.neuron, found.surrogate if isinstance(found, Population) else None, fires=fires)
     if isinstance(found, Differing) and found.leak is not None:
-        layer.leak_logit = _logit(found.leak, torch.get_default_dtype())
+        layer.leak_logit = _logit(_by_row(found.leak, like), torch.get_default_dtype())
     return layer
 
 
-def neurons_alone(found: Population | Differing, *, fires: bool) -> nn.Module:
-    """The layer for neurons that do not directly follow a synapse."""
+def neurons_alone(found: Population | Differing, like: Any, *, fires: bool) -> nn.Module:
+    """The layer for neurons that do not directly follow a synapse. `like` has their axes."""
     if isinstance(found, Population):
-        return neurons(found, fires=fires)
+        return neurons(found, like, fires=fires)
     if np.any(found.shift):
         raise ValueError("expected v_leak to be 0 for neurons that do not directly follow a synapse")
-    scale = Scale(torch.tensor(found.factor, dtype=torch.get_default_dtype()))
-    return Chain({"scale": scale, "neurons": neurons(found, fires=fires)})
+    scale = Scale(torch.tensor(_by_row(found.factor, like), dtype=torch.get_default_dtype()))
+    return Chain({"scale": scale, "neurons": neurons(found, like, fires=fires)})
 
 
 def _logit(leak: Any, dtype: torch.dtype) -> nn.Parameter:
@@ -111,14 +118,13 @@ def spiking(node: Any, found: Population | Differing, back: Any = None) -> Spiki
     if isinstance(found, Population):
         options |= {"surrogate": found.surrogate, "analog_input": found.analog_input}
     layer: SpikingLinear | SpikingConv2d
-    if type(node).__name__ == "Conv2d":
-        if back is not None:
-            raise ValueError("expected a Linear or Affine before recurrent neurons, got a Conv2d")
+    if type(node).__name__ in ("Conv1d", "Conv2d"):
         layer = _convolution(node, options)
     else:
         outputs, inputs = _sizes(node, 2)
         layer = (SpikingLinear if back is None else SpikingRecurrent)(inputs, outputs, **options)
     weight, bias = _scaled(node, found)
+    weight = weight.reshape(layer.weight.shape)
     if isinstance(found, Differing) and found.leak is not None:
         layer.leak_logit = _logit(_by_row(found.leak, weight[0]), torch.tensor(weight).dtype)
     _fill(layer, weight, bias)
@@ -131,10 +137,16 @@ def spiking(node: Any, found: Population | Differing, back: Any = None) -> Spiki
 
 
 def _convolution(node: Any, options: dict[str, Any]) -> SpikingConv2d:
-    outputs, inputs, side, _ = _sizes(node, 4)
-    stride, dilation, groups = _one(node, "stride"), _one(node, "dilation"), int(node.groups)
-    padding = _padding(node, dilation)
-    return SpikingConv2d(inputs * groups, outputs, side, stride, padding, groups=groups, dilation=dilation, **options)
+    outputs, inputs, *kernel = _sizes(node, 3 if type(node).__name__ == "Conv1d" else 4)
+    stride, groups = _one(node, "stride"), int(node.groups)
+    options = {"groups": groups, "dilation": _one(node, "dilation"), **options}
+    padding: Any = node.padding.decode() if isinstance(node.padding, bytes) else node.padding
+    named = isinstance(padding, str)
+    if len(kernel) == 1:
+        padding = padding if named else _one(node, "padding")
+        return SpikingConv1d(inputs * groups, outputs, kernel[0], stride, padding, **options)
+    padding = padding if named else tuple(map(int, np.broadcast_to(padding, 2)))
+    return SpikingConv2d(inputs * groups, outputs, (kernel[0], kernel[1]), stride, padding, **options)
 
 
 def _sizes(node: Any, axes: int) -> tuple[int, ...]:
@@ -150,18 +162,6 @@ def _one(node: Any, field: str) -> int:
     if values.size != 1:
         raise ValueError(f"expected the same {field} for both axes, got {getattr(node, field)}")
     return int(values[0])
-
-
-def _padding(node: Any, dilation: int) -> int:
-    said = node.padding.decode() if isinstance(node.padding, bytes) else node.padding
-    if not isinstance(said, str):
-        return _one(node, "padding")
-    if said == "valid":
-        return 0
-    rows, columns = node.weight.shape[2:]
-    if rows != columns or rows % 2 == 0 or _one(node, "stride") != 1:
-        raise ValueError("padding 'same' needs a square kernel of odd size and a stride of 1")
-    return int(dilation * (rows // 2))
 
 
 def _bias(node: Any) -> Any:

@@ -52,6 +52,8 @@ def _constants(neuron: LIF, dt: float, fires: bool) -> tuple[str, dict[str, floa
     """The type of the NIR node for a neuron, and the node's constants."""
     if neuron.adaptation:
         raise ValueError("NIR has no neuron with adaptation: set adaptation to 0")
+    if neuron.max_spikes > 1:
+        raise ValueError("NIR has no neuron with several spikes in a step: set max_spikes to 1")
     fired = {"v_threshold": neuron.threshold} if fires else {}
     if not neuron.synapse_leak and neuron.leak == 1.0:
         return ("IF" if fires else "I"), {"r": neuron.gain / dt, **fired}

@@ -46,11 +46,17 @@ def inlined(nodes: Mapping[str, Any], edges: Iterable[tuple[str, str]]) -> tuple
     """The nodes and edges of a graph, with those of nested graphs in their place. Their names are GRAPH.NODE."""
     flat: dict[str, Any] = {}
     links: Edges = []
+    edges = list(edges)
+    if odd := [edge for edge in edges if isinstance(edge, str) or len(edge) != 2]:
+        raise ValueError(f"expected edges that are pairs of names, got {odd[0]!r}")
     for name, node in nodes.items():
         if not hasattr(node, "nodes"):
             flat[name] = node
             continue
-        inner, between = inlined(node.nodes, node.edges)
+        try:
+            inner, between = inlined(node.nodes, node.edges)
+        except ValueError as error:
+            raise ValueError(f"{name}: {error}") from None
         flat |= {f"{name}.{key}": part for key, part in inner.items()}
         links += [(f"{name}.{source}", f"{name}.{target}") for source, target in between]
     links += [(_end(source, "Output", nodes, flat), _end(target, "Input", nodes, flat)) for source, target in edges]
@@ -70,8 +76,9 @@ def _end(name: str, port: str, nodes: Mapping[str, Any], flat: Mapping[str, Any]
     if name in flat:
         return name
     if name in nodes:
-        return next(
-            (key for key, node in flat.items() if key.startswith(f"{name}.") and type(node).__name__ == port), name
-        )
+        ports = [f"{name}.{key}" for key, node in nodes[name].nodes.items() if type(node).__name__ == port]
+        if len(ports) != 1:
+            raise ValueError(f"{name}: expected one {port} in a graph at the end of an edge, got {ports}")
+        return ports[0]
     owner = name.rpartition(".")[0]
     return owner if owner in flat else name

@@ -227,9 +227,7 @@ def test_differing_leaks_do_not_learn() -> None:
             lambda: chain(affine(3, 4), nir.CubaLIF(array(1, 2, 1, 1), np.ones(4), *[np.ones(4)] * 3)),
             "^cubalif: expected the same tau_syn for all neurons",
         ),
-        (lambda: connected({"a": affine(3, 3)}, ("input", "a"), ("a", "a"), ("a", "output")), "got the loop"),
-        (lambda: nir.NIRGraph({"a": affine(3, 3)}, []), "expected one Input node, got"),
-        (lambda: chain(nir.Conv1d(8, weights(2, 1, 3), 1, 0, 1, 1, weights(2))), "^conv1d: there is no layer"),
+        (lambda: nir.NIRGraph({"a": affine(3, 3)}, [("a", "a")]), "^a: expected an Input and an Output"),
     ],
 )
 def test_graphs_without_an_equal_are_refused_by_node(graph, message: str) -> None:

@@ -428,14 +428,6 @@ def test_graphs_that_a_network_cannot_be_are_refused(graph, message: str) -> Non
         from_nir(graph())
 
 
-def test_loops_of_several_neurons_are_refused() -> None:
-    graph = graph_of(lif_node(), nir.Linear(np.ones((2, 2))), lif_node())
-    graph.nodes["back"] = nir.Linear(np.ones((2, 2)))
-    graph.edges += [("lif_1", "back"), ("back", "lif")]
-    with pytest.raises(ValueError, match="recurrent connections are not supported, got the loop"):
-        from_nir(graph)
-
-
 def test_metadata_that_disagree_with_the_constants_are_refused() -> None:
     graph = to_nir(linear(), (4,))
     with pytest.raises(ValueError, match=r"a_neuron: the node's constants do not match its metadata .* dt"):
