@@ -1,4 +1,4 @@
-"""Convert networks of snnTorch and SpikingJelly to `SpikingNetwork`.
+"""Convert networks of snnTorch and SpikingJelly, and ordinary ones with ReLUs, to `SpikingNetwork`.
 
 Modules are recognised by their class names, so neither library is imported. One synapse becomes one layer, together
 with the batch norm, the pool and the neurons that follow it. The layer has the synapse's name.
@@ -7,28 +7,25 @@ with the batch norm, the pool and the neurons that follow it. The layer has the 
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Iterator
+from typing import Any
 
+import torch
 from torch import Tensor, nn
 
+from neuro_engine.interop.ann import from_ann
 from neuro_engine.interop.convert_layers import (
-    NORMS,
-    POOLS,
-    SYNAPSES,
-    Pending,
     PooledCurrent,
-    batch_norm,
-    readout,
-    spiking_layer,
-    stateless,
 )
-from neuro_engine.interop.convert_neurons import Neurons, snntorch_neurons, spikingjelly_neurons
-from neuro_engine.interop.traced import convert_traced
+from neuro_engine.interop.convert_neurons import snntorch_neurons, spikingjelly_neurons
+from neuro_engine.interop.traced import NeuronsOf, build, record
+from neuro_engine.interop.values import Node, Time, Value
 from neuro_engine.named import named, parts
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.surrogate import Surrogate
 
-__all__ = ["PooledCurrent", "from_snntorch", "from_spikingjelly"]
+__all__ = ["PooledCurrent", "from_ann", "from_snntorch", "from_spikingjelly", "join_inputs"]
 
 _CONTAINERS = ("Sequential", "SeqToANNContainer", "MultiStepContainer")
 
@@ -36,16 +33,19 @@ _CONTAINERS = ("Sequential", "SeqToANNContainer", "MultiStepContainer")
 def from_snntorch(
     module: nn.Module,
     *,
-    example: Tensor | None = None,
+    example: Tensor | tuple[Tensor, ...] | None = None,
+    output: Callable[[Any], Any] | None = None,
     surrogate: Surrogate | None = None,
     analog_input: bool = False,
 ) -> SpikingNetwork:
-    """Convert a network of snnTorch 1.0 whose neurons are Leaky or Synaptic.
+    """Convert a network of snnTorch 1.0.
 
     Args:
         module: the network. It is not changed. An `nn.Sequential` has the layers of one time step.
         example: a batch as the network takes it. Only a network with a forward method of its own needs it: the method
-            runs once, to see how the layers are connected. The values do not matter.
+            runs once, to see how the layers are connected. The values do not matter. For several inputs give a tuple,
+            and call the converted network with `join_inputs`.
+        output: a function that chooses or computes the output from what the forward method returns. It needs `example`.
         surrogate: surrogate gradient to use instead of the neurons' own.
         analog_input: True if the input holds analog values, not spikes.
 
@@ -58,73 +58,72 @@ def from_snntorch(
     Raises:
         ValueError: if a layer or an operation cannot be converted; the message names it and the reason.
     """
-    return _convert(module, lambda m: snntorch_neurons(m, surrogate), example, analog_input)
+    return _convert(module, lambda m: snntorch_neurons(m, surrogate), example, output, analog_input)
 
 
 def from_spikingjelly(
     module: nn.Module,
     *,
-    example: Tensor | None = None,
+    example: Tensor | tuple[Tensor, ...] | None = None,
+    output: Callable[[Any], Any] | None = None,
     surrogate: Surrogate | None = None,
     analog_input: bool = False,
 ) -> SpikingNetwork:
     """Convert a network of SpikingJelly's `activation_based`, in either step mode.
 
-    The neurons may be IFNode, LIFNode and ParametricLIFNode. Arguments, result and errors are as in `from_snntorch`.
+    Arguments, result and errors are as in `from_snntorch`.
     """
-    return _convert(module, lambda m: spikingjelly_neurons(m, surrogate), example, analog_input)
+    return _convert(module, lambda m: spikingjelly_neurons(m, surrogate), example, output, analog_input)
+
+
+def join_inputs(*inputs: Tensor) -> Tensor:
+    """The one input (T, B, F) of a converted network whose forward method took several, from those (T, B, ...).
+
+    Raises:
+        ValueError: if the inputs differ in T or B.
+    """
+    if len({x.shape[:2] for x in inputs}) != 1:
+        raise ValueError(
+            f"expected inputs (T, B, ...) with the same T and B, got {[tuple(x.shape) for x in inputs]}: repeat a "
+            f"picture with encoding.direct"
+        )
+    return torch.cat([x.reshape(*x.shape[:2], -1) for x in inputs], 2)
 
 
 def _convert(
     module: nn.Module,
-    neurons_of: Callable[[nn.Module], Neurons | None],
-    example: Tensor | None,
+    neurons_of: NeuronsOf,
+    example: Tensor | tuple[Tensor, ...] | None,
+    output: Callable[[Any], Any] | None,
     analog_input: bool,
 ) -> SpikingNetwork:
-    if example is None:
-        network = SpikingNetwork(_sequential(module, neurons_of)).train(module.training)
-    else:
-        network = convert_traced(module, neurons_of, example)
+    if example is None and output is not None:
+        raise ValueError("output= needs example=, a batch as the network takes it")
+    cached = functools.cache(neurons_of)
+    nodes, last, steps = _sequential(module, cached) if example is None else record(module, cached, example, output)
+    network = build(nodes, cached, last, steps).train(module.training)
     if analog_input:
         network.layers.follow(True)
     return network
 
 
-def _sequential(module: nn.Module, neurons_of: Callable[[nn.Module], Neurons | None]) -> dict[str, nn.Module]:
-    """The layers of an `nn.Sequential`."""
-    layers: dict[str, nn.Module] = {}
-    pending: Pending | None = None
+def _sequential(module: nn.Module, neurons_of: NeuronsOf) -> tuple[dict[str, Node], Value, int]:
+    """What `record` would find for an `nn.Sequential`."""
+    nodes: dict[str, Node] = {}
     seen: dict[nn.Module, str] = {}
+    last, time = "", Time.WHOLE
     for name, part in _parts(module):
         with named(name):
-            kind, neurons = type(part).__name__, neurons_of(part)
-            if part in seen and (neurons is not None or any(True for _ in part.parameters())):
+            kind = type(part).__name__
+            if (neurons_of(part) is not None or kind == "SynapseFilter") and seen.setdefault(part, name) != name:
                 raise ValueError(f"this module was already used as {seen[part]}: use a copy (copy.deepcopy) here")
-            seen.setdefault(part, name)
-            if neurons is not None:
-                if pending is None:
-                    raise ValueError(f"expected one of {SYNAPSES} before the neurons, got none")
-                _put(layers, pending.name, spiking_layer(pending, neurons))
-                pending = None
-            elif pending is None and kind in SYNAPSES:
-                pending = Pending(name, part)
-            elif pending is None:
-                _put(layers, name, stateless(part))
-            elif kind in NORMS and pending.plain:
-                pending.norm = batch_norm(part)
-            elif kind in POOLS and pending.pool is None:
-                pending.pool = stateless(part)
-            else:
-                raise ValueError(f"expected neurons after {pending.name}, got {part}")
-    if pending is not None:
-        _put(layers, pending.name, readout(pending))
-    return layers
-
-
-def _put(layers: dict[str, nn.Module], name: str, layer: nn.Module) -> None:
-    if name in layers:
-        raise ValueError(f"two layers are named {name!r} after dots are replaced by _: rename one of them")
-    layers[name] = layer
+            if getattr(part, "decode", None):
+                raise ValueError("neurons that decode need example=, a batch as the network takes it")
+            if name in nodes:
+                raise ValueError(f"two layers are named {name!r} after dots are replaced by _: rename one of them")
+        nodes[name] = Node(part, (last,))
+        last, time = name, Time.MEAN if kind == "Linear" else Time.WHOLE
+    return nodes, Value(last, time, 1), 1
 
 
 def _parts(module: nn.Module, name: str = "") -> Iterator[tuple[str, nn.Module]]:

@@ -47,7 +47,7 @@ _DERIVATIVES: dict[str, Callable[[Tensor, float], Tensor]] = {
     "atan": _atan,
     "fast_sigmoid": _fast_sigmoid,
     "erf": _erf,
-    "straight_through": lambda x, scale: torch.full_like(x, scale),
+    "straight_through": torch.full_like,
 }
 
 

@@ -1,39 +1,93 @@
-"""Converts the kinds of networks that snnTorch's and SpikingJelly's tutorials contain, and compares the outputs.
+"""Converts networks of snnTorch, SpikingJelly and NIR, and compares outputs and gradients.
 
-python -m benchmarks.interoperability --json benchmarks/results/interoperability.json
+Each row's `source` says whether the network is the real one or was rebuilt. All weights are random. NIR's tests are in
+the source archive of the installed version; without `--nir-source` their targets are not measured.
+
+pip download --no-deps --no-binary nir nir==1.0.4 && tar xf nir-1.0.4.tar.gz
+python -m benchmarks.interoperability --nir-source nir-1.0.4 --json benchmarks/results/interoperability.json
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from pathlib import Path
+from statistics import fmean
 from typing import Any
 
 from benchmarks import common
-from benchmarks.interoperability import snntorch_networks, spikingjelly_networks
-from benchmarks.interoperability.kind import Kind, largest_difference
-from neuro_engine.convert import from_snntorch, from_spikingjelly
+from benchmarks.interoperability import gradients, nir_graphs, snntorch_networks, spikingjelly_networks
+from benchmarks.interoperability.kind import Kind, compared
+from benchmarks.interoperability.snntorch_tutorials import TUTORIALS
+from benchmarks.interoperability.spikingjelly_examples import EXAMPLES, MODELS
 
 _LIMIT = 1e-5
+Row = dict[str, Any]
 
 
 def main() -> None:
-    """Convert all kinds."""
-    options = common.arguments(__doc__)
-    kinds = (*snntorch_networks.KINDS, *spikingjelly_networks.KINDS)
-    rows = [_row(kind) for kind in kinds]
-    equal = [row["difference"] is not None and row["difference"] <= _LIMIT for row in rows]
-    own = [same for kind, same in zip(kinds, equal, strict=True) if kind.own]
-    share = sum(own) / len(own)
-    musts = [common.must("share of the kinds of tutorials that convert with equal outputs", share, ">=", 0.9)]
-    common.finish("interoperability", options, [0], rows, musts, packages=("snntorch", "spikingjelly"))
+    """Convert all networks."""
+    parser = common.parser(__doc__)
+    parser.add_argument("--nir-source", type=Path, help="unpacked source archive of nir; its tests are run")
+    options = parser.parse_args()
+    if options.nir_source and not (options.nir_source / "tests/test_ir.py").is_file():
+        parser.error(f"expected the source archive of nir, with tests/test_ir.py, in {options.nir_source}")
+    most = 3 if options.quick else None
+    counted = _rows("snnTorch's tutorials, rebuilt", TUTORIALS) + _rows(
+        "SpikingJelly's examples, real", EXAMPLES[:most]
+    )
+    others = _rows("SpikingJelly's other models, real", MODELS[:most])
+    others += _rows("written here", (*snntorch_networks.KINDS, *spikingjelly_networks.KINDS))
+    paper = list(nir_graphs.paper_rows())
+    graphs = list(nir_graphs.rows_of_tests(options.nir_source)) if options.nir_source else []
+    layers: list[Row] = [
+        {"layer": n, "precision": p, **gradients.errors(n, p)} for n in gradients.CASES for p in gradients.LIMITS
+    ]
+    musts = [
+        common.must("share of tutorials (rebuilt) and examples (real) with equal outputs", _equal(counted), ">=", 0.9),
+        common.must("share of the NIR paper's networks (rebuilt) with equal spikes", _equal(paper), ">=", 1.0),
+        *_nir_musts(graphs and paper + graphs),
+    ]
+    for precision, limit in gradients.LIMITS.items():
+        worst = max(row["gradient_error"] for row in layers if row["precision"] == precision)
+        musts.append(common.must(f"largest relative error of a gradient in {precision}", worst, "<=", limit))
+    analog = gradients.errors("SpikingSelfAttention", "fp16", analog=True)["gradient_error"]
+    musts.append(
+        common.must(
+            "the same through all layers of attention, with analog input", analog, "<=", gradients.LIMITS["fp16"]
+        )
+    )
+    rows = counted + others + paper + graphs + layers
+    common.finish("interoperability", options, [0], rows, musts, packages=("nir", "snntorch", "spikingjelly"))
 
 
-def _row(kind: Kind) -> dict[str, Any]:
-    refused, difference = "", None
-    try:
-        difference = largest_difference(kind, from_snntorch if kind.library == "snnTorch" else from_spikingjelly)
-    except ValueError as error:
-        refused = str(error).partition("\n")[0]
-    return {"library": kind.library, "network": kind.name, "difference": difference, "refused": refused}
+def _rows(source: str, kinds: Sequence[Kind]) -> list[Row]:
+    rows = []
+    for kind in kinds:
+        try:
+            found: Row = compared(kind)
+        except (AttributeError, ValueError) as error:  # lava_mnist cannot be built without Lava
+            found = {"difference": None, "refused": str(error).partition("\n")[0]}
+        rows.append({"source": source, "library": kind.library, "network": kind.name, **found})
+    return rows
+
+
+def _share(flags: Sequence[bool]) -> float | None:
+    return fmean(flags) if flags else None
+
+
+def _equal(rows: Sequence[Row]) -> float | None:
+    return _share([row["difference"] is not None and row["difference"] <= _LIMIT for row in rows])
+
+
+def _nir_musts(rows: Sequence[Row]) -> list[Row]:
+    """Many of NIR's tests only store a graph: its shapes do not fit, or it has no input. It is not `well_formed`."""
+    read, named = _share([not row["refused"] for row in rows]), _share([r["by_node"] for r in rows if r["refused"]])
+    equal = _equal([row for row in rows if row["well_formed"]])
+    return [
+        common.must("share of all NIR graphs that are read, ill-formed ones included", read, ">=", 0.8),
+        common.must("share of the well-formed NIR graphs that are read with equal outputs", equal, ">=", 0.8),
+        common.must("share of the refusals of NIR graphs that name the node", named, ">=", 1.0),
+    ]
 
 
 if __name__ == "__main__":

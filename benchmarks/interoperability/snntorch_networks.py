@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import snntorch as snn
@@ -181,12 +182,19 @@ class Lstm(nn.Module):
 
     def __init__(self) -> None:
         super().__init__()
-        self.lstm, self.fc = snn.SLSTM(30, 20, init_hidden=True), nn.Linear(20, 10)
+        self.lstm, self.fc = snn.SLSTM(30, 30, threshold=0.1, init_hidden=True), nn.Linear(30, 10)
         self.lif = snn.Leaky(beta=0.9, init_hidden=True)
 
     def forward(self, x: Tensor) -> Tensor:
         """Run one step."""
         return self.lif(self.fc(self.lstm(x)))  # type: ignore[no-any-return]
+
+
+def _chain(name: str, shape: tuple[int, ...], before: Callable[[], Any], neurons: Any = snn.Leaky, **more: Any) -> Kind:
+    def build() -> nn.Module:
+        return nn.Sequential(*before(), neurons(beta=0.8, threshold=0.4, init_hidden=True, **more))
+
+    return Kind("snnTorch", name, build, shape, "step")
 
 
 KINDS = (
@@ -204,5 +212,15 @@ KINDS = (
     Kind("snnTorch", "recurrent layer", Recurrent, (30,), "sequence"),
     Kind("snnTorch", "alpha neurons", Alpha, (30,), "step"),
     Kind("snnTorch", "spiking LSTM", Lstm, (30,), "step"),
+    _chain("Lapicque", (30,), lambda: [nn.Linear(30, 10)], snn.Lapicque),
+    _chain("feedback to itself", (30,), lambda: [nn.Linear(30, 10)], snn.RLeaky, all_to_all=False, V=0.3),
+    _chain(
+        "convolutional feedback", (2, 6, 6), lambda: [nn.Conv2d(2, 4, 3)], snn.RLeaky, conv2d_channels=4, kernel_size=3
+    ),
+    _chain(
+        "Conv1d", (2, 16), lambda: [nn.Conv1d(2, 4, 5, 2, 1), nn.BatchNorm1d(4), nn.MaxPool1d(2), nn.AvgPool1d(2, 1)]
+    ),
+    _chain("kernel that is not square", (2, 7, 7), lambda: [nn.Conv2d(2, 4, (3, 5), padding="same", dilation=2)]),
+    _chain("norm after a pool", (2, 9, 9), lambda: [nn.Conv2d(2, 4, 3), nn.MaxPool2d(3, 2), nn.BatchNorm2d(4)]),
 )
 """The kinds of networks."""

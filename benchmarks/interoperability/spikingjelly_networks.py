@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import torch
-from spikingjelly.activation_based import functional, layer, neuron, surrogate
+from spikingjelly.activation_based import functional, layer, neuron, rnn, surrogate
 from torch import Tensor, nn
 
 from benchmarks.interoperability.kind import STEPS, Kind
@@ -250,6 +250,11 @@ KINDS = (
     ),
     Kind("SpikingJelly", "recurrent layer", _recurrent, (28,), "sequence"),
     Kind("SpikingJelly", "values of actions", ValueNetwork, (4,), "sequence"),
-    Kind("SpikingJelly", "spiking attention", Attention, (5, 16), "sequence", own=False),
+    Kind("SpikingJelly", "spiking attention", Attention, (5, 16), "sequence"),
+    Kind("SpikingJelly", "PSN", lambda: Sequences(neuron.PSN(STEPS)), (28,), "sequence"),
+    Kind("SpikingJelly", "sliding PSN", lambda: Sequences(neuron.SlidingPSN(3)), (28,), "sequence"),
+    Kind("SpikingJelly", "several spikes", lambda: Sequences(neuron.ILIFNode(v_threshold=0.6)), (28,), "sequence"),
+    Kind("SpikingJelly", "GRU of two layers", lambda: rnn.SpikingGRU(28, 16, 2), (28,), "sequence"),
+    Kind("SpikingJelly", "LSTM", lambda: rnn.SpikingLSTM(28, 16, 1), (28,), "sequence"),
 )
 """The kinds of networks."""

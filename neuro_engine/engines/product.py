@@ -70,7 +70,7 @@ class _Product(torch.autograd.Function):
         ctx.spec, a, b = spec, _wide(a), _wide(b)
         if spec.trace is not None:
             ctx.counts = _Nonzeros.of(a, values[0]), _Nonzeros.of(b, values[1])
-            _count_forward(*ctx.counts, spec)
+            _count_forward(ctx.counts[0], ctx.counts[1], spec)
             spec.trace.describe(spec.name, _geometry(a.shape, b.shape[-1]))
         return a @ b
 

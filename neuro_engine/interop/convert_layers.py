@@ -13,13 +13,18 @@ from neuro_engine.interop.convert_neurons import Neurons, need
 from neuro_engine.layers import (
     AvgPool2d,
     BatchNorm,
+    Chain,
     Current,
     Dropout,
     Flatten,
     GlobalAvgPool2d,
+    Loop,
     MaxPool2d,
+    Membranes,
     Norm,
     Readout,
+    Scale,
+    SpikingConv1d,
     SpikingConv2d,
     SpikingConvTranspose2d,
     SpikingLayer,
@@ -34,7 +39,7 @@ from neuro_engine.named import named
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import triangle
 
-SYNAPSES = ("Linear", "Conv2d", "ConvTranspose2d")
+SYNAPSES = ("Linear", "Conv1d", "Conv2d", "ConvTranspose2d")
 NORMS = ("BatchNorm1d", "BatchNorm2d", "ThresholdDependentBatchNorm1d", "ThresholdDependentBatchNorm2d")
 POOLS = ("MaxPool2d", "AvgPool2d")
 
@@ -86,7 +91,7 @@ class Pending:
 def _one(module: nn.Module, attribute: str) -> int:
     """The value of an attribute that must be the same number for both axes."""
     value: Any = getattr(module, attribute)
-    both = value if isinstance(value, tuple) else (value, value)
+    both = (value[0], value[-1]) if isinstance(value, tuple | list) else (value, value)
     if both[0] != both[1] or not isinstance(both[0], int):
         raise ValueError(f"expected the same {attribute} for both axes, got {value!r}")
     return both[0]
@@ -94,6 +99,8 @@ def _one(module: nn.Module, attribute: str) -> int:
 
 def stateless(module: Any) -> nn.Module:
     """Layers without weights."""
+    if isinstance(module, nn.Module) and type(module).__module__.startswith("neuro_engine."):
+        return module
     kind = type(module).__name__
     if kind in POOLS:
         window = [_one(module, attribute) for attribute in ("kernel_size", "stride", "padding")]
@@ -118,7 +125,7 @@ def stateless(module: Any) -> nn.Module:
     if kind in builders:
         return builders[kind]()
     raise ValueError(
-        f"cannot convert {module}: expected Linear, Conv2d, ConvTranspose2d, MaxPool2d, AvgPool2d, "
+        f"cannot convert {module}: expected Linear, Conv1d, Conv2d, ConvTranspose2d, MaxPool2d, AvgPool2d, "
         f"AdaptiveAvgPool2d(1), Flatten, {', '.join(sorted(builders)[1:])} or a known neuron"
     )
 
@@ -152,11 +159,9 @@ def spiking_layer(pending: Pending, neurons: Neurons) -> SpikingLayer:
     options: dict[str, Any] = {"norm": made, "neuron": neurons.neuron, "surrogate": neurons.surrogate}
     with named(pending.name):
         recurrent = neurons.recurrent
-        if recurrent is not None and (type(source).__name__ != "Linear" or pool is not None):
-            raise ValueError(f"expected only a Linear before recurrent neurons, got {source}")
         layer = _synapse(source, options, recurrent=recurrent is not None).to(source.weight)
     with torch.no_grad():
-        layer.weight.copy_(source.weight)
+        layer.weight.copy_(source.weight.view_as(layer.weight))
         if source.bias is not None and norm is not None:
             norm.running_mean -= source.bias  # the norm subtracts its mean, so the bias goes into the mean
         bias = layer.norm.bias if isinstance(layer.norm, PooledCurrent | BatchNorm) else layer.bias
@@ -168,25 +173,51 @@ def spiking_layer(pending: Pending, neurons: Neurons) -> SpikingLayer:
             if recurrent.bias is not None:
                 assert bias is not None
                 bias.add_(recurrent.bias)
-    if neurons.leak_logit is not None:
-        layer.leak_logit = _copied(neurons.leak_logit, source.weight)
-    if neurons.threshold is not None:
-        layer.threshold = _copied(neurons.threshold, source.weight)
+    for key in ("leak_logit", "threshold"):
+        if (parameter := getattr(neurons, key)) is not None:
+            setattr(layer, key, own := _copied(parameter, source.weight))
+            if isinstance(layer, SpikingConv1d) and own.dim() > 1:
+                own.data = own.data.unsqueeze(-2)
     return layer
+
+
+def fuses(pending: Pending, neurons: Neurons) -> bool:
+    """Whether a synapse and neurons can be one spiking layer."""
+    linear = all(type(part).__name__ == "Linear" for part in (pending.synapse, neurons.recurrent))
+    return neurons.fires and not neurons.membranes and neurons.layer is None and (neurons.recurrent is None or linear)
 
 
 def _copied(parameter: nn.Parameter, like: Tensor) -> nn.Parameter:
     return nn.Parameter(parameter.detach().clone().to(like), parameter.requires_grad)
 
 
-def neurons_alone(neurons: Neurons) -> NeuronsAlone:
+def neurons_alone(neurons: Neurons) -> nn.Module:
     """The layer for neurons that do not directly follow a synapse."""
-    layer = NeuronsAlone(neurons.neuron, neurons.surrogate, fires=neurons.fires)
+    if neurons.layer is not None:
+        return neurons.layer
+    kind = Membranes if neurons.membranes and neurons.fires else NeuronsAlone
+    layer = kind(neurons.neuron, neurons.surrogate, fires=neurons.fires)
     if neurons.leak_logit is not None:
         layer.leak_logit = _copied(neurons.leak_logit, neurons.leak_logit)
     if neurons.threshold is not None:
         layer.threshold = _copied(neurons.threshold, neurons.threshold)
-    return layer
+    return layer if neurons.recurrent is None else _loop(layer, neurons.recurrent)
+
+
+def _loop(neurons: nn.Module, connection: Any) -> Loop:
+    """Neurons whose spikes return to them."""
+    kind = type(connection).__name__
+    if kind == "RecurrentOneToOne":
+        back: nn.Module = Scale(connection.V).requires_grad_(connection.V.requires_grad)
+    else:
+        back = current(Pending("recurrent", connection))
+    sources = {"back": ["neurons"], "neurons": ["", "back"]}
+    if kind != "Conv1d":
+        return Loop({"back": back, "neurons": neurons}, sources)
+    # Within populations. It runs after the neurons, so not even its bias reaches them at the first step
+    populations = Unflatten((connection.in_channels, *connection.kernel_size))
+    back = Chain({"populations": populations, "synapse": back, "flatten": Flatten()})
+    return Loop({"neurons": neurons, "back": back, "output": nn.Identity()}, {**sources, "output": ["neurons"]})
 
 
 def _synapse(source: Any, options: dict[str, Any], *, recurrent: bool) -> SpikingLayer:
@@ -195,27 +226,22 @@ def _synapse(source: Any, options: dict[str, Any], *, recurrent: bool) -> Spikin
         kind = SpikingRecurrent if recurrent else SpikingLinear
         return kind(source.in_features, source.out_features, **options)
     need(source, padding_mode="zeros")
-    side, stride, dilation = (_one(source, attribute) for attribute in ("kernel_size", "stride", "dilation"))
+    channels, stride, dilation = (
+        (source.in_channels, source.out_channels),
+        _one(source, "stride"),
+        _one(source, "dilation"),
+    )
     options = {"groups": source.groups, **options}
     if type(source).__name__ == "Conv2d":
-        padding = _padding(source, side, dilation)
-        return SpikingConv2d(
-            source.in_channels, source.out_channels, side, stride, padding, dilation=dilation, **options
-        )
-    padding = _one(source, "padding")
+        return SpikingConv2d(*channels, source.kernel_size, stride, source.padding, dilation=dilation, **options)
+    side, padding = _one(source, "kernel_size"), source.padding
+    if type(source).__name__ == "Conv1d":
+        padding = padding if isinstance(padding, str) else padding[0]
+        return SpikingConv1d(*channels, side, stride, padding, dilation=dilation, **options)
     if dilation != 1:
         raise ValueError(f"expected a dilation of 1 for a transposed convolution, got {source.dilation}")
     more = _one(source, "output_padding")
-    return SpikingConvTranspose2d(source.in_channels, source.out_channels, side, stride, padding, more, **options)
-
-
-def _padding(source: Any, side: int, dilation: int) -> int:
-    if not isinstance(source.padding, str):
-        return _one(source, "padding")
-    both = dilation * (side - 1) if source.padding == "same" else 0
-    if both % 2:
-        raise ValueError(f"expected a kernel of odd size for padding='same', got {source.kernel_size}")
-    return both // 2
+    return SpikingConvTranspose2d(*channels, side, stride, _one(source, "padding"), more, **options)
 
 
 def current(pending: Pending) -> Current:
@@ -225,17 +251,13 @@ def current(pending: Pending) -> Current:
 
 def ends_in_readout(pending: Pending, neurons: Neurons | None = None) -> bool:
     """Whether a synapse, alone or with neurons that do not fire, can become a `Readout`."""
-    plain = neurons is None or neurons.leak_logit is None
+    plain = neurons is None or (neurons.leak_logit is None and neurons.threshold is None)
     return type(pending.synapse).__name__ == "Linear" and pending.plain and plain
 
 
 def readout(pending: Pending, neuron: LIF | None = None, *, mean: bool = True) -> Readout:
     """The layer for a linear synapse whose neurons do not fire. Without neurons it has no memory."""
     source = pending.synapse
-    if not ends_in_readout(pending):
-        raise ValueError(
-            f"{pending.name}: expected neurons after this layer, or a Linear as the last layer, got {source}"
-        )
     layer = Readout(source.in_features, source.out_features, leak=0.0, mean=mean).to(source.weight)
     layer.neuron = layer.neuron if neuron is None else neuron
     with torch.no_grad():

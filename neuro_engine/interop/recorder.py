@@ -10,8 +10,7 @@ import linecache
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
-from enum import Enum, auto
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -19,170 +18,90 @@ import torch
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
+from neuro_engine.interop.convert_layers import NORMS, SYNAPSES, stateless
+from neuro_engine.interop.torch_functions import RULES, record_layer
+from neuro_engine.interop.values import Time, Value, Values
 from neuro_engine.named import named
 
 _LIBRARIES = ("torch.nn.modules.", "snntorch.", "spikingjelly.")
-_TRANSPARENT = ("torch.nn.modules.container", "spikingjelly.activation_based.model.")
+_TRANSPARENT = (
+    *(f"torch.nn.modules.{home}." for home in ("activation", "container")),
+    *(f"spikingjelly.activation_based.{home}." for home in ("examples", "layer.attention", "model")),
+)
 """Modules of the libraries whose forward method is followed, as that of a user's network."""
-_CONTAINERS = ("SeqToANNContainer", "MultiStepContainer", "StepModeContainer")
+_FOLLOWED = (
+    *("SeqToANNContainer", "MultiStepContainer", "StepModeContainer"),
+    *("AvgPool1d", "MaxPool1d", "PopEncoder", "PopSpikeEncoderDeterministic"),
+)
 _SKIPPED = ("Norm", "Dropout", "Identity", "SynapseFilter")
 """Layers with these words in their names are not run: their output has the shape of their input."""
-_DECISIONS = ("__bool__", "__float__", "__index__", "__int__", "allclose", "equal", "item", "numpy", "tolist")
+_DECISIONS = ("__bool__", "__float__", "__index__", "__int__", "allclose", "equal", "numpy", "tolist")
 """Functions that turn tensors into numbers of Python."""
-_LINEAR = ("Linear", "Conv2d", "AvgPool2d", "AdaptiveAvgPool2d", "Flatten", "Unflatten", "VotingLayer", "Identity")
-"""Layers that give the same result before and after a mean over time."""
-_STATES = {"Leaky": ("mem",), "Synaptic": ("syn", "mem"), "RLeaky": ("mem",), "RSynaptic": ("syn", "mem")}
+_STATES = {
+    **dict.fromkeys(("Lapicque", "Leaky", "RLeaky"), ("mem",)),
+    **dict.fromkeys(("RSynaptic", "SLSTM", "Synaptic"), ("syn", "mem")),
+    "Alpha": ("syn_exc", "syn_inh", "mem"),
+}
 """The states that neurons of snnTorch take and return. The recurrent ones also take their spikes."""
 
 
-class Time(Enum):
-    """Which time steps of a layer's output a tensor holds."""
+class _Tally(float):
+    """What `item()` returns in a recorded run: a NaN that may be added up and printed, but decides nothing."""
 
-    WHOLE = auto()
-    """As the network's input: all time steps, or one that stands for all."""
-    STEP = auto()
-    """One time step (B, ...)."""
-    ALL = auto()
-    """All time steps (T, B, ...)."""
-    FOLDED = auto()
-    """All time steps (T B, ...)."""
-    SUM = auto()
-    """The sum of the first time steps (B, ...)."""
-    MEAN = auto()
-    """The mean of the first time steps (B, ...)."""
+    def _keep(self, *others: object) -> Any:
+        return self
+
+    def _refuse(self, *others: object) -> Any:
+        raise ValueError(f"the forward method looks at values (item){_line()}: expected the same layers for all inputs")
+
+    __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = __truediv__ = __rtruediv__ = _keep
+    __abs__ = __neg__ = __pow__ = _keep
+    __bool__ = __eq__ = __ne__ = __lt__ = __le__ = __gt__ = __ge__ = __float__ = __int__ = __hash__ = _refuse
 
 
-@dataclass(frozen=True, slots=True)
-class Value:
-    """What a tensor holds.
-
-    Attributes:
-        node: the layer whose output it is; "" is the network's input.
-        time: the time steps.
-        steps: how many time steps; for `Time.STEP` the number of the step, from 0.
-    """
-
-    node: str
-    time: Time
-    steps: int = 0
-
-
-@dataclass(frozen=True, slots=True)
-class Node:
-    """A layer or an operation.
-
-    Attributes:
-        part: the module; for an operation its name.
-        inputs: the nodes whose outputs it takes.
-    """
-
-    part: nn.Module | str
-    inputs: tuple[str, ...]
-
-
-Rule = Callable[..., Value | Sequence[Value] | None]
-"""Takes the recorder, the result and the arguments of a torch function. Returns what the result holds; None if it does
-not depend on the values of the arguments."""
-
-
-class Recorder(TorchFunctionMode):
+class Recorder(Values, TorchFunctionMode):
     """Records a run of a network.
 
     Args:
+        network: the network. It does not change.
         is_neuron: tells which modules are neurons. It may raise a ValueError for neurons that cannot be converted.
-        rules: the torch functions that can be converted, by name.
-
-    Attributes:
-        nodes: layers and operations by name, in the order in which they first ran.
-        steps: number of time steps that the network ran.
     """
 
-    def __init__(self, is_neuron: Callable[[nn.Module], bool], rules: dict[str, Rule]) -> None:
-        super().__init__()
-        self.nodes: dict[str, Node] = {}
-        self.steps = 1
-        self._is_neuron, self._rules = is_neuron, rules
-        self._values: dict[int, tuple[Tensor, Value | str]] = {}  # with the tensor, so that its id stays its own
+    def __init__(self, network: nn.Module, is_neuron: Callable[[nn.Module], bool]) -> None:
+        super().__init__(network)
+        self._network, self._is_neuron = network, is_neuron
         self._calls: dict[str, int] = {}
+        self._fed: dict[str, str] = {}
         self._paused = False
 
-    def run(self, network: nn.Module, example: Tensor) -> Any:
-        """Run the network's forward method and return its result. The network does not change."""
-        with ExitStack() as undo, torch.no_grad():
-            for name, module in network.named_modules():
+    def run(self, examples: Sequence[Tensor], output: Callable[[Any], Any] | None) -> Any:
+        """Run the network's forward method, and `output` on its result."""
+        with ExitStack() as undo, torch.enable_grad():  # requires_grad shows what is computed from parameters
+            for name, module in self._network.named_modules():
+                counters = {key: value for key, value in vars(module).items() if isinstance(value, int | float)}
+                undo.callback(vars(module).update, counters)
                 if _is_layer(module):
-                    module.forward = self._stand_in(name.replace(".", "_"), module, module.forward)
+                    module.forward = self._stand_in(name.replace(".", "_") or "layer", module, module.forward)
                     undo.callback(delattr, module, "forward")
-            x = example.view_as(example)
-            self.note(x, Value("", Time.WHOLE))
+                    if hasattr(module, "v"):
+                        undo.callback(setattr, module, "v", module.v)
+            inputs = [x.detach().clone() for x in examples]
+            for n, x in enumerate(inputs):
+                self.note(x, Value(self.node(f"input{n}", "input", ("",)) if len(inputs) > 1 else "", Time.WHOLE))
             with self:
-                return network(x)
-
-    def note(self, x: Tensor, value: Value | str) -> None:
-        """Store what a tensor holds, or why it cannot be converted."""
-        self._values[id(x)] = x, value
-        if isinstance(value, Value) and value.time is not Time.WHOLE:
-            self.steps = max(self.steps, value.steps + (value.time is Time.STEP))
-
-    def knows(self, x: Any) -> bool:
-        """Whether something is a tensor that depends on the network's input, or contains one."""
-        if isinstance(x, tuple | list):
-            return any(map(self.knows, x))
-        return isinstance(x, Tensor) and id(x) in self._values
-
-    def value(self, x: Tensor) -> Value:
-        """What a tensor holds.
-
-        Raises:
-            ValueError: if it cannot be converted.
-        """
-        if id(x) not in self._values:
-            raise ValueError("a tensor that no layer computed, such as a parameter or a state that is fed back")
-        value = self._values[id(x)][1]
-        if isinstance(value, str):
-            raise ValueError(value)
-        return value
-
-    def node(self, name: str, part: nn.Module | str, inputs: tuple[str, ...]) -> str:
-        """Store a layer or an operation, if it is new. Returns its name, with a number if it is used several times."""
-        key, number = name, 1
-        while key in self.nodes:
-            same = self.nodes[key].part is part or repr(self.nodes[key].part) == repr(part)
-            if same and self.nodes[key].inputs == inputs:
-                return key
-            number += 1
-            key = f"{name}_{number}"
-        keeps_state = isinstance(part, nn.Module) and (self._is_neuron(part) or type(part).__name__ == "SynapseFilter")
-        if number > 1 and keeps_state:
-            raise ValueError(
-                f"these neurons already run on the output of {self.nodes[name].inputs[0] or 'the input'}: use a copy "
-                f"(copy.deepcopy) for the output of {inputs[0] or 'the input'}"
-            )
-        self.nodes[key] = Node(part, inputs)
-        return key
-
-    def layer(self, name: str, part: nn.Module, value: Value) -> Value:
-        """Store a layer that runs on a value. Returns what its result holds.
-
-        Raises:
-            ValueError: if the layer runs on a sum or mean over time, and would give another result before it.
-        """
-        reduced, biased = value.time in (Time.SUM, Time.MEAN), getattr(part, "bias", None) is not None
-        if reduced and (type(part).__name__ not in _LINEAR or (value.time is Time.SUM and biased)):
-            raise ValueError(
-                f"expected {type(part).__name__} before the sum or mean over time: only linear layers may follow it, "
-                f"after a sum without a bias"
-            )
-        return replace(value, node=self.node(name, part, (value.node,)))
+                result = self._network(*inputs)
+                return result if output is None else output(result)
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         """Run a torch function and note what its result holds."""
         kwargs = kwargs or {}
         result = func(*args, **kwargs)
-        name = func.__name__.strip("_")
+        name = (func.__self__ if func.__name__ == "__get__" else func).__name__.strip("_")
         if self._paused or not self.knows([*args, *kwargs.values()]):
             return result
-        if func.__name__ in _DECISIONS:
+        if name == "item":
+            return _Tally("nan")
+        if func.__name__ in _DECISIONS and not _checks_distribution():
             raise ValueError(
                 f"the forward method looks at values ({name}){_line()}: expected the same layers for all inputs"
             )
@@ -192,10 +111,12 @@ class Recorder(TorchFunctionMode):
         held: Value | Sequence[Value] | str | None
         with self._pause():
             try:
-                held = self._rules[name](self, result, *args, **kwargs)
+                held = RULES[name](self, result, *args, **kwargs)
             except (KeyError, TypeError, ValueError) as error:
                 reason = f" ({error})" if isinstance(error, ValueError) else ""
                 held = f"cannot convert the operation {name!r}{_line()}{reason}"
+                if str(error).startswith("cannot convert"):  # an operand could not: that is the cause
+                    held = str(error)
         if held is not None:
             for tensor, value in zip(results, held if isinstance(held, list) else [held] * len(results), strict=True):
                 self.note(tensor, value)
@@ -207,31 +128,46 @@ class Recorder(TorchFunctionMode):
         def run(x: Any, *others: Any, **keywords: Any) -> Any:
             if self._paused or not self.knows([x, *others, *keywords.values()]):
                 return forward(x, *others, **keywords)
-            with named(name), self._pause():
+            with named(name), self._pause(), torch.no_grad():
                 if self._is_neuron(module):
                     return self._fire(name, module, x, [*others, *keywords.values()])
-                value = self.value(x)
+                if type(module).__name__ == "SynapseFilter":
+                    self._one_input(name, self.value(x))
                 skipped = any(word in type(module).__name__ for word in _SKIPPED)
-                result = x.view_as(x) if skipped else forward(x, *others, **keywords)
-                if not isinstance(result, Tensor):
-                    raise ValueError(f"cannot convert {type(module).__name__}, which returns several outputs")
-                self.note(result, self.layer(name, plain_pool(module, x), value))
+                if type(module).__name__ not in (*SYNAPSES, *NORMS, "AdaptiveAvgPool2d", "Identity"):
+                    stateless(module)  # refuses an unknown layer before it runs and changes its state
+                result = x.clone() if skipped else forward(x, *others, **keywords)
+                self.note(result, record_layer(self, name, module, x))
                 return result
 
         return run
 
+    def _one_input(self, name: str, value: Value) -> None:
+        """Raise an error if a module with a state ran on another input before."""
+        if self._fed.setdefault(name, value.node) != value.node:
+            raise ValueError(
+                f"these neurons already run on the output of {self._fed[name] or 'the input'}: use a copy "
+                f"(copy.deepcopy) for the output of {value.node or 'the input'}"
+            )
+
     def _fire(self, name: str, module: Any, x: Tensor, states: Sequence[Any]) -> Any:
         """Record a call of neurons. They do not run, and keep their state."""
         value, step = self.value(x), self._calls.get(name, 0)
+        self._one_input(name, value)
         node = self.node(name, module, (value.node,))
-        if getattr(module, "step_mode", "s") == "m" or hasattr(module, "decode"):
-            if value.time not in (Time.WHOLE, Time.ALL):
-                raise ValueError("expected all time steps (T, B, ...) for neurons in step_mode='m'")
+        if hasattr(module, "hidden_size"):
+            x = x.new_zeros(*x.shape[:-1], module.hidden_size)
+        if _takes_all_steps(module):
+            if value.time not in (Time.WHOLE, Time.ALL) or step or any(state is not None for state in states):
+                raise ValueError("expected all time steps (T, B, ...) in one call, without a state, in step_mode='m'")
+            self.has_time(value, 0)
+            self._calls[name] = 1
             return self._all_steps(module, x, node)
         if value.time is not Time.WHOLE and value != replace(value, time=Time.STEP, steps=step):
             raise ValueError(f"expected the input of time step {step} at call {step + 1}: call neurons once a step")
         self._calls[name] = step + 1
         spikes = self._output(x, Value(node, Time.STEP, step))
+        self._show_membrane(module, x, Value(node, Time.STEP, step))
         kept = _STATES.get(type(module).__name__, ())
         taken = [*(f"{name}.{state}" for state in kept), *([node] if type(module).__name__.startswith("R") else [])]
         before = [Value(state, Time.STEP, step - 1) for state in taken]
@@ -243,9 +179,21 @@ class Recorder(TorchFunctionMode):
         nodes = [self.node(f"{name}.{state}", "state", (value.node,)) for state in kept]
         return spikes, *(self._output(x, Value(state, Time.STEP, step)) for state in nodes)
 
+    def _show_membrane(self, module: Any, x: Tensor, value: Value) -> None:
+        """A forward method may read the attribute `v` of SpikingJelly's neurons."""
+        if hasattr(module, "v"):
+            silent = type(module).__name__.startswith("NonSpiking")
+            module.v = self._output(x, value if silent else "cannot convert the attribute v of neurons that fire")
+
     def _all_steps(self, module: Any, x: Tensor, node: str) -> Any:
         """The output of neurons that run all time steps at once."""
         decode = getattr(module, "decode", "")
+        self._show_membrane(module, x[-1], Value(node, Time.STEP, len(x) - 1))
+        if hasattr(module, "cells"):
+            state = self._output(x[-1].expand(len(module.cells), -1, -1), "cannot convert a last state: use output[-1]")
+            return self._output(x, Value(node, Time.ALL, len(x))), (state, state) if module.states_num() > 1 else state
+        if decode == "max-mem":
+            return self._output(x[-1], self.reduced(Value(node, Time.ALL, len(x)), "max"))
         if decode == "last_mem":
             return self._output(x[-1], Value(node, Time.STEP, len(x) - 1))
         if decode == "mean-mem":
@@ -253,11 +201,11 @@ class Recorder(TorchFunctionMode):
         if decode is None:
             return [self._output(frame, Value(node, Time.STEP, step)) for step, frame in enumerate(x)]
         if decode:
-            raise ValueError(f"expected decode to be 'last_mem', 'mean-mem' or None, got {decode!r}")
+            raise ValueError(f"expected decode to be 'last_mem', 'mean-mem', 'max-mem' or None, got {decode!r}")
         return self._output(x, Value(node, Time.ALL, len(x)))
 
-    def _output(self, x: Tensor, value: Value) -> Tensor:
-        result = x.view_as(x)
+    def _output(self, x: Tensor, value: Value | str) -> Tensor:
+        result = x.clone()
         self.note(result, value)
         return result
 
@@ -274,23 +222,19 @@ class Recorder(TorchFunctionMode):
 def _is_layer(module: nn.Module) -> bool:
     """Whether a module is recorded as one layer. The forward methods of the others are followed."""
     home = type(module).forward.__module__ + "."
-    return (
-        home.startswith(_LIBRARIES) and not home.startswith(_TRANSPARENT) and type(module).__name__ not in _CONTAINERS
-    )
+    if type(module) is nn.Flatten and (module.start_dim, module.end_dim) != (1, -1):
+        return False
+    return home.startswith(_LIBRARIES) and not home.startswith(_TRANSPARENT) and type(module).__name__ not in _FOLLOWED
 
 
-def plain_pool(part: nn.Module, x: Tensor) -> nn.Module:
-    """An adaptive pool as one with fixed windows, for maps as large as those of `x`. Other layers do not change."""
-    if "AdaptiveAvgPool2d" not in type(part).__name__:
-        return part
-    size: Any = part.output_size
-    wanted = tuple(size) if isinstance(size, tuple | list) else (size, size)
-    if wanted == (1, 1):
-        return part
-    rows, columns = (side / (side if out is None else out) for side, out in zip(x.shape[-2:], wanted, strict=True))
-    if rows != columns or rows % 1:
-        raise ValueError(f"expected maps whose sides are a multiple of {wanted}, got {tuple(x.shape[-2:])}")
-    return nn.AvgPool2d(int(rows)) if rows > 1 else nn.Identity()
+def _takes_all_steps(module: Any) -> bool:
+    always = any(base.__name__ in ("MultiStepModule", "SpikingRNNBase") for base in type(module).__mro__)
+    return always or getattr(module, "step_mode", "s") == "m"
+
+
+def _checks_distribution() -> bool:
+    """Whether the caller of a torch function is in `torch.distributions`, which only looks at values to check them."""
+    return str(sys._getframe(2).f_globals.get("__name__")).startswith("torch.distributions.")
 
 
 def _zero(x: Tensor) -> bool:

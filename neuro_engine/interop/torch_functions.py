@@ -1,7 +1,7 @@
 """The torch functions that a recorded forward method may call, and what they do to a layer's output.
 
-Each rule takes the recorder, the result of the function and its arguments. Its ValueError says why the call cannot be
-converted.
+Each rule takes the values of the run, the result of the function and its arguments. Its ValueError says why the call
+cannot be converted.
 """
 
 from __future__ import annotations
@@ -14,217 +14,226 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.interop.recorder import Recorder, Rule, Time, Value, plain_pool
+from neuro_engine.interop.convert_neurons import linear_of
+from neuro_engine.interop.torch_shapes import SHAPE_RULES
+from neuro_engine.interop.values import Rule, Time, Value, Values
+from neuro_engine.layers import Concatenate, Constant, GlobalAvgPool2d, MatMul
+
+_AXES = {"Linear": 1, "Conv1d": 2, "Conv2d": 3, "ConvTranspose2d": 3, "AvgPool2d": 2, "MaxPool2d": 2}
+"""How many of the last axes a layer mixes. None of them may later turn out to have the time steps."""
 
 
-def _same(recorder: Recorder, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> Value:
+def record_layer(run: Values, name: str, part: Any, x: Tensor) -> Value:
+    """Store a layer that runs on `x`, in a form that can be converted for tensors of that shape."""
+    value, kind = run.value(x), type(part).__name__
+    if value.time is Time.WHOLE and kind in _AXES and x.dim() > _AXES[kind]:
+        run.axis(value, -_AXES[kind], x.dim())
+    if kind == "AdaptiveAvgPool2d":
+        return run.layer(name, _plain_pool(part.output_size, x), value)
+    features = x.dim() - (2 if value.time is Time.WHOLE else value.leading)
+    if kind != "Linear" or features < 2:
+        return run.layer(name, part, value)
+    if part not in run.made:  # the same weights for each token are a convolution
+        conv = run.made[part] = nn.Conv1d(part.in_features, part.out_features, 1, device="meta")
+        conv.weight, conv.bias = nn.Parameter(part.weight.detach()[:, :, None]), part.bias
+    tokens = run.operation(value, "flatten", -features, -2) if features > 2 else value
+    value = run.layer(name, run.made[part], run.operation(tokens, "transpose", -2, -1))
+    value = run.operation(value, "transpose", -2, -1)
+    return run.operation(value, "unflatten", -2, tuple(x.shape[-features:-1])) if features > 2 else value
+
+
+def _plain_pool(size: Any, x: Tensor) -> nn.Module:
+    """An adaptive pool as one with fixed windows, for maps as large as those of `x`."""
+    wanted = tuple(size) if isinstance(size, tuple | list) else (size, size)
+    if wanted == (1, 1):
+        return GlobalAvgPool2d(keepdim=True)
+    rows, columns = (side / (side if out is None else out) for side, out in zip(x.shape[-2:], wanted, strict=True))
+    if rows != columns or rows % 1:
+        raise ValueError(f"expected maps whose sides are a multiple of {wanted}, got {tuple(x.shape[-2:])}")
+    return nn.AvgPool2d(int(rows)) if rows > 1 else nn.Identity()
+
+
+def _same(run: Values, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> Value | None:
     """A copy, or another type or device."""
-    return recorder.value(x)
+    return run.value(x) if run.knows(x) else None
 
 
-def _new(recorder: Recorder, result: Tensor, *args: Any, **keywords: Any) -> None:
+def _new(run: Values, result: Tensor, *args: Any, **keywords: Any) -> None:
     """A tensor that has only the shape of another."""
 
 
 def _layer(build: Callable[..., nn.Module]) -> Rule:
     """The function that does what a layer does."""
 
-    def rule(recorder: Recorder, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> Value:
-        part = plain_pool(build(*args, **keywords), x)
-        return recorder.layer(type(part).__name__.lower(), part, recorder.value(x))
+    def rule(run: Values, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> Value:
+        part = build(*args, **keywords)
+        return record_layer(run, type(part).__name__.lower(), part, x)
 
     return rule
 
 
-def _join(recorder: Recorder, operation: str, values: Sequence[Value]) -> Value:
+def _each(method: str) -> Rule:
+    """A function of each single value."""
+    return lambda run, result, x, inplace=False: run.operation(run.value(x), method)
+
+
+def _along(method: str) -> Rule:
+    def rule(run: Values, result: Tensor, x: Tensor, dim: int, **keywords: Any) -> Value:
+        return run.operation(run.value(x), method, run.axis(run.value(x), dim, x.dim()))
+
+    return rule
+
+
+def _norm(
+    run: Values, result: Tensor, x: Tensor, p: Any = 2, dim: Any = None, keepdim: bool = False, **_: Any
+) -> Value:
+    return run.operation(run.value(x), "norm", p, run.axis(run.value(x), dim, x.dim()), keepdim)
+
+
+def _pool1d(method: str) -> Rule:
+    def rule(
+        run: Values, result: Tensor, x: Tensor, kernel_size: Any, stride: Any = None, *args: Any, **more: Any
+    ) -> Value:
+        size, step, padding, dilation = (
+            n[0] if isinstance(n, tuple | list) else n
+            for n in (
+                kernel_size,
+                stride or kernel_size,
+                args[0] if args else more.get("padding", 0),
+                more.get("dilation", 1),
+            )
+        )
+        if padding or dilation != 1 or result.shape[-1] != (x.shape[-1] - size) // step + 1:
+            raise ValueError("expected a pool without padding, dilation and ceil_mode")
+        windows = run.operation(run.value(x), "unfold", run.axis(run.value(x), -1, x.dim()), size, step)
+        return run.operation(windows, method, -1)
+
+    return rule
+
+
+def _operand(run: Values, x: Tensor, result: Tensor) -> Value:
+    """An output, or a parameter or buffer of the network."""
+    if run.knows(x) or not (name := run.owned(x)):
+        return run.value(x)
+    while x.dim() and len(x) == 1:
+        x = x[0]
+    if x.dim() >= result.dim():
+        raise ValueError(f"expected {name} to be the same for all samples and time steps")
+    part = run.made.setdefault((x.data_ptr(), x.shape, x.stride()), Constant(x, learn=x.requires_grad))
+    return Value(run.node(name, part, ("",)), Time.CONSTANT)
+
+
+def _number(run: Values, x: Any) -> float | None:
+    """The value of an operand that is one fixed number."""
+    if not isinstance(x, Tensor):
+        return float(x)
+    if run.knows(x) or x.requires_grad:
+        return None
+    return float(x) if x.numel() == 1 else None if torch.count_nonzero(x) else 0.0
+
+
+def _join(run: Values, part: nn.Module | str, values: Sequence[Value], tensors: Sequence[Tensor]) -> Value:
     """An operation on several outputs of the same time steps."""
-    times = {(value.time, value.steps): value for value in values if value.time is not Time.WHOLE}
+    kinds = {value.time for value in values}
+    linear = part == "add" or isinstance(part, Concatenate)
+    if not linear or len(kinds) > 1 or Time.MOVED in kinds:
+        values = [run.settled(value) for value in values]
+    times = {(v.time, v.steps): v for v in values if v.time not in (Time.WHOLE, Time.CONSTANT)}
     if len(times) > 1:
         raise ValueError("its operands are of different time steps; recurrent connections cannot be converted")
-    kinds = {value.time for value in values}
-    mixed = operation == "multiply" or Time.WHOLE in kinds
-    if (Time.SUM in kinds and (mixed or operation == "complement")) or (Time.MEAN in kinds and mixed):
-        raise ValueError("expected it before the sum or mean over time")
-    node = recorder.node(operation, operation, tuple(value.node for value in values))
-    return replace(next(iter(times.values()), values[0]), node=node)
+    dims, like = max(x.dim() for x in tensors), next(iter(times.values()), Value("", Time.WHOLE))
+    for value, x in zip(values, tensors, strict=True):
+        if value.time is Time.WHOLE and like.time is Time.ALL and x.dim() == dims:
+            run.has_time(value, 0)
+        elif value.time is not Time.CONSTANT and x.dim() - value.leading != dims - like.leading:
+            raise ValueError("expected operands with the same number of axes")
+    name = part if isinstance(part, str) else type(part).__name__.lower()
+    return replace(like, node=run.node(name, part, tuple(value.node for value in values)))
 
 
-def _add(recorder: Recorder, result: Tensor, a: Any, b: Any, *, alpha: float = 1) -> Value:
+def _add(run: Values, result: Tensor, a: Any, b: Any) -> Value:
     for constant, x in ((a, b), (b, a)):
-        if not recorder.knows(constant) and not torch.count_nonzero(torch.as_tensor(constant)):
-            return recorder.value(x)
-    if alpha != 1:
-        raise ValueError(f"expected alpha=1, got {alpha}")
-    if not (isinstance(a, Tensor) and isinstance(b, Tensor)):
-        raise ValueError("a constant cannot be added: use the bias of a layer")
-    values = [recorder.value(a), recorder.value(b)]
+        if (number := _number(run, constant)) is not None:
+            return run.operation(run.value(x), "add", number) if number else run.value(x)
+    values = [_operand(run, x, result) for x in (a, b)]
     for before, after in (values, reversed(values)):
         first = before.time is Time.STEP and before.steps == 0
         summed = before.steps if before.time is Time.SUM else int(first)
         if before.node == after.node and after.time is Time.STEP and after.steps == summed > 0:
             return Value(after.node, Time.SUM, summed + 1)
-    return _join(recorder, "add", values)
+    return _join(run, "add", values, (a, b))
 
 
-def _multiply(recorder: Recorder, result: Tensor, a: Any, b: Any) -> Value:
-    if isinstance(a, Tensor) and isinstance(b, Tensor) and a.dim() and b.dim():
-        return _join(recorder, "multiply", [recorder.value(a), recorder.value(b)])
-    x, factor = (a, b) if recorder.knows(a) else (b, a)
-    return _scaled(recorder, x, float(factor))
+def _subtract(run: Values, result: Tensor, a: Any, b: Any) -> Value:
+    if (number := _number(run, b)) is not None:
+        return _add(run, result, a, -number)
+    if (number := _number(run, a)) == 1:
+        return _join(run, "complement", [run.value(b)], [b])
+    negative = run.operation(_operand(run, b, result), "neg")
+    if number is not None:
+        return run.operation(negative, "add", number)
+    return _join(run, "add", [_operand(run, a, result), negative], (a, b))
 
 
-def _divide(recorder: Recorder, result: Tensor, x: Any, divisor: Any) -> Value:
-    if not recorder.knows(x) or recorder.knows(divisor):
-        raise ValueError("an output can only be divided by the number of time steps")
-    return _scaled(recorder, x, 1.0 / float(divisor))
+def _multiply(run: Values, result: Tensor, a: Any, b: Any) -> Value:
+    for constant, x in ((a, b), (b, a)):
+        if (factor := _number(run, constant)) is not None:
+            value = run.value(x)
+            if value.time is Time.SUM and math.isclose(factor * value.steps, 1.0, rel_tol=1e-5):
+                return replace(value, time=Time.MEAN)
+            return value if factor == 1.0 else run.operation(value, "mul", factor)
+    return _join(run, "multiply", [_operand(run, x, result) for x in (a, b)], (a, b))
 
 
-def _scaled(recorder: Recorder, x: Tensor, factor: float) -> Value:
-    value = recorder.value(x)
-    if factor == 1.0:
-        return value
-    if value.time is Time.SUM and math.isclose(factor * value.steps, 1.0, rel_tol=1e-5):
-        return replace(value, time=Time.MEAN)
-    raise ValueError("only the sum over all time steps can be scaled, to their mean: scale the weights instead")
+def _divide(run: Values, result: Tensor, a: Any, b: Any) -> Value:
+    if number := _number(run, b):
+        return _multiply(run, result, a, 1.0 / number)
+    inverse = run.operation(_operand(run, b, result), "reciprocal")
+    return _join(run, "multiply", [_operand(run, a, result), inverse], (a, b))
 
 
-def _subtract_from(recorder: Recorder, result: Tensor, x: Tensor, constant: Any) -> Value:
-    if recorder.knows(constant) or constant != 1:
-        raise ValueError("only 1 - x can be converted")
-    return _join(recorder, "complement", [recorder.value(x)])
+def _linear(run: Values, result: Tensor, x: Tensor, weight: Tensor, bias: Tensor | None = None) -> Value:
+    if weight.dim() != 2 or not all(run.owned(p) for p in (weight, bias) if p is not None):
+        raise ValueError("expected weights that are parameters of the network, got some that it computes")
+    part = run.made.setdefault((weight.data_ptr(), weight.shape, weight.stride(), id(bias)), linear_of(weight, bias))
+    return record_layer(run, run.owned(weight).removesuffix("_weight"), part, x)
 
 
-def _subtract(recorder: Recorder, result: Tensor, a: Any, b: Any) -> Value:
-    if recorder.knows(a):
-        raise ValueError("only 1 - x can be converted")
-    return _subtract_from(recorder, result, b, float(a))
+def _matmul(run: Values, result: Tensor, a: Tensor, b: Tensor) -> Value:
+    if not run.knows(b):
+        return _linear(run, result, a, b.transpose(0, -1))
+    if a.shape[:-2] != b.shape[:-2]:
+        raise ValueError("expected the same number of matrices in both operands")
+    run.axis(run.value(a), -2, a.dim())
+    return _join(run, MatMul(), [run.value(a), run.value(b)], (a, b))
 
 
-def _stack(recorder: Recorder, result: Tensor, tensors: Sequence[Tensor], dim: int = 0) -> Value:
-    values = [recorder.value(x) for x in tensors]
-    if dim != 0 or len({value.node for value in values}) > 1:
-        raise ValueError("only the time steps of one layer can be stacked, with dim=0")
-    steps = [value.steps if value.time is Time.STEP else None for value in values]
-    if steps != list(range(len(values))) and any(value.time is not Time.WHOLE for value in values):
-        raise ValueError("expected all time steps in their order")
-    return Value(values[0].node, Time.ALL, len(values))
-
-
-def _concatenate(recorder: Recorder, result: Tensor, tensors: Sequence[Tensor], dim: int = 0) -> Value:
-    values = [recorder.value(x) for x in tensors]
-    channels = 2 if any(value.time is Time.ALL for value in values) else 1
-    if dim not in (channels, channels - result.dim()):
-        raise ValueError("only channels or features can be concatenated")
-    return _join(recorder, "concatenate", values)
-
-
-def _over_time(time: Time) -> Rule:
-    """The mean or the sum over time, or the mean of whole maps."""
-
-    def rule(
-        recorder: Recorder, result: Tensor, x: Tensor, dim: Any = None, keepdim: bool = False, **keywords: Any
-    ) -> Value:
-        value = recorder.value(x)
-        axes = sorted(axis % x.dim() for axis in ((dim,) if isinstance(dim, int) else dim or range(x.dim())))
-        if axes == [0] and not keepdim and value.time is Time.ALL:
-            return replace(value, time=time)
-        if time is Time.MEAN and x.dim() > 3 and axes == [x.dim() - 2, x.dim() - 1]:
-            return recorder.layer("adaptiveavgpool2d", nn.AdaptiveAvgPool2d(1), value)
-        raise ValueError("only the axis of all time steps can be reduced, or the last two axes of maps to their mean")
-
-    return rule
-
-
-def _reshape(recorder: Recorder, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> Value:
-    """Other features, or the axes of time and batch folded to one or unfolded."""
-    value, old, new = recorder.value(x), x.shape, result.shape
-    both = len(old) > 1 and len(new) > 0 and new[0] == old[0] * old[1]
-    if value.time in (Time.ALL, Time.WHOLE) and both and old[0] > 1 and (len(new) == 2 or new[1:] == old[2:]):
-        value, features = Value(value.node, Time.FOLDED, old[0]), old[2:]
-    elif value.time is Time.FOLDED and new[0] == value.steps and new[0] * new[1] == old[0]:
-        value, features, new = replace(value, time=Time.ALL), old[1:], new[1:]
-    elif new[0] != old[0]:
-        raise ValueError("it mixes the axis of the batch with others")
-    elif value.time is Time.ALL or (value.time is Time.WHOLE and len(new) > 2 and new[1] == old[1]):
-        if new[1] != old[1]:
-            raise ValueError("it mixes the axis of the batch with others")
-        features, new = old[2:], new[1:]
-    else:
-        features = old[1:]
-    if new[1:] == features:
-        return value
-    part = nn.Flatten() if len(new) == 2 else nn.Unflatten(1, tuple(new[1:]))
-    return replace(value, node=recorder.node(type(part).__name__.lower(), part, (value.node,)))
-
-
-def _repeat(recorder: Recorder, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> Value:
-    """The same input at all time steps."""
-    value = recorder.value(x)
-    once = x[0] if value.time is Time.ALL and len(x) == 1 else x
-    if value.time not in (Time.WHOLE, Time.ALL) or result.shape[1:] != once.shape:
-        raise ValueError("only the network's input can be repeated, on a new first axis for the time steps")
-    return Value(value.node, Time.ALL, len(result))
-
-
-def _unsqueeze(recorder: Recorder, result: Tensor, x: Tensor, dim: int) -> Value:
-    value = recorder.value(x)
-    if dim == 0 and value.time is Time.WHOLE:
-        return Value(value.node, Time.ALL, 1)
-    return _reshape(recorder, result, x)
-
-
-def _item(recorder: Recorder, result: Tensor, x: Tensor, index: Any) -> Value:
-    """One time step, from any axis of the input, or from the first axis of a layer's output."""
-    if index is None:
-        return _unsqueeze(recorder, result, x, 0)
-    value, indices = recorder.value(x), index if isinstance(index, tuple) else (index,)
-    steps = [i for i in indices if isinstance(i, int)]
-    others = [i for i in indices if not isinstance(i, int) and i is not Ellipsis and i != slice(None)]
-    if len(steps) != 1 or others or value.time not in (Time.WHOLE, Time.ALL):
-        raise ValueError("only one time step can be selected")
-    axis = indices.index(steps[0]) if Ellipsis not in indices[: indices.index(steps[0])] else x.dim() - 1
-    if value.time is Time.ALL and axis:
-        raise ValueError("only one time step can be selected, from the first axis")
-    recorder.steps = max(recorder.steps, x.shape[axis])
-    return Value(value.node, Time.STEP, steps[0] % x.shape[axis])
-
-
-def _unbind(recorder: Recorder, result: Sequence[Tensor], x: Tensor, dim: int = 0) -> list[Value]:
-    value = recorder.value(x)
-    if value.time is not Time.WHOLE and (value.time is not Time.ALL or dim):
-        raise ValueError("only time steps can be separated")
-    return [Value(value.node, Time.STEP, step) for step in range(len(result))]
-
-
-def _transpose(recorder: Recorder, result: Tensor, x: Tensor, *axes: Any) -> Value:
-    """An input whose first axis is the batch."""
-    value, order = recorder.value(x), axes[0] if isinstance(axes[0], tuple | list) else axes
-    swapped = sorted(order) == [0, 1] or list(order) == [1, 0, *range(2, x.dim())]
-    if value.time is not Time.WHOLE or not swapped:
-        raise ValueError("only the axes of time and batch of the network's input can be swapped")
-    return Value(value.node, Time.ALL, len(result))
+def _concatenate(run: Values, result: Tensor, tensors: Sequence[Tensor], dim: int = 0) -> Value:
+    values = [run.value(x) for x in tensors]
+    (axis,) = {run.axis(value, dim, result.dim()) for value in values}
+    return _join(run, Concatenate(axis), values, tensors)
 
 
 RULES: dict[str, Rule] = {
-    **dict.fromkeys(("clone", "contiguous", "cpu", "cuda", "double", "float", "half", "to", "type"), _same),
+    **SHAPE_RULES,
+    **dict.fromkeys(("clone", "contiguous", "cpu", "cuda", "double", "float", "half", "to", "type", "type_as"), _same),
     **dict.fromkeys(("empty_like", "full_like", "new_zeros", "new_ones", "new_full", "ones_like", "zeros_like"), _new),
-    **dict.fromkeys(("flatten", "reshape", "squeeze", "unflatten", "view"), _reshape),
     **dict.fromkeys(("div", "truediv", "true_divide"), _divide),
-    **dict.fromkeys(("expand", "repeat"), _repeat),
     **dict.fromkeys(("cat", "concat", "concatenate"), _concatenate),
-    **dict.fromkeys(("permute", "swapaxes", "transpose"), _transpose),
+    **dict.fromkeys(("bmm", "matmul", "mm"), _matmul),
+    **{name: _each(name) for name in ("abs", "detach", "exp", "neg", "relu", "sigmoid", "sqrt", "square", "tanh")},
+    **{name: _along(name) for name in ("log_softmax", "softmax")},
     "add": _add,
     "radd": _add,
     "mul": _multiply,
     "multiply": _multiply,
     "sub": _subtract,
-    "rsub": _subtract_from,
-    "stack": _stack,
-    "mean": _over_time(Time.MEAN),
-    "sum": _over_time(Time.SUM),
-    "unsqueeze": _unsqueeze,
-    "getitem": _item,
-    "unbind": _unbind,
+    "rsub": lambda run, result, a, b: _subtract(run, result, b, a),
+    "broadcast_tensors": _new,  # returns the tensors themselves if their shapes are equal
+    "linear": _linear,
+    "norm": _norm,
+    "avg_pool1d": _pool1d("mean"),
+    "max_pool1d": _pool1d("max"),
     "avg_pool2d": _layer(nn.AvgPool2d),
     "max_pool2d": _layer(nn.MaxPool2d),
     "adaptive_avg_pool2d": _layer(nn.AdaptiveAvgPool2d),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import functools
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -17,52 +17,81 @@ from neuro_engine.interop.convert_layers import (
     batch_norm,
     current,
     ends_in_readout,
+    fuses,
     neurons_alone,
     readout,
     spiking_layer,
     stateless,
 )
 from neuro_engine.interop.convert_neurons import Neurons
-from neuro_engine.interop.recorder import Node, Recorder, Time, Value
-from neuro_engine.interop.torch_functions import RULES
-from neuro_engine.layers import Complement, Concatenate, Current, Graph, Multiply, OverTime, Readout
+from neuro_engine.interop.recorder import Recorder
+from neuro_engine.interop.values import Node, Time, Value, leading_to
+from neuro_engine.layers import (
+    Chain,
+    Complement,
+    Concatenate,
+    Current,
+    Graph,
+    MatMul,
+    Multiply,
+    Operation,
+    OverTime,
+    Readout,
+    Unflatten,
+)
 from neuro_engine.named import named
 from neuro_engine.network import SpikingNetwork
 
 _OPERATIONS: dict[str, Callable[[], nn.Module]] = {
     "add": nn.Identity,  # a graph adds the outputs that a layer takes
     "multiply": Multiply,
-    "concatenate": Concatenate,
     "complement": Complement,
 }
-_REDUCED = {Time.SUM: "sum", Time.MEAN: "mean"}
+_REDUCED = {Time.SUM: "sum", Time.MEAN: "mean", Time.REDUCED: "last"}
+NeuronsOf = Callable[[nn.Module], Neurons | None]
+"""Converts neurons. Returns None for other modules."""
 
 
-def convert_traced(
-    module: nn.Module, neurons_of: Callable[[nn.Module], Neurons | None], example: Tensor
-) -> SpikingNetwork:
-    """Convert a network from one run of its forward method.
+def record(
+    module: nn.Module,
+    neurons_of: NeuronsOf,
+    example: Tensor | tuple[Tensor, ...],
+    output: Callable[[Any], Any] | None = None,
+) -> tuple[dict[str, Node], Value, int]:
+    """Run a forward method once. Returns the nodes, the output, and the number of time steps.
 
     Args:
         module: the network. It is not changed.
-        neurons_of: converts neurons; None for other modules.
-        example: a batch as the forward method takes it. Its values do not matter.
+        neurons_of: converts neurons.
+        example: a batch as the forward method takes it, or one for each of its arguments.
+        output: chooses the output from what the forward method returns.
 
     Raises:
         ValueError: if a layer or an operation cannot be converted; the message names it.
     """
-    if not isinstance(example, Tensor):
-        raise ValueError(f"expected a tensor as the example, got {type(example).__name__}")
-    neurons_of = functools.cache(neurons_of)
-    recorder = Recorder(lambda part: neurons_of(part) is not None, RULES)
-    output = _output(recorder, recorder.run(module, example))
-    builder = _Builder(recorder.nodes, neurons_of, output.node)
-    builder.finish(output, recorder.steps)
+    examples = example if isinstance(example, tuple) and example else (example,)
+    tensors = [x for x in examples if isinstance(x, Tensor)]
+    if len(tensors) < len(examples):
+        raise ValueError(f"expected a tensor as the example, got {', '.join(type(x).__name__ for x in examples)}")
+    recorder = Recorder(module, lambda part: neurons_of(part) is not None)
+    value, start = _output(recorder, recorder.run(tensors, output)), 0
+    for n, x in enumerate(tensors if len(tensors) > 1 else []):
+        axis = recorder.time_axes.get(f"input{n}")
+        features = (x if axis is None else x.select(axis, 0)).shape[1:]
+        part = Chain({"part": Operation("narrow", -1, start, features.numel()), "shape": Unflatten(features)})
+        recorder.nodes[f"input{n}"], start = Node(part, ("",)), start + features.numel()
+    return recorder.nodes, value, recorder.steps
+
+
+def build(nodes: dict[str, Node], neurons_of: NeuronsOf, output: Value, steps: int) -> SpikingNetwork:
+    """The network for what `record` returns."""
+    builder = _Builder(nodes, neurons_of, output.node)
+    builder.finish(output, steps)
     layers, sources = builder.layers, builder.sources
     before = ["", *layers]
     if all(fed == [source] for fed, source in zip(sources.values(), before, strict=False)):
-        return SpikingNetwork(layers).train(module.training)
-    return SpikingNetwork({"graph": Graph(layers, sources)}).train(module.training)
+        return SpikingNetwork(layers)
+    return SpikingNetwork({"graph": Graph(layers, sources)})
 
 
 def _output(recorder: Recorder, result: Any) -> Value:
@@ -71,10 +100,15 @@ def _output(recorder: Recorder, result: Any) -> Value:
         results = list(result.values()) if isinstance(result, dict) else result
         if isinstance(results, Tensor) or _steps(recorder, results) is not None:
             results = [results]
-        values = [_steps(recorder, x) or recorder.value(x) for x in results or [] if recorder.knows(x)]
-        if not values:
-            raise ValueError("expected a tensor, or several, that depend on the network's input")
-        return next((value for value in values if not _is_state(recorder.nodes, value.node)), values[0])
+        first = None
+        for x in filter(recorder.knows, results if isinstance(results, tuple | list) else []):
+            value = _steps(recorder, x) or recorder.value(x)
+            if not _is_state(recorder.nodes, value.node):
+                return value
+            first = first or value
+        if first is None:
+            raise ValueError("expected a tensor, or several, that depend on the network's input: choose with output=")
+        return first
 
 
 def _steps(recorder: Recorder, x: Any) -> Value | None:
@@ -84,6 +118,8 @@ def _steps(recorder: Recorder, x: Any) -> Value | None:
         or not x
         or not all(isinstance(step, Tensor) and recorder.knows(step) for step in x)
     ):
+        return None
+    if recorder.value(x[0]).time is not Time.STEP:
         return None
     values = [recorder.value(step) for step in x]
     steps = [Value(values[0].node, Time.STEP, step) for step in range(len(x))]
@@ -97,16 +133,18 @@ def _is_state(nodes: dict[str, Node], name: str) -> bool:
 class _Builder:
     """Builds the layers that lead to an output. A synapse, its norm, its pool and its neurons become one layer."""
 
-    def __init__(self, nodes: dict[str, Node], neurons_of: Callable[[nn.Module], Neurons | None], output: str) -> None:
+    def __init__(self, nodes: dict[str, Node], neurons_of: NeuronsOf, output: str) -> None:
         self.layers: dict[str, nn.Module] = {}
         self.sources: dict[str, list[str]] = {}
         self._nodes, self._neurons_of = nodes, neurons_of
         self._layer_of = {"": ""}
         self._made: dict[nn.Module, nn.Module] = {}  # the first layer of each synapse and norm
         self._pending: dict[str, tuple[Pending, str]] = {}  # synapses whose neurons have not come, and their inputs
-        needed = _leading_to(output, nodes)
+        needed = leading_to(output, nodes)
         fed = [source for name in needed for source in nodes[name].inputs]
         self._shared = {source for source in fed if fed.count(source) > 1}
+        self._uses = Counter(nodes[name].part for name in needed)
+        self._learned: dict[tuple[str, str], nn.Parameter] = {}
         for name in needed:
             with named(name):
                 self._visit(name, nodes[name])
@@ -133,30 +171,31 @@ class _Builder:
 
     def _visit(self, name: str, node: Node) -> None:
         part, inputs = node.part, node.inputs
-        if isinstance(part, str):
-            if part == "state":
-                self._membrane(name, inputs[0])
-                return
-            self._put(name, _OPERATIONS[part](), [self._source(source) for source in inputs], name)
+        if part == "state":
+            self._membrane(name, inputs[0])
+            return
+        if isinstance(part, str | Concatenate | MatMul):
+            join = _OPERATIONS[part]() if isinstance(part, str) else part
+            self._put(name, join, [self._source(source) for source in inputs], name)
             return
         (source,), kind, neurons = inputs, type(part).__name__, self._neurons_of(part)
         held = self._pending.get(source) if source not in self._shared else None
+        if held is not None and (self._uses[held[0].synapse] > 1 or (kind in NORMS and self._uses[part] > 1)):
+            held = None  # what is used twice stays a layer of its own, so that both places can share it
         if neurons is not None:
             self._fire(name, neurons, source)
-        elif kind in NORMS and part in self._made:
-            raise ValueError("a norm can only run on one input: use a copy (copy.deepcopy) for the other")
         elif kind in SYNAPSES:
             self._pending[name] = Pending(name, part), self._source(source)
         elif held is not None and kind in NORMS and held[0].plain:
-            held[0].norm = self._made[part] = batch_norm(part)
+            held[0].norm = batch_norm(part)
             self._pending[name] = self._pending.pop(source)
-        elif held is not None and kind in POOLS and held[0].pool is None:
+        elif held is not None and kind in POOLS and held[0].pool is None and held[0].synapse.weight.dim() == 4:
             held[0].pool = stateless(part)
             self._pending[name] = self._pending.pop(source)
         elif kind == "Identity":
             self._layer_of[name] = self._source(source)
         else:
-            layer = self._made[part] = batch_norm(part) if kind in NORMS else stateless(part)
+            layer = self._made.setdefault(part, batch_norm(part)) if kind in NORMS else stateless(part)
             self._put(name, layer, [self._source(source)], name)
 
     def _fire(self, name: str, neurons: Neurons, source: str) -> None:
@@ -164,12 +203,13 @@ class _Builder:
         if neurons.synapse is not None:
             self._pending[source := f"{name}.synapse"] = Pending(name, neurons.synapse), self._source(source)
         held = self._pending.get(source) if source not in self._shared else None
-        if held is not None and neurons.fires:
-            layer: nn.Module = spiking_layer(held[0], neurons)
-        elif held is not None and ends_in_readout(held[0], neurons):
+        if held is not None and fuses(held[0], neurons):
+            layer: nn.Module = self._shared_neurons(name, spiking_layer(held[0], neurons))
+        elif held is not None and not neurons.fires and ends_in_readout(held[0], neurons):
             layer = readout(held[0], neurons.neuron, mean=False)
         else:
-            self._put(name.replace(".", "_"), neurons_alone(neurons), [self._source(source)], name)
+            alone = self._shared_neurons(name, neurons_alone(neurons))
+            self._put(name.replace(".", "_"), alone, [self._source(source)], name)
             return
         del self._pending[source]
         self._put(held[0].name, self._shared_weights(held[0], layer), [held[1]], name)
@@ -179,12 +219,19 @@ class _Builder:
         of, _, state = name.rpartition(".")
         module = self._nodes[of].part
         neurons = self._neurons_of(module) if isinstance(module, nn.Module) else None
-        if neurons is None or neurons.neuron.reset != "none" or state != "mem" or neurons.recurrent is not None:
+        plain = neurons is not None and neurons.recurrent is None and neurons.layer is None
+        if neurons is None or not plain or state != "mem" or not getattr(module, "reset_delay", True):
             raise ValueError(
-                "cannot convert the state of neurons that fire: use their spikes, or reset_mechanism='none' if they "
-                "should not fire"
+                "cannot convert this state: expected `mem` of Leaky, Lapicque or Synaptic with reset_delay"
             )
-        self._fire(name, replace(neurons, fires=False), source)
+        self._fire(name, replace(neurons, fires=neurons.neuron.reset != "none", membranes=True), source)
+
+    def _shared_neurons(self, name: str, layer: nn.Module) -> nn.Module:
+        """Neurons whose spikes and membranes are both used run twice, with the same leak and threshold."""
+        for key in ("leak_logit", "threshold"):
+            if (parameter := getattr(layer, key, None)) is not None:
+                setattr(layer, key, self._learned.setdefault((name.removesuffix(".mem"), key), parameter))
+        return layer
 
     def _source(self, name: str) -> str:
         """The layer with a node's output. A synapse whose neurons do not follow directly becomes a layer here."""
@@ -199,23 +246,12 @@ class _Builder:
         first = self._made.setdefault(held.synapse, layer)
         if first is not layer:
             own, other = (part.layer if isinstance(part, Current) else part for part in (layer, first))
-            if not held.plain or not all(isinstance(getattr(other, name), nn.Parameter) for name in ("weight", "bias")):
-                raise ValueError("a synapse with a norm or pool can only run on one input: use a copy (copy.deepcopy)")
             own.weight, own.bias = other.weight, other.bias
         return layer
 
     def _put(self, key: str, layer: nn.Module, sources: list[str], node: str) -> None:
+        if hasattr(nn.ModuleDict(), key):  # such as "values"
+            key += "_"
         if key in self.layers:
             raise ValueError(f"two layers are named {key!r} after dots are replaced by _: rename one of them")
         self.layers[key], self.sources[key], self._layer_of[node] = layer, sources, key
-
-
-def _leading_to(output: str, nodes: dict[str, Node]) -> list[str]:
-    """The nodes that an output depends on, in the order in which they ran."""
-    needed, waiting = set(), [output]
-    while waiting:
-        name = waiting.pop()
-        if name and name not in needed:
-            needed.add(name)
-            waiting += nodes[name].inputs
-    return [name for name in nodes if name in needed]

@@ -132,7 +132,9 @@ class SpikingSelfAttention(nn.Module):
 
     def _by_head(self, maps: Tensor) -> Tensor:
         """(T, B, C, H, W) to (T, B, heads, H W, C / heads). Channels stay neighbours in memory, also in BP."""
-        return maps.permute(0, 1, 3, 4, 2).flatten(2, 3).unflatten(3, (self.heads, -1)).transpose(2, 3)
+        return (
+            maps.permute(0, 1, 3, 4, 2).reshape(*maps.shape[:2], maps.shape[3:].numel(), self.heads, -1).transpose(2, 3)
+        )
 
     def follow(self, values: bool) -> bool:
         """See `Follows`."""

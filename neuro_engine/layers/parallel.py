@@ -54,7 +54,7 @@ class ParallelNeurons(EngineLayer):
         membrane = self._slide(rows, current) if self.sliding else self._mix(rows)
 
         def by_step(x: Tensor) -> Tensor:
-            return x.reshape(rows.shape).transpose(0, 1).unflatten(2, current.shape[2:])
+            return x.reshape(rows.shape).transpose(0, 1).reshape(current.shape)
 
         if self._membranes is not None:
             self._record(by_step(membrane))

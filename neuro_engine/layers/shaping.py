@@ -261,7 +261,18 @@ class Operation(nn.Module):
         ValueError: if tensors have no such method.
     """
 
-    _KEEP_SPIKES = ("amax", "flatten", "movedim", "narrow", "select", "transpose", "unflatten", "unfold", "unsqueeze")
+    _KEEP_SPIKES = (
+        "max",
+        "amax",
+        "flatten",
+        "movedim",
+        "narrow",
+        "select",
+        "transpose",
+        "unflatten",
+        "unfold",
+        "unsqueeze",
+    )
 
     def __init__(self, method: str, *arguments: object) -> None:
         super().__init__()
@@ -270,9 +281,11 @@ class Operation(nn.Module):
         self.method, self.arguments = method, arguments
 
     def forward(self, x: Tensor) -> Tensor:
-        """Call the method."""
-        result: Tensor = getattr(x if self.method in self._KEEP_SPIKES else widened(x), self.method)(*self.arguments)
-        return result
+        """Call the method. Of values and their positions, it returns the values."""
+        result: Tensor | tuple[Tensor, ...] = getattr(
+            x if self.method in self._KEEP_SPIKES else widened(x), self.method
+        )(*self.arguments)
+        return result if isinstance(result, Tensor) else result[0]
 
     def follow(self, values: bool) -> bool:
         """See `Follows`. Spikes stay spikes if they are only moved or selected."""

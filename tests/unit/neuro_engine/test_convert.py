@@ -164,14 +164,12 @@ def test_layers_without_weights_may_stand_twice(snn) -> None:
     agree(network, module, frames())
 
 
-def test_weights_and_neurons_that_stand_twice_are_refused(snn) -> None:
+def test_neurons_that_stand_twice_are_refused(snn) -> None:
     linear, norm, neuron = nn.Linear(4, 4), nn.BatchNorm1d(4), snn.Leaky(0.5)
     block = nn.Sequential(linear, norm, neuron)
     for module, name in (
-        (nn.Sequential(linear, snn.Leaky(0.5), linear, snn.Leaky(0.5)), "2: this module was already used as 0"),
         (nn.Sequential(nn.Linear(4, 4), neuron, nn.Linear(4, 4), neuron), "3: this module was already used as 1"),
-        (nn.Sequential(nn.Linear(4, 4), norm, neuron, nn.Linear(4, 4), norm), "4: this module was already used as 1"),
-        (nn.Sequential(block, block), "1_0: this module was already used as 0_0"),
+        (nn.Sequential(block, block), "1_2: this module was already used as 0_2"),
     ):
         with pytest.raises(ValueError, match=f"^{name}"):
             from_snntorch(module)
@@ -231,8 +229,8 @@ def test_names_input_mode_and_training_mode(snn) -> None:
         ),
         (lambda snn: snn.Leaky(0.0), "^1: reset_mechanism 'subtract' needs a beta above 0"),
         (lambda snn: snn.Leaky(0.5, spike_grad=snn.surrogate.atan(-1.0)), "^1: expected a scale above 0"),
-        (lambda snn: snn.Alpha(0.9, 0.5), "1: expected neurons after 0, got"),
-        (lambda snn: nn.ReLU(), "1: expected neurons after 0, got"),
+        (lambda snn: snn.Alpha(0.9, 0.5, reset_mechanism="subtract"), "1: expected Alpha with reset_mechanism"),
+        (lambda snn: nn.ReLU(), "1: cannot convert ReLU"),
     ],
 )
 def test_what_snntorch_has_and_the_engine_has_not_is_refused(snn, make, message: str) -> None:
@@ -244,12 +242,10 @@ def test_what_snntorch_has_and_the_engine_has_not_is_refused(snn, make, message:
     ("module", "message"),
     [
         (nn.Linear(2, 2), "expected an nn.Sequential, got Linear"),
-        (nn.Sequential(nn.Conv2d(1, 2, 3)), "0: expected neurons after this layer, or a Linear as the last layer"),
         (nn.Sequential(nn.MaxPool2d((3, 2))), "0: expected the same kernel_size for both axes"),
         (nn.Sequential(nn.MaxPool2d(2, ceil_mode=True)), "ceil_mode=False, got True"),
         (nn.Sequential(nn.ReLU()), r"0: cannot convert ReLU\(\): expected Linear, "),
         (nn.Sequential(nn.Flatten(), nn.Dropout(1.0)), "^1: expected a probability"),
-        (nn.Sequential(nn.Linear(2, 2), nn.Linear(2, 2)), "1: expected neurons after 0, got"),
         (nn.Sequential(nn.Conv2d(1, 2, 3), nn.BatchNorm2d(2, eps=1e-3)), "eps=1e-05, got 0.001"),
     ],
 )
@@ -260,15 +256,12 @@ def test_modules_without_an_equal_are_refused(module: nn.Module, message: str) -
 
 def test_geometry_without_an_equal_is_refused(snn) -> None:
     for synapse, message in [
-        (nn.Conv2d(1, 2, (3, 1)), "kernel_size"),
-        (nn.Conv2d(1, 2, 4, padding="same"), "a kernel of odd size for padding='same'"),
+        (nn.Conv2d(1, 2, 3, (2, 1)), "stride"),
         (nn.ConvTranspose2d(1, 2, 3, dilation=2), "dilation"),
         (nn.Conv2d(1, 2, 3, padding=1, padding_mode="reflect"), "padding_mode"),
     ]:
         with pytest.raises(ValueError, match=f"0: expected .*{message}"):
             from_snntorch(nn.Sequential(synapse, snn.Leaky(0.5)))
-    with pytest.raises(ValueError, match="before the neurons, got none"):
-        from_snntorch(nn.Sequential(snn.Leaky(0.5)))
 
 
 def test_dilation_and_padding_by_name(snn) -> None:
@@ -394,9 +387,9 @@ def test_spikingjelly_surrogates(sj, make, expected: Surrogate) -> None:
     ("make", "message"),
     [
         (lambda sj: sj.neuron.IFNode(v_reset=0.5), "1: expected v_reset to be 0.0"),
-        (lambda sj: sj.neuron.QIFNode(), "1: expected neurons after 0, got"),
+        (lambda sj: sj.neuron.QIFNode(), "1: cannot convert QIFNode"),
         (lambda sj: sj.neuron.IFNode(surrogate_function=sj.surrogate.SoftSign(3.0)), "pass surrogate"),
-        (lambda sj: sj.neuron.IFNode(surrogate_function=sj.surrogate.Erf()), "pass surrogate"),
+        (lambda sj: sj.neuron.IFNode(surrogate_function=sj.surrogate.PiecewiseExp()), "pass surrogate"),
     ],
 )
 def test_what_spikingjelly_has_and_the_engine_has_not_is_refused(sj, make, message: str) -> None:

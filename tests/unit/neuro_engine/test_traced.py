@@ -10,7 +10,7 @@ from support import need
 from torch import Tensor, nn
 
 from neuro_engine.chip import Chip
-from neuro_engine.convert import from_snntorch, from_spikingjelly
+from neuro_engine.convert import from_snntorch, from_spikingjelly, join_inputs
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.layers import Graph, OverTime, Readout, SpikingConv2d, SpikingLinear
 
@@ -24,13 +24,18 @@ with warnings.catch_warnings():
         for library in ("snntorch", "spikingjelly")
         for kind in importlib.import_module(f"benchmarks.interoperability.{library}_networks").KINDS
     ]
+    KINDS += importlib.import_module("benchmarks.interoperability.snntorch_tutorials").TUTORIALS
+    examples = importlib.import_module("benchmarks.interoperability.spikingjelly_examples")
 
 REFUSED = {
-    "alpha neurons": "^lif: cannot convert Alpha",
-    "spiking LSTM": "^lstm: cannot convert SLSTM",
-    "spiking attention": "cannot convert the operation 'matmul' in line .* of spikingjelly_networks.py",
+    "noisy_san/noisy_san.NoisyPopSpikeActor": "^snn_hidden_layers_sn0: cannot convert NoisyCUBALIFNode",
+    "speech_commands.Net": "cannot convert the operation 'transpose' in line",
+    "model.masnn.MASNN": "cannot convert AdaptiveAvgPool3d",
 }
-CONVERTS = [kind for kind in KINDS if kind.name not in REFUSED]
+LEFT_OUT = ("resnet18", "VGG", "vggws", "sequential_mnist.Net", "DVSGestureNet", "lava_mnist.MNISTNet")
+"""Only the benchmark runs these: they are large, or need Lava."""
+REAL = [kind for kind in (*examples.EXAMPLES, *examples.MODELS) if not kind.name.endswith(LEFT_OUT)]
+CONVERTS = KINDS + [kind for kind in REAL if kind.name not in REFUSED]
 
 
 def convert(kind):
@@ -41,36 +46,21 @@ def label(kind) -> str:
     return f"{kind.library} {kind.name}"
 
 
-@pytest.mark.parametrize("kind", CONVERTS, ids=label)
+@pytest.mark.parametrize("kind", KINDS, ids=label)
 def test_outputs_are_those_of_the_library(kind) -> None:
-    assert cases.largest_difference(kind, convert(kind)) <= 1e-6
+    assert cases.compared(kind)["difference"] <= 1e-6
 
 
 @pytest.mark.parametrize("kind", CONVERTS, ids=label)
 def test_gradients_are_those_of_the_library(kind) -> None:
-    module, example, frames = cases.case(kind)
     dtype = torch.float32 if kind.library == "snnTorch" else torch.float64  # snnTorch's spikes are always float32
-    module, frames = module.to(dtype).eval(), frames.to(dtype)
-    network = convert(kind)(module, example=example.to(dtype))
-    expected = cases.outputs(kind, module, frames)
-    weight = torch.rand_like(expected)
-    (expected * weight).sum().backward()
-    (network(frames) * weight).sum().backward()
-    ours = {name.replace("layer.weight", "weight"): p.grad for name, p in network.named_parameters()}
-    compared = 0
-    for name, part in module.named_modules():
-        if type(part).__name__ in ("Linear", "Conv2d", "ConvTranspose2d") and not name.endswith((".recurrent", ".rc")):
-            (found,) = (grad for key, grad in ours.items() if key.endswith(f"layers.{name.replace('.', '_')}.weight"))
-            error = (found - part.weight.grad).norm() / part.weight.grad.norm()
-            assert error < (1e-5 if dtype == torch.float32 else 1e-12), name
-            compared += 1
-    assert compared
+    assert max(cases.compared(kind, dtype).values()) < (1e-5 if dtype == torch.float32 else 1e-12)
 
 
-@pytest.mark.parametrize("kind", CONVERTS, ids=label)
+@pytest.mark.parametrize("kind", KINDS, ids=label)
 def test_each_kind_trains_on_a_chip_and_has_a_cost(kind) -> None:
     module, example, frames = cases.case(kind)
-    network = convert(kind)(module, example=example, analog_input=True)
+    network = cases.converted(kind, module, example)
     group = CoreGroup(network, Chip.load("core20_28nm"), precision="fp16")
     before = {name: p.detach().clone() for name, p in network.named_parameters() if p.requires_grad}
     step = group.train_step(
@@ -88,7 +78,7 @@ def test_each_kind_trains_on_a_chip_and_has_a_cost(kind) -> None:
     assert min(cost.cycles, cost.energy_j, cost.dram_total_bytes) > 0
 
 
-@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind.name in REFUSED], ids=label)
+@pytest.mark.parametrize("kind", [kind for kind in REAL if kind.name in REFUSED], ids=label)
 def test_what_cannot_be_converted_is_named(kind) -> None:
     module, example, _ = cases.case(kind)
     with pytest.raises(ValueError, match=REFUSED[kind.name]):
@@ -232,18 +222,19 @@ def test_readouts_return_what_the_network_returns() -> None:
 @pytest.mark.parametrize(
     ("forward", "message"),
     [
-        (looped(lambda n, x: n.lif1(F.relu(n.fc1(x)))), r"lif1: cannot convert the operation 'relu' in line \d+ of te"),
-        (looped(lambda n, x: n.lif1(n.fc1(x) * n.scale)), "cannot convert the operation 'mul' .*a tensor that no"),
-        (looped(lambda n, x: n.lif1(n.fc1(x) * 2)), "'mul' .*only the sum over all time steps can be scaled"),
-        (looped(lambda n, x: n.lif1(n.fc1(x) + 2)), "'add' .*a constant cannot be added: use the bias"),
+        (looped(lambda n, x: n.lif1(F.gelu(n.fc1(x)))), r"lif1: cannot convert the operation 'gelu' in line \d+ of te"),
+        (looped(lambda n, x: n.lif1(n.fc1(x) * n.scale.sum())), "cannot convert the operation 'mul' .*a tensor that"),
+        (looped(lambda n, x: n.lif1(n.fc1(x) + torch.rand(6))), "'add' .*such as noise"),
+        (looped(lambda n, x: n.lif1(n.fc1(x).softmax(0))), "'softmax' .*got that of time or batch"),
+        (looped(lambda n, x: n.lif1(x / (x.sum().item() + 1))), r"looks at values \(item\)"),
+        (looped(lambda n, x: n.lif1(x) if x.sum().item() > 1 else x), r"looks at values \(item\)"),
+        (lambda n, x: [n.lif1(f) for f in x.softmax(1).unbind(1)], "mixes its time steps or samples"),
+        (lambda n, x: [n.lif1(f) for f in n.fc1(x).unbind(2)], "mixes its time steps or samples"),
         (looped(lambda n, x: n.lif1(n.fc1(n.lif1(n.fc1(x))))), "^lif1: these neurons already run on the output of"),
         (looped(lambda n, x: n.lif3(n.fc1(x), torch.ones(3, 6))[0]), "^lif3: expected the neurons' own state"),
-        (looped(lambda n, x: n.lif3(n.fc1(x))[1]), r"^lif3.mem: cannot convert the state of neurons that fire"),
         (lambda n, x: looped(lambda n, x: n.lif1(n.fc1(x)))(n, x)[1], "^the network's output: expected all time steps"),
         (lambda n, x: n.lif1(n.fc1(x[0])) + n.lif1(n.fc1(x[2])), "^lif1: expected the input of time step 1 at call 2"),
         (looped(lambda n, x: n.lif1(n.fc1(x)) if x.sum() > 1 else n.lif2(n.fc2(x))), r"looks at values \(bool\) in"),
-        (lambda n, x: n.fc2(looped(lambda n, x: n.lif1(n.fc1(x)))(n, x).sum(0)), "^fc2: expected Linear before"),
-        (lambda n, x: 1 - looped(lambda n, x: n.lif1(n.fc1(x)))(n, x).sum(0), "'rsub' in .*expected it before the sum"),
         (lambda n, x: changed(n.lif1(n.fc1(x[0]))), "cannot convert the operation 'setitem' in line"),
         (lambda n, x: torch.zeros(3), "^the network's output: expected a tensor, or several, that depend on"),
     ],
@@ -327,3 +318,83 @@ def test_learned_thresholds_have_the_gradient_of_the_library() -> None:
 def test_a_forward_of_one_layer_is_a_chain() -> None:
     module = Own(looped(lambda n, x: n.lif1(n.fc1(x))))
     assert [type(layer) for layer in from_snntorch(module, example=X).layers.values()] == [SpikingLinear]
+
+
+def spikes(net: Own, x: Tensor) -> Tensor:
+    return torch.stack([net.lif1(net.fc1(frame)) for frame in x])
+
+
+@pytest.mark.parametrize(
+    "forward",
+    [
+        looped(lambda n, x: n.lif1(F.relu(n.fc1(x)) * 2 - 0.3)),
+        looped(lambda n, x: n.lif1((n.fc1(x) - n.fc2.bias) * n.scale / n.fc2.weight[0])),
+        looped(lambda n, x: n.lif3(n.fc1(x))[1]),
+        looped(lambda n, x: n.lif1(torch.cat(n.fc1(x).split([2, 4], 1)[::-1], -1))[:, 1:-1]),
+        looped(lambda n, x: n.lif1(F.linear(x, n.fc1.weight, n.fc2.bias) @ n.fc2.weight)),
+        lambda n, x: n.fc2(spikes(n, x).sum(0)).log_softmax(1),
+        lambda n, x: 1 - spikes(n, x).transpose(0, 1).sum(1),
+        lambda n, x: n.fc2(spikes(n, x)).max(0)[0],
+        lambda n, x: spikes(n, x).view(5, 3, 2, 3).mT.mean((0, 3)),
+        lambda n, x: spikes(n, x).view(5, 3, 1, 2, 3).permute(0, 1, 4, 2, 3)[-1, :, 1],
+    ],
+)
+def test_operations_have_the_outputs_and_gradients_of_torch(forward) -> None:
+    torch.manual_seed(0)
+    module, x = Own(forward), X.clone().requires_grad_()
+    results = from_snntorch(module, example=X)(x), module(x)
+    assert results[1].any()
+    torch.testing.assert_close(*((y, *torch.autograd.grad(y.square().mean(), x)) for y in results))
+
+
+def test_a_parameter_that_starts_at_zero_still_learns() -> None:
+    module = Own(looped(lambda n, x: n.lif1(n.fc1(x) + n.scale)))
+    nn.init.zeros_(module.scale)
+    network = from_snntorch(module, example=X)
+    (network(X) + module(X)).sum().backward()
+    torch.testing.assert_close(network.layers["graph"].layers["scale"].value.grad, module.scale.grad)
+
+
+def test_several_inputs_are_joined() -> None:
+    class Two(Own):
+        def forward(self, sound: Tensor, picture: Tensor) -> Tensor:
+            return torch.stack([self.lif1(self.fc1(sound[:, t]) + self.fc2(picture.flatten(1))) for t in range(5)])
+
+    torch.manual_seed(0)
+    module, sound, picture = Two(None), X.transpose(0, 1), torch.randn(3, 2, 3)
+    got = from_snntorch(module, example=(sound, picture))(join_inputs(X, picture.expand(5, 3, 2, 3)))
+    assert got.any()
+    assert torch.equal(got, module(sound, picture))
+    with pytest.raises(ValueError, match="with the same T and B"):
+        join_inputs(X, picture)
+
+
+def test_a_synapse_and_its_norm_may_stand_twice() -> None:
+    torch.manual_seed(0)
+    shared, neurons = nn.Sequential(nn.Linear(6, 6), nn.BatchNorm1d(6)), Own(None)
+    shared(X[0])
+    module = nn.Sequential(shared, neurons.lif1, shared, neurons.lif2).eval()
+    network = from_snntorch(module)
+    assert network(X).any()
+    assert torch.equal(network(X), torch.stack([module(frame) for frame in X]))
+    assert len(list(network.parameters())) == 4
+
+
+def test_a_recurrent_container_keeps_its_synapse_without_an_example() -> None:
+    module, _, frames = cases.case(next(kind for kind in REAL if kind.name.endswith("FeedBackNet")))
+    assert torch.equal(from_spikingjelly(module.fc)(frames), module.fc(frames))
+
+
+@pytest.mark.filterwarnings("ignore:this snnTorch clears the state")
+def test_an_lstm_forgets_if_that_of_snntorch_does() -> None:
+    torch.manual_seed(0)
+    module = nn.Sequential(snn.SLSTM(6, 9, threshold=0.1, init_hidden=True))
+    expected = torch.stack([module(frame) for frame in X])
+    assert expected.any()
+    assert torch.equal(from_snntorch(module)(X), expected)
+
+
+def test_counters_of_the_network_do_not_change() -> None:
+    module, example, _ = cases.case(kind_of("Optuna"))
+    from_snntorch(module, example=example)
+    assert module.count == 0

@@ -1,0 +1,218 @@
+"""What a recorded run knows: the layers and operations, and which output at which time steps each tensor holds."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from typing import Any
+
+from torch import Tensor, nn
+
+from neuro_engine.layers import Operation, OverTime
+from neuro_engine.layers.graph import Reduction
+
+_LINEAR = ("Linear", "Conv2d", "AvgPool2d", "GlobalAvgPool2d", "Flatten", "Unflatten", "VotingLayer", "Identity")
+"""Layers that give the same result before and after a mean over time."""
+
+
+class Time(Enum):
+    """Which time steps of a layer's output a tensor holds."""
+
+    WHOLE = auto()
+    """As the network's input: all time steps, or one that stands for all."""
+    STEP = auto()
+    """One time step (B, ...)."""
+    ALL = auto()
+    """All time steps (T, B, ...)."""
+    FOLDED = auto()
+    """All time steps (T B, ...)."""
+    SUM = auto()
+    """The sum of the first time steps (B, ...)."""
+    MEAN = auto()
+    """The mean of the first time steps (B, ...)."""
+    REDUCED = auto()
+    """What a layer computed from all time steps (B, ...)."""
+    MOVED = auto()
+    """All time steps, on another axis than the first."""
+    CONSTANT = auto()
+    """None: a parameter or a buffer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Value:
+    """What a tensor holds.
+
+    Attributes:
+        node: the layer whose output it is; "" is the network's input.
+        time: the time steps.
+        steps: how many time steps; for `Time.STEP` the number of the step, from 0.
+        axis: the axis of the time steps, for `Time.MOVED`.
+    """
+
+    node: str
+    time: Time
+    steps: int = 0
+    axis: int = 0
+
+    @property
+    def leading(self) -> int:
+        """Number of axes before the features. `Time.WHOLE` may have one more."""
+        return 2 if self.time is Time.ALL else 1
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A layer or an operation.
+
+    Attributes:
+        part: the module; for an operation its name.
+        inputs: the nodes whose outputs it takes.
+    """
+
+    part: nn.Module | str
+    inputs: tuple[str, ...]
+
+
+Rule = Callable[..., Value | Sequence[Value] | None]
+"""Takes the values, the result and the arguments of a torch function. Returns what the result holds; None if it does
+not depend on the values of the arguments."""
+
+
+class Values:
+    """The nodes of a run, and the values of its tensors.
+
+    Attributes:
+        nodes: layers and operations by name, in the order in which they first ran.
+        steps: number of time steps that the network ran.
+        time_axes: the axis of the time steps, for the inputs that have one.
+    """
+
+    def __init__(self, network: nn.Module) -> None:
+        self.nodes: dict[str, Node] = {}
+        self.steps = 1
+        self.time_axes: dict[str, int] = {}
+        self._values: dict[int, tuple[Tensor, Value | str]] = {}  # with the tensor, so that its id stays its own
+        self._first_axes: dict[str, int] = {}  # the first axis that an operation on Time.WHOLE took for features
+        self._owned = {_storage(x): name for name, x in (*network.named_parameters(), *network.named_buffers())}
+        self.made: dict[object, nn.Module] = {}
+        """The modules for the network's own tensors, so that each is made once."""
+
+    def note(self, x: Tensor, value: Value | str) -> None:
+        """Store what a tensor holds, or why it cannot be converted."""
+        self._values[id(x)] = x, value
+        if isinstance(value, Value) and value.time is not Time.WHOLE:
+            self.steps = max(self.steps, value.steps + (value.time is Time.STEP))
+
+    def knows(self, x: Any) -> bool:
+        """Whether something is a tensor that depends on the network's input, or contains one."""
+        if isinstance(x, tuple | list):
+            return any(map(self.knows, x))
+        return isinstance(x, Tensor) and id(x) in self._values
+
+    def value(self, x: Tensor) -> Value:
+        """What a tensor holds.
+
+        Raises:
+            ValueError: if it cannot be converted.
+        """
+        if id(x) not in self._values:
+            raise ValueError("a tensor that no layer computed, such as noise or a function of parameters")
+        value = self._values[id(x)][1]
+        if isinstance(value, str):
+            raise ValueError(value)
+        return value
+
+    def owned(self, x: Any) -> str:
+        """The name of the parameter or buffer that a tensor is, or is a view of; "" for anything else."""
+        return self._owned.get(_storage(x), "").replace(".", "_") if isinstance(x, Tensor) and x.numel() else ""
+
+    def node(self, name: str, part: nn.Module | str, inputs: tuple[str, ...]) -> str:
+        """Store a layer or an operation, if it is new. Returns its name, with a number if it is used several times."""
+        key, number = name, 1
+        while key in self.nodes:
+            if self.nodes[key].inputs == inputs and _same(self.nodes[key].part, part):
+                return key
+            number += 1
+            key = f"{name}_{number}"
+        self.nodes[key] = Node(part, inputs)
+        return key
+
+    def layer(self, name: str, part: nn.Module, value: Value) -> Value:
+        """Store a layer that runs on a value. Returns what its result holds."""
+        biased = value.time is Time.SUM and getattr(part, "bias", None) is not None
+        if type(part).__name__ not in _LINEAR or biased or value.time is Time.MOVED:
+            value = self.settled(value)
+        return replace(value, node=self.node(name, part, (value.node,)))
+
+    def operation(self, value: Value, method: str, *arguments: object) -> Value:
+        """Store a method of tensors that runs on a value. Returns what its result holds."""
+        return self.layer(method, Operation(method, *arguments), value)
+
+    def settled(self, value: Value) -> Value:
+        """A value that any layer can take. A sum or mean over time is computed here, not at the network's end.
+
+        Raises:
+            ValueError: if the time steps are on another axis than the first.
+        """
+        if value.time is Time.MOVED:
+            raise ValueError(f"expected the time steps on the first axis, got them on axis {value.axis}")
+        if value.time in (Time.SUM, Time.MEAN):
+            return self.reduced(value, "sum" if value.time is Time.SUM else "mean")
+        return value
+
+    def reduced(self, value: Value, how: Reduction) -> Value:
+        """Store a reduction over time. The layers after it run one time step."""
+        node = self.node(f"{how}_over_time", OverTime(how), (value.node,))
+        return self.operation(Value(node, Time.REDUCED, value.steps), "unsqueeze", 0)
+
+    def axis(self, value: Value, dim: int, dims: int) -> int:
+        """An axis of the features, counted from the end, where it is the same with and without an axis for time.
+
+        Raises:
+            ValueError: if it is the axis of time or batch.
+        """
+        if dim % dims < value.leading:
+            raise ValueError("expected an axis of the features, got that of time or batch")
+        if value.time is Time.WHOLE:
+            for start in self._inputs(value):
+                self._first_axes[start] = min(dim % dims, self._first_axes.get(start, dims))
+                self._check_axes(start)
+        return dim % dims - dims
+
+    def has_time(self, value: Value, axis: int) -> None:
+        """Note which axis has the time steps in the inputs that a value comes from."""
+        if value.time is Time.WHOLE:
+            for name in self._inputs(value):
+                self.time_axes[name] = axis
+                self._check_axes(name)
+
+    def _inputs(self, value: Value) -> Sequence[str]:
+        return [name for name in leading_to(value.node, self.nodes) if self.nodes[name].part == "input"] or [""]
+
+    def _check_axes(self, name: str) -> None:
+        if (
+            name in self.time_axes
+            and name in self._first_axes
+            and self._first_axes[name] <= max(1, self.time_axes[name])
+        ):
+            raise ValueError("an operation on the input mixes its time steps or samples: apply it before the network")
+
+
+def _storage(x: Tensor) -> int:
+    return x.untyped_storage().data_ptr()
+
+
+def _same(a: nn.Module | str, b: nn.Module | str) -> bool:
+    return a is b or (repr(a) == repr(b) and (isinstance(a, str) or not a.state_dict()))
+
+
+def leading_to(output: str, nodes: dict[str, Node]) -> list[str]:
+    """The nodes that an output depends on, in the order in which they ran."""
+    needed, waiting = set(), [output]
+    while waiting:
+        name = waiting.pop()
+        if name and name not in needed:
+            needed.add(name)
+            waiting += nodes[name].inputs
+    return [name for name in nodes if name in needed]
