@@ -169,12 +169,13 @@ class _Exporter:
             return self.nir.Affine(weight, bias)
         conv = layer.synapse
         left, right, top, bottom = conv.margins if isinstance(conv, PaddedConvSynapse) else [conv.padding] * 4
-        same, rest = "same" if (left, top) != (right, bottom) else "", (conv.dilation, conv.groups, bias)
+        if (left, top) != (right, bottom):
+            raise ValueError("NIR export needs the same padding at opposite borders: use a kernel of odd size")
+        rest = conv.dilation, conv.groups, bias
         if isinstance(layer, SpikingConv1d):
             node = self.nir.Conv1d(x.shape[3], weight[:, :, 0], conv.stride, left, *rest)
-            node.padding = same or left  # the constructor of nir 1.0.4 fails with "same"
         else:
-            node = self.nir.Conv2d(tuple(x.shape[3:]), weight, conv.stride, same or (top, left), *rest)
+            node = self.nir.Conv2d(tuple(x.shape[3:]), weight, conv.stride, (top, left), *rest)
         if weight.shape[2] != weight.shape[3]:  # nir takes the kernel for square
             node.output_type = {"output": np.array(layer(x).shape[2:])}
         node.input_type = {"input": np.array(x.shape[2:])}  # nir would set the channels of one group

@@ -39,8 +39,10 @@ def main() -> None:
     others += _rows("written here", (*snntorch_networks.KINDS, *spikingjelly_networks.KINDS))
     paper = list(nir_graphs.paper_rows())
     graphs = list(nir_graphs.rows_of_tests(options.nir_source)) if options.nir_source else []
+    cases = [(name, precision, False) for name in gradients.CASES for precision in gradients.LIMITS]
+    cases += [(name, "fp16", True) for name in gradients.BLOCKS]
     layers: list[Row] = [
-        {"layer": n, "precision": p, **gradients.errors(n, p)} for n in gradients.CASES for p in gradients.LIMITS
+        {"layer": n, "precision": p, "rounded": r, **gradients.errors(n, p, rounded=r)} for n, p, r in cases
     ]
     musts = [
         common.must("share of tutorials (rebuilt) and examples (real) with equal outputs", _equal(counted), ">=", 0.9),
@@ -48,14 +50,12 @@ def main() -> None:
         *_nir_musts(graphs and paper + graphs),
     ]
     for precision, limit in gradients.LIMITS.items():
-        worst = max(row["gradient_error"] for row in layers if row["precision"] == precision)
-        musts.append(common.must(f"largest relative error of a gradient in {precision}", worst, "<=", limit))
-    analog = gradients.errors("SpikingSelfAttention", "fp16", analog=True)["gradient_error"]
-    musts.append(
-        common.must(
-            "the same through all layers of attention, with analog input", analog, "<=", gradients.LIMITS["fp16"]
-        )
-    )
+        for block, what in ((False, "a layer"), (True, "a whole attention block")):
+            of = [row for row in layers if (row["precision"], row["layer"] in gradients.BLOCKS) == (precision, block)]
+            worst = max(row["gradient_error"] for row in of)
+            musts.append(
+                common.must(f"largest relative error of a gradient of {what}, {precision}", worst, "<=", limit)
+            )
     rows = counted + others + paper + graphs + layers
     common.finish("interoperability", options, [0], rows, musts, packages=("nir", "snntorch", "spikingjelly"))
 

@@ -125,10 +125,16 @@ def _loop(**options: Any) -> nn.Module:
     return layers.Loop(parts, {"back": ["neurons"], "neurons": ["", "back"]})
 
 
+def _product() -> nn.Module:
+    parts = {"other": layers.Operation("flip", -1), "product": layers.MatMul()}
+    return layers.Graph(parts, {"other": [""], "product": ["", "other"]})
+
+
 _LIF, _R = LIF(threshold=THRESHOLD), _Reference
 _PLAIN: dict[str, Any] = {"norm": "none", "neuron": _LIF}
 _WINDOW: dict[str, Any] = {"stride": 2, "padding": 2, "dilation": 2, "groups": 2}
 CASES = {
+    "MatMul": Case(_product, (2, 5, 5), lambda reference, x: x @ x.flip(-1)),
     "SpikingSelfAttention": _case(layers.SpikingSelfAttention, (8, 4), _R.attention, 8, 2, **_PLAIN),
     "SpikingSelfAttention, spike-driven": _case(
         layers.SpikingSelfAttention, (8, 4), partial(_R.attention, driven=True), 8, 2, kind="spike-driven", **_PLAIN
@@ -149,29 +155,29 @@ CASES = {
     "Loop": _case(_loop, (9,), partial(_R.lif, back=-0.7)),
 }
 """The layers by name."""
+BLOCKS = tuple(name for name in CASES if "Attention" in name or "Block" in name)
+"""The cases with four or six layers behind each other, whose errors add up."""
 
 
-def prepared(
-    name: str, precision: str = "fp32", batch: int = BATCH, *, analog: bool = False
-) -> tuple[SpikingNetwork, Tensor]:
-    """A network of the one layer `layer`, with weights that make it fire, and an input.
-
-    Attention gets sums of spikes, as in a transformer, unless `analog` is True. The other layers get analog values.
-    """
+def prepared(name: str, precision: str = "fp32", batch: int = BATCH) -> tuple[SpikingNetwork, Tensor]:
+    """A network of the one layer `layer`, with weights that make it fire, and an input."""
     torch.manual_seed(0)
     network = SpikingNetwork({"layer": CASES[name].build()})
     network.set_precision(precision)
     for parameter in network.parameters():
         nn.init.normal_(parameter, 0.1, 0.4)
-    x = 1.5 * torch.randn(STEPS, batch, *CASES[name].shape).relu()
-    attends = any(isinstance(part, layers.SpikingSelfAttention) for part in network.modules())
-    return network, x.floor() if attends and not analog else x
+    return network, 1.5 * torch.randn(STEPS, batch, *CASES[name].shape).relu()
 
 
-def errors(name: str, precision: str, *, analog: bool = False) -> dict[str, float]:
-    """The relative error of the output, the largest one of all gradients, and the samples that were compared."""
-    network, x = prepared(name, precision, analog=analog)
+def errors(name: str, precision: str, *, rounded: bool = False) -> dict[str, float]:
+    """The relative error of the output, the largest one of all gradients, and the samples that were compared.
+
+    With `rounded`, weights and input are binary16 numbers for both, so that storing them causes no error.
+    """
+    network, x = prepared(name, precision)
     leaves = {"input": x.requires_grad_(), **dict(network.layers["layer"].named_parameters())}
+    for leaf in leaves.values() if rounded else ():
+        leaf.data.copy_(leaf.data.half())
     reference = _Reference({key: leaf.detach().double().requires_grad_() for key, leaf in leaves.items()})
     expected = CASES[name].reference(reference, reference.p["input"])[:, ~reference.close]
     got, grad = network(x)[:, ~reference.close], torch.randn_like(expected).half()

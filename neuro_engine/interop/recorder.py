@@ -33,10 +33,11 @@ _FOLLOWED = (
     *("SeqToANNContainer", "MultiStepContainer", "StepModeContainer"),
     *("AvgPool1d", "MaxPool1d", "PopEncoder", "PopSpikeEncoderDeterministic"),
 )
-_SKIPPED = ("Norm", "Dropout", "Identity", "SynapseFilter")
+_SKIPPED = ("Norm", "Dropout", "SynapseFilter")
 """Layers with these words in their names are not run: their output has the shape of their input."""
 _DECISIONS = ("__bool__", "__float__", "__index__", "__int__", "allclose", "equal", "numpy", "tolist")
 """Functions that turn tensors into numbers of Python."""
+_RANDOM = ("bernoulli", "rand", "uniform")
 _STATES = {
     **dict.fromkeys(("Lapicque", "Leaky", "RLeaky"), ("mem",)),
     **dict.fromkeys(("RSynaptic", "SLSTM", "Synaptic"), ("syn", "mem")),
@@ -76,7 +77,8 @@ class Recorder(Values, TorchFunctionMode):
 
     def run(self, examples: Sequence[Tensor], output: Callable[[Any], Any] | None) -> Any:
         """Run the network's forward method, and `output` on its result."""
-        with ExitStack() as undo, torch.enable_grad():  # requires_grad shows what is computed from parameters
+        # With gradients, requires_grad shows what is computed from parameters
+        with ExitStack() as undo, torch.inference_mode(False), torch.enable_grad():
             for name, module in self._network.named_modules():
                 counters = {key: value for key, value in vars(module).items() if isinstance(value, int | float)}
                 undo.callback(vars(module).update, counters)
@@ -95,8 +97,13 @@ class Recorder(Values, TorchFunctionMode):
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         """Run a torch function and note what its result holds."""
         kwargs = kwargs or {}
+        first = self._held(args[0]) if args and id(args[0]) in self._values and not self._paused else None
         result = func(*args, **kwargs)
+        if first is not None and result is args[0]:  # in place: the rule needs what the tensor held before
+            self.note(result, first)
         name = (func.__self__ if func.__name__ == "__get__" else func).__name__.strip("_")
+        if name.startswith(_RANDOM) and not self._paused:
+            self.note(result, f"cannot convert the random numbers{_line()}: draw them before the network")
         if self._paused or not self.knows([*args, *kwargs.values()]):
             return result
         if name == "item":
@@ -137,6 +144,7 @@ class Recorder(Values, TorchFunctionMode):
                 if type(module).__name__ not in (*SYNAPSES, *NORMS, "AdaptiveAvgPool2d", "Identity"):
                     stateless(module)  # refuses an unknown layer before it runs and changes its state
                 result = x.clone() if skipped else forward(x, *others, **keywords)
+                result = result.detach()  # a tensor of its own, also if the layer returns its input
                 self.note(result, record_layer(self, name, module, x))
                 return result
 

@@ -55,6 +55,8 @@ def _plain_pool(size: Any, x: Tensor) -> nn.Module:
 
 def _same(run: Values, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> Value | None:
     """A copy, or another type or device."""
+    if x.is_floating_point() and not result.is_floating_point():
+        raise ValueError(f"expected a floating-point type, got {result.dtype}")
     return run.value(x) if run.knows(x) else None
 
 

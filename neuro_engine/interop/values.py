@@ -92,7 +92,7 @@ class Values:
         self.nodes: dict[str, Node] = {}
         self.steps = 1
         self.time_axes: dict[str, int] = {}
-        self._values: dict[int, tuple[Tensor, Value | str]] = {}  # with the tensor, so that its id stays its own
+        self._values: dict[int, tuple[Tensor, Value | str, int]] = {}  # with the tensor, so that its id stays its own
         self._first_axes: dict[str, int] = {}  # the first axis that an operation on Time.WHOLE took for features
         self._owned = {_storage(x): name for name, x in (*network.named_parameters(), *network.named_buffers())}
         self.made: dict[object, nn.Module] = {}
@@ -100,7 +100,7 @@ class Values:
 
     def note(self, x: Tensor, value: Value | str) -> None:
         """Store what a tensor holds, or why it cannot be converted."""
-        self._values[id(x)] = x, value
+        self._values[id(x)] = x, value, x._version
         if isinstance(value, Value) and value.time is not Time.WHOLE:
             self.steps = max(self.steps, value.steps + (value.time is Time.STEP))
 
@@ -118,10 +118,14 @@ class Values:
         """
         if id(x) not in self._values:
             raise ValueError("a tensor that no layer computed, such as noise or a function of parameters")
-        value = self._values[id(x)][1]
+        value = self._held(x)
         if isinstance(value, str):
             raise ValueError(value)
         return value
+
+    def _held(self, x: Tensor) -> Value | str:
+        _, value, version = self._values[id(x)]
+        return value if x._version == version else "cannot convert a tensor that was changed in place through a view"
 
     def owned(self, x: Any) -> str:
         """The name of the parameter or buffer that a tensor is, or is a view of; "" for anything else."""

@@ -5,7 +5,7 @@ import torch
 import torch.nn.functional as F
 from support_device import pretend
 
-from benchmarks.interoperability.gradients import BATCH, CASES, LIMITS, errors, prepared
+from benchmarks.interoperability.gradients import BATCH, BLOCKS, CASES, LIMITS, errors, prepared
 from neuro_engine import layers
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
@@ -25,9 +25,9 @@ def traced(network: SpikingNetwork, x: torch.Tensor) -> tuple[torch.Tensor, Trac
 @pytest.mark.parametrize("precision", LIMITS)
 @pytest.mark.parametrize("name", CASES)
 def test_outputs_and_gradients_are_those_of_autograd(name: str, precision: str) -> None:
-    found = errors(name, precision)
+    found = errors(name, precision, rounded=name in BLOCKS)
     assert found["samples"] >= BATCH / 16
-    assert found["output_error"] <= (LIMITS[precision] if name == "Membranes" else 0)
+    assert found["output_error"] <= (LIMITS[precision] if name in ("MatMul", "Membranes") else 0)
     assert found["gradient_error"] <= LIMITS[precision]
 
 

@@ -77,7 +77,7 @@ def test_a_node_that_does_not_fit_is_named() -> None:
     ("make", "shape"),
     [
         (lambda: layers.SpikingConv1d(2, 4, 3, 2, 1), (2, 9)),
-        (lambda: layers.SpikingConv1d(2, 4, 4, padding="same"), (2, 9)),
+        (lambda: layers.SpikingConv1d(2, 4, 5, padding="same", dilation=2), (2, 9)),
         (lambda: layers.SpikingConv2d(2, 4, (3, 5), padding=(0, 2)), (2, 6, 7)),
     ],
 )
@@ -94,3 +94,8 @@ def test_neurons_that_nir_lacks_are_not_written() -> None:
     for layer in (several, layers.AlphaNeurons(0.9, 0.5), layers.Membranes(), layers.SpikingGRU(3, 3)):
         with pytest.raises(ValueError, match=r"^a: NIR has no"):
             to_nir(SpikingNetwork({"a": layer}), (3,))
+
+
+def test_uneven_padding_is_not_written() -> None:
+    with pytest.raises(ValueError, match="use a kernel of odd size"):
+        to_nir(SpikingNetwork({"a": layers.SpikingConv1d(2, 2, 4, padding="same")}), (2, 9))

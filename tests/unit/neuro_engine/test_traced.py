@@ -224,7 +224,9 @@ def test_readouts_return_what_the_network_returns() -> None:
     [
         (looped(lambda n, x: n.lif1(F.gelu(n.fc1(x)))), r"lif1: cannot convert the operation 'gelu' in line \d+ of te"),
         (looped(lambda n, x: n.lif1(n.fc1(x) * n.scale.sum())), "cannot convert the operation 'mul' .*a tensor that"),
-        (looped(lambda n, x: n.lif1(n.fc1(x) + torch.rand(6))), "'add' .*such as noise"),
+        (looped(lambda n, x: n.lif1(n.fc1(x) * torch.rand(1))), "cannot convert the random numbers in line"),
+        (looped(lambda n, x: n.lif1(x.to(torch.int32).float())), "expected a floating-point type"),
+        (looped(lambda n, x: n.lif1(((y := n.fc1(x))[:, :2].mul_(3), y)[1])), "changed in place through a view"),
         (looped(lambda n, x: n.lif1(n.fc1(x).softmax(0))), "'softmax' .*got that of time or batch"),
         (looped(lambda n, x: n.lif1(x / (x.sum().item() + 1))), r"looks at values \(item\)"),
         (looped(lambda n, x: n.lif1(x) if x.sum().item() > 1 else x), r"looks at values \(item\)"),
