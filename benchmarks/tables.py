@@ -86,6 +86,22 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.energy,
         ),
     ),
+    "attention": (
+        Table("CPU time of a training step, ms", "measured", ("contestant",), {"cpu_ms": ""}, "channels", show=_whole),
+    ),
+    "transformer": (
+        Table("Accuracy on CIFAR-10 (JPEG)", "measured", ("network",), {"accuracy": ""}, "seed", show=units.percent),
+    ),
+    "from_ann": (
+        Table(
+            "Accuracy on CIFAR-10 (JPEG) by time steps",
+            "measured",
+            ("seed",),
+            {**{f"steps_{2**n}": str(2**n) for n in range(7)}, "relu": "ReLU"},
+            only={"max_spikes": 1},
+            show=units.percent,
+        ),
+    ),
     "train_step": (
         Table(
             "Processor time of a training step, ms: median (quartiles)",
