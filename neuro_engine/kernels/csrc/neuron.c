@@ -90,7 +90,7 @@ INLINE vec surrogate(vec x, const neuron *n) {
         return 0.5f * k / (y * y + 1.f);
     }
     if (n->surrogate == SIGMOID) {
-        vec e = decay(size * k);
+        vec e = decay(absolute(x * k)); /* sharing size * k would keep the sum below from being fused */
         return k * e / ((e + 1.f) * (e + 1.f));
     }
     vec y = size * k + 1.f;
