@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from types import MappingProxyType
 
 from neuro_engine.models.building import Norm, assemble
 from neuro_engine.models.topology import Block, Conv, Flatten, GlobalPool, Layer, Linear, Pool, Readout, scaled
+from neuro_engine.models.transformer import spiking_transformer
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.surrogate import Surrogate
 
@@ -23,7 +25,7 @@ class Model:
     """A network without its readout.
 
     Attributes:
-        layers: the layers up to the readout.
+        layers: the layers up to the readout; empty for the transformer, which has a builder of its own.
         channels: channels of the usual input.
         side: rows and columns of the usual input.
         paper: where the network comes from.
@@ -60,6 +62,7 @@ MODELS: Mapping[str, Model] = MappingProxyType(
         "sew_resnet18": Model((Conv(64), *_STAGES, GlobalPool(), Flatten()), 3, 32, "Fang et al., NeurIPS 2021"),
         "dvs_gesture": Model(_DVS_GESTURE, 2, 128, "Fang et al., ICCV 2021 (PLIF)"),
         "nmnist": Model(_NMNIST, 2, 34, "Fang et al., ICCV 2021 (PLIF)"),
+        "transformer": Model((), 3, 32, "after Zhou et al., ICLR 2023 (Spikformer)"),
     }
 )
 """All networks, by name."""
@@ -99,9 +102,10 @@ def build(
     if name not in MODELS:
         raise ValueError(f"expected one of the models {', '.join(MODELS)}, got {name!r}")
     model = MODELS[name]
+    layers = (*(scaled(layer, width) for layer in model.layers), Readout(classes))
+    make = partial(assemble, layers) if model.layers else partial(spiking_transformer, classes=classes, width=width)
     try:
-        return assemble(
-            (*(scaled(layer, width) for layer in model.layers), Readout(classes)),
+        return make(
             channels=channels or model.channels,
             side=side or model.side,
             norm=norm,

@@ -30,7 +30,7 @@ class Settings:
     """Rows and columns to which images are scaled, in pixels."""
     steps: Annotated[int, Range(1)] = 4
     """Number of time steps for which the network sees an image."""
-    model: Literal["conv3", "vgg9", "vgg11", "sew_resnet18", "dvs_gesture"] = "conv3"
+    model: Literal["conv3", "vgg9", "vgg11", "sew_resnet18", "dvs_gesture", "nmnist", "transformer"] = "conv3"
     """The network. `conv3` has three convolutions; the others are those of `neuro_engine.models`."""
     channels: Annotated[int, Range(1)] = 32
     """For the model `conv3`: channels of the first convolution. The second has twice as many, the third three times."""

@@ -61,6 +61,7 @@ class MotionAlone(Tclsta):
 def task_of(settings: Settings, seed: int) -> Tclsta:
     """The task that the setting `streams` names."""
     if settings.streams == "both":
+        require(settings.model != "transformer", "setting 'model': 'transformer' needs workload.streams=motion")
         return Tclsta(settings, seed)
     require(settings.model != "conv3", "setting 'streams': 'motion' needs a published network: set workload.model")
     return MotionAlone(settings, seed)

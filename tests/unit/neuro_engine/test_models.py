@@ -17,7 +17,7 @@ PAGE = Path(__file__).parents[3] / "docs/reference/models.md"
 
 
 def weights(model):
-    return [layer.weight.numel() for _, layer in model.engine_layers()]
+    return [layer.weight.numel() for _, layer in model.engine_layers() if hasattr(layer, "weight")]
 
 
 @pytest.mark.parametrize("name", MODELS)

@@ -34,13 +34,16 @@ def small(kind=SpikingNetwork, **before):
     return kind({**before, "flatten": layers.Flatten(), "readout": layers.Readout(32, 3, analog_input=True)})
 
 
-def replays(network, device, sizes=(2, 2, 2), *, constant=False, change=lambda network, step: None, **options):
+def replays(
+    network, device, sizes=(2, 2, 2), *, constant=False, micro_batch=0, change=lambda network, step: None, **options
+):
     """Train with and without graphs, and require equal results. Returns the number of replays."""
     results = []
     for enabled in (False, True):
         model = copy.deepcopy(network).to(device)
         group = CoreGroup(model, Chip.load("core20_28nm"), **options)
         group.graphs.enabled &= enabled
+        group.micro_batch = micro_batch
         optimizer, steps = torch.optim.SGD(model.parameters(), 0.1, 0.9), []
         torch.manual_seed(1)
         for number, size in enumerate(sizes):
@@ -126,6 +129,10 @@ def hooked():
 @pytest.mark.parametrize("make", [Fading, hooked, lambda: layers.Dropout(0.5)])
 def test_layers_that_differ_from_step_to_step_are_not_replayed(device, make):
     assert replays(small(first=make()), device) == 0
+
+
+def test_a_batch_in_parts_adds_to_the_gradients_of_the_graph(device):
+    assert replays(small(), device, (5, 5, 5), micro_batch=2) == 5
 
 
 def test_graphs_can_be_switched_off(device, monkeypatch):

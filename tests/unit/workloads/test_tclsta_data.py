@@ -451,6 +451,7 @@ def test_a_published_network_is_the_backbone_of_both_streams(name):
     ("given", "text"),
     [
         ({"model": "vgg11"}, "'size': expected an input of at least 32"),
+        ({"model": "transformer"}, "needs workload.streams=motion"),
         ({"streams": "motion"}, "set workload.model"),
         ({"model": "vgg9", "neuron": "relu"}, "needs workload.model=conv3"),
     ],
