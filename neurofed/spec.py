@@ -12,6 +12,7 @@ from typing import Any, cast
 from neurofed.errors import ConfigError, UnknownNameError, nearest
 from neurofed.own_data import require_data_name
 from neurofed.plugins import installed
+from neurofed.standing import is_standing
 from neurofed.v1.control_pb2 import RunSpec
 
 DEFAULT_WORKLOAD = "video-classification"
@@ -121,6 +122,7 @@ def validate(spec: RunSpec) -> None:
     _validate_rounds(spec)
     _require("chip", "," not in spec.chip, "one chip, or an empty name for each worker's default", spec.chip)
     _validate_data(spec)
+    _validate_continual(spec)
     for kind, choice in CHOICES.items():
         name = getattr(spec, kind)
         if name and choice.names and name not in choice.names and name not in (known := choice.known()):
@@ -164,6 +166,15 @@ def _validate_data(spec: RunSpec) -> None:
     _require("max-drop", bool(spec.data) or not spec.max_drop, "0 without --data", spec.max_drop)
     _require("max-drop", not (spec.max_drop and spec.buffer), "0 with --buffer", spec.max_drop)
     _require("local-steps", 0 <= spec.local_steps <= MAX_ROUNDS, f"0 to {MAX_ROUNDS}", spec.local_steps)
+
+
+def _validate_continual(spec: RunSpec) -> None:
+    """Check the options of continual learning."""
+    for field in ("late_layers", "replay", "warm_up", "burst"):
+        value = getattr(spec, field)
+        _require(field.replace("_", "-"), 0 <= value <= MAX_ROUNDS, f"0 to {MAX_ROUNDS}", value)
+    _require("every-s", spec.every_s == 0 or 0.1 <= spec.every_s <= 1e8, "0, or 0.1 to 1e8 seconds", spec.every_s)
+    _require("burst", is_standing(spec) or not spec.burst, "0 without --new-examples or --every-s", spec.burst)
 
 
 def _require(name: str, holds: bool, expected: str, got: object) -> None:

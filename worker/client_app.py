@@ -27,6 +27,8 @@ from neurofed.secagg.messages import SESSION
 from neurofed.transport.buffers import Rope
 from neurofed.transport.record_names import ARRAYS, CHANGE, CONTROL, DIGEST, EVALUATED, LACKS, METRICS, NUMBERS, UPDATE
 from neurofed.v1 import records_pb2
+from neurofed.v1.control_pb2 import RunSpec
+from worker.continual.replay import Replay
 from worker.gradient_correction import Controlled, add_proximal_term
 from worker.jobs import RunningTask
 from worker.own_data import FOLDER, OwnFolder, own_numbers, private_errors
@@ -109,7 +111,12 @@ def build_app(
                 controlled.attach(network, optimizer)
             add_proximal_term(optimizer, asked.mu)
 
-        result = trainer.train(arrays, asked.part, asked.parts, asked.round, report, asked.work, prepare, personal)
+        replay = _replay(trainer.run, kept, asked)
+        result = trainer.train(
+            arrays, asked.part, asked.parts, asked.round, report, asked.work, prepare, personal, replay
+        )
+        if replay:
+            kept.save(_REPLAY, replay.arrays)
         if own is not None:
             result.numbers.update(own_numbers(own, kept.store.folder))
         records: dict[str, ArrayRecord | MetricRecord | ConfigRecord]
@@ -123,6 +130,13 @@ def build_app(
         return Message(RecordDict(records), reply_to=message)
 
     return app
+
+
+def _replay(run: RunSpec, kept: Kept, asked: Asked) -> Replay | None:
+    if not run.replay:
+        return None
+    key = (run.seed, asked.part, asked.round)
+    return Replay(run.replay, kept.load(_REPLAY), key, replays=asked.round > run.warm_up)
 
 
 def _received(kept: Kept, config: Mapping[str, Any], trainer: Trainer, arrays: Arrays) -> Received:
@@ -180,8 +194,8 @@ def _lacks_model(message: Message, asked: Asked) -> Message:
     return Message(RecordDict({LACKS: flower.to_record(lacks)}), reply_to=message)
 
 
-_PERSONAL = "personal"
-"""Name under which the worker stores the personal parts of its model."""
+_PERSONAL, _REPLAY = "personal", "replay"
+"""Names under which the worker stores the personal parts of its model, and its replay memory."""
 
 
 class _ModelExchange:

@@ -25,6 +25,8 @@ from neuro_engine.network import SpikingNetwork
 from neuro_engine.trace import Engine, TensorClass, Trace
 from neurofed import metrics, spec
 from neurofed.errors import ConfigError, UnknownChipError
+from worker.continual.late_layers import only_late
+from worker.continual.replay import Replay
 from worker.cores import core_busy
 from worker.memory import trim_heap
 from workloads import device, registry
@@ -33,6 +35,7 @@ from workloads.optimizers import spare_compiler
 from workloads.own_data import Layout, OwnData, TakesOwnData
 from workloads.parameters import load_state, state_arrays
 from workloads.personal import personal_names
+from workloads.prediction.chip_cost import without_membranes
 
 Report = Callable[[int, int, Mapping[str, float]], None]
 """Called after each step with the number of finished steps, the number of all steps, and the current metrics. It may
@@ -69,6 +72,7 @@ class Trainer:
     Attributes:
         initial: the initial values of the model's personal parts; empty if the whole model is shared.
         layout: the kind of private data that the workload uses.
+        run: the options of the run.
         task: what is trained.
         chip: the emulated chip.
 
@@ -80,7 +84,7 @@ class Trainer:
         run = spec.from_run_config(config)
         settings = registry.settings_of(run)
         self.task: FederatedTask = registry.load(run.workload).prepare(settings, run.seed)
-        self._local_steps = run.local_steps
+        self.run = run
         # Generated data are the same on all workers. Folders can differ, so the worker reports the size of its own
         self._reports_size = not run.data and bool(getattr(settings, "folder", ""))
         self.layout = registry.layout_of(settings) or Layout(())
@@ -127,6 +131,7 @@ class Trainer:
         work: float = 1.0,
         prepare: Prepare = lambda _network, _optimizer: None,
         personal: Mapping[str, npt.NDArray[Any]] = MappingProxyType({}),
+        replay: Replay | None = None,
     ) -> LocalResult:
         """Train the global model on one part of the data.
 
@@ -139,6 +144,7 @@ class Trainer:
             work: fraction of the round's steps to do, in (0, 1]. The number of steps is rounded up.
             prepare: called once before the first step.
             personal: the personal parts after this worker's last round.
+            replay: the memory of earlier examples, which this round changes.
 
         Returns:
             The trained model, its metrics, and its personal parts.
@@ -154,16 +160,18 @@ class Trainer:
         spare_compiler()
         optimizer = task.optimizer(network)
         prepare(network, optimizer)
-        steps, batches = steps_and_batches(task, (part, parts, round_number), work, self._local_steps)
+        steps, batches = steps_and_batches(task, (part, parts, round_number), work, self.run.local_steps)
         tally = _Tally()
-        for batch in (batch for batch in batches if batch.size):
-            step = self._group.train_step(batch.inputs, batch.targets, task.loss, optimizer)
-            tally.add(step.loss, batch.size, step.trace)
-            report(tally.steps, steps, tally.current())
+        with only_late(network, self.run.late_layers if round_number > self.run.warm_up else 0) as frozen:
+            for fresh in (batch for batch in batches if batch.size):
+                batch = replay.mixed(fresh) if replay else fresh
+                step = self._group.train_step(batch.inputs, batch.targets, task.loss, optimizer)
+                tally.add(step.loss, fresh.size, step.trace)
+                report(tally.steps, steps, tally.current())
         if not tally.steps:
             raise ConfigError(f"expected training examples in part {part} (of {parts}, from 0), got none")
         sizes = task.partition_sizes(parts)
-        numbers = tally.numbers(self._group, sizes[part])
+        numbers = tally.numbers(self._group, sizes[part], frozen)
         if self._reports_size:
             numbers[metrics.SET_EXAMPLES] = sum(sizes)
         numbers[metrics.TRAIN_S] = time.perf_counter() - began_s
@@ -254,13 +262,14 @@ class _Tally:
             numbers[metrics.SPIKE_RATE] = mean_spike_rate(self._trace)
         return numbers
 
-    def numbers(self, group: CoreGroup, part_size: int) -> dict[str, float | int]:
+    def numbers(self, group: CoreGroup, part_size: int, frozen: frozenset[str]) -> dict[str, float | int]:
         """The metrics reported with the update. Its weight, `num-examples`, counts each example of the part once."""
         numbers: dict[str, float | int] = {metrics.NUM_EXAMPLES: min(self._seen, part_size), **self.current()}
         numbers[metrics.STEPS] = self.steps
         if self._trace is not None:
             numbers.update(trace_numbers(self._trace))
-            numbers.update(cost_numbers(group.bill(self._trace), group.chip))
+            billed = without_membranes(self._trace, frozen) if frozen else self._trace
+            numbers.update(cost_numbers(group.bill(billed), group.chip))
         return numbers
 
 

@@ -35,6 +35,11 @@ class MoreOptions(TypedDict, total=False):
     equal_weights: bool
     initial: str
     max_drop: float
+    late_layers: int
+    replay: int
+    warm_up: int
+    every_s: float
+    burst: int
     scale_work: bool
     device: str
     """Only of `neurofed.run`."""

@@ -11,6 +11,7 @@ import click
 from click.core import ParameterSource
 
 from neurofed import log, spec
+from neurofed.cli.data.continual import CONTINUAL_OPTIONS
 from neurofed.errors import ConfigError
 from neurofed.local_fleet import device_names
 from neurofed.security.options import Security
@@ -102,19 +103,7 @@ _RUN_OPTIONS = (
         show_default=True,
         help="With --buffer: discard updates that are more rounds late than this.",
     ),
-    click.option(
-        "--new-examples",
-        type=int,
-        default=0,
-        help="With --data: after each round, wait until the workers have this many new examples.",
-    ),
-    click.option(
-        "--max-drop",
-        type=float,
-        default=0.0,
-        help="With --data: do not use a new model that loses more accuracy than this, such as 0.02, on the test data "
-        "of the aggregator. Default: use every model.",
-    ),
+    *CONTINUAL_OPTIONS,
     click.option(
         "--local-steps",
         type=int,

@@ -199,6 +199,11 @@ class RunSpec(_message.Message):
     EQUAL_WEIGHTS_FIELD_NUMBER: _builtins.int
     INITIAL_FIELD_NUMBER: _builtins.int
     MAX_DROP_FIELD_NUMBER: _builtins.int
+    LATE_LAYERS_FIELD_NUMBER: _builtins.int
+    REPLAY_FIELD_NUMBER: _builtins.int
+    WARM_UP_FIELD_NUMBER: _builtins.int
+    EVERY_S_FIELD_NUMBER: _builtins.int
+    BURST_FIELD_NUMBER: _builtins.int
     workload: _builtins.str
     """workload names an installed workload."""
     preset: _builtins.str
@@ -258,9 +263,19 @@ class RunSpec(_message.Message):
     initial: _builtins.str
     """initial names a run of the same aggregator whose weights are the first model; empty means a new model."""
     max_drop: _builtins.float
-    """max_drop is how much accuracy, from 0 to 1, a new model may lose on the aggregator's test data. If it loses more, the
-    run continues from the model before. 0 means that every model is used.
+    """max_drop is how much accuracy, from 0 to 1, a new model may lose on held-out data. If it loses more, the run
+    continues from the model before. 0 means that every model is used.
     """
+    late_layers: _builtins.int
+    """late_layers is the number of layers at the end of the network that are trained; 0 means all."""
+    replay: _builtins.int
+    """replay is the number of examples of earlier rounds that each worker remembers and trains on again."""
+    warm_up: _builtins.int
+    """warm_up is the number of first rounds that train all layers, replay nothing, and do not wait in between."""
+    every_s: _builtins.float
+    """every_s is the period of a standing run's schedule, in seconds from its submission; 0 means no schedule."""
+    burst: _builtins.int
+    """burst is the number of rounds that a standing run trains before it waits again; 0 means one."""
     @_builtins.property
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """settings are the workload's own settings, such as `carry_state`, as text."""
@@ -314,10 +329,15 @@ class RunSpec(_message.Message):
         equal_weights: _builtins.bool = ...,
         initial: _builtins.str = ...,
         max_drop: _builtins.float = ...,
+        late_layers: _builtins.int = ...,
+        replay: _builtins.int = ...,
+        warm_up: _builtins.int = ...,
+        every_s: _builtins.float = ...,
+        burst: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["buffer", b"buffer", "chip", b"chip", "codec", b"codec", "codec_settings", b"codec_settings", "data", b"data", "equal_weights", b"equal_weights", "initial", b"initial", "join_timeout_s", b"join_timeout_s", "local_steps", b"local_steps", "max_drop", b"max_drop", "max_staleness", b"max_staleness", "min_workers", b"min_workers", "new_examples", b"new_examples", "preset", b"preset", "privacy", b"privacy", "privacy_settings", b"privacy_settings", "round_timeout_s", b"round_timeout_s", "rounds", b"rounds", "scale_work", b"scale_work", "seed", b"seed", "selection", b"selection", "selection_settings", b"selection_settings", "settings", b"settings", "stall_timeout_s", b"stall_timeout_s", "strategy", b"strategy", "strategy_settings", b"strategy_settings", "trace", b"trace", "updates", b"updates", "workers", b"workers", "workload", b"workload"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["buffer", b"buffer", "burst", b"burst", "chip", b"chip", "codec", b"codec", "codec_settings", b"codec_settings", "data", b"data", "equal_weights", b"equal_weights", "every_s", b"every_s", "initial", b"initial", "join_timeout_s", b"join_timeout_s", "late_layers", b"late_layers", "local_steps", b"local_steps", "max_drop", b"max_drop", "max_staleness", b"max_staleness", "min_workers", b"min_workers", "new_examples", b"new_examples", "preset", b"preset", "privacy", b"privacy", "privacy_settings", b"privacy_settings", "replay", b"replay", "round_timeout_s", b"round_timeout_s", "rounds", b"rounds", "scale_work", b"scale_work", "seed", b"seed", "selection", b"selection", "selection_settings", b"selection_settings", "settings", b"settings", "stall_timeout_s", b"stall_timeout_s", "strategy", b"strategy", "strategy_settings", b"strategy_settings", "trace", b"trace", "updates", b"updates", "warm_up", b"warm_up", "workers", b"workers", "workload", b"workload"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import replace
 
 from neuro_engine.chip import Chip
@@ -17,14 +18,19 @@ def prediction_cost(trace: Trace, chip: Chip) -> Cost:
         trace: the forward pass, as the engines counted it.
         chip: the chip.
     """
-    forward = Trace()
-    forward.steps, forward.samples = trace.steps, trace.samples
+    policy = replace(chip.policy, membrane=MembranePolicy.STORE16)  # with `recompute`, FP would run twice
+    return cost(without_membranes(trace, trace.layers), replace(chip, policy=policy))
+
+
+def without_membranes(trace: Trace, layers: Container[str]) -> Trace:
+    """A trace in which these layers do not store their membranes, because no BP will read them."""
+    changed = Trace()
+    changed.steps, changed.samples = trace.steps, trace.samples
     for layer, shape in trace.geometry.items():
-        forward.describe(layer, shape)
+        changed.describe(layer, shape)
     for layer, engine, count in trace:
         writes = dict(count.writes)
-        if TensorClass.SPIKES in writes:  # FP stores the membranes of spiking layers for BP
+        if layer in layers and TensorClass.SPIKES in writes:  # the membrane of a readout is its output
             writes.pop(TensorClass.MEMBRANE, None)
-        forward.record(layer, engine, replace(count, writes=writes))
-    policy = replace(chip.policy, membrane=MembranePolicy.STORE16)  # with `recompute`, FP would run twice
-    return cost(forward, replace(chip, policy=policy))
+        changed.record(layer, engine, replace(count, writes=writes))
+    return changed

@@ -1,0 +1,50 @@
+"""Trains only the last layers of a network (`--late-layers`). The earlier ones need no BP, WG and update."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from torch import nn
+
+from neuro_engine.layers import Chain, EngineLayer, engine_layers
+from neuro_engine.network import SpikingNetwork
+
+
+@contextmanager
+def only_late(network: SpikingNetwork, count: int) -> Iterator[frozenset[str]]:
+    """Context manager: freezes all but the last layers. Heads that the host computes are always trained.
+
+    Args:
+        network: a network in training mode.
+        count: number of layers with parameters that are still trained; 0 means all.
+
+    Yields:
+        The names that the frozen layers have in a trace.
+    """
+    early = [layer for stage in _stages(network.layers)[:-count] for layer in stage] if count else []
+    parameters = [parameter for layer in early for parameter in layer.parameters() if parameter.requires_grad]
+    for parameter in parameters:
+        parameter.requires_grad_(False)
+        parameter.grad = None
+    for layer in early:
+        layer.eval()  # else a batch norm would still change its statistics
+    try:
+        yield frozenset(part.name for layer in early for _, part in engine_layers(layer))
+    finally:
+        for parameter in parameters:
+            parameter.requires_grad_(True)
+        for layer in early:
+            layer.train()
+
+
+def _stages(module: nn.Module) -> list[list[nn.Module]]:
+    """The layers with parameters, in the order of their definition. Those of parallel streams share a stage."""
+    children = list(module.children())
+    if isinstance(module, EngineLayer) or not children:
+        return [[module]] if any(parameter.requires_grad for parameter in module.parameters()) else []
+    each = [_stages(child) for child in children]
+    streams = not isinstance(module, Chain | nn.Sequential | nn.ModuleList) and len(set(map(len, each))) == 1
+    if streams and all(isinstance(child, Chain) for child in children):
+        return [[layer for stage in stages for layer in stage] for stages in zip(*each, strict=True)]
+    return [stage for stages in each for stage in stages]
