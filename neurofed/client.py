@@ -10,7 +10,7 @@ from typing import Any
 
 import grpc
 
-from neurofed import __version__, own_data
+from neurofed import __version__, own_data, standing
 from neurofed.errors import NeuroFedError, VersionMismatchError
 from neurofed.health import require_serving
 from neurofed.link import channels
@@ -87,11 +87,17 @@ class AggregatorClient:
         """Submit a run, and return its name.
 
         Raises:
-            VersionMismatchError: if the run uses private data and the aggregator is too old for it.
+            VersionMismatchError: if the run has an option for which the aggregator is too old.
         """
         if run_spec.data and own_data.FEATURE not in self._workers().features:
             raise VersionMismatchError(
                 f"--data: expected an aggregator that supports private data, got an older one at {self._address}: "
+                f"update it to neurofed {__version__}"
+            )
+        newer = [name.replace("_", "-") for name in standing.OPTIONS if getattr(run_spec, name)]
+        if newer and standing.FEATURE not in self._workers().features:
+            raise VersionMismatchError(
+                f"--{newer[0]}: expected an aggregator that has this option, got an older one at {self._address}: "
                 f"update it to neurofed {__version__}"
             )
         request = control_pb2.SubmitRunRequest(spec=run_spec, run_id=run_id)
@@ -127,6 +133,21 @@ class AggregatorClient:
         """Continue a paused, stopped or failed run."""
         try:
             self._control.ResumeRun(control_pb2.ResumeRunRequest(run_id=run_id), timeout=_TIMEOUT_S)
+        except grpc.RpcError as error:
+            raise self._as_error(error) from None
+
+    def models(self, run_id: str) -> list[control_pb2.ModelEntry]:
+        """The stored models of a run, newest first."""
+        try:
+            response = self._control.ListModels(control_pb2.ListModelsRequest(run_id=run_id), timeout=_TIMEOUT_S)
+        except grpc.RpcError as error:
+            raise self._as_error(error) from None
+        return list(response.models)
+
+    def use_model(self, run_id: str, model_round: int) -> None:
+        """Go back to the stored model of a round. The run must not be in a round."""
+        try:
+            self._control.UseModel(control_pb2.UseModelRequest(run_id=run_id, round=model_round), timeout=_TIMEOUT_S)
         except grpc.RpcError as error:
             raise self._as_error(error) from None
 

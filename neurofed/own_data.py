@@ -60,6 +60,8 @@ def checked(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb2.DataOf
         classes = list(offer.classes)
         if not _NAME.fullmatch(offer.name) or not 0 <= offer.examples < _MOST_EXAMPLES or len(offer.kind) > 40:
             raise DataError(f"data: expected a name, a kind and a number of examples, got {offer.name[:40]!r}")
+        if not 0 <= offer.deleted < _MOST_EXAMPLES:
+            raise DataError(f"data {offer.name!r}: expected a number of deleted examples, got {offer.deleted}")
         if len(classes) > MAX_CLASSES or classes != sorted(set(classes)) or not all(map(is_class_name, classes)):
             raise DataError(f"data {offer.name!r}: expected at most {MAX_CLASSES} classes, sorted, got {len(classes)}")
     return {offer.name: offer for offer in offers}

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
 from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import RunPaused, Snapshot
 
 FEATURE: Final = "continual"
 """Feature that an aggregator must have for `OPTIONS`. An older one would ignore them."""
@@ -20,3 +22,18 @@ def ends_burst(run: RunSpec, round_number: int) -> bool:
     """Whether a standing run waits after this round. Its warm-up is its first burst."""
     later = round_number - run.warm_up
     return is_standing(run) and round_number > 0 and later >= 0 and later % (run.burst or 1) == 0
+
+
+def waits_text(wait: RunPaused | Snapshot) -> str:
+    """What a paused run waits for, such as `until the workers have 40 examples`; empty if it waits for the user."""
+    parts = [
+        f"the workers have {wait.until_examples} examples" if wait.until_examples else "",
+        f"it is {date_text(wait.until_unix_s)}" if wait.until_unix_s else "",
+        f"{wait.until_workers} of the workers can train" if wait.until_workers else "",
+    ]
+    return f"until {' and '.join(filter(None, parts))}" if any(parts) else ""
+
+
+def date_text(unix_s: float) -> str:
+    """A time in UTC, because boards, aggregator and user may be in different time zones."""
+    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(unix_s if 0 <= unix_s < 1e11 else 0))

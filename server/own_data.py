@@ -77,7 +77,8 @@ def united(name: str, workers: Iterable[Offering]) -> DataOffer:
         counts[offer.kind] += offer.examples
     kind = max(sorted(counts), key=counts.__getitem__)
     classes = {label for offer in offers if offer.kind == kind for label in offer.classes}
-    return DataOffer(name=name, kind=kind, examples=counts[kind], classes=sorted(classes))
+    deleted = sum(offer.deleted for offer in offers if offer.kind == kind)
+    return DataOffer(name=name, kind=kind, deleted=deleted, examples=counts[kind], classes=sorted(classes))
 
 
 def lacks_classes(run: RunSpec) -> bool:

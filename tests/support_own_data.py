@@ -42,3 +42,17 @@ def own_run(*, equal_weights: bool = False) -> list[Message]:
         ),
         m.ModelEvaluated(round=1, metrics=scores, wall_s=2.0),
     ]
+
+
+def standing_run() -> list[Message]:
+    """A second round follows: `b` has lost 25 points through new examples, and the new model is refused."""
+    return [
+        *own_run(),
+        m.BurstStarted(round=1),
+        m.CheckpointWritten(round=1),
+        m.BurstStarted(round=2, examples={"a": 34, "b": 152}),
+        m.RoundStarted(round=2, workers=["a", "b"]),
+        m.ScoresReceived(worker="b", round=2, examples=16, metrics={"accuracy": 0.5}, purpose="in-use"),
+        m.CheckpointWritten(round=2, model_round=1),
+        m.RunPaused(until_unix_s=4e9),
+    ]

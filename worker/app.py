@@ -9,13 +9,16 @@ import os
 import signal
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from datetime import datetime
 from pathlib import Path
 
 from neurofed.link.addresses import split_address
 from neurofed.security.options import Security
 from neurofed.telemetry.live import trace_work
+from neurofed.v1.fleet_pb2 import Heartbeat
 from worker import board, memory
 from worker.client_app import executor, ignore_model
+from worker.continual.hours import Hours
 from worker.cooling import Cooling
 from worker.fleet_client import FleetClient, Identity
 from worker.jobs import Execute
@@ -46,6 +49,8 @@ class WorkerOptions:
         data: folders with private data, by the name of the data.
         data_tells: what the aggregator learns about the private data.
         serve: `HOST:PORT` that answers predictions with the newest global model; None: no predictions.
+        serve_tls_dir: folder with a server certificate for that port; None: the worker's own certificate.
+        hours: the hours in which the board may start to train, see `Hours.of`; empty: always.
     """
 
     address: str
@@ -64,6 +69,8 @@ class WorkerOptions:
     data: Mapping[str, Path] = field(default_factory=dict)
     data_tells: Tells = "classes"
     serve: str | None = None
+    serve_tls_dir: Path | None = None
+    hours: str = ""
 
 
 def main(options: WorkerOptions) -> None:
@@ -73,6 +80,7 @@ def main(options: WorkerOptions) -> None:
         NeuroFedError: if it cannot join, or this machine does not have the device.
     """
     memory.reuse_heap()
+    hours, state_dir = Hours.of(options.hours), options.state_dir or default_folder(options.name)
     credentials = options.security.credentials(split_address(options.address)[0])
     import torch
 
@@ -82,12 +90,15 @@ def main(options: WorkerOptions) -> None:
     if options.memory_limit_mib is not None:
         memory.require_cpu(used)
     chip = load_chip(options.chip)
-    identity = Identity(options.name, chip.name, chip.cores.count, tuple(registry.available()), used)
-    cooling, watch = Cooling(options.max_temperature_c), FolderWatch(options.data, options.data_tells)
+    identity = Identity(
+        options.name, chip.name, chip.cores.count, tuple(registry.available()), used, serves=bool(options.serve)
+    )
+    cooling, watch = Cooling(options.max_temperature_c), FolderWatch(options.data, options.data_tells, state_dir)
     watch.start()
-    state_dir, take = options.state_dir or default_folder(options.name), _serving(options)
+    closing = contextlib.ExitStack()
+    take, rest = _serving(options, state_dir, cooling, closing)
     execute: Execute = trace_work(
-        executor(options.chip, state_dir, cooling.rest, options.data, take),
+        executor(options.chip, state_dir, rest, options.data, take),
         options.name,
     )
     if options.memory_limit_mib is not None:
@@ -107,22 +118,37 @@ def main(options: WorkerOptions) -> None:
         credentials=credentials,
         give_up_after_s=options.give_up_after_s,
         still_wanted=lambda: not options.parent_pid or os.getppid() == options.parent_pid,
-        heartbeat=lambda: board.heartbeat(rested_s=cooling.rested_s),
+        heartbeat=lambda: _heartbeat(cooling, hours),
         offers=lambda: watch.offers,
     )
-    asyncio.run(_until_signalled(client))
+    with closing:
+        asyncio.run(_until_signalled(client))
 
 
-def _serving(options: WorkerOptions) -> Callable[[Received], object]:
-    """Start to answer predictions, if the user wants it. Returns the function that takes each new global model."""
-    if options.serve is None:
-        return ignore_model
-    from worker.serving.http import serve
+def _heartbeat(cooling: Cooling, hours: Hours) -> Heartbeat:
+    heartbeat = board.heartbeat(rested_s=cooling.rested_s)
+    heartbeat.duty.too_hot, heartbeat.duty.outside_hours = cooling.too_hot, not hours.allow(datetime.now().time())
+    return heartbeat
+
+
+def _serving(
+    options: WorkerOptions, state_dir: Path, cooling: Cooling, closing: contextlib.ExitStack
+) -> tuple[Callable[[Received], object], Callable[[Callable[[], bool]], None]]:
+    """Start to answer predictions, if the user wants it. Returns `take` and `rest` of `executor`."""
+    if not options.serve:
+        return ignore_model, cooling.rest
     from worker.serving.model import ModelAtWork
+    from worker.serving.ports import serve
 
-    model = ModelAtWork()
-    serve(model, options.serve, options.security)
-    return model.take
+    model = ModelAtWork(state_dir)
+    security = Security(options.serve_tls_dir) if options.serve_tls_dir else options.security
+    closing.callback(serve(model, options.serve, security).server.stop, None)
+
+    def rest(wanted: Callable[[], bool]) -> None:
+        model.give_way()
+        cooling.rest(wanted)
+
+    return model.take, rest
 
 
 async def _until_signalled(client: FleetClient) -> None:

@@ -25,7 +25,21 @@ from neurofed.codecs import Context as Encoding
 from neurofed.errors import DataError, PrivateError
 from neurofed.secagg.messages import SESSION
 from neurofed.transport.buffers import Rope
-from neurofed.transport.record_names import ARRAYS, CHANGE, CONTROL, DIGEST, EVALUATED, LACKS, METRICS, NUMBERS, UPDATE
+from neurofed.transport.record_names import (
+    ARRAYS,
+    CANDIDATE,
+    CHANGE,
+    CONTROL,
+    DIGEST,
+    EVALUATED,
+    HAND_OUT,
+    LACKS,
+    METRICS,
+    MODEL_ROUND,
+    NUMBERS,
+    PURPOSE,
+    UPDATE,
+)
 from neurofed.v1 import records_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from worker.continual.replay import Replay
@@ -37,6 +51,8 @@ from worker.task import Asked, Kept
 from worker.trainer import Arrays, LocalResult, Received, Report, Trainer, run_key
 from worker.update_codec import Holder, Sender, activity
 from workloads.own_data import Decoded, OwnData
+
+Take = Callable[[Received], object]
 
 
 def _ignore_progress(_done: int, _steps: int, _numbers: Mapping[str, float]) -> None:
@@ -50,7 +66,7 @@ def ignore_model(_model: Received) -> None:
 def build_app(
     report: Report = _ignore_progress,
     chip_name: str = spec.DEFAULT_CHIP,
-    take: Callable[[Received], object] = ignore_model,
+    take: Take = ignore_model,
 ) -> ClientApp:
     """Create the ClientApp.
 
@@ -66,70 +82,76 @@ def build_app(
     @app.train()
     def train(message: Message, context: Context) -> Message:
         with _private_errors_hidden(message):
-            return _train(message, context)
+            return _train(message, context, trainers, take, report, masking)
 
     @app.evaluate()
     def evaluate(message: Message, context: Context) -> Message:
         with _private_errors_hidden(message):
-            return _evaluate(message, context)
-
-    def _evaluate(message: Message, context: Context) -> Message:
-        received, _, config = _inputs(message)
-        asked = Asked.of(config, context.node_config)
-        trainer, kept = trainers.of(config, context), Kept(context, message, asked)
-        arrays = _ModelExchange(config, kept, asked).model(received, trainer.shared)
-        if arrays is None:
-            return _lacks_model(message, asked)
-        own = trainers.use_own_data(trainer, config, context, kept, int(config[EVALUATED]))
-        personal = kept.load(_PERSONAL) if trainer.initial else {}
-        take(_received(kept, config, trainer, {**personal, **arrays}))
-        scores = trainer.evaluate(arrays, personal) if own.test else {}
-        numbers = {name: float(score) for name, score in scores.items() if math.isfinite(score)}
-        # Secure aggregation hides the number of examples, so all scores get the same weight
-        count = min(1, len(own.test)) if config.get("privacy") == "secure-aggregation" else len(own.test)
-        table = MetricRecord({**numbers, metrics.NUM_EXAMPLES: count})
-        return Message(RecordDict({METRICS: table}), reply_to=message)
-
-    def _train(message: Message, context: Context) -> Message:
-        received, control, config = _inputs(message)
-        asked = Asked.of(config, context.node_config)
-        trainer = trainers.of(config, context)
-        kept = Kept(context, message, asked)
-        controlled = None if control is None else Controlled(control, kept.load(CONTROL))
-        personal = kept.load(_PERSONAL) if trainer.initial else {}
-        exchange = _ModelExchange(config, kept, asked)
-        arrays = exchange.model(received, trainer.shared)
-        if arrays is None:
-            return _lacks_model(message, asked)
-        own = trainers.use_own_data(trainer, config, context, kept, asked.round) if config.get("data") else None
-        if own is not None and not own.train:
-            raise PrivateError("expected training examples in the run's classes, this worker has none")
-        take(_received(kept, config, trainer, {**personal, **arrays}))
-
-        def prepare(network: nn.Module, optimizer: Optimizer) -> None:
-            if controlled:
-                controlled.attach(network, optimizer)
-            add_proximal_term(optimizer, asked.mu)
-
-        replay = _replay(trainer.run, kept, asked)
-        result = trainer.train(
-            arrays, asked.part, asked.parts, asked.round, report, asked.work, prepare, personal, replay
-        )
-        if replay:
-            kept.save(_REPLAY, replay.arrays)
-        if own is not None:
-            result.numbers.update(own_numbers(own, kept.store.folder))
-        records: dict[str, ArrayRecord | MetricRecord | ConfigRecord]
-        records = masking.records(config, result) if SESSION in config else exchange.records(result, arrays)
-        if controlled:
-            change, own_control = controlled.result()
-            kept.save(CONTROL, own_control)
-            records[CONTROL] = flower.to_record(change)
-        if result.personal:
-            kept.save(_PERSONAL, result.personal)
-        return Message(RecordDict(records), reply_to=message)
+            return _evaluate(message, context, trainers, take)
 
     return app
+
+
+def _evaluate(message: Message, context: Context, trainers: _Trainers, take: Take) -> Message:
+    received, _, config = _inputs(message)
+    asked = Asked.of(config, context.node_config)
+    trainer, kept = trainers.of(config, context), Kept(context, message, asked)
+    purpose = config.get(PURPOSE)
+    arrays = received if purpose else _ModelExchange(config, kept, asked).model(received, trainer.shared)
+    if arrays is None:
+        return _lacks_model(message, asked)
+    personal = kept.load(_PERSONAL) if trainer.initial else {}
+    if purpose != CANDIDATE:
+        take(_received(kept, config, trainer, {**arrays, **personal}))
+    if purpose == HAND_OUT:
+        return Message(RecordDict({METRICS: MetricRecord({metrics.NUM_EXAMPLES: 0})}), reply_to=message)
+    own = trainers.use_own_data(trainer, config, context, kept, int(config[EVALUATED]))
+    scores = trainer.evaluate(arrays, personal) if own.test else {}
+    numbers = {name: float(score) for name, score in scores.items() if math.isfinite(score)}
+    # Secure aggregation hides the number of examples, so all scores get the same weight
+    count = min(1, len(own.test)) if config.get("privacy") == "secure-aggregation" else len(own.test)
+    table = MetricRecord({**numbers, metrics.NUM_EXAMPLES: count})
+    return Message(RecordDict({METRICS: table}), reply_to=message)
+
+
+def _train(
+    message: Message, context: Context, trainers: _Trainers, take: Take, report: Report, masking: Masking
+) -> Message:
+    received, control, config = _inputs(message)
+    asked = Asked.of(config, context.node_config)
+    trainer = trainers.of(config, context)
+    kept = Kept(context, message, asked)
+    controlled = None if control is None else Controlled(control, kept.load(CONTROL))
+    personal = kept.load(_PERSONAL) if trainer.initial else {}
+    exchange = _ModelExchange(config, kept, asked)
+    arrays = exchange.model(received, trainer.shared)
+    if arrays is None:
+        return _lacks_model(message, asked)
+    own = trainers.use_own_data(trainer, config, context, kept, asked.round) if config.get("data") else None
+    if own is not None and not own.train:
+        raise PrivateError("expected training examples in the run's classes, this worker has none")
+    take(_received(kept, config, trainer, {**personal, **arrays}))
+
+    def prepare(network: nn.Module, optimizer: Optimizer) -> None:
+        if controlled:
+            controlled.attach(network, optimizer)
+        add_proximal_term(optimizer, asked.mu)
+
+    replay = _replay(trainer.run, kept, asked)
+    result = trainer.train(arrays, asked.part, asked.parts, asked.round, report, asked.work, prepare, personal, replay)
+    if replay:
+        kept.save(_REPLAY, replay.arrays)
+    if own is not None:
+        result.numbers.update(own_numbers(own, kept.store.folder))
+    records: dict[str, ArrayRecord | MetricRecord | ConfigRecord]
+    records = masking.records(config, result) if SESSION in config else exchange.records(result, arrays)
+    if controlled:
+        change, own_control = controlled.result()
+        kept.save(CONTROL, own_control)
+        records[CONTROL] = flower.to_record(change)
+    if result.personal:
+        kept.save(_PERSONAL, result.personal)
+    return Message(RecordDict(records), reply_to=message)
 
 
 def _replay(run: RunSpec, kept: Kept, asked: Asked) -> Replay | None:
@@ -140,8 +162,10 @@ def _replay(run: RunSpec, kept: Kept, asked: Asked) -> Replay | None:
 
 
 def _received(kept: Kept, config: Mapping[str, Any], trainer: Trainer, arrays: Arrays) -> Received:
-    """The model of a task. It is the global one after the round before the task's."""
-    return Received(kept.run_id, kept.round - 1, config, trainer, {**trainer.initial, **arrays})
+    """The model of a task. The round before the task's has made it, unless the task names another."""
+    return Received(
+        kept.run_id, int(config.get(MODEL_ROUND, kept.round - 1)), config, trainer, {**trainer.initial, **arrays}
+    )
 
 
 def _private_errors_hidden(message: Message) -> AbstractContextManager[None]:
@@ -258,7 +282,7 @@ def executor(
     state_dir: Path,
     rest: Callable[[Callable[[], bool]], None] = lambda _wanted: None,
     data: Mapping[str, Path] = MappingProxyType({}),
-    take: Callable[[Received], object] = ignore_model,
+    take: Take = ignore_model,
 ) -> Callable[[RunningTask], tuple[records_pb2.Content, Rope]]:
     """Create the function that does a worker's tasks.
 

@@ -42,13 +42,18 @@ class Cooling:
         Args:
             wanted: called before each reading; if it returns False, the pause ends.
         """
-        if self._limit_c is None or not self._above(self._limit_c):
+        if self._limit_c is None or not self.too_hot:
             return
         _LOG.warning("the board is above %g °C: training pauses", self._limit_c)
         while wanted() and self._above(self._limit_c - HYSTERESIS_C):
             self._sleep(LOOK_S)
             self.rested_s += LOOK_S
         _LOG.info("training continues; all pauses so far took %.1f s", self.rested_s)
+
+    @property
+    def too_hot(self) -> bool:
+        """Whether training would pause now."""
+        return self._limit_c is not None and self._above(self._limit_c)
 
     def _above(self, limit_c: float) -> bool:
         found_c = board.temperature_c(self._thermal)

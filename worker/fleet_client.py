@@ -56,6 +56,7 @@ class Identity:
         workloads: names of the installed workloads.
         device: name of the CPU or GPU that does the real computation; empty for a relay.
         instance: random id of this process. When it connects again, the aggregator replaces its old stream.
+        serves: whether the worker answers predictions.
     """
 
     name: str
@@ -64,6 +65,7 @@ class Identity:
     workloads: tuple[str, ...]
     device: str = ""
     instance: str = field(default_factory=lambda: secrets.token_hex(8))
+    serves: bool = False
 
 
 @dataclass(slots=True)
@@ -203,6 +205,8 @@ class FleetClient:
             workloads=identity.workloads,
             device=identity.device,
             data=self._offered,
+            serves=identity.serves,
+            duty=self._heartbeat().duty,
         )
         try:
             response: fleet_pb2.JoinResponse = await stub.Join(request, timeout=_JOIN_TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""Describes a worker's private data to the aggregator: name, kind, number of examples, and class names.
+"""Describes a worker's private data to the aggregator: name, kind, numbers of examples, and class names.
 
 Nothing else about the data leaves the worker.
 """
@@ -14,7 +14,9 @@ from typing import Final, Literal
 
 from neurofed.own_data import bounded, is_class_name
 from neurofed.v1.fleet_pb2 import DataOffer
-from workloads.own_data import Found, found_in
+from worker.continual.turnover import Turnover
+from workloads.own_data import Found
+from workloads.own_data.listing import scanned
 
 Tells = Literal["classes", "size", "name"]
 """What the aggregator learns: everything (`classes`), all but the classes (`size`), or only the name (`name`)."""
@@ -33,12 +35,14 @@ class FolderWatch:
     Args:
         folders: the folders, by the name of their data.
         tells: what the aggregator learns about the data.
+        state: folder in which the number of deleted examples survives a restart.
 
     Attributes:
         offers: the current offers, sorted by name.
     """
 
-    def __init__(self, folders: Mapping[str, Path], tells: Tells = "classes") -> None:
+    def __init__(self, folders: Mapping[str, Path], tells: Tells = "classes", state: Path | None = None) -> None:
+        self._turnover = {name: Turnover(state and state / f"files-{name}.safetensors") for name in folders}
         self._folders, self._tells = folders, tells
         self._logged: dict[str, str] = {}
         self.offers: tuple[DataOffer, ...] = ()
@@ -63,7 +67,7 @@ class FolderWatch:
 
     def _found(self, name: str, folder: Path) -> DataOffer | None:
         try:
-            found = found_in(folder)
+            found, files = scanned(folder)
         except OSError as error:
             self._log(name, f"data {name}: {folder} cannot be read ({error.strerror}), so it is not offered")
             return None
@@ -71,12 +75,12 @@ class FolderWatch:
             self._log(name, f"data {name}: {folder} has no examples yet")
             return None
         self._log(name, f"data {name}: {found.examples} {found.kind}, {len(found.classes)} classes in {folder}")
-        return self._offer(name, found)
+        return self._offer(name, found, self._turnover[name].deleted(files))
 
-    def _offer(self, name: str, found: Found) -> DataOffer:
+    def _offer(self, name: str, found: Found, deleted: int) -> DataOffer:
         if self._tells == "name":
             return DataOffer(name=name)
-        offer = DataOffer(name=name, kind=found.kind, examples=found.examples)
+        offer = DataOffer(name=name, kind=found.kind, examples=found.examples, deleted=deleted)
         if self._tells == "classes":
             offer.classes.extend(label for label in found.classes if is_class_name(label))
         return bounded(offer, len(self._folders))

@@ -1,4 +1,4 @@
-"""`neurofed.predict`: classify files with a trained model."""
+"""`neurofed.predict`: apply a trained model to files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from neurofed.errors import ConfigError
 if TYPE_CHECKING:
     from neurofed.api.stored import Run
     from workloads.prediction import Prediction
-    from workloads.prediction.classifier import Classifier
+    from workloads.prediction.predictor import Predictor
 
 
 def predict(
@@ -24,10 +24,10 @@ def predict(
     out: StrPath = "runs",
     chip: str = "",
 ) -> list[Prediction]:
-    """Classify pictures, clips or recordings with a trained model.
+    """Classify, caption or enlarge files with a trained model.
 
     Args:
-        files: a file, a folder, or several of them. Of a folder, all files are used that the model can classify.
+        files: a file, a folder, or several of them. Of a folder, all files are used that the model can read.
         run: a run, or its name or folder. Its newest model is used.
         model: a file of `neurofed export RUN --model FILE`, in place of a run.
         out: folder of the runs, for a name.
@@ -37,23 +37,23 @@ def predict(
         A prediction for each file, in order. One that cannot be read has no `label`, but an `error`.
 
     Raises:
-        ConfigError: unless there is a run or a model that classifies files.
+        ConfigError: unless there is a run or a model that reads files.
         RunNotFoundError: if there is no such run.
         CheckpointError: if the run has not finished a round.
         DataError: if the model file is damaged.
     """
-    classifier = open_classifier(str(getattr(run, "folder", run)), str(model), Path(out), chip)
+    predictor = open_predictor(str(getattr(run, "folder", run)), str(model), Path(out), chip)
     given = [files] if isinstance(files, str | os.PathLike) else files
-    return [classifier.classify(file) for file in found(map(Path, given), classifier.reading.endings)]
+    return [predictor.predict(file) for file in found(map(Path, given), predictor.reading.endings)]
 
 
-def open_classifier(run: str, model: str, out: Path, chip: str = "") -> Classifier:
-    """The classifier of a run or of a model file. Arguments and errors are those of `predict`."""
+def open_predictor(run: str, model: str, out: Path, chip: str = "") -> Predictor:
+    """The predictor of a run or of a model file. Arguments and errors are those of `predict`."""
     from neurofed.api import trained_model
 
     if bool(run) == bool(model):
         raise ConfigError(f"expected a run or a model file, got {'both' if run else 'none'}")
-    return (trained_model.read(Path(model)) if model else trained_model.of_run(run, out)).classifier(chip)
+    return (trained_model.read(Path(model)) if model else trained_model.of_run(run, out)).predictor(chip)
 
 
 def found(paths: Iterable[Path], endings: Collection[str]) -> Iterator[Path]:

@@ -153,7 +153,8 @@ def _trend(run: Data) -> str:
     "--model",
     type=click.Path(dir_okay=False, path_type=Path),
     metavar="FILE",
-    help="Write the newest model to FILE, for `neurofed predict --model FILE` on any machine.",
+    help="Write the newest model to FILE, for `neurofed predict --model FILE` on any machine. FILE.nir is a NIR "
+    "graph for other tools (extra `interop`).",
 )
 def export(
     run: str,

@@ -126,7 +126,18 @@ def worker() -> None:
     "--serve",
     default=None,
     metavar="[HOST:]PORT",
-    help="Answer predictions over HTTP with the newest global model; port 0 picks a free port.",
+    help="Answer predictions with the model in use: HTTP at PORT, gRPC at the port after it. 0 picks free ports.",
+)
+@click.option(
+    "--serve-tls-dir",
+    type=click.Path(path_type=Path),
+    help="Folder with a server certificate for --serve, which callers can verify. Default: the worker's certificate.",
+)
+@click.option(
+    "--hours",
+    default="",
+    metavar="FROM-TO,...",
+    help="Start to train only in these hours of local time, such as 22:00-06:00. Default: always.",
 )
 @click.option(
     "--max-temperature-c",

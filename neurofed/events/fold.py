@@ -8,7 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
+from neurofed.events import model_in_use
 from neurofed.events.summary import is_over, one_line
+from neurofed.standing import waits_text
 from neurofed.v1 import control_pb2, monitor_pb2
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerRound, WorkerView
 
@@ -215,8 +217,20 @@ def _scores_received(snapshot: Snapshot, event: monitor_pb2.ScoresReceived) -> N
     part = _part(snapshot, event.round, event.worker)
     if part is not None:
         part.bytes_up += event.bytes_up
-        part.held_out = event.examples
-        _set_metrics(part.scores, event.metrics)
+        if not event.purpose:
+            part.held_out = event.examples
+            _set_metrics(part.scores, event.metrics)
+    if snapshot.HasField("burst"):
+        model_in_use.scored(snapshot, _worker(snapshot, event.worker), event)
+
+
+def _burst_started(snapshot: Snapshot, event: monitor_pb2.BurstStarted) -> None:
+    snapshot.burst.CopyFrom(event)
+
+
+def _model_chosen(snapshot: Snapshot, event: monitor_pb2.ModelChosen) -> None:
+    model_in_use.chosen(snapshot, event)
+    _note(snapshot, f"the model of round {event.model_round} is in use again")
 
 
 def _data_agreed(snapshot: Snapshot, event: monitor_pb2.DataAgreed) -> None:
@@ -236,6 +250,7 @@ def _checkpoint_written(snapshot: Snapshot, event: monitor_pb2.CheckpointWritten
     view = _round(snapshot, event.round)
     if view is not None:
         view.checkpointed = True
+    model_in_use.saved(snapshot, event)
 
 
 def _checkpoint_skipped(snapshot: Snapshot, event: monitor_pb2.CheckpointSkipped) -> None:
@@ -249,9 +264,14 @@ def _pause_requested(snapshot: Snapshot, _: monitor_pb2.PauseRequested) -> None:
 
 def _run_paused(snapshot: Snapshot, event: monitor_pb2.RunPaused) -> None:
     snapshot.state = control_pb2.RUN_STATE_PAUSED
-    snapshot.until_examples = event.until_examples
-    waits = f"waiting until the workers have {event.until_examples} examples"
-    _note(snapshot, f"{_where(snapshot)}{waits if event.until_examples else 'paused'}")
+    _wait(snapshot, event)
+    waits = waits_text(event)
+    _note(snapshot, _where(snapshot) + (f"waiting {waits}" if waits else "paused"))
+
+
+def _wait(snapshot: Snapshot, wait: monitor_pb2.RunPaused) -> None:
+    snapshot.until_examples, snapshot.until_workers = wait.until_examples, wait.until_workers
+    snapshot.until_unix_s = wait.until_unix_s
 
 
 def _run_resumed(snapshot: Snapshot, _: monitor_pb2.RunResumed) -> None:
@@ -263,7 +283,7 @@ def _run_resumed(snapshot: Snapshot, _: monitor_pb2.RunResumed) -> None:
 
 def _go_on(snapshot: Snapshot, state: control_pb2.RunState.ValueType) -> None:
     """Mark a run as not ended. A requested pause stays requested."""
-    snapshot.ClearField("until_examples")
+    _wait(snapshot, monitor_pb2.RunPaused())
     snapshot.ClearField("reason")
     snapshot.ClearField("exit_code")
     if snapshot.state != control_pb2.RUN_STATE_PAUSING:
@@ -271,6 +291,7 @@ def _go_on(snapshot: Snapshot, state: control_pb2.RunState.ValueType) -> None:
 
 
 def _run_finished(snapshot: Snapshot, event: monitor_pb2.RunFinished) -> None:
+    _wait(snapshot, monitor_pb2.RunPaused())
     snapshot.state = event.state
     snapshot.reason = event.reason
     snapshot.exit_code = event.exit_code
@@ -331,6 +352,8 @@ _REDUCERS: Final[dict[str, Callable[[Snapshot, Any], None]]] = {
     "samples_published": _samples_published,
     "scores_received": _scores_received,
     "data_agreed": _data_agreed,
+    "burst_started": _burst_started,
+    "model_chosen": _model_chosen,
     "run_noted": _run_noted,
     "checkpoint_written": _checkpoint_written,
     "checkpoint_skipped": _checkpoint_skipped,

@@ -26,6 +26,7 @@ class _Block(NamedTuple):
     last_round: int
     packed: bytes
     energy_j: float | None
+    checkpointed: bool
 
 
 class History:
@@ -81,7 +82,7 @@ class History:
         if kind is None or event.seq <= self._live.seq:
             return len(self._blocks)
         if kind == "run_started":
-            return 0
+            return next((n for n, block in enumerate(self._blocks) if not block.checkpointed), len(self._blocks))
         number = getattr(getattr(event, kind), "round", None)
         if number is None:
             return len(self._blocks)
@@ -90,7 +91,7 @@ class History:
     def _pack(self) -> None:
         rounds = self._live.rounds[:_LIVE_ROUNDS]
         packed = zlib.compress(Snapshot(rounds=rounds).SerializeToString())
-        self._blocks.append(_Block(rounds[-1].round, packed, energy_j(rounds)))
+        self._blocks.append(_Block(rounds[-1].round, packed, energy_j(rounds), all(v.checkpointed for v in rounds)))
         del self._live.rounds[:_LIVE_ROUNDS]
 
     def _compact(self) -> None:

@@ -39,6 +39,7 @@ _DURABLE: Final = frozenset(
         "run_resumed",
         "pause_requested",
         "run_paused",
+        "model_chosen",
         "round_aggregated",  # the checkpoint of the round follows, and must not be newer than the log
         "model_evaluated",
         "run_finished",

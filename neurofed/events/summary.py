@@ -119,6 +119,8 @@ def worker_condition(entry: WorkerEntry) -> str:
         return "quarantined"
     if entry.leaving:
         return "leaving"
+    if entry.outside_hours and entry.state == WorkerState.WORKER_STATE_IDLE:
+        return "off-hours"
     return "resting" if entry.resting else worker_state_name(entry.state)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import socket
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import grpc
@@ -46,20 +46,23 @@ _KINDS: Mapping[grpc.StatusCode, type[NeuroFedError]] = {
 }
 
 
-def channel(address: str, credentials: Credentials | None = None) -> grpc.Channel:
+def channel(
+    address: str, credentials: Credentials | None = None, options: Sequence[tuple[str, Any]] = OPTIONS
+) -> grpc.Channel:
     """A channel for blocking calls.
 
     Args:
         address: `HOST:PORT` of the other side.
         credentials: certificates, from `Security.credentials`; None means no TLS.
+        options: gRPC's options.
 
     Raises:
         ConfigError: if the address is malformed.
     """
     target = join_address(*split_address(address))
     if credentials is None:
-        return grpc.insecure_channel(target, options=OPTIONS)
-    return grpc.secure_channel(target, credentials.for_client(), options=OPTIONS)
+        return grpc.insecure_channel(target, options=options)
+    return grpc.secure_channel(target, credentials.for_client(), options=options)
 
 
 def aio_channel(address: str, credentials: Credentials | None = None) -> grpc.aio.Channel:

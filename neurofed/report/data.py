@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias
 
 from neurofed import metrics
 from neurofed.events.summary import combined, finite, is_finished, run_state_name, worker_state_name
-from neurofed.report.own_data import evaluated_by, own_data
+from neurofed.report.own_data import evaluated_by, own_data, standing_data
 from neurofed.spec import CHOICES
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound
@@ -208,6 +208,9 @@ def _identity(snapshot: Snapshot) -> Data:
         "started_unix_s": snapshot.started_unix_s,
         "updated_unix_s": snapshot.updated_unix_s,
         "until_examples": snapshot.until_examples or None,
+        "until_unix_s": finite(snapshot.until_unix_s) or None,
+        "until_workers": snapshot.until_workers or None,
+        "standing": standing_data(snapshot),
     }
 
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from neurofed import units
+from neurofed import metrics, units
 from neurofed.events.summary import is_finished, one_line
 from neurofed.report.data import headline, round_data
 from neurofed.report.own_data import score_range
 from neurofed.report.tables import quality
+from neurofed.standing import date_text, is_standing
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 
@@ -44,6 +45,20 @@ def round_line(snapshot: Snapshot, view: RoundView) -> str:
         f" loss {units.number(row['loss'])}, up {units.data(row['bytes_up'])}, down {units.data(row['bytes_down'])},"
         f" energy {units.energy(row['energy_j'])} (modelled), {units.duration(row['wall_s'])}"
     )
+
+
+def standing_lines(snapshot: Snapshot) -> list[str]:
+    """The model in use of a standing run, and the workers' drift, the lowest first. Empty for other runs."""
+    if not is_standing(snapshot.spec) or not snapshot.model_since_unix_s:
+        return []
+    refused = f", {snapshot.models_refused} refused so far" if snapshot.models_refused else ""
+    lines = [f"in use: model of round {snapshot.model_round} since {date_text(snapshot.model_since_unix_s)}{refused}"]
+    name = headline(snapshot)
+    scale, unit = (100, ", points") if name == metrics.ACCURACY else (1, "")
+    if drifts := sorted((worker.drift[name], worker.name) for worker in snapshot.workers if name in worker.drift):
+        each = ", ".join(f"{worker} {scale * change:+.3g}" for change, worker in drifts)
+        lines.append(one_line(f"drift of {name}{unit}: {each}"))
+    return lines
 
 
 def range_text(found: Mapping[str, float], name: str) -> str:

@@ -8,6 +8,7 @@ from typing import Any
 
 from neurofed import metrics
 from neurofed.events.summary import is_finished
+from neurofed.standing import is_standing
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound, WorkerState
 
 WORKERS, AGGREGATOR = "workers", "aggregator"
@@ -80,6 +81,23 @@ def own_data(snapshot: Snapshot) -> dict[str, Any] | None:
             }
             for name in sorted({*agreed.offers, *parts})
         ],
+    }
+
+
+def standing_data(snapshot: Snapshot) -> dict[str, Any] | None:
+    """The model in use of a standing run, and each worker's drift, for JSON; None for other runs."""
+    if not is_standing(snapshot.spec):
+        return None
+    return {
+        "model_round": snapshot.model_round if snapshot.model_since_unix_s else None,
+        "model_since_unix_s": snapshot.model_since_unix_s or None,
+        "models_refused": snapshot.models_refused,
+        "examples_used": dict(sorted(snapshot.burst.examples.items())),
+        "drift": {
+            worker.name: {name: change for name, change in sorted(worker.drift.items()) if math.isfinite(change)}
+            for worker in snapshot.workers
+            if worker.drift
+        },
     }
 
 

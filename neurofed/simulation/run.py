@@ -229,6 +229,8 @@ def _require_simulable(wish: RunSpec) -> None:
         raise ConfigError(
             "new-examples: expected 0, because the folders of simulated clients do not change: use `neurofed run`"
         )
+    if wish.every_s:
+        raise ConfigError("every-s: expected 0, because a simulation does not wait: use `neurofed run`")
     if wish.buffer:
         raise ConfigError("buffer: expected 0, because simulated rounds do not overlap: use `neurofed run`")
     if wish.privacy == "secure-aggregation":

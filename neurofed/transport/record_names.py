@@ -6,6 +6,15 @@ EVALUATE = "evaluate"
 """Flower's type of messages that ask for scores."""
 EVALUATED = "evaluated-round"
 """Entry: the round whose new model is evaluated. `server-round` in the same task is the round after it."""
+PURPOSE, IN_USE, CANDIDATE, HAND_OUT = "purpose", "in-use", "candidate", "hand-out"
+"""Entry of an evaluation that is not of a round's new global model, and its values. The model is never encoded.
+
+- IN_USE: score the model from which the round starts.
+- CANDIDATE: score a model that may still be refused, and do not answer predictions with it.
+- HAND_OUT: answer predictions with the model, and do not score it.
+"""
+MODEL_ROUND = "model-round"
+"""Entry: the round that made the task's model, if it is not the one before `server-round`."""
 BEGUN = "run-begun"
 """Entry: when the run was submitted, in seconds since 1970. It distinguishes runs with the same name."""
 CONTROL = "control"

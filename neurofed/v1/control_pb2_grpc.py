@@ -67,6 +67,16 @@ class ControlServiceStub:
                 request_serializer=neurofed_dot_v1_dot_control__pb2.DrainWorkerRequest.SerializeToString,
                 response_deserializer=neurofed_dot_v1_dot_control__pb2.DrainWorkerResponse.FromString,
                 _registered_method=True)
+        self.ListModels = channel.unary_unary(
+                '/neurofed.v1.ControlService/ListModels',
+                request_serializer=neurofed_dot_v1_dot_control__pb2.ListModelsRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_control__pb2.ListModelsResponse.FromString,
+                _registered_method=True)
+        self.UseModel = channel.unary_unary(
+                '/neurofed.v1.ControlService/UseModel',
+                request_serializer=neurofed_dot_v1_dot_control__pb2.UseModelRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_control__pb2.UseModelResponse.FromString,
+                _registered_method=True)
 
 
 class ControlServiceServicer:
@@ -121,6 +131,20 @@ class ControlServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListModels(self, request, context):
+        """ListModels lists the stored models of a run. NOT_FOUND: there is no such run.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UseModel(self, request, context):
+        """UseModel makes a stored model the one in use, and hands it to the workers. The run must not be in a round.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ControlServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -153,6 +177,16 @@ def add_ControlServiceServicer_to_server(servicer, server):
                     servicer.DrainWorker,
                     request_deserializer=neurofed_dot_v1_dot_control__pb2.DrainWorkerRequest.FromString,
                     response_serializer=neurofed_dot_v1_dot_control__pb2.DrainWorkerResponse.SerializeToString,
+            ),
+            'ListModels': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListModels,
+                    request_deserializer=neurofed_dot_v1_dot_control__pb2.ListModelsRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_control__pb2.ListModelsResponse.SerializeToString,
+            ),
+            'UseModel': grpc.unary_unary_rpc_method_handler(
+                    servicer.UseModel,
+                    request_deserializer=neurofed_dot_v1_dot_control__pb2.UseModelRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_control__pb2.UseModelResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -320,6 +354,60 @@ class ControlService:
             '/neurofed.v1.ControlService/DrainWorker',
             neurofed_dot_v1_dot_control__pb2.DrainWorkerRequest.SerializeToString,
             neurofed_dot_v1_dot_control__pb2.DrainWorkerResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListModels(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.ControlService/ListModels',
+            neurofed_dot_v1_dot_control__pb2.ListModelsRequest.SerializeToString,
+            neurofed_dot_v1_dot_control__pb2.ListModelsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UseModel(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.ControlService/UseModel',
+            neurofed_dot_v1_dot_control__pb2.UseModelRequest.SerializeToString,
+            neurofed_dot_v1_dot_control__pb2.UseModelResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -56,6 +56,10 @@ class ControlServiceStub:
     """DrainWorker asks a worker to leave. The worker gets no more tasks until it joins again. NOT_FOUND: no such worker
     is connected.
     """
+    ListModels: _grpc.UnaryUnaryMultiCallable[_control_pb2.ListModelsRequest, _control_pb2.ListModelsResponse]
+    """ListModels lists the stored models of a run. NOT_FOUND: there is no such run."""
+    UseModel: _grpc.UnaryUnaryMultiCallable[_control_pb2.UseModelRequest, _control_pb2.UseModelResponse]
+    """UseModel makes a stored model the one in use, and hands it to the workers. The run must not be in a round."""
 
 @_typing.type_check_only
 class ControlServiceAsyncStub(ControlServiceStub):
@@ -85,6 +89,10 @@ class ControlServiceAsyncStub(ControlServiceStub):
     """DrainWorker asks a worker to leave. The worker gets no more tasks until it joins again. NOT_FOUND: no such worker
     is connected.
     """
+    ListModels: _aio.UnaryUnaryMultiCallable[_control_pb2.ListModelsRequest, _control_pb2.ListModelsResponse]  # type: ignore[assignment]
+    """ListModels lists the stored models of a run. NOT_FOUND: there is no such run."""
+    UseModel: _aio.UnaryUnaryMultiCallable[_control_pb2.UseModelRequest, _control_pb2.UseModelResponse]  # type: ignore[assignment]
+    """UseModel makes a stored model the one in use, and hands it to the workers. The run must not be in a round."""
 
 class ControlServiceServicer(metaclass=_abc_1.ABCMeta):
     """ControlService queues, lists, pauses and stops runs. The aggregator trains one run at a time, in the order of
@@ -147,5 +155,21 @@ class ControlServiceServicer(metaclass=_abc_1.ABCMeta):
         """DrainWorker asks a worker to leave. The worker gets no more tasks until it joins again. NOT_FOUND: no such worker
         is connected.
         """
+
+    @_abc_1.abstractmethod
+    def ListModels(
+        self,
+        request: _control_pb2.ListModelsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.ListModelsResponse, _abc.Awaitable[_control_pb2.ListModelsResponse]]:
+        """ListModels lists the stored models of a run. NOT_FOUND: there is no such run."""
+
+    @_abc_1.abstractmethod
+    def UseModel(
+        self,
+        request: _control_pb2.UseModelRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.UseModelResponse, _abc.Awaitable[_control_pb2.UseModelResponse]]:
+        """UseModel makes a stored model the one in use, and hands it to the workers. The run must not be in a round."""
 
 def add_ControlServiceServicer_to_server(servicer: ControlServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

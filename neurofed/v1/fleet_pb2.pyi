@@ -36,6 +36,8 @@ class JoinRequest(_message.Message):
     CAPABILITIES_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
     DEVICE_FIELD_NUMBER: _builtins.int
+    SERVES_FIELD_NUMBER: _builtins.int
+    DUTY_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker, also after a reconnect or a restart."""
     instance: _builtins.str
@@ -52,6 +54,8 @@ class JoinRequest(_message.Message):
     """oldest_protocol is the oldest revision that the worker supports; 0 means only the newest."""
     device: _builtins.str
     """device names the device that does the real computation, such as `cpu`; empty if the worker does not report it."""
+    serves: _builtins.bool
+    """serves is true if the worker answers predictions. It then also gets the model in use between the rounds."""
     @_builtins.property
     def workloads(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """workloads lists the workloads installed on the worker."""
@@ -63,6 +67,10 @@ class JoinRequest(_message.Message):
     @_builtins.property
     def data(self) -> _containers.RepeatedCompositeFieldContainer[Global___DataOffer]:
         """data lists the private data that the worker offers."""
+
+    @_builtins.property
+    def duty(self) -> Global___Duty:
+        """duty is the worker's duty until its first heartbeat."""
 
     def __init__(
         self,
@@ -78,14 +86,42 @@ class JoinRequest(_message.Message):
         capabilities: _abc.Iterable[_builtins.str] | None = ...,
         data: _abc.Iterable[Global___DataOffer] | None = ...,
         device: _builtins.str = ...,
+        serves: _builtins.bool = ...,
+        duty: Global___Duty | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["duty", b"duty"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "chip", b"chip", "cores", b"cores", "data", b"data", "device", b"device", "instance", b"instance", "name", b"name", "newest_protocol", b"newest_protocol", "oldest_protocol", b"oldest_protocol", "version", b"version", "workloads", b"workloads"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "chip", b"chip", "cores", b"cores", "data", b"data", "device", b"device", "duty", b"duty", "instance", b"instance", "name", b"name", "newest_protocol", b"newest_protocol", "oldest_protocol", b"oldest_protocol", "serves", b"serves", "version", b"version", "workloads", b"workloads"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___JoinRequest: _TypeAlias = JoinRequest  # noqa: Y015
+
+@_typing.final
+class Duty(_message.Message):
+    """Duty has the reasons why a worker cannot start to train now. It still evaluates models."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OUTSIDE_HOURS_FIELD_NUMBER: _builtins.int
+    TOO_HOT_FIELD_NUMBER: _builtins.int
+    outside_hours: _builtins.bool
+    """outside_hours is true outside the hours in which the board may train."""
+    too_hot: _builtins.bool
+    """too_hot is true while the board is above its temperature limit."""
+    def __init__(
+        self,
+        *,
+        outside_hours: _builtins.bool = ...,
+        too_hot: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["outside_hours", b"outside_hours", "too_hot", b"too_hot"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Duty: _TypeAlias = Duty  # noqa: Y015
 
 @_typing.final
 class DataOffer(_message.Message):
@@ -97,12 +133,15 @@ class DataOffer(_message.Message):
     KIND_FIELD_NUMBER: _builtins.int
     EXAMPLES_FIELD_NUMBER: _builtins.int
     CLASSES_FIELD_NUMBER: _builtins.int
+    DELETED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name is the name by which runs select the data."""
     kind: _builtins.str
     """kind is the kind of the examples: `images`, `clips` or `recordings`; empty if the worker does not report it."""
     examples: _builtins.int
     """examples is the number of examples; 0 if the worker does not report it."""
+    deleted: _builtins.int
+    """deleted is the number of examples that the folder once had. With it, new examples count even if old ones make room."""
     @_builtins.property
     def classes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """classes are the names of the classes, sorted; empty if the worker does not report them."""
@@ -114,10 +153,11 @@ class DataOffer(_message.Message):
         kind: _builtins.str = ...,
         examples: _builtins.int = ...,
         classes: _abc.Iterable[_builtins.str] | None = ...,
+        deleted: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "examples", b"examples", "kind", b"kind", "name", b"name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "deleted", b"deleted", "examples", b"examples", "kind", b"kind", "name", b"name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -313,6 +353,7 @@ class Heartbeat(_message.Message):
     RESTED_S_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
     LEAVING_FIELD_NUMBER: _builtins.int
+    DUTY_FIELD_NUMBER: _builtins.int
     cpu_s: _builtins.float
     """cpu_s is the CPU time that the process has used so far, in seconds."""
     rss_bytes: _builtins.int
@@ -329,6 +370,10 @@ class Heartbeat(_message.Message):
     def data(self) -> Global___DataOffers:
         """data replaces the offers in JoinRequest. It is set only if the offers have changed since the worker last sent them."""
 
+    @_builtins.property
+    def duty(self) -> Global___Duty:
+        """duty has the reasons why the worker cannot start to train now."""
+
     def __init__(
         self,
         *,
@@ -338,10 +383,11 @@ class Heartbeat(_message.Message):
         rested_s: _builtins.float = ...,
         data: Global___DataOffers | None = ...,
         leaving: _builtins.bool = ...,
+        duty: Global___Duty | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "data", b"data", "temperature_c", b"temperature_c"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "data", b"data", "duty", b"duty", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "cpu_s", b"cpu_s", "data", b"data", "leaving", b"leaving", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "temperature_c", b"temperature_c"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "leaving", b"leaving", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "temperature_c", b"temperature_c"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015

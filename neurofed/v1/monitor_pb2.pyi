@@ -240,6 +240,7 @@ class WorkerEntry(_message.Message):
     LEAVING_FIELD_NUMBER: _builtins.int
     RESTING_FIELD_NUMBER: _builtins.int
     DEVICE_FIELD_NUMBER: _builtins.int
+    OUTSIDE_HOURS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker."""
     state: Global___WorkerState.ValueType
@@ -266,6 +267,8 @@ class WorkerEntry(_message.Message):
     """resting is true while the worker pauses training, because its board is too hot."""
     device: _builtins.str
     """device names the CPU or GPU that does the worker's computation; empty if the worker does not report it."""
+    outside_hours: _builtins.bool
+    """outside_hours is true outside the hours in which the worker's board may train."""
     @_builtins.property
     def data(self) -> _containers.RepeatedCompositeFieldContainer[_fleet_pb2.DataOffer]:
         """data lists the private data that the worker offers."""
@@ -287,10 +290,11 @@ class WorkerEntry(_message.Message):
         leaving: _builtins.bool = ...,
         resting: _builtins.bool = ...,
         device: _builtins.str = ...,
+        outside_hours: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "heartbeat_age_s", b"heartbeat_age_s", "leaving", b"leaving", "name", b"name", "quarantined", b"quarantined", "rested_s", b"rested_s", "resting", b"resting", "rss_bytes", b"rss_bytes", "state", b"state", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "heartbeat_age_s", b"heartbeat_age_s", "leaving", b"leaving", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "rested_s", b"rested_s", "resting", b"resting", "rss_bytes", b"rss_bytes", "state", b"state", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015
@@ -332,6 +336,8 @@ class Event(_message.Message):
     SCORES_RECEIVED_FIELD_NUMBER: _builtins.int
     DATA_AGREED_FIELD_NUMBER: _builtins.int
     RUN_NOTED_FIELD_NUMBER: _builtins.int
+    BURST_STARTED_FIELD_NUMBER: _builtins.int
+    MODEL_CHOSEN_FIELD_NUMBER: _builtins.int
     seq: _builtins.int
     """seq is the number of the event, from 1 without gaps."""
     time_unix_s: _builtins.float
@@ -440,6 +446,14 @@ class Event(_message.Message):
     def run_noted(self) -> Global___RunNoted:
         """run_noted contains a note about the run for the user."""
 
+    @_builtins.property
+    def burst_started(self) -> Global___BurstStarted:
+        """burst_started means that a standing run begins a burst of rounds."""
+
+    @_builtins.property
+    def model_chosen(self) -> Global___ModelChosen:
+        """model_chosen means that a user has chosen another stored model."""
+
     def __init__(
         self,
         *,
@@ -471,12 +485,14 @@ class Event(_message.Message):
         scores_received: Global___ScoresReceived | None = ...,
         data_agreed: Global___DataAgreed | None = ...,
         run_noted: Global___RunNoted | None = ...,
+        burst_started: Global___BurstStarted | None = ...,
+        model_chosen: Global___ModelChosen | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "model_evaluated", b"model_evaluated", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "model_evaluated", b"model_evaluated", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted"]  # noqa: Y015
+    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen"]  # noqa: Y015
     _WhichOneofArgType_payload: _TypeAlias = _typing.Literal["payload", b"payload"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_payload) -> _WhichOneofReturnType_payload | None: ...
 
@@ -1022,23 +1038,99 @@ class CheckpointWritten(_message.Message):
 
     ROUND_FIELD_NUMBER: _builtins.int
     FILE_FIELD_NUMBER: _builtins.int
+    MODEL_ROUND_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round is the round."""
     file: _builtins.str
     """file is the name of the file in the run's folder."""
+    model_round: _builtins.int
+    """model_round is the round whose model is still in use, if this round's model was refused."""
     def __init__(
         self,
         *,
         round: _builtins.int = ...,
         file: _builtins.str = ...,
+        model_round: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_model_round", b"_model_round", "model_round", b"model_round"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_model_round", b"_model_round", "file", b"file", "model_round", b"model_round", "round", b"round"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__model_round: _TypeAlias = _typing.Literal["model_round"]  # noqa: Y015
+    _WhichOneofArgType__model_round: _TypeAlias = _typing.Literal["_model_round", b"_model_round"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__model_round) -> _WhichOneofReturnType__model_round | None: ...
+
+Global___CheckpointWritten: _TypeAlias = CheckpointWritten  # noqa: Y015
+
+@_typing.final
+class BurstStarted(_message.Message):
+    """BurstStarted means that a standing run begins a burst of rounds."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class ExamplesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    ROUND_FIELD_NUMBER: _builtins.int
+    EXAMPLES_FIELD_NUMBER: _builtins.int
+    round: _builtins.int
+    """round is the first round of the burst."""
+    @_builtins.property
+    def examples(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """examples are the numbers of examples that each worker has had so far, with deleted ones. Further ones are new."""
+
+    def __init__(
+        self,
+        *,
+        round: _builtins.int = ...,
+        examples: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["file", b"file", "round", b"round"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "round", b"round"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___CheckpointWritten: _TypeAlias = CheckpointWritten  # noqa: Y015
+Global___BurstStarted: _TypeAlias = BurstStarted  # noqa: Y015
+
+@_typing.final
+class ModelChosen(_message.Message):
+    """ModelChosen means that a user has chosen another stored model."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MODEL_ROUND_FIELD_NUMBER: _builtins.int
+    model_round: _builtins.int
+    """model_round is the round that made the model."""
+    def __init__(
+        self,
+        *,
+        model_round: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["model_round", b"model_round"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ModelChosen: _TypeAlias = ModelChosen  # noqa: Y015
 
 @_typing.final
 class CheckpointSkipped(_message.Message):
@@ -1085,23 +1177,31 @@ Global___PauseRequested: _TypeAlias = PauseRequested  # noqa: Y015
 
 @_typing.final
 class RunPaused(_message.Message):
-    """RunPaused means that the run is paused."""
+    """RunPaused means that the run is paused. It continues by itself when all that it waits for is there. If no field is
+    set, it waits for ResumeRun.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
     UNTIL_EXAMPLES_FIELD_NUMBER: _builtins.int
+    UNTIL_UNIX_S_FIELD_NUMBER: _builtins.int
+    UNTIL_WORKERS_FIELD_NUMBER: _builtins.int
     until_examples: _builtins.int
-    """until_examples is the number of examples that the workers must have before the run continues by itself. 0 means
-    that the run waits for ResumeRun.
-    """
+    """until_examples is the number of examples that the workers must have had, with deleted ones."""
+    until_unix_s: _builtins.float
+    """until_unix_s is the earliest time to continue, in seconds since 1970."""
+    until_workers: _builtins.int
+    """until_workers is the number of workers that must be ready to train."""
     def __init__(
         self,
         *,
         until_examples: _builtins.int = ...,
+        until_unix_s: _builtins.float = ...,
+        until_workers: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["until_examples", b"until_examples"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1297,6 +1397,7 @@ class ScoresReceived(_message.Message):
     BYTES_UP_FIELD_NUMBER: _builtins.int
     EXAMPLES_FIELD_NUMBER: _builtins.int
     METRICS_FIELD_NUMBER: _builtins.int
+    PURPOSE_FIELD_NUMBER: _builtins.int
     worker: _builtins.str
     """worker identifies the worker."""
     round: _builtins.int
@@ -1305,6 +1406,10 @@ class ScoresReceived(_message.Message):
     """bytes_up is the size of the reply on the wire."""
     examples: _builtins.int
     """examples is the number of held-out examples."""
+    purpose: _builtins.str
+    """purpose is empty for the round's new global model, `in-use` for the model from which the round starts, and
+    `candidate` for a new model that may still be refused.
+    """
     @_builtins.property
     def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """metrics are the scores by name."""
@@ -1317,10 +1422,11 @@ class ScoresReceived(_message.Message):
         bytes_up: _builtins.int = ...,
         examples: _builtins.int = ...,
         metrics: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
+        purpose: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_up", b"bytes_up", "examples", b"examples", "metrics", b"metrics", "round", b"round", "worker", b"worker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_up", b"bytes_up", "examples", b"examples", "metrics", b"metrics", "purpose", b"purpose", "round", b"round", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1504,6 +1610,12 @@ class Snapshot(_message.Message):
     DATA_FIELD_NUMBER: _builtins.int
     UNTIL_EXAMPLES_FIELD_NUMBER: _builtins.int
     UNDONE_FIELD_NUMBER: _builtins.int
+    UNTIL_UNIX_S_FIELD_NUMBER: _builtins.int
+    UNTIL_WORKERS_FIELD_NUMBER: _builtins.int
+    BURST_FIELD_NUMBER: _builtins.int
+    MODEL_ROUND_FIELD_NUMBER: _builtins.int
+    MODEL_SINCE_UNIX_S_FIELD_NUMBER: _builtins.int
+    MODELS_REFUSED_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     version: _builtins.str
@@ -1528,6 +1640,16 @@ class Snapshot(_message.Message):
     """parameters is the number of values in the global model."""
     until_examples: _builtins.int
     """until_examples is the number of examples that the workers must have before a paused run continues by itself."""
+    until_unix_s: _builtins.float
+    """until_unix_s is the earliest time at which a paused run continues by itself, in seconds since 1970."""
+    until_workers: _builtins.int
+    """until_workers is the number of workers that must be ready before a paused run continues by itself."""
+    model_round: _builtins.int
+    """model_round is the round that made the model in use."""
+    model_since_unix_s: _builtins.float
+    """model_since_unix_s is when that model came into use, in seconds since 1970; 0 before the first checkpoint."""
+    models_refused: _builtins.int
+    """models_refused is the number of new models that were worse than the model in use."""
     @_builtins.property
     def spec(self) -> _control_pb2.RunSpec:
         """spec describes the run."""
@@ -1562,6 +1684,10 @@ class Snapshot(_message.Message):
         time, too.
         """
 
+    @_builtins.property
+    def burst(self) -> Global___BurstStarted:
+        """burst is the newest burst of a standing run."""
+
     def __init__(
         self,
         *,
@@ -1585,10 +1711,16 @@ class Snapshot(_message.Message):
         data: Global___DataAgreed | None = ...,
         until_examples: _builtins.int = ...,
         undone: _abc.Iterable[Global___RoundView] | None = ...,
+        until_unix_s: _builtins.float = ...,
+        until_workers: _builtins.int = ...,
+        burst: Global___BurstStarted | None = ...,
+        model_round: _builtins.int = ...,
+        model_since_unix_s: _builtins.float = ...,
+        models_refused: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "samples", b"samples", "spec", b"spec"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["burst", b"burst", "data", b"data", "samples", b"samples", "spec", b"spec"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "data", b"data", "exit_code", b"exit_code", "initial_metrics", b"initial_metrics", "model_bytes", b"model_bytes", "notes", b"notes", "parameters", b"parameters", "reason", b"reason", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "undone", b"undone", "until_examples", b"until_examples", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["burst", b"burst", "commit", b"commit", "data", b"data", "exit_code", b"exit_code", "initial_metrics", b"initial_metrics", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "reason", b"reason", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "undone", b"undone", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1824,6 +1956,46 @@ class WorkerView(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class ScoresEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.float
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.float = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class DriftEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.float
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.float = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NAME_FIELD_NUMBER: _builtins.int
     CHIP_FIELD_NUMBER: _builtins.int
     CORES_FIELD_NUMBER: _builtins.int
@@ -1834,6 +2006,8 @@ class WorkerView(_message.Message):
     DRAINED_FIELD_NUMBER: _builtins.int
     LACKS_DATA_FIELD_NUMBER: _builtins.int
     DEVICE_FIELD_NUMBER: _builtins.int
+    SCORES_FIELD_NUMBER: _builtins.int
+    DRIFT_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker."""
     chip: _builtins.str
@@ -1854,6 +2028,14 @@ class WorkerView(_message.Message):
     """lacks_data is true if the worker does not have the run's private data. Then it gets no tasks."""
     device: _builtins.str
     """device names the CPU or GPU that does its computation; empty if the worker does not report it."""
+    @_builtins.property
+    def scores(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
+        """scores are the worker's scores of the model in use when that was new, in a standing run."""
+
+    @_builtins.property
+    def drift(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
+        """drift is how much the scores of the model in use had changed when the newest burst began, through new examples."""
+
     def __init__(
         self,
         *,
@@ -1867,10 +2049,12 @@ class WorkerView(_message.Message):
         drained: _builtins.str = ...,
         lacks_data: _builtins.bool = ...,
         device: _builtins.str = ...,
+        scores: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
+        drift: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["chip", b"chip", "cores", b"cores", "device", b"device", "drained", b"drained", "lacks_data", b"lacks_data", "name", b"name", "present", b"present", "quarantined", b"quarantined", "refused", b"refused", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chip", b"chip", "cores", b"cores", "device", b"device", "drained", b"drained", "drift", b"drift", "lacks_data", b"lacks_data", "name", b"name", "present", b"present", "quarantined", b"quarantined", "refused", b"refused", "scores", b"scores", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

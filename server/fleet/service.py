@@ -274,7 +274,8 @@ class FleetService(FleetServiceServicer):
         worker = self._workers.get(name) or Worker(name, node_id_of(name), Intake(name, self._folder))
         worker.instance, worker.session = request.instance, secrets.token_hex(16)
         worker.chip, worker.cores, worker.version = request.chip, request.cores, request.version
-        worker.device = request.device
+        worker.device, worker.serves = request.device, request.serves
+        worker.facts.duty.CopyFrom(request.duty)
         worker.draining = worker.leaving = False
         self._workers[name] = worker
         self._await_reconnect(worker)

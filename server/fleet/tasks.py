@@ -11,6 +11,7 @@ from google.protobuf.message import Message as Payload
 
 from neurofed.errors import DamagedError, DataError, StorageError
 from neurofed.events.summary import one_line
+from neurofed.transport.record_names import HAND_OUT
 from neurofed.v1 import fleet_pb2, monitor_pb2
 from server.fleet.quarantine import Quarantine
 from server.fleet.stream import Incoming, Standing, WorkStream
@@ -149,7 +150,8 @@ def _start_upload(fleet: Fleet, worker: Worker, stream: WorkStream, frame: Incom
     if standing is Standing.WITHDRAWN:  # no fault of the worker, so it does not go into quarantine
         reason = "too late: the task had been withdrawn"
         stream.judge(result.task_id, accepted=False, reason=reason)
-        fleet.quarantine.late(worker.name, stream.origin(result.task_id), reason)
+        if f"/{HAND_OUT}/" not in result.task_id:  # that is no update, and belongs to no round
+            fleet.quarantine.late(worker.name, stream.origin(result.task_id), reason)
         return
     if standing is Standing.OFFERED:
         raise DataError(f"expected one result for {_shown(result)}, got another")

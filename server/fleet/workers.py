@@ -113,6 +113,7 @@ class Worker:
         leaving: True after it announced that its process ends.
         facts: its last heartbeat, with figures such as memory and temperature.
         resting: True while it pauses training to cool down.
+        serves: True if it answers predictions.
         told_s: the time of its last `TaskProgress` event.
         patience: a timer. It marks the worker as lost if the worker does not reconnect in time.
     """
@@ -135,6 +136,7 @@ class Worker:
     last_seen_s: float = field(default_factory=time.monotonic)
     facts: fleet_pb2.Heartbeat = field(default_factory=fleet_pb2.Heartbeat)
     resting: bool = False
+    serves: bool = False
     told_s: float = 0.0
     patience: asyncio.TimerHandle | None = None
 
@@ -163,7 +165,8 @@ class Worker:
             data=self.data.values(),
             quarantined=quarantined,
             leaving=self.leaving or self.draining,
-            resting=self.resting,
+            resting=self.resting or self.facts.duty.too_hot,
+            outside_hours=self.facts.duty.outside_hours,
             device=self.device,
         )
 

@@ -103,6 +103,8 @@ def _agree_on_data(run: Run) -> None:
     run_spec = run.snapshot.spec
     if run_spec.new_examples:
         raise ConfigError("new-examples: expected 0, as Flower's nodes do not tell what is new: `neurofed run` has it")
+    if run_spec.every_s:
+        raise ConfigError("every-s: expected 0, as a run on Flower's engines cannot wait: `neurofed run` has it")
     if not run_spec.data:
         return
     if lacks_classes(run_spec):

@@ -52,6 +52,9 @@ class _OneRun:
 
     resume = pause
 
+    def use_model(self, run_id: str, model_round: int) -> NoReturn:
+        raise RunStateError("expected a run that waits or has ended, got one that trains on another engine: stop it")
+
 
 @contextlib.contextmanager
 def monitored(run: Run, listen: str) -> Iterator[str]:

@@ -12,8 +12,9 @@ from typing import Any, Protocol, cast, runtime_checkable
 from flwr.app import DEFAULT_TTL, ArrayRecord, ConfigRecord, Message, MessageType, RecordDict
 from flwr.serverapp import Grid
 
-from neurofed.transport.record_names import CONFIG, EVALUATED
+from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATED
 from server.fleet.quarantine import Quarantine
+from server.rounds.grid import FleetGrid
 from server.rounds.model_exchange import Wire
 from server.rounds.parts import Members, Parts
 from server.rounds.selection import Selector
@@ -52,11 +53,13 @@ class Order:
         round_number: the round.
         config: the run's configuration, with the aggregation rule's settings for workers.
         beside: more array records, such as SCAFFOLD's control.
+        model: a model that is sent as it is, in place of the round's.
     """
 
     round_number: int
     config: Mapping[str, Any]
     beside: Mapping[str, ArrayRecord]
+    model: ArrayRecord | None = None
 
 
 class Orders:
@@ -145,6 +148,8 @@ class Orders:
             among: the nodes that can get a task. None means all.
         """
         nodes, parts = self.present(grid)
+        if isinstance(grid, FleetGrid) and (off_duty := grid.off_duty()):
+            parts = {name: part for name, part in parts.items() if name not in off_duty}
         if self._selector:
             chosen = self._selector.choose(order.round_number, parts)
             parts = {name: part for name, part in parts.items() if name in chosen}
@@ -170,7 +175,7 @@ class Orders:
         kind: str = MessageType.TRAIN,
         group: int | None = None,
     ) -> Message:
-        sent, facts = self._wire.sent_to(name)
+        sent, facts = self._wire.sent_to(name) if order.model is None else ({ARRAYS: order.model}, {})
         entries = {**order.config, **facts, "server-round": order.round_number, "num-partitions": self.parts.count}
         records = RecordDict({**sent, **order.beside, CONFIG: ConfigRecord({**entries, **own})})
         group_id = str(order.round_number if group is None else group)

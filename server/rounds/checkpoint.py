@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from neurofed.errors import CheckpointError, DataError
 from neurofed.storage import state_file
-from neurofed.storage.files import remove_temporaries, storing
+from neurofed.storage.files import remove_temporaries, storing, write_atomically
 from neurofed.transport.tensors import Array
 
 KEEP = 3
@@ -26,6 +26,9 @@ _MEMORY = "rule/"
 _NAME = re.compile(r"round-(\d{6,})\.safetensors")
 _REPLACED = re.compile(r"replaced-(\d{6,})\.safetensors")
 """Names of checkpoints that `CheckpointStore.replace` has replaced."""
+KEEP_BURSTS = 10
+"""The number of bursts of a standing run whose last model stays on disk, so that the user can go back to it."""
+_KEPT = re.compile(r"kept-(\d{6,})\.safetensors")
 MODEL_OF: Final = "model-of"
 """In the state of a checkpoint: the round whose model it has, if that is an earlier one."""
 TESTED: Final = "tested"
@@ -84,6 +87,21 @@ class CheckpointStore:
                 old.unlink(missing_ok=True)
         return path
 
+    def keep(self, saved: Checkpoint) -> None:
+        """Keep a checkpoint for longer. One without a new model is not kept, as it would only displace another.
+
+        Raises:
+            StorageError: if the file cannot be written.
+        """
+        ending, kept = f"{saved.round_number:06d}.safetensors", self._paths(_KEPT)
+        if kept and saved.model_round <= int(kept[0].stem.partition("-")[2]) < saved.round_number:
+            return
+        path = self.folder / f"kept-{ending}"
+        with storing(path):
+            write_atomically(path, (self.folder / f"round-{ending}").read_bytes())
+        for old in self._paths(_KEPT)[KEEP_BURSTS:]:
+            old.unlink(missing_ok=True)
+
     def replace(self, newer: Checkpoint) -> None:
         """Replace the checkpoint of the same round. `stored` still returns the replaced one, until it is old.
 
@@ -98,9 +116,9 @@ class CheckpointStore:
         self.save(newer)
 
     def stored(self) -> list[Checkpoint]:
-        """All valid checkpoints: the newest first, and the replaced ones last."""
+        """All valid checkpoints: the newest first, and the replaced and kept ones last."""
         found = []
-        for path in (*self._paths(), *self._paths(_REPLACED)):
+        for path in (*self._paths(), *self._paths(_REPLACED), *self._paths(_KEPT)):
             with contextlib.suppress(DataError, ValueError, KeyError, TypeError):
                 found.append(_load(path))
         return found

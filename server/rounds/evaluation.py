@@ -16,7 +16,7 @@ Table = tuple[int, Mapping[str, float]]
 
 
 class Gate:
-    """Refuses a global model that is worse than the last accepted one, on test data that stays the same.
+    """Refuses a global model that is worse than the last accepted one, on the same held-out examples.
 
     Args:
         max_drop: how much accuracy a model may lose, from 0 to 1. For workloads without accuracy, it is for the loss.
@@ -37,12 +37,25 @@ class Gate:
 
     def accepts(self, number: int, scores: Mapping[str, Any]) -> bool:
         """Whether the model of a round can be used. A model without a score always can."""
-        score = scores[metrics.ACCURACY] if metrics.ACCURACY in scores else -scores.get(metrics.LOSS, math.nan)
+        score = _merit(scores)
         if score < self._score - self._max_drop:
             return False
         if math.isfinite(score):
             self.round, self._score = number, float(score)
         return True
+
+    def tolerates(self, in_use: Mapping[int, Table], candidate: Mapping[int, Table]) -> bool:
+        """Whether a model can be used, by the workers' scores of it and of the model in use, by node.
+
+        Their examples change, so earlier scores do not count. Neither do workers that have scored only one model.
+        """
+        nodes = in_use.keys() & candidate.keys()
+        old, new = (_merit(combined(found[node] for node in nodes)) for found in (in_use, candidate))
+        return not new < old - self._max_drop  # also without scores
+
+
+def _merit(scores: Mapping[str, Any]) -> float:
+    return float(scores[metrics.ACCURACY] if metrics.ACCURACY in scores else -scores.get(metrics.LOSS, math.nan))
 
 
 def tables(reported: Iterable[Mapping[str, Any]]) -> Iterator[Table]:

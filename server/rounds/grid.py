@@ -18,7 +18,7 @@ from flwr.supercore.run import Run
 from neurofed import flower, metrics
 from neurofed.errors import DataError, StoppedError
 from neurofed.events.summary import one_line
-from neurofed.transport.record_names import EVALUATE
+from neurofed.transport.record_names import EVALUATE, PURPOSE
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from server.fleet.service import FleetService
 from server.fleet.workers import Assignment, Outcome, Parcel, Worker
@@ -57,6 +57,7 @@ class FleetGrid(Grid):
         stall_timeout_s: the limit for the time without progress. Infinity means no limit.
         begun: how often each round was started before and interrupted, by round.
         takes_part: returns whether a worker gets tasks of this run.
+        may_train: returns whether such a worker can start to train now.
     """
 
     def __init__(
@@ -68,9 +69,10 @@ class FleetGrid(Grid):
         stall_timeout_s: float = math.inf,
         begun: Mapping[int, int] = MappingProxyType({}),
         takes_part: Callable[[Worker], bool] = lambda _worker: True,
+        may_train: Callable[[Worker], bool] = lambda worker: not worker.facts.duty.outside_hours,
     ) -> None:
         self._fleet, self._run_id, self._run_number, self._begun = fleet, run_id, run_number, begun
-        self._takes_part = takes_part
+        self._takes_part, self._may_train = takes_part, may_train
         self._stall_timeout_s = stall_timeout_s
         self.quarantine = fleet.start_run(run_id)
         self._outcomes: queue.SimpleQueue[Outcome | None] = queue.SimpleQueue()
@@ -82,6 +84,10 @@ class FleetGrid(Grid):
     def stop(self) -> None:
         """Stop the run: waiting for replies raises `StoppedError`. Thread-safe."""
         self._outcomes.put(None)
+
+    def off_duty(self) -> set[str]:
+        """The workers that only evaluate for now."""
+        return {worker.name for worker in self._fleet.workers() if not self._may_train(worker)}
 
     # -- Flower's interface
 
@@ -128,7 +134,7 @@ class FleetGrid(Grid):
             node_id = message.metadata.dst_node_id
             name = names.get(node_id, f"node-{node_id}")
             round_number = round_of(message)
-            task_id = f"{self._run_id}/{round_number}/{message.metadata.message_type}/{name}"
+            task_id = f"{self._run_id}/{round_number}/{_purpose(message) or message.metadata.message_type}/{name}"
             content, parcel = _content_of(message.content, shared)
             task = fleet_pb2.Task(
                 task_id=task_id,
@@ -268,6 +274,11 @@ def round_of(message: Message) -> int:
     return 0
 
 
+def _purpose(message: Message) -> str:
+    """The purpose of an evaluation; empty for other tasks. A round can have an evaluation for each purpose."""
+    return next((str(config.get(PURPOSE, "")) for config in flower.config_records(message.content).values()), "")
+
+
 _Shared = dict[tuple[int, ...], tuple[list[ArrayRecord], records_pb2.Content, Parcel]]
 """Serialised array records, by the `id` of each record.
 
@@ -318,4 +329,4 @@ def received_event(
     if request.metadata.message_type != EVALUATE:
         return monitor_pb2.ResultReceived(**common, metrics=numbers)
     numbers.pop(metrics.NUM_EXAMPLES, None)
-    return monitor_pb2.ScoresReceived(**common, metrics=numbers)
+    return monitor_pb2.ScoresReceived(**common, metrics=numbers, purpose=_purpose(request))

@@ -15,7 +15,7 @@ from flwr.serverapp import Grid, ServerApp
 from google.protobuf.message import Message as Payload
 
 from neurofed import flower, spec
-from neurofed.errors import ConfigError
+from neurofed.standing import ends_burst
 from neurofed.transport.record_names import BEGUN
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
@@ -25,7 +25,7 @@ from server.fleet.quarantine import Quarantine
 from server.own_data import tests_in
 from server.privacy import protected, protection_of
 from server.rounds.beside import Beside
-from server.rounds.checkpoint import Checkpoint, CheckpointStore
+from server.rounds.checkpoint import MODEL_OF, Checkpoint, CheckpointStore
 from server.rounds.evaluation import Gate
 from server.rounds.grid import FleetGrid
 from server.rounds.model_exchange import Wire
@@ -34,6 +34,7 @@ from server.rounds.samples import publish_samples
 from server.rounds.secagg_strategy import strategy_for
 from server.rounds.selection import Selector, selection
 from server.rounds.strategy import AfterRound, RuleStrategy
+from server.standing.trials import Trials
 from workloads import device, registry
 from workloads.own_data import TakesOwnData
 from workloads.parameters import on_loan, release, state_arrays
@@ -99,8 +100,6 @@ def _run(grid: Grid, run: RunSpec, services: Services) -> None:
     if run.data and services.tests and isinstance(task, TakesOwnData):
         task.use_own_data(tests_in(services.tests, run))
     tests_here = not run.data or services.tests is not None
-    if run.max_drop and not tests_here:
-        raise ConfigError("max-drop: expected test data on the aggregator, got none")
     rounds = run.rounds or settings.rounds
     strategy = _strategy(
         grid,
@@ -109,7 +108,7 @@ def _run(grid: Grid, run: RunSpec, services: Services) -> None:
         rounds,
         services,
         lambda number, model, state: _save(
-            services, Checkpoint(number, {**model, **personal}, state, strategy.kept), rounds
+            services, Checkpoint(number, {**model, **personal}, state, strategy.kept), run, rounds
         ),
     )
     model = task.build_model()
@@ -194,6 +193,7 @@ def _strategy(
         selector=_selector(run, task, services.offered),
         wire=wire,
         gate=Gate(run.max_drop) if run.max_drop else None,
+        trials=Trials(run, gated=bool(run.max_drop) and not services.tests) if run.data and not run.buffer else None,
         quarantine=grid.quarantine if isinstance(grid, FleetGrid) else Quarantine("", services.emit),
         emit=services.emit,
         after_round=after_round,
@@ -214,9 +214,14 @@ def _initial_parameters(task: FederatedTask) -> Model:
     return {name: array for name, array in state_arrays(model).items() if name not in personal}
 
 
-def _save(services: Services, checkpoint: Checkpoint, rounds: int) -> None:
+def _save(services: Services, checkpoint: Checkpoint, run: RunSpec, rounds: int) -> None:
     path = services.checkpoints.save(checkpoint)
-    services.emit(monitor_pb2.CheckpointWritten(round=checkpoint.round_number, file=_within_run(path)))
+    if ends_burst(run, checkpoint.round_number):
+        services.checkpoints.keep(checkpoint)
+    older = checkpoint.state.get(MODEL_OF)
+    services.emit(
+        monitor_pb2.CheckpointWritten(round=checkpoint.round_number, file=_within_run(path), model_round=older)
+    )
     if checkpoint.round_number < rounds:
         services.between_rounds()
 

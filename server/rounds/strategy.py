@@ -21,7 +21,7 @@ from google.protobuf.message import Message as Payload
 
 from neurofed import flower
 from neurofed.errors import ConfigError
-from neurofed.transport.record_names import CONTROL
+from neurofed.transport.record_names import CONTROL, MODEL_ROUND
 from neurofed.v1 import monitor_pb2
 from server.aggregation.base import NOTHING, Memory, Model, Rule
 from server.fleet.quarantine import Quarantine
@@ -33,6 +33,7 @@ from server.rounds.collection import Collector, Round
 from server.rounds.model_exchange import Wire
 from server.rounds.parts import Members, Parts
 from server.rounds.selection import Selector
+from server.standing.trials import Trials
 
 Evaluate = Callable[[int, ArrayRecord], MetricRecord | None]
 AfterRound = Callable[[int, Model, Mapping[str, Any]], None]
@@ -55,7 +56,8 @@ class RuleStrategy(Strategy):
         scale_work: whether workers with slow chips do fewer training steps.
         selector: selects the workers of each round. None selects all.
         wire: encodes models and decodes updates.
-        gate: decides whether a new model is used, by its scores at the aggregator. None uses every model.
+        gate: decides whether a new model is used. None uses every model.
+        trials: get the workers' scores for the drift, and for the gate if the aggregator has no tests.
         quarantine: the workers that get no more tasks.
         emit: writes an event to the run's log.
         after_round: called before the next round starts, to save a checkpoint. Its arguments are the round, the
@@ -80,6 +82,7 @@ class RuleStrategy(Strategy):
         selector: Selector | None = None,
         wire: Wire | None = None,
         gate: evaluation.Gate | None = None,
+        trials: Trials | None = None,
         quarantine: Quarantine,
         emit: Callable[[Payload], object],
         after_round: AfterRound,
@@ -95,7 +98,9 @@ class RuleStrategy(Strategy):
         """The rule's memory is a mean over this many workers."""
         self._collector = Collector(rule, self._orders, self._wire, quarantine, emit, equal_weights=equal_weights)
         self._emit, self._after_round = emit, after_round
-        self._gate, self._refused = gate, False
+        self._gate, self._trials = gate, trials
+        self._model_of: int | None = None
+        """The round that made the model in use, if it is not the last one."""
         self._models: dict[int, Model] = {}
         self._beside: dict[str, ArrayRecord] = {}
         self.memory: Memory = NOTHING
@@ -112,7 +117,7 @@ class RuleStrategy(Strategy):
             "remembered-of": self._remembered_of,
             **({"wire": wire} if (wire := self._wire.state) else {}),
             **({TESTED: self._gate.state} if self._gate and self._gate.round else {}),
-            **({MODEL_OF: self._gate.round} if self._gate and self._refused else {}),
+            **({MODEL_OF: self._model_of} if self._model_of is not None else {}),
         }
 
     @property
@@ -125,6 +130,7 @@ class RuleStrategy(Strategy):
         self.memory = self._wire.restore(state.get("wire", {}), kept)
         self._orders.restore(state)
         self._remembered_of = int(state.get("remembered-of", self._orders.parts.count))
+        self._model_of = state.get(MODEL_OF)
         if self._gate and TESTED in state:
             self._gate.restore(state[TESTED])
         self._collector.screen.typical = float(state.get("typical", 0.0))
@@ -162,6 +168,8 @@ class RuleStrategy(Strategy):
         messages = self._ask(server_round, config, grid)
         chosen = [self._orders.name(message.metadata.dst_node_id) for message in messages]
         self._emit(monitor_pb2.RoundStarted(round=server_round, workers=chosen))
+        if self._trials:
+            self._trials.begin(self._orders, self._order(server_round, config), grid, arrays)
         return messages
 
     def _note_idle(self, workers: Iterable[str]) -> None:
@@ -186,8 +194,11 @@ class RuleStrategy(Strategy):
 
     def _ask(self, number: int, config: ConfigRecord, grid: Grid, among: Container[int] | None = None) -> list[Message]:
         """Make the training tasks with `Orders.ask`."""
-        task_config = {**config, **self._rule.client}
-        return self._orders.ask(Order(number, task_config, self._beside), grid, among)
+        return self._orders.ask(self._order(number, config), grid, among)
+
+    def _order(self, number: int, config: ConfigRecord) -> Order:
+        made = {} if self._model_of is None else {MODEL_ROUND: self._model_of}
+        return Order(number, {**config, **self._rule.client, **made}, self._beside)
 
     def aggregate_train(
         self, server_round: int, replies: Iterable[Message]
@@ -254,10 +265,12 @@ class RuleStrategy(Strategy):
                     if train_metrics is not None:
                         result.train_metrics_clientapp[number] = train_metrics
                     own = evaluate_fn(number, arrays) if before and evaluate_fn else None
-                    if before and own and not self._uses(number, own, began_s):
+                    worse = self._worse(self._order(number, config), grid, arrays, own)
+                    self._decide(number, worse, began_s)
+                    if before and worse:
                         arrays, self.memory = before
                         result.arrays = arrays
-                        result.evaluate_metrics_serverapp[number] = own
+                        result.evaluate_metrics_serverapp[number] = worse
                     elif self._own_data and self._max_staleness is None:
                         self._evaluate_everywhere(number, arrays, config, grid, evaluate_fn, began_s, result, own)
                     elif evaluate_fn:
@@ -269,14 +282,25 @@ class RuleStrategy(Strategy):
                 self._orders.drop_all(grid)
         return result
 
-    def _uses(self, number: int, scores: MetricRecord, began_s: float) -> bool:
-        """Whether the gate accepts a round's model. If not, its scores and the reason are in the log."""
-        self._refused = self._gate is not None and not self._gate.accepts(number, scores)
-        if self._gate and self._refused:
-            self._emit(evaluated_event(number, scores, time.monotonic() - began_s, 0.0))
-            text = f"round {number}: its model is worse, so the run continues from that of round {self._gate.round}"
-            self._emit(monitor_pb2.RunNoted(text=text))
-        return not self._refused
+    def _worse(self, order: Order, grid: Grid, arrays: ArrayRecord, own: MetricRecord | None) -> MetricRecord | None:
+        """The scores of a round's model if the gate refuses it. `own` are those at the aggregator, if it has tests."""
+        if self._gate and own:
+            return None if self._gate.accepts(order.round_number, own) else own
+        if self._gate and self._trials:
+            found = self._trials.candidate(self._orders, order, grid, arrays)
+            if not self._gate.tolerates(self._trials.in_use, found):
+                return MetricRecord(dict(evaluation.combined(found.values())))
+        return None
+
+    def _decide(self, number: int, worse: MetricRecord | None, began_s: float) -> None:
+        """Record which model is in use after a round. The log gets the scores of a refused one, and the reason."""
+        if not worse:
+            self._model_of = None
+            return
+        self._model_of = number - 1 if self._model_of is None else self._model_of
+        self._emit(evaluated_event(number, worse, time.monotonic() - began_s, 0.0))
+        text = f"round {number}: its model is worse, so the run continues from that of round {self._model_of}"
+        self._emit(monitor_pb2.RunNoted(text=text))
 
     def _evaluation(
         self, number: int, arrays: ArrayRecord, evaluate_fn: Evaluate, result: Result, wall_s: float = 0.0

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from neurofed.errors import CheckpointError
+from neurofed.events.log import EventLog
+from neurofed.v1.control_pb2 import ModelEntry
+from neurofed.v1.monitor_pb2 import ModelChosen, Snapshot
 from server.rounds.checkpoint import MODEL_OF, TESTED, Checkpoint, CheckpointStore
 from server.rounds.downloads import PREFIX
 
@@ -13,6 +16,19 @@ def versions(store: CheckpointStore) -> dict[int, Checkpoint]:
     for checkpoint in store.stored():
         found.setdefault(checkpoint.model_round, checkpoint)
     return found
+
+
+def entries(store: CheckpointStore, snapshot: Snapshot) -> list[ModelEntry]:
+    """The stored models of a run with their scores, newest first."""
+    stored = list(versions(store))
+    scores = {0: snapshot.initial_metrics, **{view.round: view.metrics for view in snapshot.rounds}}
+    return [ModelEntry(round=n, in_use=n == stored[0], metrics=scores.get(n)) for n in sorted(stored, reverse=True)]
+
+
+def choose(store: CheckpointStore, log: EventLog, model_round: int) -> None:
+    """Do `go_back`, and record it in the run's log."""
+    go_back(store, model_round)
+    log.emit(ModelChosen(model_round=model_round))
 
 
 def go_back(store: CheckpointStore, model_round: int) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from neurofed import spec as run_spec
 from neurofed.errors import NotEnoughWorkersError
 from neurofed.events.log import EventLog
+from neurofed.standing import is_standing
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
 
@@ -56,6 +57,8 @@ def await_run(
 
     enough = spec.min_workers or spec.workers
     names = await_workers(spec.workers, spec.join_timeout_s, log_joined, pause)
+    if begun and is_standing(spec):
+        return  # it trains with those that are there, or waits for them without blocking the queue
     if begun and spec.join_timeout_s == run_spec.DEFAULT_JOIN_TIMEOUT_S:
         names = await_workers(enough, math.inf, log_joined, pause)
     if len(names) < enough:

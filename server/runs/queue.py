@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import threading
+import time
 from collections import defaultdict
 from collections.abc import Mapping
 from pathlib import Path
@@ -17,14 +18,17 @@ from neurofed.errors import ConfigError, DataError, NeuroFedError, RunNotFoundEr
 from neurofed.events.log import read_events
 from neurofed.events.summary import is_over, one_line, run_state_name
 from neurofed.revision import commit, version
+from neurofed.standing import waits_text
 from neurofed.storage.run_name import reserve_run_id
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunEntry, RunSpec, RunState
 from server.fleet.service import FleetService
 from server.rounds.pretrained import weights_of
+from server.rounds.versions import choose
 from server.runs import validation
 from server.runs.index import EVENTS, RunStore, entry_of
 from server.runs.run import Run
+from server.standing.hand_out import HandOut
 
 _LOG = logging.getLogger(__name__)
 _INDEXED = frozenset(
@@ -43,7 +47,7 @@ _INDEXED = frozenset(
 
 
 _LOOK_S = 2.0
-"""How often to check runs that wait for new examples."""
+"""How often to check runs that wait, and workers that need a model."""
 
 
 class RunManager:
@@ -64,6 +68,9 @@ class RunManager:
         """One lock for each run, held while its log is read, which can take minutes. Acquire it before `_changed`."""
         self._training: Run | None = None
         self._closing = False
+        self._hand_out = HandOut(fleet)
+        self._latest: Run | None = None
+        """The run that has trained last, or whose model the user has chosen."""
         self._thread = threading.Thread(target=self._work, name="runs", daemon=True)
 
     def start(self) -> None:
@@ -84,11 +91,6 @@ class RunManager:
         if run_spec.buffer and run_spec.data and run_spec.data not in self._tests:
             raise ConfigError(
                 f"--buffer: expected test data on the aggregator, because workers have no time to evaluate, got none: "
-                f"start it with `neurofed server --data {run_spec.data}=FOLDER`"
-            )
-        if run_spec.max_drop and run_spec.data not in self._tests:
-            raise ConfigError(
-                "--max-drop: expected test data on the aggregator, so that all models have the same test, got none: "
                 f"start it with `neurofed server --data {run_spec.data}=FOLDER`"
             )
         if run_spec.initial:
@@ -174,6 +176,33 @@ class RunManager:
             elif not run.log.closed:
                 self._finish_untrained(run)
 
+    def use_model(self, run_id: str, model_round: int) -> None:
+        """Go back to a stored model of a run, and hand it to the workers.
+
+        Raises:
+            CheckpointError: if this model is not stored.
+            RunNotFoundError: if there is no such run.
+            RunStateError: if it is training.
+        """
+        run = self.get(run_id)
+        with self._reading[run_id], self._changed:
+            # A run that has just paused or ended still writes its report.
+            self._changed.wait_for(lambda: run is not self._training, _LOOK_S)
+            if run is self._training:
+                raise RunStateError(
+                    f"expected a run that waits or has ended, got one that trains: first `neurofed pause {run_id}`"
+                )
+            if ended := run.log.closed:
+                run = self._open(run_id)
+            try:
+                choose(run.checkpoints, run.log, model_round)
+            finally:
+                if ended:
+                    run.log.close()
+            self._hand_out.withdraw()
+            self._latest = run
+            self._changed.notify_all()
+
     def get(self, run_id: str = "") -> Run:
         """A run by name, or the newest. A run that has ended has a closed log, and can only be read.
 
@@ -251,7 +280,8 @@ class RunManager:
                 _LOG.exception("cannot continue run %s", run.run_id)
                 run.log.close()
             with self._changed:
-                self._training = None
+                self._training, self._latest = None, run
+                self._changed.notify_all()
                 if run.stop_unheard and not run.log.closed:
                     self._finish_untrained(run)
 
@@ -263,22 +293,33 @@ class RunManager:
                     run = self._runs.get(row.entry.run_id)
                     if run and not run.log.closed and run.log.state == RunState.RUN_STATE_WAITING:
                         self._training = run
+                        self._hand_out.withdraw()
                         return run, row.position
-                if not self._wake():
-                    self._changed.wait(_LOOK_S if self._resting() else None)
+                self._idle()
         return None
 
-    def _resting(self) -> list[Run]:
-        """Runs that wait for new examples."""
-        ours = [run for run in self._runs.values() if not run.log.closed]
-        return [run for run in ours if run.log.state == RunState.RUN_STATE_PAUSED and run.snapshot.until_examples]
+    def _idle(self) -> None:
+        """Continue the runs whose wait is over. If there is none, hand out the model in use, and wait a little."""
+        waiting = [run for run in self._runs.values() if run.waits]
+        awake = [run for run in waiting if self._wakes(run)]
+        if awake:
+            return
+        # After an experiment in between, the boards answer with the standing run's model again.
+        source = waiting[-1] if waiting and self._latest not in waiting else self._latest
+        serving = any(worker.serves for worker in self._fleet.roster())
+        if source and serving:
+            self._hand_out.give(source.recent, source.checkpoints)
+        due_s = [left_s for run in waiting if (left_s := run.recent.until_unix_s - time.time()) > 0]
+        self._changed.wait(min([_LOOK_S, *due_s]) if waiting or serving else None)
 
-    def _wake(self) -> bool:
-        """Continue runs whose new examples have arrived; True if there is one."""
-        awake = [run for run in self._resting() if run.wakes(self._fleet)]
-        for run in awake:
-            run.resume(training=False)
-        return bool(awake)
+    def _wakes(self, run: Run) -> bool:
+        """Continue a run if its wait is over. A full disk or a missing workload must not end the queue's thread."""
+        try:
+            if run.wakes(self._fleet):
+                run.resume(training=False)
+        except NeuroFedError as error:
+            _LOG.warning("cannot continue run %s: %s", run.run_id, error)
+        return not run.waits
 
 
 def _log_line(event: monitor_pb2.Event) -> str:
@@ -291,7 +332,7 @@ def _log_line(event: monitor_pb2.Event) -> str:
         case "run_started":
             return f"begins with round {event.run_started.first_round}"
         case "run_paused":
-            return "rests"
+            return f"rests {waits_text(event.run_paused)}".rstrip()
         case "run_finished":
             end = event.run_finished
             state = run_state_name(end.state)

@@ -21,8 +21,10 @@ from neurofed.errors import NeuroFedError, NotEnoughWorkersError, RunFailedError
 from neurofed.events.log import EventLog
 from neurofed.events.summary import is_finished, is_over
 from neurofed.report import write_report
+from neurofed.standing import waits_text
 from neurofed.storage.files import make_folder
 from neurofed.telemetry.live import trace_run
+from neurofed.transport import heap
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import RunFinished, Snapshot
@@ -37,8 +39,11 @@ from server.runs import devices
 from server.runs.index import EVENTS
 from server.runs.joining import await_run
 from server.runs.run_data import RunData
+from server.standing.waiting import Waiting
 
 _LOG = logging.getLogger(__name__)
+_REPORTED_ROUNDS = 32
+"""A longer run writes no report at its waits: that would take ever more time and memory, about 100 KiB per round."""
 
 
 class _PausedError(Exception):
@@ -71,11 +76,23 @@ class Run:
         self._tests = tests
         self._data: RunData | None = None
         self._beside = Beside()
+        self._waiting: Waiting | None = None
+        self.checkpoints = CheckpointStore(folder / "checkpoints")
 
     @property
     def snapshot(self) -> Snapshot:
         """The current snapshot."""
         return self.log.snapshot()
+
+    @property
+    def recent(self) -> Snapshot:
+        """The current snapshot with its last rounds only. Its cost does not grow with the run."""
+        return self.log.summary()[0]
+
+    @property
+    def waits(self) -> bool:
+        """Whether the run is paused, and will continue by itself."""
+        return not self.log.closed and self.log.state == RunState.RUN_STATE_PAUSED and bool(waits_text(self.recent))
 
     @property
     def finished(self) -> bool:
@@ -90,10 +107,10 @@ class Run:
     @property
     def services(self) -> Services:
         """The services of this run for the ServerApp."""
-        snapshot, self._beside = self.snapshot, Beside()
+        snapshot, self._beside = self.recent, Beside()
         return Services(
             self.log.emit,
-            CheckpointStore(self.folder / "checkpoints"),
+            self.checkpoints,
             self._after_round,
             self._tests.get(snapshot.spec.data),
             dict(snapshot.data.offers),
@@ -128,7 +145,7 @@ class Run:
     def pause(self, *, training: bool) -> None:
         """Pause the run: at once, or, if it is training, at the end of its round."""
         with self._lock:
-            if self.log.state not in (RunState.RUN_STATE_PAUSING, RunState.RUN_STATE_PAUSED):
+            if self.waits or self.log.state not in (RunState.RUN_STATE_PAUSING, RunState.RUN_STATE_PAUSED):
                 self.log.emit(monitor_pb2.PauseRequested() if training else monitor_pb2.RunPaused())
 
     def resume(self, *, training: bool) -> None:
@@ -176,8 +193,10 @@ class Run:
     def _conclude(self, ending: RunFinished | None) -> None:
         if ending:
             self.finish(ending)
-        else:
+            return
+        if not self.waits or all(view.round <= _REPORTED_ROUNDS for view in self.recent.rounds):
             self._report()
+        heap.trim(0)
 
     def _train_on(self, fleet: FleetService, run_number: int) -> None:
         """Train to the end. If a round lacks workers that left for maintenance, wait for them and repeat the round."""
@@ -185,6 +204,9 @@ class Run:
             try:
                 return self._train_until_short(fleet, run_number)
             except NotEnoughWorkersError as error:
+                if wait := self._waiting_on(fleet).after_failure(self.recent):
+                    self.log.emit(monitor_pb2.RunNoted(text=f"the round will be repeated: {error}"))
+                    self._wait(wait)
                 away = [w.name for w in fleet.roster() if w.leaving and not w.connected]
                 if not away or not fleet.workers_return:
                     raise
@@ -193,10 +215,11 @@ class Run:
     def _train_until_short(self, fleet: FleetService, run_number: int) -> None:
         """Train to the end, or until a round has too few workers."""
         self._data = data = RunData(self.log, fleet)
-        fleet.absence_s = self.snapshot.spec.join_timeout_s
+        waiting = self._waiting_on(fleet)
+        fleet.absence_s = self.recent.spec.join_timeout_s
         self._await_workers(fleet, data.participants)
         data.agree()
-        snapshot = self.snapshot
+        snapshot = self.recent
         stall_timeout_s = snapshot.spec.stall_timeout_s or math.inf
         begun = Counter(view.round for view in (*snapshot.undone, *snapshot.rounds))
         self._grid = FleetGrid(
@@ -206,11 +229,13 @@ class Run:
             stall_timeout_s=stall_timeout_s,
             begun=begun,
             takes_part=data.participants.include,
+            may_train=waiting.may_train,
         )
         # A checkpoint has only the failures of complete rounds.
         self._grid.quarantine.restore({w.name: w.quarantined for w in snapshot.workers if w.quarantined})
         self._between_rounds()
-        run_app(self.services, self._grid, self.snapshot.spec, run_number)
+        self._before_round(waiting)
+        run_app(self.services, self._grid, self.recent.spec, run_number)
 
     def _outcome(self, work: Callable[[], None]) -> RunFinished | None:
         """Do the work, and return the end of the run; None if the run will continue later."""
@@ -248,14 +273,34 @@ class Run:
                 raise _PausedError
 
     def _after_round(self) -> None:
-        """After a round, stop, suspend or pause the run if requested, or wait for new examples."""
+        """After a round, stop, suspend or pause the run if requested, or wait until the next one is due."""
         self._between_rounds()
-        if self._data and self._data.rests():
+        if self._waiting:
+            self._wait(self._waiting.after_round(self.recent))
+            self._before_round(self._waiting)
+
+    def _before_round(self, waiting: Waiting) -> None:
+        recent = self.recent
+        self._wait(waiting.for_workers(recent))
+        if burst := waiting.burst(recent):
+            self.log.emit(burst)
+
+    def _wait(self, wait: monitor_pb2.RunPaused | None) -> None:
+        """Leave the rounds, if there is something to wait for. A pause that the user has asked for comes first."""
+        if wait is not None:
+            self._beside.wait()
+            with self._lock:
+                self._between_rounds()
+                self.log.emit(wait)
             raise _PausedError
 
     def wakes(self, fleet: FleetService) -> bool:
-        """Whether the new examples that the run waits for have arrived."""
-        return RunData(self.log, fleet).wakes()
+        """Whether all that the run waits for is there."""
+        return self._waiting_on(fleet).is_over(self.recent)
+
+    def _waiting_on(self, fleet: FleetService) -> Waiting:
+        self._waiting = self._waiting or Waiting(self.recent.spec, fleet.roster)
+        return self._waiting
 
     def _note(self, payload: Payload) -> None:
         """Record an event of the workers. A full disk ends the run, but must not break the workers' connections."""
@@ -274,12 +319,14 @@ class Run:
             self._between_rounds()
             return [w.name for w in fleet.workers() if w.connected and participants.include(w)]
 
-        before = _devices(self.snapshot) if self.snapshot.rounds else {}
-        begun = fleet.workers_return and self.snapshot.parameters > 0
-        await_run(self.log, self.snapshot.spec, joined, fleet.await_change, begun=begun)
+        recent = self.recent
+        before = _devices(recent) if recent.rounds else {}
+        await_run(
+            self.log, recent.spec, joined, fleet.await_change, begun=fleet.workers_return and recent.parameters > 0
+        )
         for worker in fleet.workers():
             self._note(joined_event(worker, rejoined=False))
-        if text := devices.change_of(before, _devices(self.snapshot)):
+        if text := devices.change_of(before, _devices(self.recent)):
             self.log.emit(monitor_pb2.RunNoted(text=text))
 
 

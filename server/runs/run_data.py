@@ -1,4 +1,4 @@
-"""The private data of a run: events about it, and the wait for new examples."""
+"""The private data of a run: the events about it."""
 
 from __future__ import annotations
 
@@ -24,11 +24,10 @@ class RunData:
     """
 
     def __init__(self, log: EventLog, fleet: FleetService) -> None:
-        snapshot = log.snapshot()
+        snapshot, _ = log.summary()
         self._log, self._fleet = log, fleet
         self.participants = Participants.of(snapshot.spec)
         self._lists = _lists(snapshot)
-        self._until_examples = 0
 
     def agree(self) -> None:
         """Agree on the run's data and classes, once for all rounds.
@@ -36,31 +35,13 @@ class RunData:
         Raises:
             ConfigError: if the workers' data do not match.
         """
-        snapshot = self._log.snapshot()
-        if not snapshot.spec.data:
-            return
-        self._until_examples = self._offered() + snapshot.spec.new_examples
-        if snapshot.HasField("data"):
+        snapshot, _ = self._log.summary()
+        if not snapshot.spec.data or snapshot.HasField("data"):
             return
         members = [worker for worker in self._fleet.workers() if self.participants.include(worker)]
         self._log.emit(agree(snapshot.spec, members))
         if text := advice(snapshot.spec, members):
             self._log.emit(monitor_pb2.RunNoted(text=text))
-
-    def rests(self) -> bool:
-        """Whether the run must wait, because too few new examples arrived since its last round. Records the wait."""
-        new, offered = self._log.snapshot().spec.new_examples, self._offered()
-        if not new:
-            return False
-        if offered < self._until_examples:
-            self._log.emit(monitor_pb2.RunPaused(until_examples=self._until_examples))
-            return True
-        self._until_examples = offered + new
-        return False
-
-    def wakes(self) -> bool:
-        """Whether the examples that the run waits for have arrived."""
-        return 0 < self._log.snapshot().until_examples <= self._offered()
 
     def complete(self, payload: Payload) -> None:
         """Add data to an event: whether a worker lacks the run's data, and whether a repeated round has other files."""
@@ -72,10 +53,6 @@ class RunData:
             if earlier not in (None, payload.metrics[metrics.OWN_LIST]):
                 text = f"round {payload.round} is repeated, but {payload.worker} has other files, so the result differs"
                 self._log.emit(monitor_pb2.RunNoted(text=text))
-
-    def _offered(self) -> int:
-        """The number of examples of all workers, including disconnected ones."""
-        return sum(self.participants.examples(self._fleet.roster()).values())
 
 
 def _lists(snapshot: Snapshot) -> dict[tuple[int, str], float]:

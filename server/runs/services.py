@@ -10,7 +10,7 @@ import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_health.v1.health import aio as health_aio
 
-from neurofed import own_data, spec
+from neurofed import own_data, spec, standing
 from neurofed.errors import ConfigError, NeuroFedError, RunNotFoundError, RunStateError, StorageError
 from neurofed.events.summary import one_line
 from neurofed.link import channels
@@ -18,6 +18,7 @@ from neurofed.v1 import control_pb2, monitor_pb2
 from neurofed.v1.control_pb2_grpc import ControlServiceServicer, add_ControlServiceServicer_to_server
 from neurofed.v1.monitor_pb2_grpc import MonitorServiceServicer, add_MonitorServiceServicer_to_server
 from server.fleet.service import FleetService
+from server.rounds import versions
 from server.runs.excerpt import excerpt, newest
 from server.runs.run import Run
 from server.runs.subscription import STALL_S, LogClosedError, watch
@@ -65,6 +66,9 @@ class Runs(Protocol):
 
     def resume(self, run_id: str) -> None:
         """Continue a run."""
+
+    def use_model(self, run_id: str, model_round: int) -> None:
+        """Go back to a stored model of a run."""
 
 
 async def _done(context: Context, action: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
@@ -115,6 +119,21 @@ class ControlService(ControlServiceServicer):
         await _done(context, lambda: self._runs.resume(spec.require_run_id(request.run_id)))
         return control_pb2.ResumeRunResponse()
 
+    async def ListModels(  # noqa: N802
+        self, request: control_pb2.ListModelsRequest, context: Context
+    ) -> control_pb2.ListModelsResponse:
+        """The stored models of a run."""
+        run = await _done(context, self._runs.get, request.run_id)
+        models = await _done(context, lambda: versions.entries(run.checkpoints, run.snapshot))
+        return control_pb2.ListModelsResponse(models=models)
+
+    async def UseModel(  # noqa: N802
+        self, request: control_pb2.UseModelRequest, context: Context
+    ) -> control_pb2.UseModelResponse:
+        """Go back to a stored model."""
+        await _done(context, lambda: self._runs.use_model(spec.require_run_id(request.run_id), request.round))
+        return control_pb2.UseModelResponse()
+
     async def DrainWorker(  # noqa: N802
         self, request: control_pb2.DrainWorkerRequest, context: Context
     ) -> control_pb2.DrainWorkerResponse:
@@ -155,7 +174,9 @@ class MonitorService(MonitorServiceServicer):
         self, request: monitor_pb2.ListWorkersRequest, context: Context
     ) -> monitor_pb2.ListWorkersResponse:
         """All workers that have ever joined, by name."""
-        return monitor_pb2.ListWorkersResponse(workers=self._fleet.entries(), features=[own_data.FEATURE])
+        return monitor_pb2.ListWorkersResponse(
+            workers=self._fleet.entries(), features=[own_data.FEATURE, standing.FEATURE]
+        )
 
 
 async def add_services(server: grpc.aio.Server, runs: Runs, fleet: FleetService) -> health_aio.HealthServicer:

@@ -117,4 +117,5 @@ def board_view(entry: WorkerEntry) -> Data:
         "temperature_c": entry.temperature_c if entry.HasField("temperature_c") else None,
         "rested_s": round(entry.rested_s, 1),
         "data": {offer.name: offer.examples for offer in entry.data},
+        "deleted": {offer.name: offer.deleted for offer in entry.data},
     }

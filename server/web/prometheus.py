@@ -74,6 +74,7 @@ class _Numbers(Collector):
             yield from _costs(spent)
             yield from _workers(whole["workers"], rounds, spent)
             yield from _own_data(whole["run"])
+            yield from _standing(whole["run"], whole["boards"])
 
 
 def _boards(boards: list[Data]) -> Iterator[Metric]:
@@ -89,6 +90,8 @@ def _boards(boards: list[Data]) -> Iterator[Metric]:
     yield gauge("worker_temperature_celsius", "Temperature of a worker's board.", ("worker",), column("temperature_c"))
     resting = [((board["name"],), board["condition"] == "resting") for board in boards]
     yield gauge("worker_resting", "1 while a worker pauses training to cool down.", ("worker",), resting)
+    outside = [((board["name"],), board["condition"] == "off-hours") for board in boards]
+    yield gauge("worker_off_hours", "1 outside the hours in which a worker may train.", ("worker",), outside)
     other = [((board["name"],), other_version(board)) for board in boards]
     yield gauge("worker_other_version", "1 if a worker's version is not the aggregator's.", ("worker",), other)
     offered = [((board["name"], data), examples) for board in boards for data, examples in board["data"].items()]
@@ -203,6 +206,30 @@ def _own_data(run: Data) -> Iterator[Metric]:
     yield gauge("worker_unreadable_examples", "Examples that a worker cannot read.", ("worker",), unreadable)
     about = "Number of examples that a waiting run needs to continue."
     yield gauge("run_awaited_examples", about, values=single(run["until_examples"] or 0))
+
+
+def _standing(run: Data, boards: list[Data]) -> Iterator[Metric]:
+    """The model in use of a standing run, its drift, and what waits. Other runs have no values."""
+    standing: Data = run["standing"] or {}
+    for name, about, value in (
+        ("model_round", "The round that made the model in use.", standing.get("model_round")),
+        ("model_since_timestamp_seconds", "When that model came into use.", standing.get("model_since_unix_s")),
+        ("run_due_timestamp_seconds", "Earliest time at which a waiting run continues.", run["until_unix_s"]),
+        ("run_awaited_workers", "Workers that must be able to train before it does.", run["until_workers"]),
+    ):
+        yield gauge(name, about, values=single(value))
+    yield counter("models_refused", "New models that were worse.", values=single(standing.get("models_refused")))
+    drift = [
+        ((worker, metric), change)
+        for worker, changes in standing.get("drift", {}).items()
+        for (metric,), change in bounded({(name,): change for name, change in changes.items()})
+    ]
+    about = "Change of a worker's score through new examples, before the newest burst, measured."
+    yield gauge("worker_score_drift", about, ("worker", "metric"), drift)
+    data = run["data"]["name"] if standing and run["data"] else ""
+    totals = {board["name"]: board["data"][data] + board["deleted"][data] for board in boards if data in board["data"]}
+    new = [((name,), max(0, total - standing["examples_used"].get(name, 0))) for name, total in totals.items()]
+    yield gauge("worker_new_examples", "Examples that wait for the next burst.", ("worker",), new)
 
 
 def _by_engine(rounds: list[Data], name: str, parts: int = 1) -> list[tuple[Parts, float]]:

@@ -12,7 +12,7 @@ import pytest
 import support_paced
 from support import need, need_program
 from support_browser import WORKERS, Look, finished_run, written_run
-from support_own_data import own_run
+from support_own_data import standing_run
 
 from neurofed.client import AggregatorClient
 from neurofed.local_fleet import LocalFleet
@@ -57,7 +57,7 @@ def federation(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterat
     folder = tmp_path_factory.mktemp("federation")
     finished_run(folder / "runs", "earlier", (0.2, 0.5))
     finished_run(folder / "runs", "hostile", (0.1, 0.4), hostile=True)
-    written_run(folder / "runs", "own", [*own_run(), m.RunPaused(until_examples=186)])
+    written_run(folder / "runs", "own", [*standing_run(), m.RunPaused(until_examples=186)])
     chips = ("core20_28nm",) * WORKERS
     with pytest.MonkeyPatch.context() as patched:
         support_paced.install(folder)

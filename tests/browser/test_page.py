@@ -158,10 +158,11 @@ def test_data_of_the_workers_own(look: Look, federation: LocalFleet) -> None:
     page = look.at(f"{federation.url}#own")
     page.get_by_role("heading", name="own paused").wait_for()
     assert "The run continues when the workers have 186" in page.locator("#run-waits").inner_text()
+    assert "Model of round 1 in use since" in page.locator("#round-words").inner_text()
     rows = page.locator("#data-workers tbody tr").all_inner_texts()
     assert [row.split() for row in rows] == [
-        ["a", "34", "4", "25.0", "%", "25.0", "%"],
-        ["b", "102", "12", "75.0", "%", "75.0", "%"],
+        ["a", "34", "4", "25.0", "%", "25.0", "%", "–", "–"],
+        ["b", "102", "12", "75.0", "%", "75.0", "%", "−25.0", "points", "–"],
     ]
     assert "no data" in card(page, "c").inner_text()
     assert "own accuracy\n75.0 %" in card(page, "b").inner_text()

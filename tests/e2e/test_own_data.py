@@ -79,9 +79,6 @@ def test_what_takes_no_data_of_workers_is_refused_at_once(federation: Any) -> No
     done = _submit(federation, "--data", "camera", "--workers", "2", "--buffer", "1")
     assert done.returncode == 10
     assert "neurofed server --data camera=FOLDER" in done.stderr
-    done = _submit(federation, "--data", "camera", "--workers", "2", "--max-drop", "0.02")
-    assert done.returncode == 10
-    assert "--max-drop: expected test data on the aggregator" in done.stderr
 
 
 MARK = "zebrafinch"

@@ -10,40 +10,25 @@ import json
 import logging
 import socket
 import ssl
-import tempfile
 import threading
 import time
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
-from pathlib import Path
 from socketserver import ThreadingTCPServer
 from typing import IO, Any, Final
 from urllib.parse import parse_qs, urlsplit
 
-from neurofed.link import channels
-from neurofed.link.addresses import join_address, split_address
-from neurofed.security.options import Security, is_loopback
-from worker.memory import is_shortage
+from neurofed.link.addresses import join_address
+from neurofed.security.credentials import Credentials
+from worker.serving import MAX_BYTES
 from worker.serving.model import InUse, ModelAtWork
-from workloads.prediction import Prediction
+from worker.serving.requests import TOO_LARGE, Refused, answered, checked_ending
 
 _LOG = logging.getLogger(__name__)
-MAX_BYTES: Final = 32 << 20
-"""The largest file."""
-MAX_REQUESTS: Final = 4
-"""Files at once. One is classified, the others wait."""
 _MAX_CONNECTIONS: Final = 32
 _PAUSE_S, _UPLOAD_S = 10.0, 60.0
 """The longest pause within a request, and the longest upload."""
 _PART_BYTES: Final = 1 << 16
-
-
-class _Refused(Exception):  # noqa: N818 (not an error of this process)
-    """A request gets an answer other than 200."""
-
-    def __init__(self, status: HTTPStatus, reason: str) -> None:
-        super().__init__(reason)
-        self.status = status
 
 
 class _Server(ThreadingTCPServer):
@@ -54,7 +39,7 @@ class _Server(ThreadingTCPServer):
     def __init__(self, host: str, port: int, model: ModelAtWork, tls: ssl.SSLContext | None) -> None:
         self.address_family = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0][0]
         super().__init__((host, port), _Request)
-        self.model, self.uploads = model, threading.BoundedSemaphore(MAX_REQUESTS)
+        self.model = model
         self._connections = threading.BoundedSemaphore(_MAX_CONNECTIONS)
         if tls:  # the handshake is in the connection's thread, so that a slow one does not block the others
             self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
@@ -99,7 +84,7 @@ class _Request(BaseHTTPRequestHandler):
         """Answer /predict."""
         try:
             self._answer(HTTPStatus.OK, self._prediction())
-        except _Refused as refused:
+        except Refused as refused:
             self._answer(refused.status, {"error": str(refused)})
             self._read(None)  # else the client gets an error while it sends, and does not see the answer
 
@@ -107,7 +92,7 @@ class _Request(BaseHTTPRequestHandler):
         """Refuse a wrong request before its content is sent, if the client waits for that."""
         try:
             self._checked()
-        except _Refused as refused:
+        except Refused as refused:
             self._answer(refused.status, {"error": str(refused)})
             return False
         return super().handle_expect_100()
@@ -119,56 +104,33 @@ class _Request(BaseHTTPRequestHandler):
         """The ending of the file, and the number of classes to return.
 
         Raises:
-            _Refused: if the request is wrong, or there is no model.
+            Refused: if the request is wrong, or there is no model.
         """
-        url, model = urlsplit(self.path), self.server.model.in_use
+        url = urlsplit(self.path)
         if url.path != "/predict":
-            raise _Refused(HTTPStatus.NOT_FOUND, "expected POST /predict or GET /health")
+            raise Refused(HTTPStatus.NOT_FOUND, "expected POST /predict or GET /health")
         if "Origin" in self.headers:
-            raise _Refused(HTTPStatus.FORBIDDEN, "expected a program, got a request from a web page")
+            raise Refused(HTTPStatus.FORBIDDEN, "expected a program, got a request from a web page")
         size = self.headers.get("Content-Length", "")
         if not size.isascii() or not size.isdecimal():
-            raise _Refused(HTTPStatus.LENGTH_REQUIRED, "expected a file with a Content-Length, got none")
+            raise Refused(HTTPStatus.LENGTH_REQUIRED, "expected a file with a Content-Length, got none")
         if len(size) > len(str(MAX_BYTES)) or int(size) > MAX_BYTES:
-            reason = f"expected a file of at most {MAX_BYTES >> 20} MiB, got a larger one"
-            raise _Refused(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, reason)
+            raise Refused(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, TOO_LARGE)
         self._left = int(size)
-        if model is None:
-            raise _Refused(HTTPStatus.SERVICE_UNAVAILABLE, self.server.model.missing)
         asked = {name: values[-1] for name, values in parse_qs(url.query).items()}
-        top, endings = asked.get("top", "1"), model.classifier.reading.endings
+        top, ending = asked.get("top", "1"), checked_ending(self.server.model, asked.get("ending", ""))
         if not top.isascii() or not top.isdecimal() or not int(top[:9]) > 0:
-            raise _Refused(HTTPStatus.BAD_REQUEST, "top: expected a number of classes, such as 5")
-        ending = asked.get("ending", ".mp4" if ".mp4" in endings else "").lower()
-        if ending and ending not in endings:
-            raise _Refused(HTTPStatus.BAD_REQUEST, f"ending: expected one of {', '.join(sorted(endings))}")
+            raise Refused(HTTPStatus.BAD_REQUEST, "top: expected a number of classes, such as 5")
         return ending, int(top[:9])
 
     def _prediction(self) -> dict[str, Any]:
         ending, top = self._checked()
-        if not self.server.uploads.acquire(blocking=False):
-            raise _Refused(HTTPStatus.SERVICE_UNAVAILABLE, f"busy with {MAX_REQUESTS} files: try again soon")
-        try:
-            with tempfile.NamedTemporaryFile(prefix="neurofed-", suffix=ending) as file:
-                if self._read(file):
-                    raise _Refused(HTTPStatus.REQUEST_TIMEOUT, "expected the whole file within a minute")
-                file.flush()
-                prediction, model = self._classified(Path(file.name))
-        finally:
-            self.server.uploads.release()
-        if prediction.error:
-            raise _Refused(HTTPStatus.UNPROCESSABLE_ENTITY, prediction.error)
-        return {**prediction.view(model.classifier.chip.name, top), "model": _named(model)}
+        prediction, model = answered(self.server.model, ending, self._upload)
+        return {**prediction.view(model.predictor.chip.name, top), "model": _named(model)}
 
-    def _classified(self, file: Path) -> tuple[Prediction, InUse]:
-        try:
-            return self.server.model.classify(file)
-        except Exception as error:
-            if is_shortage(error):
-                reason = "expected a file that fits into memory beside the training, got a larger one"
-                raise _Refused(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
-            _LOG.exception("a prediction failed")
-            raise _Refused(HTTPStatus.INTERNAL_SERVER_ERROR, "the prediction failed: see the worker's log") from None
+    def _upload(self, file: IO[bytes]) -> None:
+        if self._read(file):
+            raise Refused(HTTPStatus.REQUEST_TIMEOUT, "expected the whole file within a minute")
 
     def _read(self, file: IO[bytes] | None) -> int:
         """Write the rest of the request to a file, or nowhere. Returns the number of missing bytes."""
@@ -196,26 +158,8 @@ def _named(model: InUse) -> dict[str, Any]:
     return {"run": model.run, "round": model.round_number}
 
 
-def serve(model: ModelAtWork, listen: str, security: Security) -> str:
-    """Start background threads that answer predictions.
-
-    Args:
-        model: the model that answers.
-        listen: `HOST:PORT`, or only a port of the loopback interface. Port 0 selects a free port.
-        security: the worker's certificate. Outside the loopback interface, the port uses HTTPS, and clients need a
-            certificate of the same authority.
-
-    Returns:
-        The URL of the port.
-
-    Raises:
-        AddressInUseError: if the port is in use.
-        ConfigError: if files would be sent unencrypted to other machines.
-        CredentialsError: if a certificate or key cannot be used.
-    """
-    host, port = split_address(f"127.0.0.1:{listen}" if listen.isdecimal() else listen)
-    credentials = None if is_loopback(host) else security.credentials(host)
-    channels.require_free(host, port, "--serve")
+def start(model: ModelAtWork, host: str, port: int, credentials: Credentials | None) -> str:
+    """Answer in background threads. Returns the URL of the port."""
     tls = None
     if credentials and credentials.files:
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -224,6 +168,4 @@ def serve(model: ModelAtWork, listen: str, security: Security) -> str:
         tls.verify_mode = ssl.CERT_REQUIRED
     server = _Server(host, port, model, tls)
     threading.Thread(target=server.serve_forever, name="serve", daemon=True).start()
-    url = f"{'https' if tls else 'http'}://{join_address(host, server.socket.getsockname()[1])}"
-    _LOG.info("predictions at %s/predict", url)
-    return url
+    return f"{'https' if tls else 'http'}://{join_address(host, server.socket.getsockname()[1])}"

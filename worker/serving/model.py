@@ -1,4 +1,4 @@
-"""The newest global model of a worker, ready to classify files beside the training."""
+"""The newest global model of a worker, ready to answer beside the training."""
 
 from __future__ import annotations
 
@@ -7,21 +7,26 @@ import dataclasses
 import logging
 import os
 import threading
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from neurofed import spec
-from neurofed.errors import ConfigError
+from neurofed.codecs.base import digest
+from neurofed.errors import ConfigError, StorageError
+from worker.serving import MAX_REQUESTS
 from worker.trainer import Received, run_key
 from workloads import registry
-from workloads.prediction import ClassifiesFiles, Prediction
-from workloads.prediction.classifier import Classifier
+from workloads.prediction import Prediction, model_file
+from workloads.prediction.model_file import TrainedModel
+from workloads.prediction.predictor import Predictor
 
 _LOG = logging.getLogger(__name__)
-_NICENESS: Final = 3
-"""With this, predictions get a third of a processor on which the training is busy."""
+FILE: Final = "model.safetensors"
+"""The model file in the worker's state folder."""
+_NICENESS: Final = 5
+"""With this, the training gets a quarter of a processor on which a prediction is busy."""
+_PATIENCE_S: Final = 0.1
+"""The longest time that a training step waits for predictions. So callers cannot stop the training."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,88 +34,105 @@ class InUse:
     """The model that answers.
 
     Attributes:
-        classifier: classifies files with it.
+        predictor: applies it to files.
         run: name of its run.
         round_number: the round after which it was the global model.
     """
 
-    classifier: Classifier
+    predictor: Predictor
     run: str
     round_number: int
 
 
 class ModelAtWork:
-    """Classifies files one at a time, in a thread that gives way to the training.
+    """Answers for one file at a time.
+
+    Args:
+        folder: keeps the model, so that it answers at once after a restart, also without the aggregator.
 
     Attributes:
         in_use: the model that answers; None before there is one.
         missing: why there is none.
+        places: limits the requests of all ports together.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, folder: Path | None = None) -> None:
         self.in_use: InUse | None = None
         self.missing = "this worker has no trained model yet: wait until a run has finished its first round"
-        self._thread = ThreadPoolExecutor(1, "predictions", initializer=_give_way)
-        self._key = ""  # the newest run, and its classifier: only the training's thread uses them
-        self._classifier: Classifier | None = None
+        self.places = threading.BoundedSemaphore(MAX_REQUESTS)
+        self._answering = threading.Lock()
+        self._next: tuple[Predictor, TrainedModel] | None = None  # of the newest run; its weights may not be loaded
+        self._loaded: TrainedModel | None = None
+        self._key, self._version = "", (0, b"")
+        self._usable = False
+        self._path = folder / FILE if folder else None
+        if self._path and self._path.exists():
+            try:
+                stored = model_file.read(self._path)
+                self._use(stored.predictor(), stored)
+            except Exception as error:  # must not keep the worker from joining
+                _LOG.warning("the stored model cannot answer: %s", error)
 
     def take(self, model: Received) -> None:
-        """Use a newer model. The training calls this in its own thread, and does not wait for predictions.
+        """Use another model. The training calls this in its own thread, and does not wait for predictions.
 
         Untrained models are not used. The model of an earlier run answers until there is one of the new run.
         """
-        if model.round_number < 1:
+        key, version = f"{model.run} {run_key(model.config)}", (model.round_number, digest(model.weights))
+        if (model.round_number < 1 and not model.trainer.run.initial) or (key, version) == (self._key, self._version):
             return
-        key = f"{model.run} {run_key(model.config)}"
-        if key != self._key:
-            self._key, self._classifier = key, None
+        new_run, self._key, self._version = key != self._key, key, version
+        if new_run:
+            self._begin(model)
+        elif self._usable and self._next:
+            predictor, older = self._next
+            self._use(predictor, dataclasses.replace(older, weights=model.weights, round_number=model.round_number))
+        if self._usable and self._next and self._path:
             try:
-                self._classifier = _classifier_for(model)
-            except Exception as error:  # must not fail the training
-                self.missing = f"the model of run {model.run} cannot answer here: {error}"
-                _LOG.warning("%s", self.missing)
-        if self._classifier is not None:
-            self._thread.submit(self._use, self._classifier, model)
+                model_file.write(self._next[1], self._path)
+            except StorageError as error:
+                _LOG.warning("the model is not stored for a restart: %s", error)
 
-    def classify(self, file: Path) -> tuple[Prediction, InUse]:
-        """Classify a file with the newest model, which is returned, too.
+    def predict(self, file: Path) -> tuple[Prediction, InUse]:
+        """Apply the newest model to a file. The model is returned, too.
 
         Raises:
             ConfigError: if there is no model.
         """
-        return self._thread.submit(self._classify, file).result()
+        with self._answering:
+            if self._next is None:
+                raise ConfigError(self.missing)
+            predictor, model = self._next
+            if model is not self._loaded:
+                predictor.use(model.weights)
+                self._loaded = model
+            return predictor.predict(file), InUse(predictor, model.run, model.round_number)
 
-    def _use(self, classifier: Classifier, model: Received) -> None:
-        classifier.use(model.weights)
-        self.in_use = InUse(classifier, model.run, model.round_number)
+    def give_way(self) -> None:
+        """Let a prediction finish, and lower this thread's priority. The training calls this between its steps."""
+        with contextlib.suppress(OSError):
+            usual = os.getpriority(os.PRIO_PROCESS, os.getpid())
+            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), usual + _NICENESS)
+        if self._answering.acquire(timeout=_PATIENCE_S):
+            self._answering.release()
 
-    def _classify(self, file: Path) -> tuple[Prediction, InUse]:
-        if self.in_use is None:
-            raise ConfigError(self.missing)
-        return self.in_use.classifier.classify(file), self.in_use
+    def _begin(self, model: Received) -> None:
+        """Build a network of its own for a run, without the training data.
 
+        Torch's random generator belongs to the process, and building uses it. So only the training's thread may do it.
+        """
+        run, trainer, self._usable = model.trainer.run, model.trainer, False
+        try:
+            described = (run.workload, registry.settings_of(run), run.preset, run.seed, trainer.chip.name)
+            trained = TrainedModel(*described, model.weights, model.run, model.round_number)
+            trained = trained.alone(trained.reading(trainer.task))
+            predictor = trained.predictor()
+        except Exception as error:  # must not fail the training
+            self.missing = f"the model of run {model.run} cannot answer here: {error}"
+            _LOG.warning("%s", self.missing)
+            return
+        predictor.chip, self._usable = trainer.chip, True
+        self._use(predictor, trained)
 
-def _classifier_for(model: Received) -> Classifier:
-    """A classifier with a network of its own, and without the training data.
-
-    Torch's random generator belongs to the process, and building a network uses it. So only the training's thread may
-    do this.
-
-    Raises:
-        ConfigError: if the model classifies nothing.
-    """
-    trained, run = model.trainer.task, spec.from_run_config(model.config)
-    if not isinstance(trained, ClassifiesFiles):
-        raise ConfigError(f"expected a model that classifies files, got one of {run.workload!r}")
-    reading = trained.file_input()
-    settings = registry.settings_of(run) if reading.settings is None else reading.settings
-    task = registry.load(run.workload).prepare(settings, run.seed)
-    assert isinstance(task, ClassifiesFiles)
-    reading = dataclasses.replace(task.file_input(), endings=reading.endings)
-    return Classifier(task, reading, model.weights, model.trainer.chip)
-
-
-def _give_way() -> None:
-    """Lower the priority of this thread below that of the training, where the system allows it."""
-    with contextlib.suppress(OSError):
-        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), os.getpriority(os.PRIO_PROCESS, 0) + _NICENESS)
+    def _use(self, predictor: Predictor, model: TrainedModel) -> None:
+        self._next, self.in_use = (predictor, model), InUse(predictor, model.run, model.round_number)

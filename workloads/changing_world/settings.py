@@ -14,12 +14,12 @@ from workloads.settings import Range
 class Settings:
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
-    rounds: Annotated[int, Range(1)] = 20
+    rounds: Annotated[int, Range(1)] = 15
     """Number of federated rounds, unless the run sets another."""
     change: Literal["camera", "light", "classes"] = "camera"
     """`camera`: tilted and farther away. `light`: dim, noisy, and with glare from one side. `classes`: the last three
     tenths of the classes take the place of the others."""
-    change_after: Annotated[int, Range(0)] = 15
+    change_after: Annotated[int, Range(0)] = 10
     """The last round in the old world."""
     keep_old: bool = False
     """Whether the workers still have all images of the old world after the change."""
@@ -31,7 +31,7 @@ class Settings:
     """Number of time steps for which the network sees an image."""
     channels: Annotated[int, Range(1)] = 16
     """Channels of the first convolution. The second has twice as many, the third three times."""
-    lr: Annotated[float, Range(0.0)] = 3e-3
+    lr: Annotated[float, Range(0.0)] = 2e-3
     """Learning rate of Adam."""
     batch_size: Annotated[int, Range(1)] = 20
     """Number of images in a training batch."""

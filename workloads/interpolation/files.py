@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from workloads.interpolation.api import classic, interpolate
 from workloads.interpolation.options import Options
+from workloads.interpolation.prior import Prior
 from workloads.interpolation.solver import Progress
 from workloads.media.image_files import enlarge_file
 
@@ -20,7 +21,9 @@ class Sizes(NamedTuple):
     bits: int
 
 
-def interpolate_file(source: Path, target: Path, factor: int, options: Options, progress: Progress) -> Sizes:
+def interpolate_file(
+    source: Path, target: Path, factor: int, options: Options, progress: Progress, prior: Prior | None = None
+) -> Sizes:
     """Enlarge an image file. All its pixels are in the result, unchanged. Alpha is enlarged bicubically.
 
     Args:
@@ -29,6 +32,7 @@ def interpolate_file(source: Path, target: Path, factor: int, options: Options, 
         factor: factor on height and width.
         options: options of the solver.
         progress: called after each pass.
+        prior: dictionaries of a trained model.
 
     Raises:
         NeuroFedError: as in `image_files.enlarge_file`.
@@ -36,7 +40,7 @@ def interpolate_file(source: Path, target: Path, factor: int, options: Options, 
     result = enlarge_file(
         source,
         target,
-        lambda image: interpolate(image, factor, options, progress=progress),
+        lambda image: interpolate(image, factor, options, prior=prior, progress=progress),
         lambda alpha: classic(alpha, factor),
         deep=True,
         exact=True,

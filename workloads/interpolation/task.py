@@ -16,7 +16,7 @@ principal axes are computed, and the squared errors. No patch leaves a worker.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain, islice
 from pathlib import Path
@@ -31,6 +31,7 @@ from neurofed import metrics
 from workloads.base import Batch
 from workloads.interpolation import prior, solver
 from workloads.interpolation.api import classic, interpolate
+from workloads.interpolation.files import interpolate_file
 from workloads.interpolation.images import Image
 from workloads.interpolation.leaves import dead_leaves
 from workloads.interpolation.options import Options
@@ -40,9 +41,11 @@ from workloads.interpolation.settings import Settings
 from workloads.media.image_metrics import mean_squared_error, psnr_of
 from workloads.media.pictures import Bytes
 from workloads.optimizers import follow
-from workloads.own_data import OwnData
+from workloads.own_data import KINDS, OwnData
 from workloads.own_data.examples import held_out, one_by_one
 from workloads.own_data.photos import Photo
+from workloads.prediction import FileAnswer
+from workloads.prediction.written import written
 from workloads.samples import Sample
 from workloads.settings import require
 
@@ -196,6 +199,16 @@ class Interpolation:
             ours = interpolate(known, self._settings.factor, self._options, prior=dictionaries)
             shown.append(side_by_side(original, known, classic(known, self._settings.factor), ours))
         return shown
+
+    def file_answer(self, _scores: Mapping[str, float]) -> FileAnswer:
+        """See `workloads.prediction.AnswersFiles`. The host interpolates with the model's dictionaries."""
+
+        def enlarged(model: nn.Module, source: Path) -> bytes:
+            s, known = self._settings, self.prior(next(model.parameters()).detach())
+            options = Options(passes=s.passes)
+            return written(lambda to: interpolate_file(source, to, s.factor, options, lambda *_: None, known), ".png")
+
+        return FileAnswer(KINDS["images"], enlarged)
 
     def prior(self, statistics: torch.Tensor) -> Prior | None:
         """The dictionaries in a model's weights; None if the model contains no patches."""

@@ -81,13 +81,18 @@ def found_in(folder: Path) -> Found:
     Raises:
         OSError: if the folder cannot be read.
     """
+    return scanned(folder)[0]
+
+
+def scanned(folder: Path) -> tuple[Found, list[str]]:
+    """The result of `found_in`, and the names of the files that it counts."""
     kind_of = {ending: kind for kind, endings in KINDS.items() for ending in endings}
     files = [(below, kind_of[_ending(below)]) for _, below in _files(folder, kind_of.keys())]
     files = [file for file in files if "/" in file[0]] or files
     counts = {kind: sum(1 for _, its in files if its == kind) for kind in KINDS}
     kind = max(counts, key=counts.__getitem__)
     classes = {normal(below.split("/")[0]) for below, its in files if its == kind and "/" in below}
-    return Found(kind, counts[kind], tuple(sorted(classes)))
+    return Found(kind, counts[kind], tuple(sorted(classes))), [below for below, its in files if its == kind]
 
 
 def listed(folder: Path, layout: Layout) -> list[Example]:

@@ -1,9 +1,10 @@
-"""Classifies files with a trained model, for `neurofed predict`. A workload takes part with one method of its task."""
+"""Applies a trained model to files, for `neurofed predict`. A workload takes part with one method of its task."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
-from dataclasses import dataclass
+import base64
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
@@ -38,8 +39,34 @@ class ClassifiesFiles(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
+class FileAnswer:
+    """How a trained model makes a caption or a picture of a file.
+
+    Attributes:
+        endings: as in `FileInput`.
+        answer: takes the network and a file. Returns a caption as text, or a picture as the bytes of a PNG file. It
+            raises `DataError`, `ConfigError` or `OSError` if the file cannot be read.
+        settings: as in `FileInput`.
+        files: content of other files that the model needs, such as a vocabulary, by the setting that has their path.
+    """
+
+    endings: Collection[str]
+    answer: Callable[[Any, Path], str | bytes]
+    settings: Any = None
+    files: Mapping[str, bytes] = field(default_factory=dict)
+
+
+@runtime_checkable
+class AnswersFiles(Protocol):
+    """An optional method of a task whose model makes captions or pictures."""
+
+    def file_answer(self, scores: Mapping[str, float]) -> FileAnswer:
+        """Describe how the model answers. `scores` are those of its evaluation; empty if they are not known."""
+
+
+@dataclass(frozen=True, slots=True)
 class Prediction:
-    """The classes of a file.
+    """The classes of a file, its caption, or the enlarged picture.
 
     Attributes:
         file: the file.
@@ -47,6 +74,8 @@ class Prediction:
         error: why the file cannot be read; otherwise empty.
         chip_s: time that the chip needs, in seconds, modelled.
         energy_j: energy of the chip and its DRAM, in joules, modelled.
+        caption: the caption, if the model writes captions.
+        png: the picture as the bytes of a PNG file, if the model enlarges pictures.
     """
 
     file: Path
@@ -54,6 +83,8 @@ class Prediction:
     error: str = ""
     chip_s: float = 0.0
     energy_j: float = 0.0
+    caption: str = ""
+    png: bytes = field(default=b"", repr=False)
 
     @property
     def label(self) -> str:
@@ -66,7 +97,7 @@ class Prediction:
         return self.scores[0][1] if self.scores else 0.0
 
     def view(self, chip: str, top: int = 1) -> dict[str, Any]:
-        """The prediction for JSON: the `top` best classes, and what the chip needs; or the error.
+        """The prediction for JSON: classes, caption or picture (in base64), and what the chip needs; or the error.
 
         Args:
             chip: name of the chip.
@@ -74,5 +105,7 @@ class Prediction:
         """
         if self.error:
             return {"error": self.error}
-        classes = [{"class": label, "confidence": confidence} for label, confidence in self.scores[:top]]
-        return {"classes": classes, "modelled": {"chip": chip, "time_s": self.chip_s, "energy_j": self.energy_j}}
+        found: dict[str, Any] = {"png": base64.b64encode(self.png).decode()} if self.png else {"caption": self.caption}
+        if self.scores:
+            found = {"classes": [{"class": label, "confidence": sure} for label, sure in self.scores[:top]]}
+        return {**found, "modelled": {"chip": chip, "time_s": self.chip_s, "energy_j": self.energy_j}}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import math
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -20,8 +21,10 @@ from neurofed.errors import ConfigError
 from neurofed.storage.folders import expanded
 from workloads.base import Batch
 from workloads.optimizers import follow
-from workloads.own_data import OwnData
+from workloads.own_data import KINDS, OwnData
 from workloads.parameters import load_state
+from workloads.prediction import FileAnswer
+from workloads.prediction.written import written
 from workloads.samples import Sample
 from workloads.settings import data_folder
 from workloads.super_resolution.enlarging import enlarge_image
@@ -206,6 +209,16 @@ class SuperResolution:
             reason = str(error).splitlines()[0]
             raise ConfigError(f"this model does not belong to this workload and its settings: {reason}") from None
         return upscale_file(self._student_of(model.eval()), source, target)
+
+    def file_answer(self, _scores: Mapping[str, float]) -> FileAnswer:
+        """See `workloads.prediction.AnswersFiles`. The teacher decides the shape of some parts of the model."""
+
+        def enlarged(model: Student, source: Path) -> bytes:
+            return written(lambda target: upscale_file(self._student_of(model), source, target), ".png")
+
+        s = self._settings
+        files = {"teacher": expanded(s.teacher).read_bytes()} if s.teacher else {}
+        return FileAnswer(KINDS["images"], enlarged, replace(s, data="own", folder="", teacher=""), files)
 
     def _peers(self, image: TestedImage) -> dict[str, dict[str, float]]:
         """Scores of bicubic and of the teacher for an image. They are the same in every round."""

@@ -19,6 +19,7 @@ from neurofed.errors import DataError
 from workloads import partition
 from workloads.base import Batch
 from workloads.own_data import OwnData
+from workloads.prediction import FileAnswer
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
 from workloads.video_captioning.clips.moving import Split
@@ -26,6 +27,7 @@ from workloads.video_captioning.clips.own import OwnClips
 from workloads.video_captioning.clips.regions import Regions
 from workloads.video_captioning.clips.sources import Moving, Source, Words, open_source, vocabulary_of
 from workloads.video_captioning.decoder import Encoded
+from workloads.video_captioning.file_answer import answer_of
 from workloads.video_captioning.host import HOST_MACS, host_macs
 from workloads.video_captioning.layout import Layout, Stream
 from workloads.video_captioning.model import Captioner, build
@@ -277,6 +279,10 @@ class VideoCaptioning:
         """
         task = VideoCaptioning(replace(self.settings, regions="given"), self._seed) if boxes else self
         return tell(task, arrays, scores.get(FUSION, FUSION_WEIGHTS[len(FUSION_WEIGHTS) // 2]), video, boxes)
+
+    def file_answer(self, scores: Mapping[str, float]) -> FileAnswer:
+        """See `workloads.prediction.AnswersFiles`."""
+        return answer_of(self, self.vocabulary, scores.get(FUSION, FUSION_WEIGHTS[len(FUSION_WEIGHTS) // 2]))
 
     @property
     def _layout(self) -> Layout:

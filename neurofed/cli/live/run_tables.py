@@ -17,9 +17,10 @@ from rich.text import Text
 from neurofed import metrics, units
 from neurofed.events.summary import is_finished, one_line, run_state_name
 from neurofed.report.data import headline, report_data, worker_data
-from neurofed.report.lines import News, range_text, round_line
+from neurofed.report.lines import News, range_text, round_line, standing_lines
 from neurofed.report.own_data import WORKERS, own_scores
 from neurofed.report.tables import quality
+from neurofed.standing import waits_text
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerRound, WorkerView
 
 _MAX_WORKERS: Final = 10
@@ -57,6 +58,7 @@ class LiveView:
         animated = self._console.is_terminal and not self._console.is_dumb_terminal
         self._live = Live(console=self._console, refresh_per_second=1) if animated else None
         self._news = News()
+        self._standing: list[str] = []
 
     def __enter__(self) -> LiveView:
         if self._live:
@@ -81,6 +83,10 @@ class LiveView:
             self._print(note)
         for view in self._news.rounds(snapshot):
             self._print(round_line(snapshot, view))
+        if waits_text(snapshot) and (lines := standing_lines(snapshot)) != self._standing:
+            self._standing = lines
+            for line in lines:
+                self._print(line)
 
     def _print(self, line: str) -> None:
         self._console.print(Text(line), soft_wrap=True)
@@ -97,6 +103,7 @@ def render(snapshot: Snapshot) -> RenderableType:
     """
     parts: list[RenderableType] = [_title(snapshot), _settings(snapshot), _progress(snapshot)]
     parts += [curve(snapshot, name) for name in (headline(snapshot), metrics.LOSS)]
+    parts += [_clipped(line, "") for line in standing_lines(snapshot)]
     if snapshot.rounds:
         parts.append(_round_table(snapshot))
     elif snapshot.workers:
@@ -148,11 +155,6 @@ def final_table(snapshot: Snapshot) -> RenderableType:
             units.duration(row["wall_s"]),
         )
     return table
-
-
-def waits_text(snapshot: Snapshot) -> str:
-    """What the run waits for; empty if it waits for nothing."""
-    return f"until the workers have {snapshot.until_examples} examples" if snapshot.until_examples else ""
 
 
 def curve(snapshot: Snapshot, name: str, width: int = CURVE_CELLS) -> Text:

@@ -1,1 +1,1 @@
-"""`neurofed predict`: classify files with a trained model."""
+"""`neurofed predict`: apply a trained model to files."""

@@ -4,35 +4,40 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from neurofed.api.run_folder import events_of
-from neurofed.cli.options import json_option, out_option
+from neurofed.cli.options import json_option, out_option, security_options
 from neurofed.errors import RunStateError
-
-if TYPE_CHECKING:
-    from server.rounds.checkpoint import CheckpointStore
+from neurofed.events.summary import finite, one_line
+from neurofed.security.options import Security
+from neurofed.spec import MAX_ROUNDS
+from neurofed.v1.control_pb2 import ModelEntry
 
 
 @click.command()
 @click.argument("run_id", metavar="RUN")
 @out_option
-@click.option("--use", type=click.IntRange(0), metavar="ROUND", help="Go back to the model of this round.")
+@click.option("--address", default="", help="HOST:PORT of the aggregator that has the run. Default: look in --out.")
+@security_options
+@click.option("--use", type=click.IntRange(0, MAX_ROUNDS), metavar="ROUND", help="Go back to the model of this round.")
 @json_option
-def models(run_id: str, out: Path, use: int | None, as_json: bool) -> None:
+def models(run_id: str, out: Path, address: str, security: Security, use: int | None, as_json: bool) -> None:
     """List the stored models of RUN with their scores on held-out data.
 
-    With --use, predictions and further rounds use the model of this round. The run must not be training.
+    With --use, predictions and further rounds use the model of this round. The run must not be in a round.
     """
-    events = events_of(out, run_id)
-    from server.rounds.checkpoint import CheckpointStore
-
-    store = CheckpointStore(events.parent / "checkpoints")
-    if use is not None:
-        _go_back(events, store, use)
-    rows = _rows(events, store)
+    entries = _of_aggregator(address, security, run_id, use) if address else _of_folder(events_of(out, run_id), use)
+    rows: list[dict[str, Any]] = [
+        {
+            "round": entry.round,
+            "in_use": entry.in_use,
+            "metrics": {one_line(name): finite(value) for name, value in sorted(entry.metrics.items())},
+        }
+        for entry in entries
+    ]
     if as_json:
         click.echo(json.dumps(rows))
         return
@@ -48,39 +53,27 @@ def models(run_id: str, out: Path, use: int | None, as_json: bool) -> None:
         click.echo("no models yet: wait until the run has finished a round", err=True)
 
 
-def _go_back(events: Path, store: CheckpointStore, model_round: int) -> None:
-    from neurofed.events.log import EventLog
-    from neurofed.v1.monitor_pb2 import RunNoted
-    from server.rounds.versions import go_back
+def _of_aggregator(address: str, security: Security, run_id: str, use: int | None) -> list[ModelEntry]:
+    from neurofed.client import AggregatorClient
 
-    try:
-        log = EventLog(events)  # holds the lock of the run
-    except RunStateError:
-        name = events.parent.name
-        raise RunStateError(
-            f"expected a run that has ended, got one of a running aggregator: first `neurofed stop {name}`, "
-            f"and afterwards `neurofed resume {name}`"
-        ) from None
-    try:
-        go_back(store, model_round)
-        log.emit(RunNoted(text=f"the model of round {model_round} is in use again"))
-    finally:
-        log.close()
+    with AggregatorClient(address, security) as client:
+        if use is not None:
+            client.use_model(run_id, use)
+        return client.models(run_id)
 
 
-def _rows(events: Path, store: CheckpointStore) -> list[dict[str, Any]]:
-    """The stored models, newest first."""
-    from neurofed.events.log import fold_log
-    from neurofed.events.summary import finite
-    from server.rounds.versions import versions
+def _of_folder(events: Path, use: int | None) -> list[ModelEntry]:
+    from neurofed.events.log import EventLog, fold_log
+    from server.rounds import versions
+    from server.rounds.checkpoint import CheckpointStore
 
-    snapshot, stored = fold_log(events), versions(store)
-    scores = {0: snapshot.initial_metrics, **{view.round: view.metrics for view in snapshot.rounds}}
-    return [
-        {
-            "round": number,
-            "in_use": number == next(iter(stored)),
-            "metrics": {name: finite(value) for name, value in sorted(scores.get(number, {}).items())},
-        }
-        for number in sorted(stored, reverse=True)
-    ]
+    store = CheckpointStore(events.parent / "checkpoints")
+    if use is not None:
+        try:
+            with EventLog(events) as log:  # holds the lock of the run
+                versions.choose(store, log, use)
+        except RunStateError:
+            raise RunStateError(
+                "expected a run that has ended, got one of a running aggregator: add its --address HOST:PORT"
+            ) from None
+    return versions.entries(store, fold_log(events))

@@ -12,7 +12,7 @@ from neurofed.api.run_folder import trained
 from neurofed.errors import CheckpointError
 
 if TYPE_CHECKING:
-    from workloads.prediction.classifier import Classifier
+    from workloads.prediction.predictor import Predictor
 
 PAUSE_S: Final = 1.0
 """Time between two looks at the folder. A file is complete if it has not changed meanwhile."""
@@ -55,12 +55,12 @@ def versions_of(files: Iterable[Path]) -> Versions:
     return versions
 
 
-def with_newest_model(files: Iterable[Path], classifier: Classifier, folder: Path) -> Iterator[Path]:
+def with_newest_model(files: Iterable[Path], predictor: Predictor, folder: Path) -> Iterator[Path]:
     """Before each file, load the newest model of a run that may still be training.
 
     Args:
         files: the files.
-        classifier: gets the model. It keeps the one that it has while no other can be read.
+        predictor: gets the model. It keeps the one that it has while no other can be read.
         folder: folder of the run.
     """
     used = -1
@@ -68,6 +68,6 @@ def with_newest_model(files: Iterable[Path], classifier: Classifier, folder: Pat
         with suppress(CheckpointError):
             newest = trained(folder)
             if newest.model_round != used:
-                classifier.use(newest.model)
+                predictor.use(newest.model)
                 used = newest.model_round
         yield file

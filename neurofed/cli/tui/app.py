@@ -93,6 +93,7 @@ class MonitorApp(App[None]):
             yield ProgressBar(id="bar", show_eta=False, show_percentage=False)
         yield Static(id="quality", classes="line")
         yield Static(id="loss", classes="line")
+        yield Static(id="standing")
         yield DataTable[Text](cursor_type="row", cell_padding=0, header_height=2, id="workers")
         yield Static(id="events")
         yield Footer(compact=True)
@@ -182,7 +183,9 @@ class MonitorApp(App[None]):
             "progress": panels.progress(watched),
             "quality": curve(snapshot, quality),
             "loss": curve(snapshot, loss),
+            "standing": panels.standing(snapshot),
         }
+        self.query_one("#standing").display = bool(texts["standing"])
         for name, text in texts.items():
             self._show(name, text)
         bar = self.query_one("#bar", ProgressBar)

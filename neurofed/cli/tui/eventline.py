@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from neurofed import metrics, units
 from neurofed.events.summary import one_line, run_state_name
+from neurofed.standing import waits_text
 from neurofed.v1.monitor_pb2 import Event
 
 
@@ -61,7 +62,7 @@ _WORDS: Final[Mapping[str, Callable[[Any], str]]] = {
     "task_failed": lambda e: _with(f"round {e.round}: {e.worker} failed", e.reason),
     "task_withdrawn": lambda e: _with(f"round {e.round}: task of {e.worker} cancelled", e.reason),
     "worker_drained": lambda e: _with(f"{e.name} leaves", e.reason),
-    "scores_received": lambda e: _with(f"round {e.round}: scores of {e.worker}", _quality(e.metrics)),
+    "scores_received": lambda e: _with(f"round {e.round}: {e.purpose} scores of {e.worker}", _quality(e.metrics)),
     "data_agreed": lambda e: f"data {e.name} of {len(e.offers)} workers, {len(e.classes)} classes",
     "run_noted": lambda e: str(e.text),
     "samples_published": lambda e: f"round {e.round}: {len(e.samples)} samples published",
@@ -71,9 +72,9 @@ _WORDS: Final[Mapping[str, Callable[[Any], str]]] = {
     "checkpoint_written": lambda e: f"round {e.round} saved",
     "checkpoint_skipped": lambda e: _with(f"{e.file} is damaged and was skipped", e.reason),
     "pause_requested": lambda e: "will pause at the end of the round",
-    "run_paused": lambda e: (
-        f"waits until the workers have {e.until_examples} examples" if e.until_examples else "paused"
-    ),
+    "run_paused": lambda e: f"waits {waits_text(e)}" if waits_text(e) else "paused",
+    "burst_started": lambda e: f"a burst begins with round {e.round}",
+    "model_chosen": lambda e: f"the model of round {e.model_round} is in use again",
     "run_resumed": lambda e: "resumed",
     "run_finished": lambda e: _with(run_state_name(e.state), e.reason),
 }

@@ -11,12 +11,14 @@ from typing import Final
 from rich.text import Text
 
 from neurofed import metrics, units
-from neurofed.cli.live.run_tables import STATE_STYLES, waits_text
+from neurofed.cli.live.run_tables import STATE_STYLES
 from neurofed.cli.tui.run_state import Watched
 from neurofed.events.summary import is_over, one_line, run_state_name, samples_per_s
 from neurofed.report.data import headline, worker_data
+from neurofed.report.lines import standing_lines
 from neurofed.report.own_data import own_scores
 from neurofed.report.tables import quality
+from neurofed.standing import waits_text
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerRound, WorkerView
 
 _USUAL_HEARTBEAT_S: Final = 8.0
@@ -96,6 +98,12 @@ def progress(watched: Watched) -> Text:
     snapshot = watched.snapshot
     current = snapshot.rounds[-1].round if snapshot.rounds else 0
     return _line(f"round {current}/{snapshot.spec.rounds}")
+
+
+def standing(snapshot: Snapshot) -> Text:
+    """The model in use, the drift, and the wait, for which the title may be too short. Empty unless the run stands."""
+    lines = standing_lines(snapshot)
+    return _line("\n".join([*lines, f"waits {waits}"] if lines and (waits := waits_text(snapshot)) else lines))
 
 
 def curves(snapshot: Snapshot) -> tuple[str, str]:

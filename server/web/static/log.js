@@ -2,6 +2,7 @@
 
 import { at, h } from "./dom.js";
 import { bytes, clock, duration } from "./format.js";
+import { until } from "./own.js";
 
 const MAX_LINES = 300;
 const NOISE = new Set(["task_progress", "task_sent", "scores_received"]);
@@ -31,7 +32,9 @@ const WORDS = {
   checkpoint_written: (e) => `round ${e.round} saved`,
   checkpoint_skipped: (e) => `${e.file} is damaged and was skipped${because(e)}`,
   pause_requested: () => "will pause at the end of this round",
-  run_paused: (e) => (e.until_examples ? `waits until the workers have ${e.until_examples} examples` : "paused"),
+  run_paused: (e) => (until(e) ? `waits until ${until(e)}` : "paused"),
+  burst_started: (e) => `a burst begins with round ${e.round}`,
+  model_chosen: (e) => `the model of round ${e.model_round ?? 0} is in use again`,
   run_resumed: () => "resumed",
   run_finished: (e) => `run ${String(e.state ?? "").replace("RUN_STATE_", "").toLowerCase()}${because(e)}`,
 };

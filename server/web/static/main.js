@@ -10,7 +10,7 @@ import { amount, duration, leastOf, number, onAxis, quality } from "./format.js"
 import { compare, drawRuns } from "./history.js";
 import { offerInvitation } from "./invite.js";
 import { drawLog, redrawLog } from "./log.js";
-import { drawOwnData, waitsFor } from "./own.js";
+import { drawOwnData, inUse, until, waitsFor } from "./own.js";
 import { offerStart } from "./start.js";
 import { finished, rangeOf, RunState } from "./state.js";
 import { drawTiles } from "./tiles.js";
@@ -36,7 +36,7 @@ function draw() {
   charts.loss.show(numbers, [[...from(run.initial.loss), ...rounds.map((round) => round.loss)], [...from(null), ...train]]);
   drawMap(state);
   drawWorkers(state);
-  drawOwnData(run);
+  drawOwnData(state);
   drawCosts(state, charts);
   drawSamples(run);
   drawRuns(runs, state, choose);
@@ -79,7 +79,8 @@ function drawHero(run, rounds, done) {
   const planned = run.rounds_planned || rounds.length, now = rounds.at(-1);
   const steps = now && now.wall_s === null && now.workers.length
     ? now.workers.reduce((sum, part) => sum + (part.state === "done" ? 1 : part.steps ? part.step / part.steps : 0), 0) / now.workers.length : 0;
-  text(at("round-words"), done.length >= planned && planned ? `All ${planned} rounds finished` : `Round ${now?.round ?? 0} of ${planned}`);
+  const reached = done.length >= planned && planned ? `All ${planned} rounds finished` : `Round ${now?.round ?? 0} of ${planned}`;
+  text(at("round-words"), [inUse(run), reached].filter(Boolean).join(" · "));
   text(at("time-words"), times(run, done, planned, steps));
   const bar = at("round-bar");
   bar.setAttribute("aria-valuemax", planned);
@@ -92,7 +93,7 @@ function drawHero(run, rounds, done) {
   });
   document.title = `${done.length}/${planned} ${quality(run.headline)(done.at(-1)?.metrics[run.headline] ?? null)} · ${run.run_id}`;
   const may = role === "operator", can = (button, states) => show(at(button), may && states.includes(run.state));
-  can("pause", ["waiting", "running"]);
+  can("pause", ["waiting", "running", ...(waits ? ["paused"] : [])]);
   can("resume", ["paused", "pausing", "stopped", "failed"]);
   can("stop", ["waiting", "running", "pausing", "paused"]);
 }
@@ -100,7 +101,7 @@ function drawHero(run, rounds, done) {
 function times(run, done, planned, steps) {
   const spent = run.updated_unix_s - run.started_unix_s, walls = done.slice(-5).map((round) => round.wall_s);
   const mean = walls.length ? walls.reduce((a, b) => a + b, 0) / walls.length : null;
-  const left = mean !== null && !state.over && !run.until_examples ? Math.max(0, planned - done.length - steps) * mean : null;
+  const left = mean !== null && !state.over && !run.standing && !until(run) ? Math.max(0, planned - done.length - steps) * mean : null;
   return [state.over ? `took ${duration(spent)}` : `${duration(spent)} so far`, mean === null ? "" : `${duration(mean)} per round`, left ? `about ${duration(left)} left` : ""].filter(Boolean).join(" · ");
 }
 

@@ -1,26 +1,28 @@
 // Runs on private data.
 
 import { at, h, redraw, show, text } from "./dom.js";
-import { count, percent, quality } from "./format.js";
+import { count, day, MISSING, number, percent, quality } from "./format.js";
 
 const MAX_CLASSES = 30;
 
 /** The panel with each worker's examples and its score of the newest model. */
-export function drawOwnData({ data, headline }) {
+export function drawOwnData(state) {
+  const { data, headline, standing } = state.run, fresh = newExamples(state);
   show(at("data-panel"), Boolean(data));
   if (!data) return;
   text(at("data-title"), `Data: ${data.name}`);
   text(at("data-words"), data.round ? `round ${data.round}` : "before the first round");
   const names = data.classes.slice(0, MAX_CLASSES), more = data.classes.length - names.length;
   text(at("data-classes"), `Each worker trains on its own examples, and evaluates the model on held-out ones.${names.length ? ` ${data.classes.length} classes: ${names.join(", ")}${more ? ` and ${more} more` : ""}.` : ""}`);
-  redraw(at("data-workers"), [data.workers, headline], () => table(data.workers, headline));
+  redraw(at("data-workers"), [data.workers, headline, standing, fresh], () => table(data.workers, headline, standing, fresh));
 }
 
-function table(workers, headline) {
+function table(workers, headline, standing, fresh) {
   const faulty = workers.some((one) => one.unreadable || one.other_classes);
   const columns = [
     ["examples", "counted", (one) => count(one.examples)], ["held out", "counted", (one) => count(one.held_out)],
     [headline, "measured", (one) => quality(headline)(one.scores[headline] ?? null)], ["weight", "counted", (one) => percent(one.share)],
+    ...(standing ? [["drift", "measured", (one) => change(standing.drift[one.name]?.[headline], headline)], ["new", "counted", (one) => count(fresh[one.name] ?? null)]] : []),
     ...(faulty ? [["unreadable", "counted", (one) => count(one.unreadable)], ["other classes", "counted", (one) => count(one.other_classes)]] : []),
   ];
   return h("table", { class: "own" },
@@ -28,10 +30,38 @@ function table(workers, headline) {
     h("tbody", {}, ...workers.map((one) => h("tr", {}, h("th", { scope: "row" }, one.name), ...columns.map(([, , shown]) => h("td", { class: "n" }, shown(one)))))));
 }
 
+function change(value, headline) {
+  if (value === undefined) return MISSING;
+  return (value < 0 ? "−" : "+") + (headline === "accuracy" ? `${(100 * Math.abs(value)).toFixed(1)} points` : number(Math.abs(value)));
+}
+
+/** The examples of each board that wait for the next burst. */
+function newExamples({ run, boards }) {
+  const name = run.data?.name, used = run.standing?.examples_used ?? {};
+  return Object.fromEntries(Object.values(boards).filter((board) => board.data?.[name])
+    .map((board) => [board.name, Math.max(0, board.data[name] + board.deleted[name] - (used[board.name] ?? 0))]));
+}
+
+/** The conditions of a wait, of a run or of its event; empty if it waits for the user. */
+export const until = (wait) => [
+  wait.until_examples && `the workers have ${count(Number(wait.until_examples))} examples`,
+  wait.until_unix_s && `it is ${day(wait.until_unix_s)}`,
+  wait.until_workers && `${wait.until_workers} of the workers can train`,
+].filter(Boolean).join(" and ");
+
 /** What a run waits for; empty if it waits for nothing. */
-export function waitsFor({ run, boards }) {
-  if (!run.until_examples) return "";
-  const now = Object.values(boards).reduce((sum, board) => sum + (board.data?.[run.data?.name] ?? 0), 0);
+export function waitsFor(state) {
+  const { run } = state, sum = (table) => Object.values(table ?? {}).reduce((a, b) => a + b, 0);
+  if (!run.until_examples) return until(run) && `Waits until ${until(run)}.`;
+  const now = sum(run.standing?.examples_used) + sum(newExamples(state));
   const missing = now ? `${count(Math.max(0, run.until_examples - now))} ` : "", have = now ? `; they have ${count(now)}` : "";
-  return `Waits for ${missing}new examples. The run continues when the workers have ${count(run.until_examples)}${have}.`;
+  const due = run.until_unix_s ? ` Not before ${day(run.until_unix_s)}.` : "";
+  return `Waits for ${missing}new examples. The run continues when the workers have ${count(run.until_examples)}${have}.${due}`;
+}
+
+/** The model in use of a standing run; empty for other runs. */
+export function inUse({ standing }) {
+  if (!standing?.model_since_unix_s) return "";
+  const refused = standing.models_refused ? ` · ${standing.models_refused} refused so far` : "";
+  return `Model of round ${standing.model_round} in use since ${day(standing.model_since_unix_s)}${refused}`;
 }

@@ -90,7 +90,7 @@ function stateOf(worker, part, board, run) {
 /** A symbol for each state, so that states differ not only in colour. */
 export const GLYPHS = {
   idle: "·", receiving: "↓", training: "◐", done: "✓", lost: "✕", failed: "!", rejected: "⊘", quarantined: "⊘",
-  away: "?", leaving: "→", left: "○", resting: "‖", "no-data": "∅",
+  away: "?", leaving: "→", left: "○", resting: "‖", "off-hours": "☾", "no-data": "∅",
 };
 
 /** A worker's state as text. */

@@ -67,7 +67,7 @@ def test_what_cannot_be_used(folder: Path) -> None:
     refused = run("birds", "--use", "1")
     log.close()
     assert isinstance(refused.exception, RunStateError)
-    assert "neurofed stop birds" in str(refused.exception)
+    assert "--address" in str(refused.exception)
 
 
 def test_a_run_without_models() -> None:

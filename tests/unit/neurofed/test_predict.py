@@ -6,22 +6,28 @@ import json
 import shutil
 from pathlib import Path
 
+import nir
 import numpy as np
 import pytest
 from click.testing import CliRunner, Result
+from support import need
 from support_pictures import pictures
-from support_predict import stored_run
+from support_predict import film, stored_run
 
 import neurofed
+from neuro_engine.nir_io import from_nir
 from neurofed.api import trained_model
-from neurofed.api.predicting import open_classifier
+from neurofed.api.predicting import open_predictor
 from neurofed.api.run_folder import trained
 from neurofed.cli import cli
 from neurofed.cli.predict.watch import with_newest_model
 from neurofed.errors import CheckpointError, ConfigError, DataError, NeuroFedError, RunNotFoundError, UnknownChipError
+from neurofed.events.log import EventLog
 from neurofed.storage import state_file
 from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import ModelEvaluated
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
+from workloads.video_captioning.text.vocabulary import Vocabulary
 
 PICTURES = RunSpec(workload="image-classification", preset="tiny", data="camera", settings={"classes": "blue,red"})
 
@@ -71,21 +77,21 @@ def test_files_that_cannot_be_read_are_named_and_the_others_done() -> None:
     done = run("new", "--run", "birds")
     assert len(done.stdout.splitlines()) == 3
     assert done.stderr.startswith("new/broken.png: expected an image, got no image")
-    assert str(done.exception) == "1 of 4 files could not be classified"
+    assert str(done.exception) == "1 of 4 files could not be read"
 
 
 def test_files_that_arrive_later_get_the_newest_model() -> None:
     folder, file = Path("runs/birds"), Path("new/red/0-000.png")
-    classifier = open_classifier("birds", "", Path("runs"))
-    files = with_newest_model([file, file, file], classifier, folder)
-    first = classifier.classify(next(files))
+    predictor = open_predictor("birds", "", Path("runs"))
+    files = with_newest_model([file, file, file], predictor, folder)
+    first = predictor.predict(next(files))
     weights = {name: np.flip(array) for name, array in trained(folder).model.items()}
     CheckpointStore(folder / "checkpoints").save(Checkpoint(2, weights, {}))
-    second = classifier.classify(next(files))
+    second = predictor.predict(next(files))
     assert first != second
     assert [second] == neurofed.predict(file, run="birds")
     shutil.rmtree(folder)
-    assert classifier.classify(next(files)) == second
+    assert predictor.predict(next(files)) == second
 
 
 def export(run_id: str, file: str) -> None:
@@ -145,15 +151,57 @@ def test_another_file_is_no_model_file() -> None:
 @pytest.mark.parametrize(
     ("options", "error", "text"),
     [
-        ({"run": "bird"}, RunNotFoundError, "which has begun, birds, captions, got 'bird'"),
+        ({"run": "bird"}, RunNotFoundError, "which has begun, birds, got 'bird'"),
         ({"run": "begun"}, CheckpointError, "wait until the run has finished a round"),
-        ({"run": "captions"}, ConfigError, "use neurofed caption VIDEO --run captions"),
         ({"run": "birds", "chip": "no_core"}, UnknownChipError, "no_core"),
         ({}, ConfigError, "expected a run or a model file, got none"),
     ],
 )
 def test_a_mistake_is_explained(options: dict[str, str], error: type[NeuroFedError], text: str) -> None:
     stored_run(Path("runs"), "begun", PICTURES, rounds=0)
-    stored_run(Path("runs"), "captions", RunSpec(workload="video-captioning", preset="tiny"))
     with pytest.raises(error, match=text):
         neurofed.predict("new", **options)
+
+
+def test_a_model_file_captions_without_the_file_of_its_vocabulary() -> None:
+    need("av", "video")
+    Vocabulary(tuple(f"word{n}" for n in range(50))).save(Path("words.json"))
+    described = RunSpec(workload="video-captioning", preset="tiny", data="c", settings={"vocabulary": "words.json"})
+    folder = stored_run(Path("runs"), "captions", described)
+    with EventLog(folder / "events.jsonl") as log:
+        log.emit(ModelEvaluated(round=1, metrics={"detail/fusion-weight": 1.0, "loss": float("nan")}))
+    film(Path("clip.avi"), np.random.default_rng(0).integers(256, size=(6, 32, 32), dtype=np.uint8))
+    expected = CliRunner().invoke(cli, ["caption", "clip.avi", "--run", "captions"]).stdout.splitlines()[0]
+    export("captions", "model")
+    Path("words.json").unlink()
+    assert trained_model.read(Path("model")).scores == {"detail/fusion-weight": 1.0}
+    (prediction,) = neurofed.predict("clip.avi", model="model")
+    assert prediction.caption == expected != ""
+    assert prediction.energy_j > 0
+
+
+@pytest.mark.parametrize(("workload", "command"), [("super-resolution", "upscale"), ("interpolation", "interpolate")])
+def test_pictures_are_enlarged_and_nothing_is_overwritten(workload: str, command: str) -> None:
+    stored_run(Path("runs"), "large", RunSpec(workload=workload, preset="tiny"))
+    export("large", "model")
+    file = "new/red/0-000.png"
+    done = run(file, file, "--model", "model")
+    assert done.stdout.splitlines() == [f"{file}: enlarged/0-000.png", f"{file}: enlarged/0-000-2.png"]
+    settings = trained_model.read(Path("model")).settings
+    more = ["--run", "large"] if command == "upscale" else ["--passes", str(settings.passes)]
+    CliRunner().invoke(cli, [command, file, "-o", "same.png", *more])
+    assert Path("enlarged/0-000.png").read_bytes() == Path("same.png").read_bytes()
+
+
+def test_a_nir_graph_has_the_model_and_its_classes() -> None:
+    assert "NIR has no node for MaxPool2d" in str(
+        CliRunner().invoke(cli, ["export", "birds", "--model", "a.nir"]).exception
+    )
+    settings = {"model": "sew_resnet18", "width": "0.05"}
+    stored_run(Path("runs"), "deep", RunSpec(workload="image-classification", preset="tiny", settings=settings))
+    export("deep", "birds.nir")
+    graph, file = nir.read("birds.nir"), Path("new/red/0-000.png")
+    predictor = open_predictor("deep", "", Path("runs"))
+    found = from_nir(graph)(predictor.reading.read(file))[0].softmax(0).tolist()
+    scores = dict(zip(json.loads(graph.metadata["classes"]), found, strict=True))
+    assert scores == pytest.approx(dict(predictor.predict(file).scores))

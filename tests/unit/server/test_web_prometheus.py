@@ -13,7 +13,7 @@ import pytest
 from google.protobuf.message import Message
 from prometheus_client.parser import text_string_to_metric_families
 from support import need_program
-from support_own_data import MEAN, own_run
+from support_own_data import MEAN, own_run, standing_run
 from support_web import COMPLETED, new_run
 
 from neurofed.prometheus import MAX_LABELS
@@ -129,6 +129,17 @@ def test_scores_on_the_workers_own_data(tmp_path: Path) -> None:
     scores = {labels: value for (name, labels), value in found.items() if name == "worker_score"}
     assert scores == {(("metric", "accuracy"), ("worker", w)): value for w, value in (("a", 0.25), ("b", 0.75))}
     assert (found["accuracy_ratio", ()], found["run_awaited_examples", ()]) == (MEAN, 186)
+
+
+def test_the_model_in_use_of_a_standing_run(tmp_path: Path) -> None:
+    run = Run(tmp_path / "own")
+    events = [run.log.emit(event) for event in standing_run()]
+    run.log.close()
+    found = parsed(scrape(tmp_path))
+    saved_s = next(event.time_unix_s for event in events if event.HasField("checkpoint_written"))
+    names = ("model_round", "model_since_timestamp_seconds", "models_refused_total", "run_due_timestamp_seconds")
+    assert [found[name, ()] for name in names] == [1, saved_s, 1, 4e9]
+    assert found["worker_score_drift", (("metric", "accuracy"), ("worker", "b"))] == -0.25
 
 
 def test_counters_never_fall_when_rounds_are_done_again(tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import ssl
+import time
 import urllib.error
 import urllib.request
 from types import SimpleNamespace
@@ -15,15 +16,17 @@ from flwr.app import ConfigRecord, Context, RecordDict
 from support_pictures import pictures
 
 from neurofed import flower, spec
-from neurofed.errors import AddressInUseError, ConfigError
+from neurofed.cli.predict import remote
+from neurofed.errors import AddressInUseError, ConfigError, UnreachableError
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
+from worker import serving
 from worker.client_app import build_app
-from worker.serving import http as serving
+from worker.serving import ports
 from worker.serving.model import ModelAtWork
 from workloads import registry
 from workloads.parameters import state_arrays
-from workloads.prediction.classifier import Classifier
+from workloads.prediction.predictor import Predictor
 
 SETTINGS = {"data": "own", "classes": "blue,red"}
 
@@ -60,15 +63,26 @@ def board(tmp_path_factory):
     folder = tmp_path_factory.mktemp("board")
     run, node = run_of(), {"data-camera": str(pictures(folder / "data", "blue red", 8)), "state-dir": str(folder)}
     run.data = "camera"
-    model = ModelAtWork()
-    url = serving.serve(model, "0", Security())
+    model = ModelAtWork(folder)
+    url, server, address = ports.serve(model, "0", Security())
     early = [ask(url, body=b"x"), ask(url, "GET", "/health")]
     app = build_app(take=model.take)
     first = train(app, run, 1, node)
     early.append(ask(url, "GET", "/health"))
     second = train(app, run, 2, node)
     (picture,) = (folder / "data" / "red").glob("0-000.png")
-    return SimpleNamespace(url=url, early=early, run=run, node=node, bits=[first, second], picture=picture, model=model)
+    yield SimpleNamespace(
+        url=url,
+        address=address,
+        folder=folder,
+        early=early,
+        run=run,
+        node=node,
+        bits=[first, second],
+        picture=picture,
+        model=model,
+    )
+    server.stop(None)
 
 
 def test_before_there_is_a_trained_model_the_worker_says_so(board):
@@ -79,10 +93,10 @@ def test_before_there_is_a_trained_model_the_worker_says_so(board):
 def test_the_answer_is_that_of_neurofed_predict_with_the_run_and_the_round(board):
     status, answer = ask(board.url, path="/predict?top=2", body=board.picture.read_bytes())
     task = registry.load(board.run.workload).prepare(registry.settings_of(board.run), 0)
-    same = Classifier(task, task.file_input(), state_arrays(task.build_model()), board.model.in_use.classifier.chip)
+    same = Predictor(task, task.file_input(), state_arrays(task.build_model()), board.model.in_use.predictor.chip)
     assert (status, answer) == (
         200,
-        {**same.classify(board.picture).view(same.chip.name, 2), "model": {"run": "garden", "round": 1}},
+        {**same.predict(board.picture).view(same.chip.name, 2), "model": {"run": "garden", "round": 1}},
     )
     assert len(answer["classes"]) == 2
     assert ask(board.url, "GET", "/health") == (200, {"model": {"run": "garden", "round": 1}})
@@ -125,9 +139,10 @@ def test_more_files_at_once_than_allowed_are_refused(board, monkeypatch):
         assert b"100 Continue" in connection.sock.recv(100)
         connection.send(b"x")
         slow.append(connection)
-    status = 0
-    while status != 503:  # the threads of the slow requests take their places one after the other
-        status, answer = ask(board.url, body=b"x")
+    while board.model.places._value:  # asking earlier could take the place of a slow request
+        time.sleep(0.01)
+    status, answer = ask(board.url, body=b"x")
+    assert status == 503
     assert "try again soon" in answer["error"]
     for connection in slow:
         connection.send(b"y")
@@ -135,25 +150,52 @@ def test_more_files_at_once_than_allowed_are_refused(board, monkeypatch):
     assert ask(board.url, body=board.picture.read_bytes())[0] == 200
 
 
-def test_a_model_that_classifies_nothing_is_trained_all_the_same(tmp_path):
+def test_a_model_that_reads_no_files_is_trained_all_the_same(tmp_path, monkeypatch):
+    monkeypatch.setattr("workloads.prediction.model_file.ClassifiesFiles", type("OfNoTask", (), {}))
     model = ModelAtWork()
-    run = run_of("super-resolution", {})
-    assert train(build_app(take=model.take), run, 2, {"state-dir": str(tmp_path)})
+    assert train(build_app(take=model.take), run_of(settings={}), 2, {"state-dir": str(tmp_path)})
     assert model.in_use is None
-    assert "expected a model that classifies files, got one of 'super-resolution'" in model.missing
+    assert "expected a model that reads files, got one of 'image-classification'" in model.missing
+
+
+def test_grpc_has_the_same_answer_and_reasons(board, tmp_path):
+    expected, used = board.model.predict(board.picture)
+    assert remote.ask(board.address, Security(), board.picture, 2) == (expected, used.predictor.chip.name)
+    for name, size, reason in (("a.avi", 1, "ending: expected"), ("a.png", serving.MAX_BYTES + 9, "at most 32 MiB")):
+        (tmp_path / name).write_bytes(bytes(size))
+        assert reason in remote.ask(board.address, Security(), tmp_path / name, 1)[0].error
+
+
+def test_grpc_with_a_server_certificate_answers_only_its_authority(board, tmp_path, monkeypatch):
+    for name in ("ours", "other"):
+        Pki.create(tmp_path / name, ["127.0.0.1"], [])
+    monkeypatch.setattr(ports, "is_loopback", lambda _host: False)
+    opened = ports.serve(board.model, "0", Security(tmp_path / "ours" / "server"))
+    assert remote.ask(opened.address, Security(tmp_path / "ours" / "viewer"), board.picture, 1)[0].label
+    stranger = Security(tmp_path / "other" / "viewer", ca=tmp_path / "ours" / "viewer" / "ca.crt")
+    with pytest.raises(UnreachableError):
+        remote.ask(opened.address, stranger, board.picture, 1)
+    opened.server.stop(None)
+
+
+def test_a_restarted_worker_answers_without_the_aggregator(board, tmp_path):
+    prediction, used = ModelAtWork(board.folder).predict(board.picture)
+    assert (prediction, used.run, used.round_number) == (board.model.predict(board.picture)[0], "garden", 1)
+    (tmp_path / "model.safetensors").write_bytes(b"damaged")
+    assert ModelAtWork(tmp_path).in_use is None
 
 
 def test_other_machines_need_tls(board):
     with pytest.raises(ConfigError, match="expected TLS for 192"):
-        serving.serve(ModelAtWork(), "192.0.2.1:0", Security())
+        ports.serve(ModelAtWork(), "192.0.2.1:0", Security())
     with pytest.raises(AddressInUseError, match="--serve"):
-        serving.serve(ModelAtWork(), urlsplit(board.url).netloc, Security())
+        ports.serve(ModelAtWork(), urlsplit(board.url).netloc, Security())
 
 
 def test_with_tls_only_owners_of_a_certificate_get_an_answer(tmp_path, monkeypatch):
     Pki.create(tmp_path, ["127.0.0.1"], ["board-1", "camera"])
-    monkeypatch.setattr(serving, "is_loopback", lambda _host: False)
-    url = serving.serve(ModelAtWork(), "0", Security(tmp_path / "worker-board-1"))
+    monkeypatch.setattr(ports, "is_loopback", lambda _host: False)
+    url = ports.serve(ModelAtWork(), "0", Security(tmp_path / "worker-board-1")).url
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # a worker has no server certificate
     with pytest.raises(OSError):

@@ -24,7 +24,7 @@ from workloads.own_data import OwnData, listed
 from workloads.parameters import state_arrays
 from workloads.prediction import ClassifiesFiles
 from workloads.prediction.chip_cost import prediction_cost
-from workloads.prediction.classifier import Classifier
+from workloads.prediction.predictor import Predictor
 
 REAL_CLIPS = Path(os.environ.get("NEUROFED_DATA", "absent")) / "video" / "ucf101_clips"
 CHIP = Chip.load("core20_28nm")
@@ -120,8 +120,8 @@ def test_predictions_are_those_of_the_evaluation(tmp_path):
     own = brought(task, pictures(tmp_path, "blue green red", 30), image_classification)
     model = task.build_model()
     task.calibrate(model)
-    classifier = Classifier(task, task.file_input(), state_arrays(model), CHIP)
-    predictions = [classifier.classify(tmp_path / example.path) for example in own.test]
+    predictor = Predictor(task, task.file_input(), state_arrays(model), CHIP)
+    predictions = [predictor.predict(tmp_path / example.path) for example in own.test]
     right = [prediction.label == example.label for prediction, example in zip(predictions, own.test, strict=True)]
     assert np.mean(right) == task.evaluate(model)["accuracy"]
     assert all(sum(confidence for _, confidence in p.scores) == pytest.approx(1) for p in predictions)
@@ -132,7 +132,7 @@ def test_predictions_are_those_of_the_evaluation(tmp_path):
 def test_weights_of_another_network_are_refused():
     one, other = prepare(image_classification), prepare(image_classification, channels="3")
     with pytest.raises(CheckpointError, match="got others"):
-        Classifier(one, one.file_input(), state_arrays(other.build_model()), CHIP)
+        Predictor(one, one.file_input(), state_arrays(other.build_model()), CHIP)
 
 
 @pytest.mark.parametrize("workload", [image_classification, tclsta, video_classification])
@@ -156,7 +156,7 @@ def test_a_prediction_stores_no_membranes_and_runs_once():
 
 def test_files_that_cannot_be_read_have_a_reason(tmp_path):
     task = prepare(image_classification)
-    classifier = Classifier(task, task.file_input(), state_arrays(task.build_model()), CHIP)
+    predictor = Predictor(task, task.file_input(), state_arrays(task.build_model()), CHIP)
     (tmp_path / "clip.MP4").write_bytes(b"film")
     (tmp_path / "broken.png").write_bytes(b"no picture")
     (tmp_path / "empty").mkdir()
@@ -166,13 +166,13 @@ def test_files_that_cannot_be_read_have_a_reason(tmp_path):
         "empty": "expected images that end with .bmp",
         "absent.png": "No such file or directory",
     }.items():
-        prediction = classifier.classify(tmp_path / name)
+        prediction = predictor.predict(tmp_path / name)
         assert prediction.error.startswith(reason)
         assert (prediction.label, prediction.confidence) == ("", 0.0)
 
 
 def test_an_unknown_ending_is_no_reason_to_refuse_a_picture(tmp_path: Path) -> None:
     task = prepare(image_classification)
-    classifier = Classifier(task, task.file_input(), state_arrays(task.build_model()), CHIP)
+    predictor = Predictor(task, task.file_input(), state_arrays(task.build_model()), CHIP)
     (pictures(tmp_path, "red", 1) / "red" / "0-000.png").rename(tmp_path / "IMG 0001")
-    assert classifier.classify(tmp_path / "IMG 0001").label
+    assert predictor.predict(tmp_path / "IMG 0001").label

@@ -1,8 +1,9 @@
-"""A trained classifier that reads files."""
+"""A trained model that reads files."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -11,16 +12,16 @@ import torch
 
 from neuro_engine.chip import Chip
 from neuro_engine.trace import Trace
-from neurofed.errors import CheckpointError, DataError
+from neurofed.errors import CheckpointError, ConfigError, DataError
 from workloads.base import FederatedTask
 from workloads.own_data import KINDS, reason_of
 from workloads.parameters import load_state
-from workloads.prediction import FileInput, Prediction
+from workloads.prediction import FileAnswer, FileInput, Prediction
 from workloads.prediction.chip_cost import prediction_cost
 
 
-class Classifier:
-    """Classifies files one by one.
+class Predictor:
+    """Applies a model to files, one by one.
 
     Args:
         task: builds the network.
@@ -33,7 +34,7 @@ class Classifier:
     """
 
     def __init__(
-        self, task: FederatedTask, reading: FileInput, weights: Mapping[str, npt.NDArray[Any]], chip: Chip
+        self, task: FederatedTask, reading: FileInput | FileAnswer, weights: Mapping[str, npt.NDArray[Any]], chip: Chip
     ) -> None:
         self.reading, self.chip = reading, chip
         self._model = task.build_model()
@@ -54,21 +55,26 @@ class Classifier:
                 f"its data, have changed since the training: {error}"
             ) from None
 
-    def classify(self, file: Path) -> Prediction:
-        """Classify a file. If it cannot be read, the prediction has the reason."""
-        try:
-            self._require_kind(file)
-            inputs = self.reading.read(file)
-        except (DataError, OSError) as error:
-            return Prediction(file, (), reason_of(file, error))
+    def predict(self, file: Path) -> Prediction:
+        """Apply the model to a file. If it cannot be read, the prediction has the reason."""
         trace = Trace()
         trace.steps = trace.samples = 1
-        with torch.no_grad(), self._model.recording(trace):
-            outputs = self._model(inputs)
+        try:
+            self._require_kind(file)
+            with torch.no_grad(), self._model.recording(trace):
+                prediction = self._answer(file)
+        except (ConfigError, DataError, OSError) as error:
+            return Prediction(file, (), reason_of(file, error))
         bill = prediction_cost(trace, self.chip)
-        confidences = outputs[0].softmax(0).tolist()
+        return replace(prediction, chip_s=bill.seconds(self.chip), energy_j=bill.energy_j)
+
+    def _answer(self, file: Path) -> Prediction:
+        if isinstance(self.reading, FileAnswer):
+            made = self.reading.answer(self._model, file)
+            return Prediction(file, (), caption=made) if isinstance(made, str) else Prediction(file, (), png=made)
+        confidences = self._model(self.reading.read(file))[0].softmax(0).tolist()
         scores = sorted(zip(self.reading.classes, confidences, strict=True), key=lambda score: -score[1])
-        return Prediction(file, tuple(scores), "", bill.seconds(self.chip), bill.energy_j)
+        return Prediction(file, tuple(scores))
 
     def _require_kind(self, file: Path) -> None:
         """Refuse folders and files of other kinds. An unknown ending is no reason, because people rename files."""
@@ -78,4 +84,5 @@ class Classifier:
             raise DataError(f"expected {kinds} that end with {', '.join(sorted(endings))}, found none")
         file.stat()  # a missing file has a clear error
         if ending not in endings and any(ending in its for its in KINDS.values()):
-            raise DataError(f"this model classifies {kinds}, got a file that ends with {ending}")
+            verb = "reads" if isinstance(self.reading, FileAnswer) else "classifies"
+            raise DataError(f"this model {verb} {kinds}, got a file that ends with {ending}")

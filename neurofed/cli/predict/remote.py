@@ -1,0 +1,48 @@
+"""Asks a worker for a prediction over gRPC. This needs no torch."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import grpc
+
+from neurofed.errors import UnreachableError
+from neurofed.events.summary import one_line
+from neurofed.link import channels
+from neurofed.link.addresses import split_address
+from neurofed.security.options import Security
+from neurofed.v1.predict_pb2 import PredictRequest
+from neurofed.v1.predict_pb2_grpc import PredictServiceStub
+from worker.serving import GRPC_OPTIONS, MAX_BYTES
+from workloads.own_data import reason_of
+from workloads.prediction import Prediction
+
+_TIMEOUT_S = 600.0
+_OF_THE_FILE = (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.RESOURCE_EXHAUSTED)
+
+
+def ask(address: str, security: Security, file: Path, top: int) -> tuple[Prediction, str]:
+    """The prediction of a file, and the name of the worker's chip.
+
+    Raises:
+        UnreachableError: if the worker does not answer, or has no model.
+    """
+    try:
+        with file.open("rb") as opened:
+            content = opened.read(MAX_BYTES + 1)  # enough for the worker to refuse it
+    except OSError as error:
+        return Prediction(file, (), reason_of(file, error)), ""
+    request = PredictRequest(content=content, ending=one_line(file.suffix), top=min(top, 2**31))
+    try:
+        with channels.channel(address, security.credentials(split_address(address)[0]), GRPC_OPTIONS) as channel:
+            answer = PredictServiceStub(channel).Predict(request, timeout=_TIMEOUT_S)
+    except grpc.RpcError as error:
+        reason = one_line(error.details() or "no reason")
+        if error.code() in _OF_THE_FILE:
+            return Prediction(file, (), reason), ""
+        raise UnreachableError(
+            f"expected an answer from {address}, the port after a worker's --serve, got none: {reason}"
+        ) from None
+    scores = tuple((one_line(entry.name), entry.confidence) for entry in answer.classes)
+    prediction = Prediction(file, scores, "", answer.time_s, answer.energy_j, one_line(answer.caption), answer.png)
+    return prediction, one_line(answer.chip)

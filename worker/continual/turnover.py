@@ -1,0 +1,45 @@
+"""Counts the examples that a folder once had. A camera that deletes a file for each new one has new examples too."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+from collections.abc import Iterable
+from pathlib import Path
+
+import numpy as np
+import xxhash
+
+from neurofed.errors import DataError, StorageError
+from neurofed.storage import state_file
+
+_LOG = logging.getLogger(__name__)
+
+
+class Turnover:
+    """Remembers digests of a folder's file names.
+
+    Args:
+        path: the file that keeps them over a restart; None for no file.
+    """
+
+    def __init__(self, path: Path | None) -> None:
+        self._path, self._known, self._deleted = path, np.empty(0, np.int64), 0
+        if path and path.exists():
+            with contextlib.suppress(DataError, KeyError, TypeError):  # the count then starts again
+                arrays, facts = state_file.read(path)
+                self._known, self._deleted = np.array(arrays["names"]), int(facts["deleted"])
+
+    def deleted(self, names: Iterable[str]) -> int:
+        """The number of all files that have disappeared, given those that are there now."""
+        now = np.sort(np.fromiter((xxhash.xxh3_64_intdigest(os.fsencode(name)) >> 1 for name in names), np.int64))
+        if not np.array_equal(now, self._known):
+            self._deleted += len(np.setdiff1d(self._known, now))
+            self._known = now
+            try:
+                if self._path:
+                    state_file.write(self._path, {"names": now}, {"deleted": self._deleted})
+            except StorageError as error:
+                _LOG.warning("the number of deleted examples is not saved: %s", error)
+        return self._deleted

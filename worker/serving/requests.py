@@ -1,0 +1,72 @@
+"""What both ports do with a request: check it, store its file, and ask the model."""
+
+from __future__ import annotations
+
+import logging
+import tempfile
+from collections.abc import Callable
+from http import HTTPStatus
+from pathlib import Path
+from typing import IO
+
+from worker.memory import is_shortage
+from worker.serving import MAX_BYTES, MAX_REQUESTS
+from worker.serving.model import InUse, ModelAtWork
+from workloads.prediction import Prediction
+
+_LOG = logging.getLogger(__name__)
+TOO_LARGE = f"expected a file of at most {MAX_BYTES >> 20} MiB, got a larger one"
+
+
+class Refused(Exception):  # noqa: N818 (not an error of this process)
+    """A request gets no prediction."""
+
+    def __init__(self, status: HTTPStatus, reason: str) -> None:
+        super().__init__(reason)
+        self.status = status
+
+
+def checked_ending(model: ModelAtWork, ending: str) -> str:
+    """The ending for a request's file.
+
+    Raises:
+        Refused: if there is no model, or it does not read such files.
+    """
+    if model.in_use is None:
+        raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, model.missing)
+    endings = model.in_use.predictor.reading.endings
+    ending = ending.lower() or (".mp4" if ".mp4" in endings else "")
+    if ending and ending not in endings:
+        raise Refused(HTTPStatus.BAD_REQUEST, f"ending: expected one of {', '.join(sorted(endings))}")
+    return ending
+
+
+def answered(model: ModelAtWork, ending: str, fill: Callable[[IO[bytes]], object]) -> tuple[Prediction, InUse]:
+    """The prediction of the file that `fill` writes, and the model that made it.
+
+    Raises:
+        Refused: if the worker is busy, or cannot read the file.
+    """
+    if not model.places.acquire(blocking=False):
+        raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, f"busy with {MAX_REQUESTS} files: try again soon")
+    try:
+        with tempfile.NamedTemporaryFile(prefix="neurofed-", suffix=ending) as file:
+            fill(file)
+            file.flush()
+            prediction, used = _predicted(model, Path(file.name))
+    finally:
+        model.places.release()
+    if prediction.error:
+        raise Refused(HTTPStatus.UNPROCESSABLE_ENTITY, prediction.error)
+    return prediction, used
+
+
+def _predicted(model: ModelAtWork, file: Path) -> tuple[Prediction, InUse]:
+    try:
+        return model.predict(file)
+    except Exception as error:
+        if is_shortage(error):
+            reason = "expected a file that fits into memory beside the training, got a larger one"
+            raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
+        _LOG.exception("a prediction failed")
+        raise Refused(HTTPStatus.INTERNAL_SERVER_ERROR, "the prediction failed: see the worker's log") from None

@@ -1,0 +1,172 @@
+"""Trained models, and their files, which work without the run and without its training data."""
+
+from __future__ import annotations
+
+import dataclasses
+import tempfile
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import numpy as np
+
+from neuro_engine.chip import Chip, ChipError
+from neurofed import __version__, spec
+from neurofed.errors import ConfigError, DataError, UnknownChipError
+from neurofed.storage import state_file
+from neurofed.transport.tensors import Array
+from workloads import registry
+from workloads.base import FederatedTask
+from workloads.prediction import AnswersFiles, ClassifiesFiles, FileAnswer, FileInput
+from workloads.prediction.predictor import Predictor
+
+FORMAT: Final = 1
+"""Version of model files. A reader refuses later ones."""
+_KEY: Final = "neurofed_model"
+_FILE: Final = "file/"
+"""Prefix of the tensors that hold `TrainedModel.files`."""
+
+
+@dataclass(frozen=True, slots=True)
+class TrainedModel:
+    """A trained model, with everything that is needed to use it.
+
+    Attributes:
+        workload: the workload that builds the network and reads the files.
+        settings: its settings.
+        preset: the preset that has settings of this type.
+        seed: seed of the run.
+        chip: the chip that the run emulated.
+        weights: the model.
+        run: name of the run.
+        round_number: the round after which the model was saved.
+        endings: endings of the files that the model can classify. Empty means all that the workload reads.
+        classes: names of the classes, for other programs that read the file.
+        scores: the model's scores on held-out data, if they are known.
+        files: as in `FileAnswer`.
+    """
+
+    workload: str
+    settings: Any
+    preset: str
+    seed: int
+    chip: str
+    weights: Mapping[str, Array]
+    run: str
+    round_number: int
+    endings: tuple[str, ...] = ()
+    classes: tuple[str, ...] = ()
+    scores: Mapping[str, float] = dataclasses.field(default_factory=dict)
+    files: Mapping[str, bytes] = dataclasses.field(default_factory=dict)
+
+    def predictor(self, chip: str = "") -> Predictor:
+        """Build the network.
+
+        Args:
+            chip: the chip whose time and energy are modelled. By default it is that of the run, if it is known here.
+
+        Raises:
+            ConfigError: if the model reads no files.
+            CheckpointError: if the workload builds another network than it did for the run.
+        """
+        try:
+            emulated = Chip.load(chip or self.chip or spec.DEFAULT_CHIP)
+        except ChipError as error:
+            if chip:
+                raise UnknownChipError(str(error)) from None
+            emulated = Chip.load(spec.DEFAULT_CHIP)  # the run had a file that is not on this machine
+        with tempfile.TemporaryDirectory(prefix="neurofed-") as folder:
+            paths = {name: str(Path(folder, str(number))) for number, name in enumerate(self.files)}
+            for name, path in paths.items():
+                Path(path).write_bytes(self.files[name])
+            settings = dataclasses.replace(self.settings, **paths) if paths else self.settings
+            task = registry.load(self.workload).prepare(settings, self.seed)
+            return Predictor(task, self.reading(task), self.weights, emulated)
+
+    def reading(self, task: FederatedTask) -> FileInput | FileAnswer:
+        """How the model of this task reads files.
+
+        Raises:
+            ConfigError: if it reads none.
+        """
+        if not isinstance(task, ClassifiesFiles | AnswersFiles):
+            raise ConfigError(
+                f"expected a model that reads files, got one of {self.workload!r}: "
+                "give its task the method `file_input` or `file_answer`"
+            )
+        reading = task.file_input() if isinstance(task, ClassifiesFiles) else task.file_answer(self.scores)
+        return dataclasses.replace(reading, endings=self.endings or reading.endings)
+
+    def alone(self, reading: FileInput | FileAnswer) -> TrainedModel:
+        """The same model with settings that need no training data."""
+        return dataclasses.replace(
+            self,
+            settings=self.settings if reading.settings is None else reading.settings,
+            endings=tuple(sorted(reading.endings)),
+            classes=reading.classes if isinstance(reading, FileInput) else (),
+            files=reading.files if isinstance(reading, FileAnswer) else {},
+        )
+
+
+def write(model: TrainedModel, path: Path) -> None:
+    """Write the result of `TrainedModel.alone` as a model file.
+
+    Raises:
+        StorageError: if the file cannot be written.
+    """
+    settings = model.settings
+    facts = {
+        _KEY: FORMAT,
+        "neurofed": __version__,
+        "workload": model.workload,
+        "preset": model.preset,
+        "settings": {field.name: _text(getattr(settings, field.name)) for field in dataclasses.fields(settings)},
+        "seed": model.seed,
+        "classes": list(model.classes),
+        "endings": list(model.endings),
+        "scores": dict(model.scores),
+        "chip": model.chip,
+        "run": model.run,
+        "round": model.round_number,
+    }
+    files = {_FILE + name: np.frombuffer(content, np.uint8) for name, content in model.files.items()}
+    state_file.write(path, {**model.weights, **files}, facts)
+
+
+def _text(value: object) -> str:
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def read(path: Path) -> TrainedModel:
+    """Read a model file.
+
+    Raises:
+        DataError: if it is damaged, no model file, or of a later version.
+        ConfigError: if its workload is not installed, or refuses its settings.
+    """
+    arrays, facts = state_file.read(path)
+    weights = {name: array for name, array in arrays.items() if not name.startswith(_FILE)}
+    version = facts.get(_KEY) if isinstance(facts, dict) else None
+    if not isinstance(version, int):
+        raise DataError(f"{path}: expected a file of `neurofed export RUN --model`, got another state file")
+    if version > FORMAT:
+        raise DataError(f"{path}: expected a model file of version {FORMAT}, got {version}: install a newer NeuroFed")
+    try:
+        settings = registry.load(facts["workload"]).settings(facts["preset"], facts["settings"])
+        return TrainedModel(
+            facts["workload"],
+            settings,
+            facts["preset"],
+            int(facts["seed"]),
+            facts["chip"],
+            weights,
+            facts["run"],
+            int(facts["round"]),
+            tuple(facts["endings"]),
+            tuple(facts["classes"]),
+            {name: float(score) for name, score in facts.get("scores", {}).items()},
+            {name: arrays[_FILE + name].tobytes() for name in facts["settings"] if _FILE + name in arrays},
+        )
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
+        raise DataError(f"{path}: expected a whole model file, got an error: {error!r}") from None
