@@ -25,7 +25,7 @@ x-server-image: &server-image
     context: ..
     dockerfile: deploy/docker/Dockerfile
     target: server
-    args: {TORCH_BACKEND: "${NEUROFED_TORCH_BACKEND:-cpu}"}
+    args: {TORCH_BACKEND: "${NEUROFED_TORCH_BACKEND:-cpu}", EXTRAS: "${NEUROFED_EXTRAS:-}"}
 
 services:
   # Makes the certificates that are missing, hands each to whom it is for, and ends
@@ -81,6 +81,8 @@ services:
     environment:
       NEUROFED_WORKER_JOIN_THREADS: "${NEUROFED_WORKER_THREADS:-1}"
       NEUROFED_LOG_FORMAT: ${NEUROFED_LOG_FORMAT:-text}
+      NEUROFED_WORKER_JOIN_SERVE: ${NEUROFED_WORKER_SERVE:-}
+      NEUROFED_WORKER_JOIN_HOURS: ${NEUROFED_WORKER_HOURS:-}
       NEUROFED_METRICS: 0.0.0.0:9051
       NEUROFED_CROSSOVER: "${NEUROFED_CROSSOVER:-0.5}"
     volumes:
@@ -100,6 +102,7 @@ services:
       NEUROFED_WORKERS_ADDRESS: aggregator:9050
       NEUROFED_RUNS_ADDRESS: aggregator:9050
       NEUROFED_MONITOR_ADDRESS: aggregator:9050
+      NEUROFED_MODELS_ADDRESS: aggregator:9050
       NEUROFED_STOP_ADDRESS: aggregator:9050
       NEUROFED_PAUSE_ADDRESS: aggregator:9050
       NEUROFED_RESUME_ADDRESS: aggregator:9050

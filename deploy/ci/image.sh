@@ -18,7 +18,7 @@ cp -r pyproject.toml constraints.txt hatch_build.py README.md LICENSE .dockerign
 find "$CONTEXT" -name __pycache__ -prune -exec rm -rf {} +
 
 # Dependencies again only when they change: their layer is most of the image
-"$PYTHON" deploy/docker/requirements.py pyproject.toml >"$DIR/requirements.txt"
+"$PYTHON" deploy/docker/requirements.py pyproject.toml "${NEUROFED_EXTRAS:-}" >"$DIR/requirements.txt"
 key=$(cat "$DIR/requirements.txt" constraints.txt | sha256sum | cut -c1-16)
 if [ ! -d "$DIR/wheels/$key" ]; then
   rm -rf "$DIR/wheels"/*
@@ -37,7 +37,7 @@ docker() { # Debian's client fits Debian's engine
 
 revision=$(git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 for target in server worker; do
-  docker build --quiet --build-arg VERSION="$version" --build-arg REVISION="$revision" \
+  docker build --quiet --build-arg VERSION="$version" --build-arg REVISION="$revision" --build-arg EXTRAS="${NEUROFED_EXTRAS:-}" \
     -f "$CONTEXT/deploy/docker/Dockerfile" --target $target -t "neurofed-$target" "$CONTEXT" >"$DIR/build-$target.log" 2>&1 ||
     { tail -40 "$DIR/build-$target.log" >&2 && exit 1; }
   PYTHON=$PYTHON deploy/docker/sbom.sh "neurofed-$target" "$DIR/neurofed-$target.cdx.json"

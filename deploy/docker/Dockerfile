@@ -7,7 +7,8 @@ ARG BASE=python:3.11-slim
 FROM ${BASE} AS requirements
 WORKDIR /build
 COPY pyproject.toml deploy/docker/requirements.py ./
-RUN python requirements.py pyproject.toml > /requirements.txt
+ARG EXTRAS=""
+RUN python requirements.py pyproject.toml "$EXTRAS" > /requirements.txt
 
 FROM ${BASE} AS dependencies
 ARG TORCH_BACKEND=cpu
