@@ -301,6 +301,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         ),
         Table("Energy over that of an ordinary network's", "modelled", ("variant",), {"energy_ratio": "student"}),
     ),
+    "continual": tuple(
+        Table(title, source, ("change", "method"), {key: ""}, across="seed")
+        for title, source, key in (
+            ("Accuracy in the new world", "measured", "accuracy_new"),
+            ("Accuracy in the old world", "measured", "accuracy_old"),
+            ("Energy of a round, mJ", "modelled", "round_energy_mj_modelled"),
+        )
+    ),
 }
 """Tables by name of the benchmark. The report shows only the targets of the other benchmarks."""
 

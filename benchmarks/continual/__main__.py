@@ -1,0 +1,32 @@
+"""Continual learning: recovery after a change, predictions during training, and a standing run with restarts.
+
+With --quick, the runs are short, and their numbers mean nothing.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+
+from benchmarks.common import finish, parser
+from benchmarks.continual import change, delay, standing
+
+_PARTS = {"delay": delay.measure, "standing": standing.measure, "change": change.measure}
+
+
+def main() -> None:
+    """Run the benchmark."""
+    arguments = parser(__doc__)
+    arguments.add_argument("--only", choices=_PARTS, help="measure only this part")
+    options = arguments.parse_args()
+    seeds, rows, musts = (0,) if options.quick else (0, 1, 2), [], []
+    for name in [options.only] if options.only else _PARTS:
+        with tempfile.TemporaryDirectory() as folder:
+            found, targets = _PARTS[name](Path(folder), seeds, options.quick)
+        rows += [{"part": name, **row} for row in found]
+        musts += targets
+    finish("continual", options, seeds, rows, musts)
+
+
+if __name__ == "__main__":
+    main()
