@@ -5,10 +5,11 @@ With --quick, the runs are short, and their numbers mean nothing.
 
 from __future__ import annotations
 
+import sys
 import tempfile
 from pathlib import Path
 
-from benchmarks.common import finish, parser
+from benchmarks.common import finish, parser, short
 from benchmarks.continual import change, delay, standing
 
 _PARTS = {"delay": delay.measure, "standing": standing.measure, "change": change.measure}
@@ -25,6 +26,7 @@ def main() -> None:
             found, targets = _PARTS[name](Path(folder), seeds, options.quick)
         rows += [{"part": name, **row} for row in found]
         musts += targets
+        print(f"{name}: {[short(target['value']) for target in targets]}", file=sys.stderr)
     finish("continual", options, seeds, rows, musts)
 
 
