@@ -32,10 +32,12 @@ class NormScreen:
 
     Attributes:
         typical: the largest median distance of a round's updates so far. 0 before the first round.
+        inherited: `typical` of the run that trained the first model. Updates of a trained model are small until the
+            data change, so they alone would set a limit that honest workers exceed.
     """
 
     def __init__(self) -> None:
-        self.typical = 0.0
+        self.typical = self.inherited = 0.0
 
     def distance(self, model: Model, update: Model) -> float:
         """Compute the distance of an update from the global model, and check it.
@@ -57,7 +59,7 @@ class NormScreen:
     def learn(self, distances: Sequence[float]) -> None:
         """Record the distances of a round's aggregated updates."""
         if distances:
-            self.typical = max(self.typical, statistics.median(distances))
+            self.typical = max(self.typical, self.inherited, statistics.median(distances))
 
 
 def _norm(model: Model, other: Model) -> float:

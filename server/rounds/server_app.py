@@ -167,7 +167,7 @@ def _pretrained(
     """The first model with the weights of another run. It is stored, so that a restart does not need that run."""
     source = weights_of(services.checkpoints.folder.parents[1], run.initial)
     model, new_layer = started_from(own, source.model)
-    strategy.start_from({name: array for name, array in model.items() if name not in personal})
+    strategy.start_from({name: array for name, array in model.items() if name not in personal}, source.state)
     services.checkpoints.save(Checkpoint(0, model, strategy.state, strategy.kept))
     text = f"starts with the weights of {run.initial} after round {source.model_round}"
     services.emit(monitor_pb2.RunNoted(text=f"{text}; {new_layer} is new, as its shape differs" if new_layer else text))

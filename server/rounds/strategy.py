@@ -113,6 +113,7 @@ class RuleStrategy(Strategy):
         return {
             **self._orders.state,
             "typical": self._collector.screen.typical,
+            **({"inherited": least} if (least := self._collector.screen.inherited) else {}),
             "quarantined": self._quarantine.reasons,
             "remembered-of": self._remembered_of,
             **({"wire": wire} if (wire := self._wire.state) else {}),
@@ -134,11 +135,13 @@ class RuleStrategy(Strategy):
         if self._gate and TESTED in state:
             self._gate.restore(state[TESTED])
         self._collector.screen.typical = float(state.get("typical", 0.0))
+        self._collector.screen.inherited = float(state.get("inherited", 0.0))
         self._quarantine.restore(state.get("quarantined", {}))
 
-    def start_from(self, model: Model) -> None:
-        """Begin with the weights of another run. Call this before `start`."""
+    def start_from(self, model: Model, state: Mapping[str, Any]) -> None:
+        """Begin with the weights of another run, whose `state` this is. Call this before `start`."""
         self._wire.start_from(model)
+        self._collector.screen.inherited = float(state.get("typical", 0.0))
 
     # -- Flower's interface
 

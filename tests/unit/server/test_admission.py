@@ -41,6 +41,13 @@ def test_later_the_typical_distance_decides_and_it_never_shrinks():
         screen.distance(MODEL, _moved(2.1))
 
 
+def test_small_updates_of_a_trained_model_do_not_lower_the_limit_of_its_run():
+    screen = NormScreen()
+    screen.inherited = 0.2
+    screen.learn([0.001])
+    assert screen.distance(MODEL, _moved(1.9)) == pytest.approx(1.9)
+
+
 @pytest.mark.parametrize("value", [np.nan, np.inf, -np.inf])
 def test_what_is_not_finite_is_refused(value):
     weights = MODEL["w"].copy()
