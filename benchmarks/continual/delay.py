@@ -63,9 +63,16 @@ def _rows(fleet: Fleet, client: AggregatorClient, ways: Ways, seed: int, quick: 
             ways[way]()
             times[way, state].append(1e3 * (time.perf_counter() - began_s))
     client.stop(name)
+    rounds = fleet.count(name, "checkpoint_written")
     for way in ways:
         found = {f"{s}_p{p}_ms": float(np.percentile(times[way, s], p)) for s in ("idle", "training") for p in (50, 95)}
-        yield {"way": way, "seed": seed, **found, "ratio": found["training_p95_ms"] / found["idle_p95_ms"]}
+        yield {
+            "way": way,
+            "seed": seed,
+            "rounds_trained": rounds,
+            **found,
+            "ratio": found["training_p95_ms"] / found["idle_p95_ms"],
+        }
 
 
 def measure(folder: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:

@@ -221,7 +221,7 @@ class Fleet:
         return [entry for entry in journal.entries() if kind in ("", entry.kind)]
 
     def _has_more(self, run_id: str, seen: int) -> bool:
-        return len(self.events(run_id)) > seen
+        return len(self.events(run_id)) > seen or self.is_finished(run_id)  # `seen` may include the last event
 
     def count(self, run_id: str, kind: str) -> int:
         """Number of events of one kind in a run."""
