@@ -62,7 +62,7 @@ def federation(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterat
     with pytest.MonkeyPatch.context() as patched:
         support_paced.install(folder)
         tests = Path(support_paced.__file__).parent
-        patched.setenv("PYTHONPATH", os.pathsep.join(map(str, (folder, tests))))
+        patched.setenv("PYTHONPATH", os.pathsep.join(map(str, (folder, tests, tests.parent))))
         with LocalFleet("127.0.0.1:0", folder / "runs", folder / "logs", chips, http="0") as fleet:
             yield fleet
 

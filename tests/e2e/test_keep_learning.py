@@ -1,0 +1,151 @@
+"""The commands of docs/how-to/keep-learning.md, and what else a standing run does with real processes."""
+
+from __future__ import annotations
+
+import datetime as dt
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support import need
+from support_docker import ROOT, Compose, need_engine
+from support_pictures import pictures
+
+from benchmarks.fleet.processes import free_port
+from neurofed.storage import state_file
+
+pytestmark = [pytest.mark.e2e]
+RUN = ("--workload", "image-classification", "--preset", "tiny", "--data", "camera", "--run-id", "r", "--rounds", "9")
+
+
+def _commands(section: str) -> str:
+    text = (ROOT / "docs/how-to/keep-learning.md").read_text().partition(f"## {section}\n")[2].partition("\n## ")[0]
+    return "".join(re.findall(r"```sh\n(.*?)```", text, re.DOTALL))
+
+
+def _walk(commands: str, folder: Path, **variables: str) -> None:
+    for name in ("examples", "deploy"):
+        (folder / name).symlink_to(ROOT / name)
+    env = {**os.environ, **variables, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    with (folder / "output").open("w") as file:
+        done = subprocess.run(
+            ["bash", "-ec", commands],
+            cwd=folder,
+            env=env,
+            stdin=subprocess.DEVNULL,
+            stdout=file,
+            timeout=400,
+            check=False,
+        )
+    output = (folder / "output").read_text()
+    assert done.returncode == 0, output
+    assert re.findall(r"up\.avi: (\w+)", output) in (["left", "up"], ["right", "up"]), output
+    assert "in use" in output
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(500)
+def test_the_walk_on_one_machine(federation: Any) -> None:
+    need("av", "video")
+    address, port = f"127.0.0.1:{free_port()}", free_port()
+    commands = _commands("On one machine").replace("127.0.0.1:9050", address)
+    commands = commands.replace(":8011", f":{port + 1}").replace("80${n}0", f"$((n == 1 ? {port} : 0))")
+    names = ("NEUROFED_SERVER_LISTEN", "NEUROFED_SUBMIT_ADDRESS", "NEUROFED_RUNS_ADDRESS")
+    _walk(commands, federation.folder, **dict.fromkeys(names, address))
+    drift = json.loads((federation.runs / "yard/report.json").read_text())["standing"]["drift"]
+    assert [board["accuracy"] < 0 for board in drift.values()] == [True] * 3
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.skipif(
+    "video" not in os.environ.get("NEUROFED_EXTRAS", ""), reason="needs images of NEUROFED_EXTRAS=video"
+)
+def test_the_walk_with_compose(tmp_path: Path) -> None:
+    compose = Compose(need_engine(), "neurofed-walk", tmp_path)
+    try:
+        commands = _commands("With Compose").replace("docker compose build\n", "")
+        _walk(commands, tmp_path, COMPOSE_PROJECT_NAME=compose.project)
+    finally:
+        compose("down", "--volumes", "--remove-orphans")
+        compose.engine.close()
+
+
+def _board(federation: Any, name: str, *options: str) -> Any:
+    own = ("--name", name, "--data", f"camera={name}", "--state-dir", f"state-{name}", "--serve", "0")
+    return federation.start("worker", "join", federation.address, *own, *options)
+
+
+def _do(federation: Any, *arguments: str) -> Any:
+    done = federation.command(*arguments, "--address", federation.address)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def _served(federation: Any, name: str) -> int:
+    path = federation.folder / f"state-{name}" / "model.safetensors"
+    return state_file.read(path)[1]["round"] if path.exists() else 0
+
+
+def test_hours_a_schedule_and_the_way_back(federation: Any, tmp_path: Path) -> None:
+    server, hour = federation.start_server(), dt.datetime.now().hour
+    for name in "ab":
+        pictures(tmp_path / name, "blue green", 10)
+    later = ("--hours", f"{(hour + 3) % 24}-{(hour + 4) % 24}")
+    _board(federation, "b", *later)
+    _do(federation, "submit", *RUN, "--workers", "1", "--every-s", "9999", "--burst", "4", "--late-layers", "1")
+    assert federation.wait_for("r", "run_paused").run_paused.until_workers == 1
+    assert "off-hours" in _do(federation, "workers")
+    _board(federation, "a")
+    due_s = federation.wait_for("r", "run_paused", 2).run_paused.until_unix_s
+    assert due_s == pytest.approx(federation.events("r")[0].time_unix_s + 9999, abs=1e-3)
+    _do(federation, "resume", "r")
+    federation.wait_for("r", "run_paused", 3)
+    assert [list(event.round_started.workers) for event in federation.events("r", "round_started")] == [["a"]] * 8
+    assert _served(federation, "b") == 8
+    server.kill()
+    server.wait()
+    federation.start_server(listen=federation.address)
+    listed = json.loads(_do(federation, "models", "r", "--use", "4", "--json"))
+    assert [(row["round"], row["in_use"]) for row in listed] == [(8, False), (7, False), (6, False), (4, True)]
+    federation.wait_until(lambda: _served(federation, "a") == _served(federation, "b") == 4, "the older model")
+    _do(federation, "pause", "r")
+    assert not federation.wait_for("r", "run_paused", 4).run_paused.until_unix_s
+
+
+@pytest.mark.parametrize("more", [("--codec", "int8", "--set", "codec.down=int8"), ("--strategy", "scaffold")])
+def test_the_boards_own_tests_keep_a_worse_model_from_it(federation: Any, tmp_path: Path, more: tuple[str]) -> None:
+    federation.start_server()
+    train = pictures(tmp_path / "a" / "train", "blue green", 20)
+    pictures(tmp_path / "a" / "test", "blue green", 10, seed=7)
+    _board(federation, "a")
+    chosen = ("--workers", "1", "--every-s", "9999", "--max-drop", "0.1", "--set", "workload.local_epochs=20")
+    _do(federation, "submit", *RUN, *chosen, *more)
+    for number, in_use in ((1, 1), (2, 1), (3, 3)):  # the labels are right, wrong, and right again
+        federation.wait_for("r", "run_paused", number)
+        assert _served(federation, "a") == in_use
+        for old, new in (("blue", "other"), ("green", "blue"), ("other", "green")):
+            (train / old).rename(train / new)
+        _do(federation, "resume" if number < 3 else "stop", "r")
+    standing = federation.report("r")["standing"]
+    assert (standing["model_round"], standing["models_refused"]) == (3, 1)
+
+
+def test_a_round_without_updates_is_repeated_when_the_board_is_back(federation: Any, tmp_path: Path) -> None:
+    federation.start_server()
+    pictures(tmp_path / "a", "blue green", 10)
+    board = _board(federation, "a")
+    _do(federation, "submit", *RUN, "--workers", "1", "--every-s", "9999", "--round-timeout-s", "60")
+    federation.wait_for("r", "run_paused")
+    os.kill(board.pid, signal.SIGSTOP)
+    _do(federation, "resume", "r")
+    federation.wait_for("r", "round_started", 2)
+    board.kill()
+    assert federation.wait_for("r", "run_noted").run_noted.text.startswith("the round will be repeated")
+    _board(federation, "a")
+    assert federation.wait_for("r", "checkpoint_written", 2).checkpoint_written.round == 2
