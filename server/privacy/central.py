@@ -285,6 +285,11 @@ def _facts(state: Private, spread: float) -> Iterator[Buffer]:
         yield sums.data
 
 
+def rolled_back(older: Memory, newest: Memory) -> Memory:
+    """A rule's memory when a run goes back to an older model. The rounds since then have still spent privacy."""
+    return {**older, ROUNDS: newest[ROUNDS]} if ROUNDS in newest else older
+
+
 def _memory(state: Private) -> Memory:
     own = {ROUNDS: np.array(state.rounds, np.int64), CLIP: np.array(state.clip, np.float64)}
     return {**state.memory, **own}

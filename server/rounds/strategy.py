@@ -25,6 +25,7 @@ from neurofed.transport.record_names import CONTROL, MODEL_ROUND
 from neurofed.v1 import monitor_pb2
 from server.aggregation.base import NOTHING, Memory, Model, Rule
 from server.fleet.quarantine import Quarantine
+from server.privacy.central import rolled_back
 from server.rounds import evaluation
 from server.rounds.assignments import Mailbox, Order, Orders, lifetime_s, replies
 from server.rounds.beside import Beside
@@ -271,7 +272,7 @@ class RuleStrategy(Strategy):
                     worse = self._worse(self._order(number, config), grid, arrays, own)
                     self._decide(number, worse, began_s)
                     if before and worse:
-                        arrays, self.memory = before
+                        arrays, self.memory = before[0], rolled_back(before[1], self.memory)
                         result.arrays = arrays
                         result.evaluate_metrics_serverapp[number] = worse
                     elif self._own_data and self._max_staleness is None:

@@ -6,6 +6,7 @@ from neurofed.errors import CheckpointError
 from neurofed.events.log import EventLog
 from neurofed.v1.control_pb2 import ModelEntry
 from neurofed.v1.monitor_pb2 import ModelChosen, Snapshot
+from server.privacy.central import rolled_back
 from server.rounds.checkpoint import MODEL_OF, TESTED, Checkpoint, CheckpointStore
 from server.rounds.downloads import PREFIX
 
@@ -53,4 +54,4 @@ def go_back(store: CheckpointStore, model_round: int) -> None:
     state = {**newest.state, MODEL_OF: model_round}
     if TESTED in chosen.state:
         state[TESTED] = chosen.state[TESTED]
-    store.replace(Checkpoint(newest.round_number, chosen.model, state, {**rule, **sent}))
+    store.replace(Checkpoint(newest.round_number, chosen.model, state, {**rolled_back(rule, newest.memory), **sent}))

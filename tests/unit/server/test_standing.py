@@ -15,9 +15,10 @@ from neurofed.standing import ends_burst
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.fleet_pb2 import DataOffer
 from server.fleet.workers import Worker
+from server.privacy.central import ROUNDS
 from server.rounds.checkpoint import MODEL_OF, Checkpoint, CheckpointStore
 from server.rounds.evaluation import Gate
-from server.rounds.versions import versions
+from server.rounds.versions import go_back, versions
 from server.standing.waiting import Waiting
 
 
@@ -86,6 +87,14 @@ def test_refused_models_do_not_displace_kept_ones(tmp_path):
         store.save(saved := Checkpoint(number, {"w": np.ones(1)}, {MODEL_OF: 12} if number > 12 else {}))
         store.keep(saved)
     assert list(versions(store)) == list(range(12, 2, -1))
+
+
+def test_going_back_returns_no_spent_privacy(tmp_path):
+    store = CheckpointStore(tmp_path)
+    for number in (1, 2):
+        store.save(Checkpoint(number, {"w": np.ones(1)}, {}, {ROUNDS: np.array(number), "momentum": np.array(number)}))
+    go_back(store, 1)
+    assert store.newest().memory == {ROUNDS: 2, "momentum": 1}
 
 
 def test_the_terminal_has_the_model_in_use_and_the_drift(tmp_path):
