@@ -23,7 +23,7 @@ from neurofed.api.options import run_spec
 Row = dict[str, Any]
 _MIB = 1 << 20
 _NOISE_MIB = 1.0
-"""The resident memory of a process varies by this much without a leak."""
+"""Growth up to this counts as none: the resident memory of a process is never quite constant."""
 
 
 def _memory(fleet: Fleet, rounds: int) -> list[Row]:
