@@ -15,6 +15,7 @@ from neurofed.plugins import installed
 from neurofed.standing import is_standing
 from neurofed.v1.control_pb2 import RunSpec
 
+_CONTINUAL_COUNTS = ("late_layers", "replay", "warm_up", "burst")
 DEFAULT_WORKLOAD = "video-classification"
 DEFAULT_PRESET = "small"
 DEFAULT_CHIP = "core20_28nm"
@@ -170,7 +171,7 @@ def _validate_data(spec: RunSpec) -> None:
 
 def _validate_continual(spec: RunSpec) -> None:
     """Check the options of continual learning."""
-    for field in ("late_layers", "replay", "warm_up", "burst"):
+    for field in _CONTINUAL_COUNTS:
         value = getattr(spec, field)
         _require(field.replace("_", "-"), 0 <= value <= MAX_ROUNDS, f"0 to {MAX_ROUNDS}", value)
     _require("every-s", spec.every_s == 0 or 0.1 <= spec.every_s <= 1e8, "0, or 0.1 to 1e8 seconds", spec.every_s)
@@ -251,6 +252,12 @@ def to_run_config(spec: RunSpec) -> dict[str, bool | int | float | str]:
     values = {key: getattr(spec, field) for field, key in _KEYS.items()}
     tables = {key: json.dumps(dict(getattr(spec, field)), sort_keys=True) for field, key in _TABLES.items()}
     return {**values, **tables}
+
+
+def to_task_config(spec: RunSpec) -> dict[str, bool | int | float | str]:
+    """The configuration that each task carries. Options of continual learning that are off cost no bytes."""
+    unused = {_KEYS[field] for field in (*_CONTINUAL_COUNTS, "every_s") if not getattr(spec, field)}
+    return {key: value for key, value in to_run_config(spec).items() if key not in unused}
 
 
 def from_run_config(config: Mapping[str, object]) -> RunSpec:

@@ -128,7 +128,7 @@ def _run(grid: Grid, run: RunSpec, services: Services) -> None:
     device.place(model)
     initial = [arrays]
     del arrays, whole  # else the first model stays in memory until the run ends
-    config = ConfigRecord({**spec.to_run_config(run), "num-server-rounds": rounds, BEGUN: services.begun_unix_s})
+    config = ConfigRecord({**spec.to_task_config(run), "num-server-rounds": rounds, BEGUN: services.begun_unix_s})
     strategy.start(
         grid,
         initial.pop(),

@@ -58,7 +58,7 @@ class HandOut:
         parts, parcel = checkpoint.state.get("parts", {}), None
         for worker in workers:
             config = {
-                **spec.to_run_config(snapshot.spec),
+                **spec.to_task_config(snapshot.spec),
                 BEGUN: snapshot.started_unix_s,
                 PURPOSE: HAND_OUT,
                 MODEL_ROUND: checkpoint.model_round,
