@@ -19,7 +19,8 @@ WORKLOAD = ("--workload", "image-classification", "--preset", "tiny")
 
 
 def _join(federation: Any, name: str, folder: Path) -> Any:
-    return federation.start("worker", "join", federation.address, "--name", name, "--data", f"camera={folder}")
+    state = ("--state-dir", f"state/{name}")  # a worker remembers its files, also those of another test
+    return federation.start("worker", "join", federation.address, "--name", name, *state, "--data", f"camera={folder}")
 
 
 def _submit(federation: Any, *options: str, run_id: str = "r") -> Any:
