@@ -244,6 +244,15 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         ),
         Table("What a term of the model is worth, dB", "measured", ("term",), {"worth_db": "gain"}, show=_hundredths),
     ),
+    "published": (
+        Table(
+            "Accuracy, mean over seeds",
+            "measured",
+            ("variant",),
+            {"accuracy": "NeuroFed", "peer_accuracy": "SpikingJelly"},
+            show=units.percent,
+        ),
+    ),
     "simulate": (
         Table(
             "Processor time of a round over that of a loop written by hand",
