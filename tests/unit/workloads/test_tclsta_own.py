@@ -129,7 +129,7 @@ def test_other_classes_are_left_out_and_decoded_files_are_kept(tmp_path):
         assert brought.other_classes == 11
         assert set(drawn(task.train_batches(0, 1, 1, 0))) == {0}
         inputs.append(decoded.read(tmp_path / "right" / "1.dat", task.source._decode))
-    assert inputs[0] is inputs[1]
+    assert np.shares_memory(*inputs)
 
 
 @pytest.mark.parametrize(
