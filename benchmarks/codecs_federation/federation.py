@@ -78,7 +78,7 @@ class Federation:
             emit=events.append,
             after_round=lambda *_: None,
         )
-        config = ConfigRecord({**spec.to_run_config(run), "num-server-rounds": rounds, BEGUN: 1.0})
+        config = ConfigRecord({**spec.to_task_config(run), "num-server-rounds": rounds, BEGUN: 1.0})
         flower.set_identity(1, flower.SERVER_NODE_ID)
         accuracies: dict[int, float] = {}
 
