@@ -62,6 +62,7 @@ class PredictResponse(_message.Message):
     ENERGY_J_FIELD_NUMBER: _builtins.int
     RUN_ID_FIELD_NUMBER: _builtins.int
     ROUND_FIELD_NUMBER: _builtins.int
+    WARNING_FIELD_NUMBER: _builtins.int
     caption: _builtins.str
     """caption describes a clip."""
     png: _builtins.bytes
@@ -76,6 +77,8 @@ class PredictResponse(_message.Message):
     """run_id names the run of the model."""
     round: _builtins.int
     """round is the round that made the model."""
+    warning: _builtins.str
+    """warning says why the answer should not be trusted; empty if there is no reason."""
     @_builtins.property
     def classes(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClassScore]:
         """classes are the best classes, the best first."""
@@ -91,10 +94,11 @@ class PredictResponse(_message.Message):
         energy_j: _builtins.float = ...,
         run_id: _builtins.str = ...,
         round: _builtins.int = ...,
+        warning: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["caption", b"caption", "chip", b"chip", "classes", b"classes", "energy_j", b"energy_j", "png", b"png", "round", b"round", "run_id", b"run_id", "time_s", b"time_s"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["caption", b"caption", "chip", b"chip", "classes", b"classes", "energy_j", b"energy_j", "png", b"png", "round", b"round", "run_id", b"run_id", "time_s", b"time_s", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -37,6 +37,7 @@ class _Service(PredictServiceServicer):
         return PredictResponse(
             classes=[ClassScore(name=name, confidence=sure) for name, sure in found.scores[: request.top or 1]],
             caption=found.caption,
+            warning=found.warning,
             png=found.png,
             chip=used.predictor.chip.name,
             time_s=found.chip_s,

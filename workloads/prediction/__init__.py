@@ -22,12 +22,14 @@ class FileInput:
         read: reads a file in the same way as training does, as an input with a batch of one: (T, 1, ...). It raises
             `DataError` or `OSError` if the file cannot be read.
         settings: settings that build the same network without the training data. None: those of the run need no data.
+        attention: draws where and when the network looks in an input, as a PNG file. None if it has no attention.
     """
 
     classes: tuple[str, ...]
     endings: Collection[str]
     read: Callable[[Path], torch.Tensor]
     settings: Any = None
+    attention: Callable[[Any, torch.Tensor], bytes] | None = None
 
 
 @runtime_checkable
@@ -48,12 +50,14 @@ class FileAnswer:
             raises `DataError`, `ConfigError` or `OSError` if the file cannot be read.
         settings: as in `FileInput`.
         files: content of other files that the model needs, such as a vocabulary, by the setting that has their path.
+        warning: says why the answer for a file should not be trusted; empty if there is no reason.
     """
 
     endings: Collection[str]
     answer: Callable[[Any, Path], str | bytes]
     settings: Any = None
     files: Mapping[str, bytes] = field(default_factory=dict)
+    warning: Callable[[Path], str] | None = None
 
 
 @runtime_checkable
@@ -75,7 +79,8 @@ class Prediction:
         chip_s: time that the chip needs, in seconds, modelled.
         energy_j: energy of the chip and its DRAM, in joules, modelled.
         caption: the caption, if the model writes captions.
-        png: the picture as the bytes of a PNG file, if the model enlarges pictures.
+        png: the picture as the bytes of a PNG file, if the model enlarges pictures or was asked for its attention.
+        warning: why the answer should not be trusted; otherwise empty.
     """
 
     file: Path
@@ -85,6 +90,7 @@ class Prediction:
     energy_j: float = 0.0
     caption: str = ""
     png: bytes = field(default=b"", repr=False)
+    warning: str = ""
 
     @property
     def label(self) -> str:
@@ -108,4 +114,6 @@ class Prediction:
         found: dict[str, Any] = {"png": base64.b64encode(self.png).decode()} if self.png else {"caption": self.caption}
         if self.scores:
             found = {"classes": [{"class": label, "confidence": sure} for label, sure in self.scores[:top]]}
+        if self.warning:
+            found["warning"] = self.warning
         return {**found, "modelled": {"chip": chip, "time_s": self.chip_s, "energy_j": self.energy_j}}

@@ -55,14 +55,24 @@ class Predictor:
                 f"its data, have changed since the training: {error}"
             ) from None
 
-    def predict(self, file: Path) -> Prediction:
-        """Apply the model to a file. If it cannot be read, the prediction has the reason."""
+    def predict(self, file: Path, *, attention: bool = False) -> Prediction:
+        """Apply the model to a file. If it cannot be read, the prediction has the reason.
+
+        Raises:
+            ConfigError: if `attention` asks for a picture that this model cannot draw.
+        """
+        reading = self.reading
+        if attention and not (isinstance(reading, FileInput) and reading.attention):
+            raise ConfigError("--attention: expected a model with attention, got another: train with --workload tclsta")
         trace = Trace()
         trace.steps = trace.samples = 1
         try:
             self._require_kind(file)
             with torch.no_grad(), self._model.recording(trace):
                 prediction = self._answer(file)
+            if attention and isinstance(reading, FileInput) and reading.attention:
+                with torch.no_grad():
+                    prediction = replace(prediction, png=reading.attention(self._model, reading.read(file)))
         except (ConfigError, DataError, OSError) as error:
             return Prediction(file, (), reason_of(file, error))
         bill = prediction_cost(trace, self.chip)
@@ -71,7 +81,8 @@ class Predictor:
     def _answer(self, file: Path) -> Prediction:
         if isinstance(self.reading, FileAnswer):
             made = self.reading.answer(self._model, file)
-            return Prediction(file, (), caption=made) if isinstance(made, str) else Prediction(file, (), png=made)
+            empty = Prediction(file, (), warning=self.reading.warning(file) if self.reading.warning else "")
+            return replace(empty, caption=made) if isinstance(made, str) else replace(empty, png=made)
         confidences = self._model(self.reading.read(file))[0].softmax(0).tolist()
         scores = sorted(zip(self.reading.classes, confidences, strict=True), key=lambda score: -score[1])
         return Prediction(file, tuple(scores))

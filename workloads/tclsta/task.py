@@ -24,6 +24,7 @@ from workloads.own_data import OwnData
 from workloads.prediction import FileInput
 from workloads.samples import Sample
 from workloads.settings import require
+from workloads.tclsta.attention_picture import attention_picture
 from workloads.tclsta.file_input import input_of
 from workloads.tclsta.model import Backbones, TwoStreams, build, published_backbone
 from workloads.tclsta.own import OwnFiles
@@ -224,7 +225,8 @@ class Tclsta:
 
     def file_input(self) -> FileInput:
         """See `workloads.prediction.ClassifiesFiles`."""
-        return input_of(self.settings, self.source.classes)
+        attention = attention_picture if self.settings.streams == "both" else None
+        return dataclasses.replace(input_of(self.settings, self.source.classes), attention=attention)
 
     def _parts(self, partitions: int) -> list[NDArray[np.int64]]:
         s, classes = self.settings, self.source.labels("train")

@@ -15,12 +15,17 @@ _NEVER = -1e9
 
 @torch.no_grad()
 def search(
-    branches: Sequence[Branch], encoded: Sequence[Encoded], weights: Sequence[float], beam: int, max_words: int
+    branches: Sequence[Branch],
+    encoded: Sequence[Encoded],
+    weights: Sequence[float],
+    beam: int,
+    max_words: int,
+    doubles: Sequence[int] = (),
 ) -> Tensor:
     """Find captions for B clips.
 
     The score of a caption is the mean over its words, with the end, of sum_n w_n log p_n. A caption that reaches the
-    largest length ends there.
+    largest length ends there. No word or phrase is said twice in a row.
 
     Args:
         branches: the decoders.
@@ -28,6 +33,7 @@ def search(
         weights: weight w_n of each decoder.
         beam: number of captions that the search follows at the same time. 1 is greedy search.
         max_words: largest length of a caption, with its begin and end.
+        doubles: words that may be said twice in a row.
 
     Returns:
         (B, max_words) int64: begin, words, end, blanks.
@@ -46,6 +52,7 @@ def search(
         states, scores = _scores(branches, repeated, states, told[:, place - 1], weights)
         words = scores.shape[1]
         scores[:, [BLANK, BEGIN, UNKNOWN]] = _NEVER
+        _forbid_repeats(scores, told[:, 1:place], doubles)
         if place == max_words - 1:
             scores[:, torch.arange(words) != END] = _NEVER
         scores = scores.view(clips, beam, words)
@@ -65,6 +72,17 @@ def search(
             break
     chosen = (total / lengths).argmax(1) + torch.arange(clips) * beam
     return told[chosen]
+
+
+def _forbid_repeats(scores: Tensor, said: Tensor, doubles: Sequence[int]) -> None:
+    """Forbid, in scores (B, V), each word that would end the second of two equal phrases after the words (B, n)."""
+    count = said.shape[1]
+    for length in range(1, (count + 1) // 2 + 1):
+        word = said[:, count - length]
+        again = (said[:, count - 2 * length + 1 : count - length] == said[:, count - length + 1 :]).all(1)
+        if length == 1 and doubles:
+            again &= ~torch.isin(word, torch.tensor(doubles))
+        scores[again, word[again]] = _NEVER
 
 
 def _scores(

@@ -22,6 +22,7 @@ from workloads.own_data import OwnData
 from workloads.prediction import FileAnswer
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
+from workloads.video_captioning.clips import likeness
 from workloads.video_captioning.clips.moving import Split
 from workloads.video_captioning.clips.own import OwnClips
 from workloads.video_captioning.clips.regions import Regions
@@ -47,6 +48,7 @@ _PARTITION, _ORDER, _CAPTIONS = 301, 302, 303
 _CALIBRATION_CLIPS = 48
 _TEST_BATCH = 60
 _SAMPLES = 6
+_EQUAL = 0.5
 FUSION_WEIGHTS = (0.0, 0.25, 0.5, 0.75, 1.0)
 """Weights of the second branch that are tried on the validation clips. The first branch has the rest."""
 FUSION = f"{DETAIL}/fusion-weight"
@@ -77,6 +79,8 @@ class VideoCaptioning:
         self.source: Source = OwnClips(settings, OwnData(Path(), ())) if own else open_source(settings, seed)
         self.vocabulary = vocabulary_of(self.source, settings)
         self._teaching = Teaching(settings, self.vocabulary)
+        self._doubles = self.vocabulary.letters()
+        self._usual: dict[str, float] = {}
         self._macs: dict[str, int] = {}
         self._seen: dict[tuple[Split, int], list[Stream]] = {}
 
@@ -99,6 +103,7 @@ class VideoCaptioning:
         self.source = source = OwnClips(self.settings, own)
         source.unknown_words(self.vocabulary)  # writes a warning to the log
         self._seen.clear()
+        self._usual = {}
 
     def build_model(self) -> Captioner:
         """Build the initial model, the same at every call. Torch's random generator does not change."""
@@ -210,6 +215,7 @@ class VideoCaptioning:
             scores[UNKNOWN_WORDS] = self.source.unknown_words(self.vocabulary)
         return {
             **scores,
+            **self._usual_clips({}),
             metrics.LOSS: summed / max(1, words),
             FUSION: weights[-1] if len(weights) > 1 else 0.0,
             **{f"{HOST_MACS}/{name}": float(count) for name, count in self._macs.items()},
@@ -259,7 +265,7 @@ class VideoCaptioning:
         layout = model.layout
         encoded = self.encode(model, layout.pack([streams_of(clip, given, s)], [self._teaching.nothing()]))
         branches = [model.branch(n) for n in range(len(model.branches))]
-        found = search(branches, encoded, weights, s.beam, s.max_words)
+        found = search(branches, encoded, weights, s.beam, s.max_words, self._doubles)
         words = self.vocabulary.decode(found[0].tolist())
         first = int(np.argmax(weights))
         _, attention = branches[first].teach(encoded[first], found)
@@ -278,11 +284,19 @@ class VideoCaptioning:
             boxes: a detector's boxes for the video file.
         """
         task = VideoCaptioning(replace(self.settings, regions="given"), self._seed) if boxes else self
-        return tell(task, arrays, scores.get(FUSION, FUSION_WEIGHTS[len(FUSION_WEIGHTS) // 2]), video, boxes)
+        return tell(task, arrays, scores.get(FUSION, _EQUAL), video, boxes, self._usual_clips(scores))
 
     def file_answer(self, scores: Mapping[str, float]) -> FileAnswer:
         """See `workloads.prediction.AnswersFiles`."""
-        return answer_of(self, self.vocabulary, scores.get(FUSION, FUSION_WEIGHTS[len(FUSION_WEIGHTS) // 2]))
+        return answer_of(self, self.vocabulary, scores.get(FUSION, _EQUAL), self._usual_clips(scores))
+
+    def _usual_clips(self, scores: Mapping[str, float]) -> Mapping[str, float]:
+        """The scores, if they describe the clips of the training; else such scores of the test clips that are here."""
+        if any(name.startswith(likeness.PREFIX) for name in scores):
+            return scores
+        if not self._usual:
+            self._usual = likeness.usual(self.source.clip("test", n)[0] for n in range(self.source.size("test")))
+        return self._usual
 
     @property
     def _layout(self) -> Layout:
@@ -295,7 +309,9 @@ class VideoCaptioning:
         self, model: Captioner, batches: Sequence[Sequence[Encoded]], weights: Sequence[float], beam: int
     ) -> list[Words]:
         branches = [model.branch(n) for n in range(len(model.branches))]
-        found = [search(branches, encoded, weights, beam, self.settings.max_words) for encoded in batches]
+        found = [
+            search(branches, encoded, weights, beam, self.settings.max_words, self._doubles) for encoded in batches
+        ]
         return [self.vocabulary.decode(words) for part in found for words in part.tolist()]
 
     def _numbers(self, split: Split) -> Iterator[range]:

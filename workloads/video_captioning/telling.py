@@ -13,6 +13,7 @@ import numpy.typing as npt
 from neurofed.errors import ConfigError
 from workloads.parameters import load_state
 from workloads.samples import png
+from workloads.video_captioning.clips import likeness
 from workloads.video_captioning.clips.detections import read_detections
 from workloads.video_captioning.clips.regions import Regions
 from workloads.video_captioning.clips.sources import Source, Words, read_clip
@@ -51,10 +52,17 @@ class Told:
     """Captions that people wrote for the clip, if they are known."""
     png: bytes
     """A picture of the clip with its trajectories, and of the attention of each word to them."""
+    warning: str = ""
+    """Why the caption should not be trusted, see `likeness`."""
 
 
 def tell(
-    task: Describes, arrays: Mapping[str, npt.NDArray[Any]], weight: float, video: str, boxes: Path | None = None
+    task: Describes,
+    arrays: Mapping[str, npt.NDArray[Any]],
+    weight: float,
+    video: str,
+    boxes: Path | None = None,
+    usual: Mapping[str, float] | None = None,
 ) -> Told:
     """Write a caption for a clip.
 
@@ -64,6 +72,7 @@ def tell(
         weight: weight of the second branch.
         video: a video file, or "test:N" for test clip N.
         boxes: a detector's boxes for the video file, see `read_detections`.
+        usual: scores that describe the clips of the training.
 
     Raises:
         ConfigError: if the file or test clip does not exist.
@@ -79,7 +88,7 @@ def tell(
     model.eval()
     weights = (1.0 - weight, weight) if len(model.branches) > 1 else (1.0,)
     words, picture = task.describe(model, weights, clip, regions)
-    return Told(text_of(words), references, png(picture))
+    return Told(text_of(words), references, png(picture), likeness.warning(clip, usual or {}))
 
 
 def _clip(task: Describes, video: str) -> tuple[Floats, Regions | None, tuple[str, ...]]:

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     metavar="FOLDER",
     help="Also take the files that arrive in FOLDER, until Ctrl-C.",
 )
-@click.option("--top", type=click.IntRange(1), default=1, show_default=True, help="Number of classes to print.")
+@click.option("--top", type=click.IntRange(1), default=5, show_default=True, help="Number of classes to print.")
 @click.option("--chip", default="", help="Chip whose time and energy are modelled. Default: that of the run.")
 @click.option(
     "-o",
@@ -48,6 +48,12 @@ if TYPE_CHECKING:
     default=Path("enlarged"),
     show_default=True,
     help="Folder for enlarged pictures.",
+)
+@click.option(
+    "--attention",
+    type=click.Path(file_okay=False, path_type=Path),
+    metavar="FOLDER",
+    help="Draw where and when the network looked in each clip, into FOLDER. For models of tclsta.",
 )
 @out_option
 @json_option
@@ -59,6 +65,7 @@ def predict(
     security: Security,
     output: Path,
     watch: Path | None,
+    attention: Path | None,
     top: int,
     chip: str,
     out: Path,
@@ -66,7 +73,7 @@ def predict(
 ) -> None:
     """Classify, caption or enlarge files with a trained model.
 
-    Prints a line for each file: the best class and its confidence, the caption, or the name of the enlarged picture. Of
+    Prints a line for each file: the best classes and their confidence, the caption, or the enlarged picture. Of
     a folder, it takes all files that the model can read. With --json, each line is a JSON object.
     """
     if not files and not watch:
@@ -75,13 +82,15 @@ def predict(
         raise click.UsageError("expected --run RUN or --model FILE or --worker HOST:PORT: give one of them")
     if worker and chip:
         raise click.UsageError("expected no --chip with --worker, which models its own chip: remove it")
+    if worker and attention:
+        raise click.UsageError("expected --attention with --run or --model, got --worker")
     if watch and not watch.is_dir():
         raise ConfigError(f"--watch: expected a folder, found none at {watch}")
     from neurofed.api.predicting import found, in_folder
 
     known = versions_of(in_folder(watch)) if watch else {}  # files may arrive while the model is loaded
-    source = _of_worker(worker, security, top) if worker else _of_model(run_id, model, out, chip)
-    shown = Output(top, output, as_json=as_json)
+    source = _of_worker(worker, security, top) if worker else _of_model(run_id, model, out, chip, bool(attention))
+    shown = Output(top, attention or output, as_json=as_json)
     paths = list(found(files, source.endings))
     known = {**known, **versions_of(paths)}
     for path in paths:
@@ -111,14 +120,14 @@ class _Source(NamedTuple):
     renewing: Callable[[Iterable[Path]], Iterable[Path]] = iter
 
 
-def _of_model(run_id: str, model: str, out: Path, chip: str) -> _Source:
+def _of_model(run_id: str, model: str, out: Path, chip: str, attention: bool) -> _Source:
     from neurofed.api.predicting import open_predictor
 
     with uncollected():
         predictor = open_predictor(run_id, model, out, chip)
     return _Source(
         predictor.reading.endings,
-        lambda file: (predictor.predict(file), predictor.chip.name),
+        lambda file: (predictor.predict(file, attention=attention), predictor.chip.name),
         lambda files: with_newest_model(files, predictor, events_of(out, run_id).parent) if run_id else files,
     )
 

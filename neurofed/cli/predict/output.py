@@ -38,13 +38,17 @@ class Output:
         picture = str(self._save(prediction)) if prediction.png else ""
         if self._as_json:
             view = {"file": str(prediction.file), **prediction.view(chip, self._top)}
-            if view.pop("png", None):
+            view.pop("png", None)
+            if picture:
                 view["picture"] = picture
             click.echo(json.dumps(view))
         else:
             best = ", ".join(f"{label} {units.percent(sure)}" for label, sure in prediction.scores[: self._top])
             line = f"{prediction.file}: {prediction.error or best or picture or prediction.caption}"
+            line += f" ({picture})" if best and picture else ""
             click.echo(line.encode(errors="replace").decode().replace("\n", "\\n"), err=bool(prediction.error))
+            if prediction.warning:
+                click.echo(f"warning: {prediction.warning}", err=True)
         if not prediction.error:
             self.read, self._chip = self.read + 1, chip
             self._time_s += prediction.chip_s

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import grpc
@@ -45,4 +46,4 @@ def ask(address: str, security: Security, file: Path, top: int) -> tuple[Predict
         ) from None
     scores = tuple((one_line(entry.name), entry.confidence) for entry in answer.classes)
     prediction = Prediction(file, scores, "", answer.time_s, answer.energy_j, one_line(answer.caption), answer.png)
-    return prediction, one_line(answer.chip)
+    return replace(prediction, warning=one_line(answer.warning)), one_line(answer.chip)

@@ -28,6 +28,11 @@ def text_of(words: Iterable[str]) -> str:
     return _BETWEEN.sub("", " ".join(words))
 
 
+def is_letter(word: str) -> bool:
+    """Whether a word is one letter of a script without spaces. Real words of these scripts may double a letter."""
+    return re.match(f"[{_UNSPACED}]", word) is not None
+
+
 @functools.cache
 def _pattern() -> re.Pattern[str]:
     r"""Matches a word. Letters include their combining marks, which `\w` does not match. Hindi words need them."""

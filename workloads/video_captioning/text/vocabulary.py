@@ -19,6 +19,7 @@ from typing import Final
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import write_atomically
 from neurofed.storage.text_files import read_json
+from workloads.video_captioning.text.sentences import is_letter
 
 BLANK, UNKNOWN, BEGIN, END = range(4)
 SPECIALS: Final = ("<blank>", "<unk>", "<bos>", "<eos>")
@@ -75,6 +76,10 @@ class Vocabulary:
         """A caption as `length` numbers: begin, words, end, blanks. Words that do not fit are left out."""
         inner = [self._numbers.get(word, UNKNOWN) for word in caption[: length - 2]]
         return [BEGIN, *inner, END, *[BLANK] * (length - 2 - len(inner))]
+
+    def letters(self) -> list[int]:
+        """Numbers of the words that are single letters, see `is_letter`."""
+        return [number for number, word in enumerate(self.words, len(SPECIALS)) if is_letter(word)]
 
     def decode(self, numbers: Iterable[int]) -> tuple[str, ...]:
         """The words of a caption up to its end, without the special ones."""
