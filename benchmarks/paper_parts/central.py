@@ -1,0 +1,19 @@
+"""Trains a task's model with all data in one place, in fp32."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from torch import nn
+
+from workloads.base import FederatedTask
+
+
+def train(task: FederatedTask, model: nn.Module, rounds: Iterable[int]) -> None:
+    """Make one pass over the data for each of these rounds."""
+    optimizer = task.optimizer(model.train())
+    for number in rounds:
+        for batch in task.train_batches(0, 1, number, 0):
+            optimizer.zero_grad()
+            task.loss(model(batch.inputs), batch.targets).backward()
+            optimizer.step()

@@ -1,0 +1,114 @@
+"""TCLSTA: an action in a corner of a cluttered scene, a short action in a long clip, and a camera that shakes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from benchmarks.ledger import Row
+from benchmarks.paper_parts.central import train
+from workloads.moving_actions import MovingActions, Split
+from workloads.tclsta.actions import draw, nines, pose
+from workloads.tclsta.events import Floats, clips_to_inputs
+from workloads.tclsta.model import TwoStreams
+from workloads.tclsta.settings import Settings
+from workloads.tclsta.sources import Clips, Indices
+from workloads.tclsta.task import Tclsta
+
+_ACTION_FRAMES, _ACTION_SIZE = 4, 16
+_BASE = Settings(
+    channels=8,
+    hidden=32,
+    train_clips=2800,
+    test_clips=960,
+    batch_size=16,
+    spatial_rounds=8,
+    temporal_rounds=3,
+    joint_rounds=0,
+)
+
+
+class Mosaic(Clips):
+    """Clips made of cells of 4 frames and 16 x 16 pixels. One cell has the action. In all others, a nine moves."""
+
+    def __init__(self, settings: Settings, seed: int) -> None:
+        super().__init__(settings, seed)
+        self._action = MovingActions(seed, _ACTION_FRAMES, _ACTION_SIZE)
+        self._frames, self._size = settings.frames, settings.size
+        rng = np.random.default_rng(seed)
+        self._clutter = np.stack([_nine(rng) for _ in range(2000)])
+
+    def inputs(self, split: Split, indices: Indices, take: int = 0) -> Floats:
+        """See `Source`."""
+        parts, across, clips = self._frames // _ACTION_FRAMES, self._size // _ACTION_SIZE, []
+        for index, action in zip(indices, self._action.clips(split, indices, take), strict=True):
+            rng = np.random.default_rng([self._seed, split == "test", int(index), take])
+            cells = self._clutter[rng.integers(len(self._clutter), size=(parts, across, across))]
+            cells[tuple(rng.integers(cells.shape[:3]))] = action
+            clips.append(cells.transpose(0, 3, 1, 4, 2, 5).reshape(self._frames, self._size, self._size))
+        return clips_to_inputs(np.stack(clips), self._threshold)
+
+
+def _nine(rng: np.random.Generator) -> Floats:
+    path = pose(int(rng.integers(4)), rng.uniform(0.33, 0.5), (0.0, 0.0), 0.0, _ACTION_FRAMES)
+    clip = draw(rng.choice(nines()), path, _ACTION_SIZE) * rng.uniform(0.6, 1.0)
+    noisy: Floats = np.clip(clip + rng.normal(0, 0.04, clip.shape) + rng.normal(0, 0.04, clip.shape[1:]), 0, 1)
+    return noisy.astype(np.float32)
+
+
+def _begin(settings: Settings, seed: int, quick: bool, start: TwoStreams | None = None) -> tuple[Tclsta, TwoStreams]:
+    task = Tclsta(replace(settings, train_clips=4, test_clips=12) if quick else settings, seed)
+    if not settings.shake:
+        task.source = Mosaic(task.settings, seed)
+    model = task.build_model()
+    assert isinstance(model, TwoStreams)
+    if start is None:
+        task.calibrate(model)
+    else:
+        model.load_state_dict(start.state_dict(), strict=False)
+    return task, model
+
+
+def spatial_attention(seed: int, quick: bool) -> Row:
+    """Accuracy with weighted pooling and with the mean. The action is in one of four quarters."""
+    row = {}
+    for name, weighted in (("with", True), ("without", False)):
+        settings = replace(_BASE, frames=4, size=32, weighted_pool=weighted, collaboration="fixed")
+        task, model = _begin(settings, seed, quick)
+        train(task, model, range(1, 12))
+        row[name] = task.evaluate(model)["accuracy"]
+    return row
+
+
+def temporal_attention(seed: int, quick: bool) -> Row:
+    """Accuracy with attention to frames and with equal weights, from the same backbones. 4 of 24 frames matter."""
+    settings = replace(_BASE, frames=24, size=16, collaboration="fixed")
+    task, shared = _begin(settings, seed, quick)
+    train(task, shared, range(1, 9))
+    row = {}
+    for name in ("with", "without"):
+        task, model = _begin(settings, seed, quick, shared)
+        if name == "without":
+            for heads in (model.heads.static, model.heads.motion):
+                heads.temporal.query.weight.requires_grad_(False).zero_()
+        train(task, model, range(9, 12))
+        row[name] = task.evaluate(model)["accuracy"]
+    return row
+
+
+def learned_fusion(seed: int, quick: bool) -> Row:
+    """Accuracy of the same streams with the learned collaboration and with their mean. Shake and noise make events."""
+    settings = replace(_BASE, shake=1, noise=0.1, distractors=2, collaboration="fixed")
+    task, shared = _begin(settings, seed, quick)
+    train(task, shared, range(1, 12))
+    scores = task.evaluate(shared)
+    row = {"without": scores["accuracy"], "static": scores["accuracy/static"], "motion": scores["accuracy/motion"]}
+    for name, changed in (
+        ("with", replace(settings, collaboration="both")),
+        ("weights alone", replace(settings, collaboration="per-class")),
+    ):
+        task, model = _begin(changed, seed, quick, shared)
+        train(task, model, range(12, 15))
+        row[name] = task.evaluate(model)["accuracy"]
+    return row
