@@ -7,12 +7,14 @@ import numpy.typing as npt
 import torch
 
 from neurofed.errors import ConfigError
-from workloads.interpolation.images import Image, as_type, check, white
+from workloads.interpolation import blend
+from workloads.interpolation.images import SMALLEST, Image, as_type, check, white
 from workloads.interpolation.kernels import Kernel, enlarge, keys
 from workloads.interpolation.options import Options
 from workloads.interpolation.prior import Prior
 from workloads.interpolation.selftest import STEP, shares, stretched
 from workloads.interpolation.solver import FACTORS, Progress, solve
+from workloads.interpolation.tiles import LARGE_PIXELS, tiled
 
 _LEVELS = 255.0
 """The value of white in the solver. Its options are in grey levels of 8 bits."""
@@ -34,14 +36,14 @@ def interpolate(
 
     For a colour image, the mean of the channels is interpolated as a grey image. The differences of the channels from
     that mean are smooth, and are interpolated bicubically. Where a self-test on the known pixels shows that the
-    model is worse than bicubic interpolation, the result is mixed with the bicubic image.
+    model is worse than bicubic interpolation, the result is mixed with classic interpolations.
 
     Args:
         image: (H, W) or (H, W, 3); uint8, uint16, or floating-point from 0.0 to 1.0.
         factor: s, one of `FACTORS`.
         options: options of the solver; None for the defaults.
         prior: dictionaries for patches with too few similar ones. Ignored if its patches have another size.
-        progress: called after each pass.
+        progress: called after each pass, or after each tile of a large image.
 
     Returns:
         (s H, s W) or (s H, s W, 3), of the image's type.
@@ -50,10 +52,17 @@ def interpolate(
         ConfigError: if the image or the factor is not supported.
     """
     _check(image, factor)
+    chosen = options or Options()
+    if chosen.regions and image.shape[0] * image.shape[1] > LARGE_PIXELS:
+        return tiled(lambda tile: _whole(tile, factor, chosen, prior, _nowhere), image, factor, progress)
+    return _whole(image, factor, chosen, prior, progress)
+
+
+def _whole(image: Image, factor: int, options: Options, prior: Prior | None, progress: Progress) -> Image:
     scaled = image.astype(np.float64) / white(image)
     grey = scaled if image.ndim == 2 else scaled.mean(2)
     known = torch.from_numpy((grey * _LEVELS).astype(np.float32))
-    solved = _believed(known, factor, options or Options(), prior, progress).numpy() / _LEVELS
+    solved = _believed(known, factor, options, prior, progress).numpy() / _LEVELS
     if image.ndim == 3:
         differences = _enlarged(scaled - grey[..., None], factor, keys)
         solved = solved[..., None] + differences
@@ -71,9 +80,15 @@ def _believed(
 ) -> torch.Tensor:
     """Interpolate one grey image in float64. The result may be mixed with the bicubic image."""
     solved = solve(known, factor, options, prior, progress).double()
-    if not options.self_test:
+    if not (options.self_test and options.passes and (options.regression or options.dictionary)):
         return solved
-    parts = shares(known, lambda fewer: solve(fewer, STEP, options, prior, _nowhere), regions=options.regions)
+
+    def model(fewer: torch.Tensor) -> torch.Tensor:
+        return solve(fewer, STEP, options, prior, _nowhere)
+
+    if factor == blend.FACTOR and options.regions and min(known.shape) >= STEP * SMALLEST:
+        return blend.blended(known, solved, model)
+    parts = shares(known, model, regions=options.regions)
     if bool((parts == 1.0).all()):
         return solved
     bicubic = enlarge(known.double(), factor)

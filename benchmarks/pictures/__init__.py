@@ -1,0 +1,1 @@
+"""Super-resolution and interpolation on photos that nothing was trained or tuned on."""
