@@ -21,7 +21,7 @@ def attention_picture(model: TwoStreams, inputs: Tensor) -> bytes:
     view, clip = model.view(inputs), inputs[:, 0]
     static = _row("static stream", clip[:, 0], view.static)
     motion = _row("motion stream", clip[:, 1:].abs().sum(1), view.motion)
-    return png(np.vstack([static, motion]))
+    return png(np.vstack([np.asarray(static), np.asarray(motion)]))
 
 
 def _row(title: str, frames: Tensor, stream: StreamView) -> Image.Image:

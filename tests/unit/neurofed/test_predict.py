@@ -205,3 +205,28 @@ def test_a_nir_graph_has_the_model_and_its_classes() -> None:
     found = from_nir(graph)(predictor.reading.read(file))[0].softmax(0).tolist()
     scores = dict(zip(json.loads(graph.metadata["classes"]), found, strict=True))
     assert scores == pytest.approx(dict(predictor.predict(file).scores))
+
+
+def test_a_clip_gets_five_classes_and_a_picture_of_the_attention() -> None:
+    need("av", "video")
+    stored_run(Path("runs"), "actions", RunSpec(workload="tclsta", preset="tiny"))
+    film(Path("clip.avi"), np.random.default_rng(0).integers(256, size=(6, 32, 32), dtype=np.uint8))
+    plain, drawn = (
+        json.loads(run("clip.avi", "--run", "actions", "--json", *more).stdout)
+        for more in ([], ["--attention", "seen"])
+    )
+    assert len(plain["classes"]) == 5
+    assert drawn == {**plain, "picture": "seen/clip.png"}
+    assert Path("seen/clip.png").read_bytes().startswith(b"\x89PNG")
+    assert "expected a model with attention" in str(run("new", "--run", "birds", "--attention", "seen").exception)
+
+
+def test_a_foreign_clip_gets_a_warning_with_its_caption() -> None:
+    need("av", "video")
+    stored_run(Path("runs"), "digits", RunSpec(workload="video-captioning", preset="tiny"))
+    film(Path("clip.avi"), np.full((6, 32, 32), 200, np.uint8))
+    for command in ("predict", "caption"):
+        arguments = [command, "clip.avi", "--run", "digits"]
+        assert "warning: this clip is unlike" in CliRunner().invoke(cli, arguments).stderr
+        assert "much more light" in json.loads(CliRunner().invoke(cli, [*arguments, "--json"]).stdout)["warning"]
+    assert CliRunner().invoke(cli, ["caption", "test:0", "--run", "digits"]).stderr == ""

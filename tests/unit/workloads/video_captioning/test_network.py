@@ -160,6 +160,7 @@ def test_a_beam_wide_enough_finds_the_best_caption_of_all(weights, seed):
         found = search(branches, parts, weights, beam=64, max_words=5)[0].tolist()
         usable = (4, 5, 6)
         captions = [[BEGIN, *words, END] for length in range(4) for words in itertools.product(usable, repeat=length)]
+        captions = [words for words in captions if all(a != b for a, b in itertools.pairwise(words))]
         best = max(captions, key=lambda words: caption_score(branches, parts, weights, words))
     assert found[: len(best)] == best
     assert not any(found[len(best) :])

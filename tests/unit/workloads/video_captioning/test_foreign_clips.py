@@ -1,0 +1,40 @@
+import re
+
+import numpy as np
+import pytest
+import torch
+from skimage import data
+
+from workloads.video_captioning.clips import likeness
+from workloads.video_captioning.search import search
+from workloads.video_captioning.settings import PRESETS
+from workloads.video_captioning.task import VideoCaptioning
+from workloads.video_captioning.text.vocabulary import END, SPECIALS, Vocabulary
+
+
+def test_a_photo_is_unlike_moving_digits_and_other_digits_are_not():
+    task = VideoCaptioning(PRESETS["tiny"], 0)
+    scores = task.evaluate(task.build_model())
+    assert not any(likeness.warning(task.source.clip("train", n)[0], scores) for n in range(200))
+    photo = np.stack([data.camera()[::10, ::10] / 255] * 4)
+    assert "much more light" in likeness.warning(photo, scores)
+    assert likeness.warning(photo, {}) == ""
+
+
+@pytest.mark.parametrize("beam", [1, 3])
+def test_a_decoder_that_stutters_repeats_nothing(beam):
+    task = VideoCaptioning(PRESETS["tiny"], 0)
+    model = task.build_model().eval()
+    encoded = task.encode(model, next(task.test_batches()).inputs)[:1]
+    branch, favourite = model.branch(0), len(SPECIALS)
+    (bias,) = (p for p in branch.parameters() if p.shape == (len(task.vocabulary),))
+    with torch.no_grad():
+        bias[favourite], bias[END] = 20.0, -20.0
+    for words in search([branch], encoded, (1.0,), beam, 16).tolist():
+        assert words.count(favourite) > 4
+        assert not re.search(r"(.+)\1", "".join(chr(65 + word) for word in words))
+    assert search([branch], encoded, (1.0,), beam, 4, [favourite])[0, 1:3].tolist() == [favourite] * 2
+
+
+def test_only_letters_of_scripts_without_spaces_may_double():
+    assert Vocabulary(("a", "妈")).letters() == [len(SPECIALS) + 1]
