@@ -11,7 +11,6 @@ import numpy as np
 import torch
 from numpy.typing import NDArray
 from torch import Tensor, nn
-from torch.utils.flop_counter import FlopCounterMode
 
 from neuro_engine.calibration import calibrate
 from neuro_engine.network import SpikingNetwork
@@ -279,6 +278,8 @@ def host_macs(model: TwoStreams, frames: int, size: int) -> dict[str, int]:
 
 
 def _macs(model: TwoStreams, maps: torch.Tensor, stage: Stage, *, backward: bool) -> int:
+    from torch.utils.flop_counter import FlopCounterMode  # it loads Triton, which predictions do not need
+
     with FlopCounterMode(display=False) as counter, torch.set_grad_enabled(backward):
         view = model.heads(maps.clone().requires_grad_(backward and stage.trains_backbones), stage)
         if backward:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import torch
-from torch.utils.flop_counter import FlopCounterMode
 
 from workloads.video_captioning.layout import GEOMETRY
 from workloads.video_captioning.model import Captioner
@@ -36,6 +35,8 @@ def _macs(model: Captioner, frames: int, captions: int, *, backward: bool) -> in
 
     def maps(count: int, size: int) -> torch.Tensor:
         return torch.zeros(frames, count, channels, size // 8, size // 8, requires_grad=backward)
+
+    from torch.utils.flop_counter import FlopCounterMode  # it loads Triton, which predictions do not need
 
     with FlopCounterMode(display=False) as counter, torch.set_grad_enabled(backward):
         for branch in (model.branch(n) for n in range(len(model.branches))):
