@@ -38,7 +38,7 @@ from workloads.super_resolution.__main__ import means
 from workloads.super_resolution.distilling import Schedule, distil, examples, student_of, teacher_of
 from workloads.super_resolution.enlarging import MARGIN, TILE, enlarge_image
 from workloads.super_resolution.losses import Example, Terms
-from workloads.super_resolution.networks.unet import UNet
+from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.upsampling import UPSAMPLERS, Method
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.patches import clean
@@ -96,7 +96,7 @@ class Bench:
         """Mean scores on Set5."""
         return means(network, self.originals, UPSAMPLERS[method]) if self.originals else {}
 
-    def student(self, terms: Terms, seed: int) -> UNet:
+    def student(self, terms: Terms, seed: int) -> Teacher:
         """Train a student with the teacher's architecture."""
         return distil(self.teacher, self.learned_from, terms, Schedule(steps=4 if self.quick else 800, seed=seed))
 

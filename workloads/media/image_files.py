@@ -24,6 +24,8 @@ MOST_PIXELS = 2**24
 _LOSSLESS = ("PNG", "TIFF", "BMP", "PPM", "TGA")
 _OPAQUE = ("BMP", "DIB", "JPEG", "PPM")
 """Formats without transparency."""
+_OPTIONS: dict[str, dict[str, int]] = {"JPEG": {"quality": 95}, "WEBP": {"quality": 95}}
+"""Pillow's default quality would lose the detail that enlarging has won."""
 _OTHER_INKS = ("CMYK", "LAB")
 """Colour modes whose colour profile does not fit the RGB image that they are converted to."""
 
@@ -70,7 +72,7 @@ def enlarge_file(
         result = enlarge(image)
     stream = io.BytesIO()
     try:
-        Pillow.fromarray(result).save(stream, form, icc_profile=profile)
+        Pillow.fromarray(result).save(stream, form, icc_profile=profile, **_OPTIONS.get(form, {}))
     except (OSError, ValueError) as error:
         raise ConfigError(f"{target}: this format cannot store the image ({error}): use .png") from None
     write_atomically(target, stream.getvalue())

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
+from neurofed.errors import ConfigError
 from workloads.notices import warn_once
 from workloads.own_data.listing import may_be_data
 
@@ -32,6 +34,21 @@ def files_in(folder: Path, endings: Collection[str], *, empty: bool = False) -> 
         (found if named and (empty or _has_content(path)) else strays).append(path)
     if strays:
         warn_once(f"{folder}: left out {len(strays)} of {len(found) + len(strays)} files: {some_of(strays)}")
+    return found
+
+
+def files_below(folder: Path, endings: Collection[str]) -> list[Path]:
+    """As `files_in`, for a folder and all folders in it that are not hidden.
+
+    Raises:
+        ConfigError: if the folder does not exist or has no such files.
+    """
+    found: list[Path] = []
+    for parent, inner, _ in os.walk(folder):
+        inner[:] = sorted(filter(may_be_data, inner))
+        found += files_in(Path(parent), endings)
+    if not found:
+        raise ConfigError(f"expected a folder with files that end in {', '.join(endings)}, got {folder}")
     return found
 
 

@@ -1,6 +1,7 @@
 """python -m workloads.super_resolution: train a teacher, or measure one.
 
 train DIR       train a teacher, or continue its training; DIR/teacher.safetensors is its checkpoint
+                with --images also a spiking student, DIR/student.safetensors
 measure FOLDER  scores on the images of a folder: bicubic, the teacher, and one naive step of the teacher
 """
 
@@ -10,36 +11,77 @@ import argparse
 import json
 import sys
 from dataclasses import asdict, fields
+from functools import partial
 from pathlib import Path
 
 import numpy as np
 
+from neuro_engine.device import choose
 from neurofed.errors import NeuroFedError
-from workloads.settings import override
+from workloads import device
+from workloads.settings import override, require
 from workloads.super_resolution.distilling import student_of, teacher_of
 from workloads.super_resolution.enlarging import Enlarge, enlarge_image
+from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.latent import BLOCK
 from workloads.super_resolution.networks.perceptual import Judge, judge, unjudged
-from workloads.super_resolution.networks.unet import UNet
 from workloads.super_resolution.networks.upsampling import Upsampler, bicubic
+from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.patches import clean
 from workloads.super_resolution.quality import mean_scores, measurable, scores
+from workloads.super_resolution.shipped import PHOTOS, path_of
 from workloads.super_resolution.teacher import load_teacher, save_teacher
 from workloads.super_resolution.teaching import Recipe, Teaching, pool
+from workloads.super_resolution.training import free_photos
+from workloads.super_resolution.training.album import Album
+from workloads.super_resolution.training.lessons import train_student, train_teacher
+from workloads.super_resolution.training.recipe import PhotoRecipe
 
 
 def train(given: argparse.Namespace) -> None:
-    """Train a teacher. Its checkpoint is written regularly."""
-    recipe = override(Recipe(), dict(pair.split("=", 1) for pair in given.set))
+    """Train by the recipe for photos if there are `--images`, unless folder or settings belong to the small recipe."""
+    for pair in given.set:
+        require("=" in pair, f"--set: expected KEY=VALUE, got {pair!r}")
+    changes = dict(pair.split("=", 1) for pair in given.set)
+    only_small = changes.keys() & (asdict(Recipe()).keys() - asdict(PhotoRecipe()).keys())
+    if given.images and not only_small and not (given.folder / "training.safetensors").exists():
+        _train_on_photos(given, override(PhotoRecipe(), changes))
+    else:
+        require(given.device in ("auto", "cpu"), "--device: the small teacher trains on the CPU only: leave it out")
+        _train_small(given, override(Recipe(), changes))
+
+
+def _train_on_photos(given: argparse.Namespace, recipe: PhotoRecipe) -> None:
+    for key, value in (("size", recipe.size), ("width", recipe.width)):
+        require(value % 8 == 0, f"{key}: expected a multiple of 8, got {value}")
+    title = device.use(given.device)
+    album = Album(images.all_below(given.images), recipe.size, given.folder)
+    sys.stderr.write(f"training on {album.count} photos, on {title}\n")
+
+    def progress(name: str, steps: int, done: int, loss: float) -> None:
+        sys.stderr.write(f"{name}: {done} of {steps} steps, loss {loss:.4f}\n")
+
+    chosen = choose(given.device)
+    teacher = train_teacher(recipe, album, given.folder, chosen, partial(progress, "teacher", recipe.steps))
+    if recipe.student_steps:
+        train_student(recipe, album, given.folder, teacher, partial(progress, "student", recipe.student_steps))
+
+
+def collect(given: argparse.Namespace) -> None:
+    """Copy the pictures of the shipped models to a folder."""
+    sys.stderr.write(f"{given.folder}: {free_photos.collect(given.root, given.folder)} pictures\n")
+
+
+def _train_small(given: argparse.Namespace, recipe: Recipe) -> None:
     truth, enlarged = pool(recipe, images.folder(given.images) if given.images else images.photos("train"))
     source = given.images.name if given.images else "images in the wheels of scikit-image and scikit-learn"
     about = {"recipe": asdict(recipe), "images": source, "command": "python -m workloads.super_resolution train"}
 
-    def keep(done: int, teacher: UNet) -> None:
+    def keep(done: int, teacher: Teacher) -> None:
         save_teacher(given.folder / "teacher.safetensors", teacher, {**about, "steps_done": done})
 
-    def progress(done: int, loss: float, teacher: UNet) -> None:
+    def progress(done: int, loss: float, teacher: Teacher) -> None:
         sys.stderr.write(f"{done} of {recipe.steps} steps, loss {loss:.6f}\n")
         keep(done, teacher)
 
@@ -50,13 +92,15 @@ def train(given: argparse.Namespace) -> None:
 def measure(given: argparse.Namespace) -> None:
     """Print a line of JSON for each method."""
     judged = judge(given.pyiqa)
-    teacher = load_teacher(given.teacher)
+    teacher = load_teacher(path_of(given.teacher, "teacher") if given.teacher else None)
     originals = [measurable(name, image) for name, image in images.folder(given.folder)]
     methods: dict[str, Enlarge | None] = {
         "bicubic": None,
         f"teacher, {teacher.process.steps} steps": teacher_of(teacher),
         "teacher, one naive step": student_of(teacher),
     }
+    if given.student:
+        methods["spiking student"] = load_student(path_of(given.student, "student")).enlarge
     for name, network in methods.items():
         print(json.dumps({"method": name, **means(network, originals, judged=judged)}), flush=True)  # noqa: T201
 
@@ -83,12 +127,19 @@ def main(arguments: list[str] | None = None) -> int:
     training = commands.add_parser("train", help="train a teacher")
     training.add_argument("folder", type=Path, metavar="DIR")
     training.add_argument("--images", type=Path, help="folder of images to train on, instead of the built-in ones")
-    names = ", ".join(field.name for field in fields(Recipe))
+    training.add_argument("--device", default="auto", help="auto, cpu, cuda or cuda:N; with --images")
+    of_photos, of_small = (", ".join(field.name for field in fields(kind)) for kind in (PhotoRecipe, Recipe))
+    names = f"{of_photos} (without --images: {of_small})"
     training.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help=f"one of {names}; repeatable")
     training.set_defaults(command=train)
+    collecting = commands.add_parser("collect", help="collect the pictures that the shipped models were trained on")
+    collecting.add_argument("root", type=Path, metavar="ROOT", help="where the packages of Debian are unpacked")
+    collecting.add_argument("folder", type=Path, metavar="FOLDER")
+    collecting.set_defaults(command=collect)
     measuring = commands.add_parser("measure", help="measure a teacher")
     measuring.add_argument("folder", type=Path, metavar="FOLDER")
-    measuring.add_argument("--teacher", type=Path, help="its checkpoint; the default is the built-in teacher")
+    measuring.add_argument("--teacher", help=f"its checkpoint, or {PHOTOS}; the default is the small teacher")
+    measuring.add_argument("--student", help=f"also measure this student: its file, or {PHOTOS}")
     measuring.add_argument(
         "--pyiqa",
         action="append",

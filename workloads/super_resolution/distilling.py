@@ -16,8 +16,8 @@ from torch import Tensor
 
 from workloads.settings import Range
 from workloads.super_resolution.losses import Example, Terms, consistency, total
+from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.discriminator import ADAM_BETAS, Discriminator
-from workloads.super_resolution.networks.unet import UNet
 from workloads.super_resolution.process import one_step, sample
 
 _BATCH_OF_TEACHER = 32
@@ -39,7 +39,7 @@ class Schedule:
     """Seed of batches and noise."""
 
 
-def examples(teacher: UNet, truth: Tensor, y: Tensor, seed: int) -> Example:
+def examples(teacher: Teacher, truth: Tensor, y: Tensor, seed: int) -> Example:
     """Make the examples for students: the teacher's results after all its steps, for latent patches (N, 48, h, w).
 
     Args:
@@ -56,12 +56,12 @@ def examples(teacher: UNet, truth: Tensor, y: Tensor, seed: int) -> Example:
 
 
 def distil(
-    teacher: UNet,
+    teacher: Teacher,
     learned_from: Example,
     terms: Terms,
     schedule: Schedule,
     progress: Callable[[int, float], None] = lambda _done, _loss: None,
-) -> UNet:
+) -> Teacher:
     """Train a student.
 
     Args:
@@ -107,11 +107,11 @@ def distil(
     return student.eval().requires_grad_(False)
 
 
-def student_of(student: UNet) -> Callable[[Tensor, Tensor], Tensor]:
+def student_of(student: Teacher) -> Callable[[Tensor, Tensor], Tensor]:
     """The student as a function for `enlarging.enlarge_image`, with one call of the network."""
     return lambda noise, y: one_step(student, student.process, y, noise)
 
 
-def teacher_of(teacher: UNet) -> Callable[[Tensor, Tensor], Tensor]:
+def teacher_of(teacher: Teacher) -> Callable[[Tensor, Tensor], Tensor]:
     """The teacher as a function for `enlarging.enlarge_image`, with one call of the network per step."""
     return lambda noise, y: sample(teacher, teacher.process, y, noise)

@@ -13,6 +13,7 @@ import numpy.typing as npt
 import torch
 from torch import Tensor
 
+from workloads.super_resolution.networks.contrast import contrast, detail
 from workloads.super_resolution.networks.latent import BLOCK, CHANNELS, to_image
 from workloads.super_resolution.networks.upsampling import Upsampler, bicubic, upsampled
 from workloads.super_resolution.photos.images import Image
@@ -21,7 +22,20 @@ Enlarge = Callable[[Tensor, Tensor], Tensor]
 """A function from the noise of x_T and from y, both (1, 48, h, w) with even h and w, to the result in the latent."""
 TILE, MARGIN = 128, 24
 """Size of a tile, and of the margin around it, in pixels of the low-resolution image. Both are even."""
+Progress = Callable[[int, int], None]
+"""Function that is called with (finished rows, all rows)."""
 _PERIOD = 64
+_SMOOTH = 0.03
+"""Local contrast in the latent below which an area counts as smooth: four grey levels."""
+
+
+def unseen(_done: int, _all: int) -> None:
+    """Default for `progress`: does nothing."""
+
+
+def without_grain(network: Enlarge) -> Enlarge:
+    """Fade a network's residual out in smooth areas. There the spikes of a U-Net only weave a pattern of blocks."""
+    return lambda noise, y: y.lerp(network(noise, y), (contrast(detail(y)) / _SMOOTH).clamp_max(1).square())
 
 
 @torch.no_grad()
@@ -33,6 +47,7 @@ def enlarge_image(
     tile: int = TILE,
     margin: int = MARGIN,
     upsampler: Upsampler = bicubic,
+    progress: Progress = unseen,
 ) -> npt.NDArray[np.float32]:
     """Enlarge an image to four times its height and width.
 
@@ -43,6 +58,7 @@ def enlarge_image(
         tile: see `TILE`.
         margin: see `MARGIN`.
         upsampler: computes y for a tile.
+        progress: called after each row of tiles.
 
     Returns:
         (4 h, 4 w, 3), where white is 255. The result is neither rounded nor clipped.
@@ -61,6 +77,7 @@ def enlarge_image(
             inner = inner[: BLOCK * tile, : BLOCK * tile]
             bottom, right = BLOCK * top + inner.shape[0], BLOCK * left + inner.shape[1]
             result[BLOCK * top : bottom, BLOCK * left : right] = inner
+        progress(min(height, top + tile), height)
     return result[: BLOCK * height, : BLOCK * width]
 
 

@@ -16,8 +16,8 @@ from torch import Tensor
 from torch.func import functional_call
 
 from workloads.settings import Range
+from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE, Teacher
 from workloads.super_resolution.networks.discriminator import Discriminator
-from workloads.super_resolution.networks.unet import RESIDUAL_VARIANCE, UNet
 from workloads.super_resolution.process import Predictor, Process
 
 Reference: TypeAlias = Literal["teacher", "student"]
@@ -99,7 +99,7 @@ def score_distillation(
 
 
 def adversarial(
-    z: Tensor, example: Example, teacher: UNet, discriminator: Discriminator, t: Tensor, noise: Tensor
+    z: Tensor, example: Example, teacher: Teacher, discriminator: Discriminator, t: Tensor, noise: Tensor
 ) -> tuple[Tensor, Tensor]:
     """Hinge losses of the student and the discriminator. Each has gradients only for its own parameters.
 
@@ -129,7 +129,7 @@ def adversarial(
     return -fooled.mean(), F.relu(1 - real).mean() + F.relu(1 + fake).mean()
 
 
-def consistency(student: UNet, example: Example) -> tuple[Tensor, Tensor]:
+def consistency(student: Teacher, example: Example) -> tuple[Tensor, Tensor]:
     """SinSR's two terms besides the regression: the error of the inverse, and that of x0 after inverse and student."""
     inverse = regression(student.inverse(example.teacher, example.y), example.start)
     with torch.no_grad():
@@ -141,7 +141,7 @@ def consistency(student: UNet, example: Example) -> tuple[Tensor, Tensor]:
 def total(
     z: Tensor,
     example: Example,
-    teacher: UNet,
+    teacher: Teacher,
     terms: Terms,
     discriminator: Discriminator | None,
     generator: torch.Generator,

@@ -9,8 +9,8 @@ from torch import Tensor
 
 from workloads.super_resolution.distilling import examples
 from workloads.super_resolution.losses import Example
+from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.latent import BLOCK, to_latent
-from workloads.super_resolution.networks.unet import UNet
 from workloads.super_resolution.networks.upsampling import UPSAMPLERS, upsampled
 from workloads.super_resolution.photos.degradation import MILD, REAL_ESRGAN, of_worker
 from workloads.super_resolution.photos.images import Image
@@ -45,7 +45,7 @@ class Maker:
         self.size = settings.size - settings.size % (2 * BLOCK)
 
     def taught(
-        self, patches: Image, worker: int, rng: np.random.Generator, noise_seed: int, teacher: UNet
+        self, patches: Image, worker: int, rng: np.random.Generator, noise_seed: int, teacher: Teacher
     ) -> tuple[Example, Tensor]:
         """The teacher's results for patches (N, S, S, 3), and the y that the student gets.
 

@@ -10,6 +10,7 @@ from typing import Annotated, ClassVar, Literal
 from workloads.own_data import Layout
 from workloads.settings import Range
 from workloads.super_resolution.networks.upsampling import Method
+from workloads.super_resolution.shipped import PHOTOS
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +44,11 @@ class Settings:
     upsampler: Method = "bicubic"
     """Method that enlarges the image first: bicubic, or the workload `interpolation`. The student then improves it."""
     teacher: str = ""
-    """Checkpoint of a teacher. Empty means the one that comes with this package."""
+    """Checkpoint of a teacher, or `shipped:photos`. Empty means the small one that comes with this package."""
+    student: str = ""
+    """File of a trained student to start from, or `shipped:photos`. It must have this `width` and these `blocks`."""
+    blocks: Annotated[int, Range(0)] = 0
+    """Residual blocks of the student for photos, which takes no `hints`. 0 is the U-Net."""
     width: Annotated[int, Range(8)] = 32
     """Channels of the student's first level. The second level has twice as many."""
     steps: Annotated[int, Range(1, 16)] = 4
@@ -82,6 +87,10 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
     {
         "small": Settings(),
         "full": Settings(distillation=1.0, adversarial=0.1),
+        "photos": Settings(
+            teacher=PHOTOS, student=PHOTOS, width=48, blocks=4, truth=1.0, hints=0.0, rate_weight=0.0, lr=1e-4,
+            rounds=4, local_epochs=1,
+        ),
         "leaves": Settings(data="leaves"),
         "tiny": Settings(
             rounds=2, data="leaves", images=4, patches=8, size=32, test_size=48, width=8, steps=2, local_epochs=1,
@@ -89,4 +98,5 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         ),
     }
 )  # fmt: skip
-"""`small` is the default. `full` adds the terms of TAD-SR. `tiny` is for tests: it takes seconds and learns little."""
+"""`small` is the default. `full` adds the terms of TAD-SR. `photos` goes on training the shipped student.
+`tiny` is for tests: it takes seconds and learns little."""

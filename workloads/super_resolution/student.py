@@ -22,9 +22,9 @@ from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import triangle
 from neuro_engine.synapse import ConvSynapse
+from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE
 from workloads.super_resolution.networks.discriminator import Discriminator
 from workloads.super_resolution.networks.latent import CHANNELS
-from workloads.super_resolution.networks.unet import RESIDUAL_VARIANCE
 
 _TRUNK, _BRANCH = 0.6, 0.2
 """Standard deviation to which calibration sets currents: those that neurons get alone, and those added to a skip."""
@@ -41,12 +41,16 @@ class CurrentReadout(EngineLayer):
     Args:
         in_channels: C.
         out_channels: C'.
+        kernel_size: side of the kernel, an odd number.
+        analog_input: True if the input is values, not spikes.
     """
 
-    def __init__(self, in_channels: int, out_channels: int) -> None:
-        super().__init__(ConvSynapse(1, 1, 1), LIF(leak=0.0, reset="none"), None, False)
-        bound = 1.0 / math.sqrt(9 * in_channels)
-        self.weight = nn.Parameter(torch.empty(out_channels, in_channels, 3, 3).uniform_(-bound, bound))
+    def __init__(self, in_channels: int, out_channels: int, kernel_size: int = 3, analog_input: bool = False) -> None:
+        super().__init__(ConvSynapse(1, kernel_size // 2, 1), LIF(leak=0.0, reset="none"), None, analog_input)
+        bound = 1.0 / math.sqrt(kernel_size**2 * in_channels)
+        self.weight = nn.Parameter(
+            torch.empty(out_channels, in_channels, kernel_size, kernel_size).uniform_(-bound, bound)
+        )
         self.bias = nn.Parameter(torch.zeros(out_channels))
 
     def forward(self, x: Tensor) -> Tensor:
@@ -60,47 +64,19 @@ class CurrentReadout(EngineLayer):
         return run_layer(x, self.weight, self.bias, self.spec).sum(0) / x.shape[0]
 
 
-class SpikingUNet(nn.Module):
-    """Computes residuals of images: (T, B, 96, H, W) with even H and W to (B, 48, H, W).
-
-    Args:
-        width: channels C of the first level. The second level has 2 C.
+class Body(nn.Module):
+    """The part of a student that runs on the core group.
 
     Attributes:
         spikes: spikes of all layers in the last call.
         currents: currents of the first and the third level in the last call, (T, B, C or 2 C, ...).
     """
 
-    def __init__(self, width: int) -> None:
+    def __init__(self) -> None:
         super().__init__()
-        wide = 2 * width
-
-        def conv(inputs: int, outputs: int, *, stride: int = 1, analog: bool = False) -> SpikingConv2d:
-            return SpikingConv2d(inputs, outputs, 3, stride, 1, neuron=LIF(), surrogate=triangle(), analog_input=analog)
-
-        self.entry = conv(2 * CHANNELS, width, analog=True)
-        self.down1a, self.down1b = conv(width, width), conv(width, width)
-        self.shrink = conv(width, wide, stride=2)
-        self.down2a, self.down2b = conv(wide, wide), conv(wide, wide)
-        self.middle_a, self.middle_b = conv(wide, wide), conv(wide, wide)
-        self.grow = conv(wide, width)
-        self.up1a, self.up1b = conv(width, width), conv(width, width)
-        self.exit = CurrentReadout(width, CHANNELS)
         self.spikes: list[Tensor] = []
         self.currents: tuple[Tensor, Tensor] | None = None
         self._fitting = False
-
-    def forward(self, x: Tensor) -> Tensor:
-        """Compute the residual, scaled to a variance of 1."""
-        self.spikes = []
-        spikes, first = self._block(self.down1a, self.down1b, *self._run(self.entry, x))
-        spikes, second = self._block(self.down2a, self.down2b, *self._run(self.shrink, spikes))
-        spikes, third = self._block(self.middle_a, self.middle_b, spikes, second)
-        grown = F.interpolate(spikes.flatten(0, 1), scale_factor=2.0).unflatten(0, spikes.shape[:2])
-        spikes, _ = self._block(self.up1a, self.up1b, *self._run(self.grow, grown, first))
-        self.currents = first, third
-        residual: Tensor = self.exit(spikes)
-        return residual
 
     @torch.no_grad()
     def calibrate(self, x: Tensor) -> None:
@@ -129,6 +105,42 @@ class SpikingUNet(nn.Module):
         return spikes, current
 
 
+class SpikingUNet(Body):
+    """Computes residuals of images: (T, B, 96, H, W) with even H and W to (B, 48, H, W).
+
+    Args:
+        width: channels C of the first level. The second level has 2 C.
+    """
+
+    def __init__(self, width: int) -> None:
+        super().__init__()
+        wide = 2 * width
+
+        def conv(inputs: int, outputs: int, *, stride: int = 1, analog: bool = False) -> SpikingConv2d:
+            return SpikingConv2d(inputs, outputs, 3, stride, 1, neuron=LIF(), surrogate=triangle(), analog_input=analog)
+
+        self.entry = conv(2 * CHANNELS, width, analog=True)
+        self.down1a, self.down1b = conv(width, width), conv(width, width)
+        self.shrink = conv(width, wide, stride=2)
+        self.down2a, self.down2b = conv(wide, wide), conv(wide, wide)
+        self.middle_a, self.middle_b = conv(wide, wide), conv(wide, wide)
+        self.grow = conv(wide, width)
+        self.up1a, self.up1b = conv(width, width), conv(width, width)
+        self.exit = CurrentReadout(width, CHANNELS)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Compute the residual, scaled to a variance of 1."""
+        self.spikes = []
+        spikes, first = self._block(self.down1a, self.down1b, *self._run(self.entry, x))
+        spikes, second = self._block(self.down2a, self.down2b, *self._run(self.shrink, spikes))
+        spikes, third = self._block(self.middle_a, self.middle_b, spikes, second)
+        grown = F.interpolate(spikes.flatten(0, 1), scale_factor=2.0).unflatten(0, spikes.shape[:2])
+        spikes, _ = self._block(self.up1a, self.up1b, *self._run(self.grow, grown, first))
+        self.currents = first, third
+        residual: Tensor = self.exit(spikes)
+        return residual
+
+
 class Student(SpikingNetwork):
     """The student with additional parts for training. They are federated with it but not used for inference.
 
@@ -136,13 +148,20 @@ class Student(SpikingNetwork):
         width: channels of the student's first level.
         discriminator: heads on the teacher's encoder, or None.
         hint_channels: channels of the teacher's first and third feature map; None for no hints.
+        body: another network than the U-Net.
 
     Attributes:
         watch: called with the model after each call, because the losses need more than the output.
     """
 
-    def __init__(self, width: int, discriminator: Discriminator | None, hint_channels: tuple[int, int] | None) -> None:
-        super().__init__({"unet": SpikingUNet(width)})
+    def __init__(
+        self,
+        width: int,
+        discriminator: Discriminator | None,
+        hint_channels: tuple[int, int] | None,
+        body: Body | None = None,
+    ) -> None:
+        super().__init__({"unet": body or SpikingUNet(width)})
         self.discriminator = discriminator
         self.watch: Callable[[Student], object] | None = None
         self.hints = None
@@ -152,17 +171,21 @@ class Student(SpikingNetwork):
 
     def forward(self, x: Tensor) -> Tensor:
         """Map `student_input` (T, B, 96, H, W) to the enlarged image in the latent (B, 48, H, W)."""
-        y = x[0, :, CHANNELS:]
-        result: Tensor = y + math.sqrt(RESIDUAL_VARIANCE) * self.layers(x)
+        inputs, unit = self.coded(x)
+        result: Tensor = x[0, :, CHANNELS:] + unit * self.layers(inputs)
         if self.watch is not None:
             self.watch(self)
         return result
 
+    def coded(self, x: Tensor) -> tuple[Tensor, Tensor | float]:
+        """The input of the core group, and the factor on its output."""
+        return x, math.sqrt(RESIDUAL_VARIANCE)
+
     @property
-    def unet(self) -> SpikingUNet:
+    def unet(self) -> Body:
         """The part that runs on the core group."""
         unet = self.layers["unet"]
-        assert isinstance(unet, SpikingUNet)
+        assert isinstance(unet, Body)
         return unet
 
     def hint_error(self, wanted: tuple[Tensor, Tensor]) -> Tensor:

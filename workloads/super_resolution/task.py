@@ -18,7 +18,6 @@ from torch import Tensor, nn
 from neuro_engine.regularisation import rate_penalty
 from neurofed import metrics
 from neurofed.errors import ConfigError
-from neurofed.storage.folders import expanded
 from workloads.base import Batch
 from workloads.optimizers import follow
 from workloads.own_data import KINDS, OwnData
@@ -26,14 +25,15 @@ from workloads.parameters import load_state
 from workloads.prediction import FileAnswer
 from workloads.prediction.written import written
 from workloads.samples import Sample
-from workloads.settings import data_folder
-from workloads.super_resolution.enlarging import enlarge_image
+from workloads.settings import data_folder, require
+from workloads.super_resolution.enlarging import Enlarge, Progress, enlarge_image, unseen, without_grain
 from workloads.super_resolution.files import upscale_file
 from workloads.super_resolution.losses import Example, Terms, total
 from workloads.super_resolution.making import TestedImage
+from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.discriminator import ADAM_BETAS, Discriminator
-from workloads.super_resolution.networks.unet import UNet
 from workloads.super_resolution.networks.upsampling import UPSAMPLERS, Upsampler, bicubic
+from workloads.super_resolution.photo_student import PhotoStudent, load_student
 from workloads.super_resolution.photos.images import leaves
 from workloads.super_resolution.photos.own import OwnPhotos
 from workloads.super_resolution.photos.patches import clean, crops, pairs
@@ -42,6 +42,7 @@ from workloads.super_resolution.pictures import triplet
 from workloads.super_resolution.process import sample
 from workloads.super_resolution.quality import mean_scores, scores
 from workloads.super_resolution.settings import Settings
+from workloads.super_resolution.shipped import path_of
 from workloads.super_resolution.student import Student, student_input
 from workloads.super_resolution.teacher import load_teacher
 
@@ -81,9 +82,9 @@ class SuperResolution:
         )
 
     @cached_property
-    def teacher(self) -> UNet:
+    def teacher(self) -> Teacher:
         """The frozen teacher. It is not part of the model."""
-        return load_teacher(expanded(self._settings.teacher) if self._settings.teacher else None)
+        return load_teacher(path_of(self._settings.teacher, "teacher") if self._settings.teacher else None)
 
     @property
     def epochs(self) -> int:
@@ -104,20 +105,28 @@ class SuperResolution:
         s, channels = self._settings, self.teacher.feature_channels
         with torch.random.fork_rng(devices=[]):
             torch.manual_seed(self._seed)
-            student = Student(s.width, None, (channels[0], channels[2]) if s.hints else None)
+            hints = (channels[0], channels[2]) if s.hints else None
+            student = PhotoStudent(s.width, s.blocks, s.steps) if s.blocks else Student(s.width, None, hints)
             if s.adversarial:
                 student.discriminator = Discriminator(channels, s.time_aware)
         student.watch = self._watch
         return student
 
     def calibrate(self, model: nn.Module) -> None:
-        """Set the gains of the layers in place, on generated images that belong to no partition."""
+        """Load the setting `student`, or set the gains on generated images that belong to no partition."""
         assert isinstance(model, Student)
+        if self._settings.student:
+            start = load_student(path_of(self._settings.student, "student"))
+            for key in ("width", "blocks"):
+                its, ours = start.shape[key], getattr(self._settings, key)
+                require(its == ours, f"setting {key!r}: expected {its}, as in the setting 'student', got {ours}")
+            model.unet.load_state_dict(start.unet.state_dict())
+            return
         rng = np.random.default_rng([self._seed, _CALIBRATION])
         levels = [leaves(self._seed, _CALIBRATION_LEAF, 2 * _CALIBRATION_SIZE)]
         _, y = pairs(crops(levels, _CALIBRATION_PATCHES, _CALIBRATION_SIZE, rng), clean)
         noise = torch.randn(y.shape, generator=torch.Generator().manual_seed(self._seed))
-        model.unet.calibrate(student_input(noise, y, self._settings.steps))
+        model.unet.calibrate(model.coded(student_input(noise, y, self._settings.steps))[0])
 
     def partition_sizes(self, partitions: int) -> list[int]:
         """Number of patches in each partition. Errors are as in `Source.sizes`."""
@@ -202,23 +211,32 @@ class SuperResolution:
         Raises:
             ConfigError: also if the arrays belong to another model.
         """
+        return upscale_file(self.enlarger(self.trained(arrays)), source, target)
+
+    def trained(self, arrays: Mapping[str, npt.NDArray[Any]]) -> Student:
+        """The model with this state, in evaluation mode. Errors are as in `upscale`."""
         model = self.build_model()
         try:
             load_state(model, arrays)
         except RuntimeError as error:
             reason = str(error).splitlines()[0]
             raise ConfigError(f"this model does not belong to this workload and its settings: {reason}") from None
-        return upscale_file(self._student_of(model.eval()), source, target)
+        return model.eval()
+
+    def enlarger(self, model: Student, progress: Progress = unseen) -> Upsampler:
+        """The function that enlarges a user's images."""
+        network = self._network(model) if self._settings.blocks else without_grain(self._network(model))
+        return lambda low: enlarge_image(network, low, seed=self._seed, upsampler=self._upsampler, progress=progress)
 
     def file_answer(self, _scores: Mapping[str, float]) -> FileAnswer:
         """See `workloads.prediction.AnswersFiles`. The teacher decides the shape of some parts of the model."""
 
         def enlarged(model: Student, source: Path) -> bytes:
-            return written(lambda target: upscale_file(self._student_of(model), source, target), ".png")
+            return written(lambda target: upscale_file(self.enlarger(model), source, target), ".png")
 
         s = self._settings
-        files = {"teacher": expanded(s.teacher).read_bytes()} if s.teacher else {}
-        return FileAnswer(KINDS["images"], enlarged, replace(s, data="own", folder="", teacher=""), files)
+        files = {"teacher": path_of(s.teacher, "teacher").read_bytes()} if s.teacher else {}
+        return FileAnswer(KINDS["images"], enlarged, replace(s, data="own", folder="", teacher="", student=""), files)
 
     def _peers(self, image: TestedImage) -> dict[str, dict[str, float]]:
         """Scores of bicubic and of the teacher for an image. They are the same in every round."""
@@ -234,14 +252,11 @@ class SuperResolution:
     def _sampled(self, noise: Tensor, y: Tensor) -> Tensor:
         return sample(self.teacher, self.teacher.process, y, noise)
 
+    def _network(self, model: Student) -> Enlarge:
+        return lambda noise, y: model(student_input(noise, y, self._settings.steps))
+
     def _student_of(self, model: Student) -> Upsampler:
-        steps = self._settings.steps
-
-        def network(noise: Tensor, y: Tensor) -> Tensor:
-            result: Tensor = model(student_input(noise, y, steps))
-            return result
-
-        return lambda low: enlarge_image(network, low, seed=self._seed, upsampler=self._upsampler)
+        return lambda low: enlarge_image(self._network(model), low, seed=self._seed, upsampler=self._upsampler)
 
     @property
     def _upsampler(self) -> Upsampler:

@@ -1,4 +1,4 @@
-"""Reads and writes the teacher's checkpoint: a U-Net and its schedule, in a safetensors file with binary16 weights."""
+"""Reads and writes the teacher's checkpoint: a network and its schedule, as safetensors with binary16 weights."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ from safetensors.torch import save
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import write_atomically
+from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.latent import BLOCK, CHANNELS
+from workloads.super_resolution.networks.resnet import ResNet
 from workloads.super_resolution.networks.unet import UNet
 from workloads.super_resolution.process import Process
 
@@ -22,7 +24,12 @@ SHIPPED = "teacher.safetensors"
 """File in this package that is used if no other file is given."""
 
 
-def save_teacher(path: Path, teacher: UNet, about: Mapping[str, Any]) -> None:
+def build_teacher(process: Process, width: int, blocks: int) -> Teacher:
+    """An untrained teacher: residual blocks, or the U-Net for 0 blocks."""
+    return ResNet(process, width, blocks) if blocks else UNet(process, width)
+
+
+def save_teacher(path: Path, teacher: Teacher, about: Mapping[str, Any]) -> None:
     """Write a checkpoint, completely or not at all.
 
     Args:
@@ -35,11 +42,13 @@ def save_teacher(path: Path, teacher: UNet, about: Mapping[str, Any]) -> None:
     """
     process = teacher.process
     shape = {"width": teacher.width, "channels": CHANNELS, "scale": BLOCK, "process": asdict(process)}
-    weights = {name: tensor.detach().half().contiguous() for name, tensor in teacher.state_dict().items()}
+    if isinstance(teacher, ResNet):
+        shape["blocks"] = len(teacher.blocks)
+    weights = {name: tensor.detach().cpu().half().contiguous() for name, tensor in teacher.state_dict().items()}
     write_atomically(path, save(weights, {"teacher": json.dumps(shape), "about": json.dumps(dict(about))}))
 
 
-def load_teacher(path: Path | None = None) -> UNet:
+def load_teacher(path: Path | None = None) -> Teacher:
     """Read a teacher, frozen and in evaluation mode.
 
     Args:
@@ -58,7 +67,7 @@ def load_teacher(path: Path | None = None) -> UNet:
             weights = {name: file.get_tensor(name).float() for name in file.keys()}  # noqa: SIM118
         if shape["scale"] != BLOCK or shape["channels"] != CHANNELS:
             raise ConfigError(f"{path}: expected a teacher for a factor of {BLOCK}, got one for {shape['scale']}")
-        teacher = UNet(Process(**shape["process"]), shape["width"])
+        teacher = build_teacher(Process(**shape["process"]), shape["width"], shape.get("blocks", 0))
         teacher.load_state_dict(weights)
     except (SafetensorError, RuntimeError, KeyError, TypeError, ValueError) as error:
         raise DataError(f"{path}: this is not a teacher's checkpoint: {error}") from None

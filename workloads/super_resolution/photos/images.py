@@ -6,6 +6,7 @@ All images are (H, W, 3) with 8 bits. Grey images have three equal channels.
 from __future__ import annotations
 
 import importlib.util
+import logging
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Literal
@@ -13,10 +14,10 @@ from typing import Literal
 import numpy as np
 import numpy.typing as npt
 
-from neurofed.errors import ConfigError
+from neurofed.errors import ConfigError, DataError
 from workloads.interpolation.leaves import dead_leaves
 from workloads.media.pictures import ENDINGS, read_picture
-from workloads.own_data.folders import files_in
+from workloads.own_data.folders import files_below, files_in
 from workloads.super_resolution.photos.resize import to_bytes
 
 Image = npt.NDArray[np.uint8]
@@ -71,6 +72,19 @@ def folder(path: Path) -> Iterator[tuple[str, Image]]:
         raise ConfigError(f"expected a folder of images ({', '.join(ENDINGS)}), got {path}")
     for file in files:
         yield file.stem, read(file)
+
+
+def all_below(path: Path) -> Iterator[Image]:
+    """The images of a folder and of all folders in it. Those that cannot be read are left out with a warning.
+
+    Raises:
+        ConfigError: if the folder does not exist or has no images.
+    """
+    for file in files_below(path, ENDINGS):
+        try:
+            yield read(file)
+        except DataError as error:
+            logging.getLogger(__name__).warning("left out %s", error)
 
 
 def leaves(seed: int, number: int, size: int) -> Image:

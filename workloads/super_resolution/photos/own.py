@@ -14,7 +14,7 @@ from workloads.own_data.examples import held_out, one_by_one
 from workloads.own_data.photos import Photo
 from workloads.super_resolution.losses import Example
 from workloads.super_resolution.making import Maker, TestedImage
-from workloads.super_resolution.networks.unet import UNet
+from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.patches import cut
 from workloads.super_resolution.quality import SMALLEST
@@ -43,7 +43,7 @@ class OwnPhotos:
         return [len(self._own.train) * self._settings.own_patches] * partitions
 
     def batches(
-        self, partition: int, partitions: int, round_number: int, epoch: int, teacher: UNet
+        self, partition: int, partitions: int, round_number: int, epoch: int, teacher: Teacher
     ) -> Iterator[tuple[Example, Tensor]]:
         """See `Examples`. Each pass has other patches. A batch has patches of several photos."""
         rng = np.random.default_rng([self._seed, _OWN, partition, round_number, epoch])

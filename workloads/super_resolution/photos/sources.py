@@ -13,7 +13,7 @@ from torch import Tensor
 from workloads.settings import data_folder, require
 from workloads.super_resolution.losses import Example
 from workloads.super_resolution.making import Maker, TestedImage
-from workloads.super_resolution.networks.unet import UNet
+from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.images import Image, Split
 from workloads.super_resolution.photos.patches import crops, pyramid
@@ -33,7 +33,7 @@ class Examples(Protocol):
         """Number of patches in each partition."""
 
     def batches(
-        self, partition: int, partitions: int, round_number: int, epoch: int, teacher: UNet
+        self, partition: int, partitions: int, round_number: int, epoch: int, teacher: Teacher
     ) -> Iterator[tuple[Example, Tensor]]:
         """One pass over a partition: patches with the teacher's results, and the y that the student gets."""
 
@@ -63,7 +63,7 @@ class Source:
         return [len(part) for part in self._dealt(partitions)]
 
     def batches(
-        self, partition: int, partitions: int, round_number: int, epoch: int, teacher: UNet
+        self, partition: int, partitions: int, round_number: int, epoch: int, teacher: Teacher
     ) -> Iterator[tuple[Example, Tensor]]:
         """See `Examples`."""
         part, y = self.part(partition, partitions, teacher)
@@ -71,7 +71,7 @@ class Source:
         for chosen in torch.from_numpy(rng.permutation(len(part.y))).split(self._settings.batch_size):
             yield part.of(chosen), y[chosen]
 
-    def part(self, partition: int, partitions: int, teacher: UNet) -> tuple[Example, Tensor]:
+    def part(self, partition: int, partitions: int, teacher: Teacher) -> tuple[Example, Tensor]:
         """All examples of a partition, and the y that the student gets. They are made once and kept."""
         key = partition, partitions
         if key not in self._parts:
@@ -120,7 +120,7 @@ class Source:
         owned = [np.sort(part) for part in np.array_split(rng.permutation(count), partitions)]
         return [(part[:, None] * each + np.arange(each)).ravel() for part in owned]
 
-    def _made(self, partition: int, partitions: int, teacher: UNet) -> tuple[Example, Tensor]:
+    def _made(self, partition: int, partitions: int, teacher: Teacher) -> tuple[Example, Tensor]:
         each, size = self._settings.patches, self._maker.size
         numbers = self._dealt(partitions)[partition]
         owned = []

@@ -1,0 +1,70 @@
+"""Enlarging photos that nothing was trained or tuned on: the shipped networks at x4, and interpolation at x2.
+
+`--photos` are the photos of Debian's mate-backgrounds (the folder nature) and lomiri-wallpapers-16.04. Each is reduced
+to 512 pixels on its shorter side, and its middle 512 x 512 are used. `--train` is the folder of `python -m
+workloads.super_resolution collect`. Set5 is in `NEUROFED_DATA`.
+
+python -m benchmarks.pictures --photos FOLDER --train FOLDER [--quick] [--json FILE] [--keep FILE]
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+import torch
+from PIL import Image, ImageOps
+
+from benchmarks.common import finish, must
+from benchmarks.ledger import Ledger, Row, gap, mean_of, parser, summary
+from benchmarks.pictures import interpolating, upscaling
+from workloads.super_resolution.photos import images
+from workloads.super_resolution.training.album import Album
+
+
+def promises(rows: Sequence[Row]) -> list[Row]:
+    """The targets."""
+    teacher, one_step, spiking = (mean_of(rows, name, "Set5 psnr-db") for name in upscaling.PROMISED)
+    ours = partial(mean_of, rows, "x2, ours")
+    lost_db = gap(mean_of(rows, "x2, thorough, without the blend", "mean_gain_db"), ours("mean_gain_db"))
+    return [
+        must("teacher, Set5 x4, dB", teacher, ">=", 30.9),
+        must("training of the teacher, CPU min", mean_of(rows, "training", "teacher_cpu_min"), "<=", 240),
+        must("teacher minus one-step student, dB", gap(teacher, one_step), "<=", 0.2),
+        must("teacher minus spiking student, dB", gap(teacher, spiking), "<=", 0.5),
+        must("interpolation x2, mean gain over bicubic, dB", ours("mean_gain_db"), ">=", 1.0),
+        must("interpolation x2, worst picture, dB", ours("least_gain_db"), ">=", -0.05),
+        must("interpolation to 512x512, slowest picture, CPU s", ours("most_cpu_s"), "<=", 8),
+        must("thorough interpolation minus the default, dB", lost_db, "<=", 0.1),
+    ]
+
+
+def main() -> None:
+    """Run the benchmark."""
+    options = parser(__doc__)
+    options.add_argument("--photos", type=Path, required=True, help="folder of the photos for the test")
+    options.add_argument("--train", type=Path, required=True, help="folder of the pictures for training")
+    given = options.parse_args()
+    torch.set_num_threads(1)
+    ledger, size = Ledger.open(given.keep), (48, 48) if given.quick else (512, 512)
+    sets = {"photos": [np.asarray(ImageOps.fit(Image.fromarray(p), size)) for p in images.all_below(given.photos)]}
+    set5 = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "sr" / "Set5"
+    if set5.is_dir() and not given.quick:
+        sets["Set5"] = list(images.all_below(set5))
+    for name, method in interpolating.METHODS.items():
+        ledger.once({"variant": f"x2, {name}", "seed": 0}, partial(interpolating.gains, method, sets["photos"]))
+    with tempfile.TemporaryDirectory() as folder:
+        album = Album(images.all_below(given.train), 32 if given.quick else 96, Path(folder))
+        upscaling.measure(ledger, sets, album, given.quick)
+    large = partial(interpolating.large, sets["photos"], 2 if given.quick else 8)
+    ledger.once({"variant": "x2 of a large picture", "seed": 0}, large, alone=True)
+    rows = ledger.everything()
+    finish("pictures", given, upscaling.SEEDS, summary(rows), promises(rows))
+
+
+if __name__ == "__main__":
+    main()

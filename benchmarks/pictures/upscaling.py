@@ -1,0 +1,83 @@
+"""Super-resolution at x4: the shipped networks, students without spikes, and other designs of the teacher."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+import torch
+from safetensors import safe_open
+
+from benchmarks.ledger import Ledger, Row
+from benchmarks.super_resolution import layers
+from workloads.super_resolution.__main__ import means
+from workloads.super_resolution.distilling import Schedule, distil, examples, student_of, teacher_of
+from workloads.super_resolution.enlarging import Enlarge
+from workloads.super_resolution.losses import Terms
+from workloads.super_resolution.photo_student import load_student
+from workloads.super_resolution.photos import images
+from workloads.super_resolution.photos.patches import pairs
+from workloads.super_resolution.shipped import PHOTOS, path_of
+from workloads.super_resolution.teacher import load_teacher
+from workloads.super_resolution.training.album import Album
+from workloads.super_resolution.training.lessons import train_teacher
+from workloads.super_resolution.training.recipe import PhotoRecipe
+
+SEEDS = (0, 1, 2)
+PROMISED = TEACHER, ONE_STEP, SPIKING = "x4, teacher", "x4, one-step student", "x4, spiking student"
+DESIGNS = {
+    "5 blocks of 48": PhotoRecipe(steps=500),
+    "5 blocks of 48, Adam": PhotoRecipe(steps=550, muon=False, lr=1e-3),
+    "6 blocks of 32": PhotoRecipe(steps=720, width=32, blocks=6),
+    "U-Net": PhotoRecipe(steps=380, blocks=0),
+}
+"""Short trainings with about the same CPU time."""
+
+
+def measure(ledger: Ledger, sets: Mapping[str, list[images.Image]], album: Album, quick: bool) -> None:
+    """Add all rows."""
+    teacher = load_teacher(path_of(PHOTOS, "teacher"))
+
+    def scored(network: Enlarge | None) -> Row:
+        return {f"{name} {key}": n for name, its in sets.items() for key, n in means(network, its).items()}
+
+    def one_step(seed: int) -> Row:
+        taught = examples(teacher, *pairs(album.draw(2 if quick else 256, np.random.default_rng(seed))), seed)
+        schedule = Schedule(steps=1 if quick else 100, batch=8, lr=2e-5, seed=seed)
+        return scored(student_of(distil(teacher, taught, Terms(adversarial=0.0), schedule)))
+
+    networks = {"x4, bicubic": None, "x4, small teacher": teacher_of(load_teacher()), TEACHER: teacher_of(teacher)}
+    for name, network in {**networks, "x4, teacher's first prediction": student_of(teacher)}.items():
+        ledger.once({"variant": name, "seed": 0}, partial(scored, network))
+    for seed in SEEDS:
+        ledger.once({"variant": ONE_STEP, "seed": seed}, partial(one_step, seed))
+    for name, recipe in DESIGNS.items():
+        chosen = replace(recipe, steps=1) if quick else recipe
+        ledger.once({"variant": f"design: {name}", "seed": 0}, partial(_design, chosen, album))
+    student = load_student(path_of(PHOTOS, "student"))
+    ledger.once({"variant": SPIKING, "seed": 0}, partial(scored, student.enlarge))
+    ledger.once({"variant": "training", "seed": 0}, _training)
+    ledger.once(
+        {"variant": "energy of the spiking student", "seed": 0}, lambda: layers(student, student.shape["steps"])
+    )
+
+
+def _training() -> Row:
+    """CPU time of the trainings, which the command has measured and stored in the shipped files."""
+    row = {}
+    for kind in ("teacher", "student"):
+        with safe_open(path_of(PHOTOS, kind), framework="pt") as file:
+            row[f"{kind}_cpu_min"] = json.loads(file.metadata()["about"])["cpu_s"] / 60
+    return row
+
+
+def _design(recipe: PhotoRecipe, album: Album) -> Row:
+    """PSNR of the first prediction on the workload's three test photos."""
+    with tempfile.TemporaryDirectory() as folder:
+        teacher = train_teacher(recipe, album, Path(folder), torch.device("cpu"), lambda _done, _loss: None)
+    return {"psnr-db": means(student_of(teacher), [photo for _, photo in images.photos("test")])["psnr-db"]}

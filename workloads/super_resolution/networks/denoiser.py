@@ -1,0 +1,95 @@
+"""What all teachers share. A teacher predicts x0 from (x_t, y), and the time modulates its features.
+
+Inputs and outputs are scaled as in Karras et al. 2022: r = x0 - y has the variance v. The best linear estimate of r
+from x_t - y bypasses the network, which only predicts the rest. The network gets the noise-to-signal ratio of x_t as
+its time, so it works with every schedule and every kappa.
+"""
+
+from __future__ import annotations
+
+import math
+from abc import ABC, abstractmethod
+
+import torch
+from torch import Tensor, nn
+
+from workloads.super_resolution.process import Process
+
+RESIDUAL_VARIANCE = 0.01
+"""v, the variance of x0 - y in the latent. The value is close to that of photos at a factor of 4."""
+_LONGEST_PERIOD = 1e4
+_TIME_SCALE = 100.0
+_CLEAN, _NOISY = -6.0, 3.0
+"""Limits of the logarithm of the noise-to-signal ratio. Beyond them the network's time does not change."""
+
+
+def sinusoids(t: Tensor, width: int) -> Tensor:
+    """Sines and cosines of t (B,) at periods up to 2 pi 1e4, (B, width), as in Vaswani et al. 2017."""
+    rates = torch.exp(-math.log(_LONGEST_PERIOD) * torch.arange(width // 2, device=t.device) / (width // 2))
+    angles = t[:, None].float() * rates
+    return torch.cat([angles.sin(), angles.cos()], dim=1)
+
+
+def modulate(x: Tensor, gamma_beta: Tensor) -> Tensor:
+    """(1 + gamma) x + beta for each channel. x is (B, C, H, W), `gamma_beta` holds gamma and beta (B, 2 C)."""
+    gamma, beta = gamma_beta[:, :, None, None].chunk(2, dim=1)
+    return (1 + gamma) * x + beta
+
+
+def variances(eta: Tensor, kappa: Tensor) -> tuple[Tensor, Tensor]:
+    """The variances of the signal and of the noise in x_t - y."""
+    return (1 - eta).square() * RESIDUAL_VARIANCE, kappa.square() * eta
+
+
+class Teacher(nn.Module, ABC):
+    """Predicts x0; satisfies `workloads.super_resolution.process.Predictor`.
+
+    Args:
+        process: the schedule for `forward`. Training may use others.
+        width: channels at the latent's resolution.
+    """
+
+    def __init__(self, process: Process, width: int) -> None:
+        super().__init__()
+        self.process, self.width = process, width
+        time = 2 * width
+        self.embed = nn.Sequential(nn.Linear(width, time), nn.SiLU(), nn.Linear(time, time), nn.SiLU())
+
+    @property
+    @abstractmethod
+    def feature_channels(self) -> tuple[int, int, int]:
+        """Channels of the three feature maps that `features` returns."""
+
+    @abstractmethod
+    def features(self, x: Tensor, y: Tensor, t: Tensor) -> tuple[Tensor, Tensor, Tensor]:
+        """Feature maps with `feature_channels` channels, at 1, 1/2 and 1/2 of the resolution."""
+
+    def forward(self, x: Tensor, y: Tensor, t: Tensor, process: Process | None = None) -> Tensor:
+        """Predict x0 from x_t and y (B, 48, H, W) with even H and W, and t (B,) from 0 to T."""
+        process = process or self.process
+        return self.at(x, y, process.eta(t), torch.tensor(process.kappa))
+
+    def at(self, x: Tensor, y: Tensor, eta: Tensor, kappa: Tensor) -> Tensor:
+        """As `forward`, for any eta_t and kappa. Both must broadcast to (B, 1, 1, 1)."""
+        signal, noise = variances(eta, kappa)
+        linear = (1 - eta) * RESIDUAL_VARIANCE / (signal + noise)
+        remaining = (RESIDUAL_VARIANCE * noise / (signal + noise)).sqrt()
+        return y + linear * (x - y) + remaining * self._correction(x, y, eta, kappa)
+
+    def inverse(self, x0: Tensor, y: Tensor) -> Tensor:
+        """SinSR's inverse: the x_T from which a result x0 (B, 48, H, W) came.
+
+        At t = 0 the prediction of x0 is x0 itself, so the network's own output is not needed there. It is used for
+        this.
+        """
+        clean, kappa = torch.zeros(len(x0), 1, 1, 1), torch.tensor(self.process.kappa)
+        return self.process.start(y, self._correction(x0, y, clean, kappa))
+
+    @abstractmethod
+    def _correction(self, x: Tensor, y: Tensor, eta: Tensor, kappa: Tensor) -> Tensor:
+        """The network's own output, with a variance of about 1."""
+
+    def _time(self, signal: Tensor, noise: Tensor) -> Tensor:
+        ratio = 0.5 * (noise.clamp_min(1e-12) / signal.clamp_min(1e-12)).log().clamp(2 * _CLEAN, 2 * _NOISY)
+        time: Tensor = self.embed(sinusoids(_TIME_SCALE * ratio.view(-1), self.width))
+        return time

@@ -1,0 +1,122 @@
+"""Writes a student for photos as an ONNX graph, with its time steps unrolled.
+
+The input `image` is float32 (N, 3, H, W), RGB from 0 to 1. The output `enlarged` is (N, 3, 4 H, 4 W).
+"""
+
+from __future__ import annotations
+
+import importlib
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from neuro_engine.layers import SpikingConv2d
+from neurofed.errors import ConfigError
+from neurofed.storage.files import write_atomically
+from workloads.super_resolution.networks.latent import BLOCK
+from workloads.super_resolution.photo_student import FLOOR, LOG_SHIFT, PhotoStudent, SpikingResNet
+from workloads.super_resolution.photos.resize import enlarge
+from workloads.super_resolution.student import Student
+
+_OPSET, _IR_VERSION = 17, 8
+
+
+class _Graph:
+    """Collects nodes. A value is its name; numbers and tensors become constants."""
+
+    def __init__(self) -> None:
+        try:
+            self._onnx = importlib.import_module("onnx")
+        except ImportError:
+            raise ConfigError("ONNX files need the extra `onnx`: pip install 'neurofed[onnx]'") from None
+        self._nodes: list[Any] = []
+        self._constants: list[Any] = []
+
+    def __call__(self, operator: str, *inputs: Any, name: str = "", **attributes: Any) -> str:
+        name = name or f"{operator}{len(self._nodes)}"
+        self._nodes.append(self._onnx.helper.make_node(operator, [*map(self.value, inputs)], [name], **attributes))
+        return name
+
+    def value(self, x: Any) -> str:
+        if isinstance(x, str):
+            return x
+        name = f"constant{len(self._constants)}"
+        self._constants.append(self._onnx.numpy_helper.from_array(torch.as_tensor(x).detach().numpy(), name))
+        return name
+
+    def mean(self, values: list[str]) -> str:
+        return self("Div", self("Sum", *values), float(len(values)))
+
+    def around(self, x: str) -> str:
+        return self("AveragePool", x, kernel_shape=[3, 3], pads=[1] * 4, count_include_pad=0)
+
+    def serialized(self) -> bytes:
+        helper = self._onnx.helper
+        ends = (
+            [helper.make_tensor_value_info(name, self._onnx.TensorProto.FLOAT, ["N", 3, f"{times}H", f"{times}W"])]
+            for name, times in (("image", ""), ("enlarged", "4"))
+        )
+        graph = helper.make_graph(self._nodes, "spiking student", *ends, self._constants)
+        model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", _OPSET)], ir_version=_IR_VERSION)
+        return bytes(model.SerializeToString())
+
+
+def write_onnx(path: Path, student: Student) -> None:
+    """Write the whole way from the image to the enlarged image.
+
+    Raises:
+        ConfigError: if the student is a U-Net, or the extra is missing.
+    """
+    body = student.unet
+    if not isinstance(student, PhotoStudent) or not isinstance(body, SpikingResNet):
+        raise ConfigError("ONNX: expected a student of residual blocks, got a U-Net: train with --preset photos")
+    g = _Graph()
+    y = _bicubic(g, g("Sub", g("Mul", "image", 2.0), 1.0))
+    colours = g.around(g("Conv", y, torch.full((3, BLOCK**2, 1, 1), 1 / BLOCK**2), group=3))
+    details = g("Sub", y, g("Gather", colours, torch.arange(3).repeat_interleave(BLOCK**2), axis=1))
+    unit = g("Sqrt", g.around(g.around(g("ReduceMean", g("Mul", details, details), axes=[1]))))
+    floored = g("Add", unit, FLOOR)
+    x = g("Concat", g("Div", details, floored), g("Add", g("Log", floored), LOG_SHIFT), axis=1)
+    z = g("Add", y, g("Mul", unit, _residual(g, body, x, student.shape["steps"])))
+    pixels = g("DepthToSpace", z, blocksize=BLOCK, mode="CRD")
+    g("Clip", g("Div", g("Add", pixels, 1.0), 2.0), 0.0, 1.0, name="enlarged")
+    write_atomically(path, g.serialized())
+
+
+def _bicubic(g: _Graph, x: str) -> str:
+    """The enlarged image in the latent. ONNX's own Resize treats the border in another way than training did."""
+    for axis in (2, 3):
+        x = g("Concat", g("Gather", x, [1, 0], axis=axis), x, g("Gather", x, [-1, -2], axis=axis), axis=axis)
+    impulses = enlarge(np.eye(25).reshape(5, 5, 25), BLOCK)[2 * BLOCK : 3 * BLOCK, 2 * BLOCK : 3 * BLOCK]
+    kernels: Tensor = torch.from_numpy(impulses).float().reshape(BLOCK**2, 1, 5, 5)
+    return g("Conv", x, kernels.repeat(3, 1, 1, 1), group=3)
+
+
+def _residual(g: _Graph, body: SpikingResNet, x: str, steps: int) -> str:
+    skips = _currents(g, body.entry, [x]) * steps
+    spikes = _spikes(g, body.entry, skips)
+    for a, b in body.pairs:
+        branch = _currents(g, b, _spikes(g, a, _currents(g, a, spikes)))
+        skips = [g("Add", *both) for both in zip(branch, skips, strict=True)]
+        spikes = _spikes(g, b, skips)
+    coarse = g("Conv", g.mean(spikes), body.exit.weight, body.exit.bias, pads=[1] * 4)
+    return g("Add", coarse, g("Conv", g.mean(skips), body.fine.weight, body.fine.bias))
+
+
+def _currents(g: _Graph, layer: SpikingConv2d, inputs: list[str]) -> list[str]:
+    weights = [g.value(part) for part in layer.synapse_weights()]
+    return [g("Conv", x, *weights, pads=[1] * 4) for x in inputs]
+
+
+def _spikes(g: _Graph, layer: SpikingConv2d, currents: list[str]) -> list[str]:
+    """LIF neurons with a hard reset."""
+    spikes: list[str] = []
+    membrane = currents[0]
+    for current in currents:
+        if spikes:
+            membrane = g("Add", current, g("Mul", g("Mul", membrane, layer.neuron.leak), g("Sub", 1.0, spikes[-1])))
+        spikes.append(g("CastLike", g("GreaterOrEqual", membrane, layer.neuron.threshold), 1.0))
+    return spikes

@@ -1,0 +1,38 @@
+"""Collects the pictures on which the shipped models for photos were trained. All are CC0 or in the public domain."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from neurofed.errors import ConfigError
+from neurofed.storage.files import write_atomically
+
+PACKAGES = {
+    "budgie-backgrounds": ("usr/share/backgrounds/budgie/*.jpg", 0),
+    "wordpress-theme-twentytwentyfour": ("**/themes/twentytwentyfour/assets/images/*.webp", 10_000),
+    "wordpress-theme-twentytwentyfive": ("**/themes/twentytwentyfive/assets/images/*.webp", 10_000),
+    "libjxl-testdata": ("usr/share/libjxl-testdata/external/wesaturate/500px/*_srgb8.png", 0),
+    "openclipart-png": ("usr/share/openclipart/png/[abfpt][nuoelr]*/**/*.png", 70_000),
+}
+"""Packages of Debian, with a pattern for their pictures and the least size of a file in bytes."""
+_MOST_DRAWING_BYTES = 200_000
+"""Larger drawings have up to hundreds of megapixels."""
+
+
+def collect(root: Path, folder: Path) -> int:
+    """Copy the pictures to a folder, from the packages that are unpacked in `root`. Returns their number.
+
+    Raises:
+        ConfigError: if a package is missing.
+    """
+    count = 0
+    for package, (pattern, least_bytes) in PACKAGES.items():
+        sizes = {path: path.stat().st_size for path in sorted(root.glob(pattern)) if not path.is_symlink()}
+        if not sizes:
+            raise ConfigError(f"expected the files of {package} in {root}, got none: unpack it there with dpkg -x")
+        most_bytes = _MOST_DRAWING_BYTES if package == "openclipart-png" else max(sizes.values())
+        files = {path.name: path for path, size in sizes.items() if least_bytes <= size <= most_bytes}
+        for name, path in files.items():
+            write_atomically(folder / f"{package}-{name}", path.read_bytes())
+        count += len(files)
+    return count
