@@ -51,7 +51,7 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "neurofed.cli.compare": "neurofed.cli.reports",
         "neurofed.cli.export": "neurofed.cli.reports",
         "neurofed.cli.interpolate": "neurofed.cli.apply",
-        "neurofed.cli.upscale": "neurofed.cli.apply",
+        "neurofed.cli.upscale": "neurofed.cli.predict.upscale",
         "neurofed.cli.workers": "neurofed.cli.aggregator",
         "neurofed.cli.feed": "neurofed.cli.live.reconnect",
         "neurofed.cli.hardware_data": "neurofed.cli.hardware.data",

@@ -43,7 +43,7 @@ _COMMANDS: dict[str, tuple[str, str]] = {
     "models": ("neurofed.cli.predict.models:models", "List the models of a run, or go back to an older one."),
     "caption": ("neurofed.cli.apply:caption", "Caption a video with the model of a run."),
     "interpolate": ("neurofed.cli.apply:interpolate", "Enlarge an image without a trained model."),
-    "upscale": ("neurofed.cli.apply:upscale", "Enlarge an image with the model of a run."),
+    "upscale": ("neurofed.cli.predict.upscale:upscale", "Enlarge images with a spiking network."),
     "init": ("neurofed.cli.init:init", "Create a project with your own workload, chip and run file."),
     "workloads": ("neurofed.cli.catalogue:workloads", "List the installed workloads and their presets."),
     "cluster": ("neurofed.cli.cluster:cluster", "Run a federation in containers, and test faults."),
@@ -158,7 +158,8 @@ def set_environment() -> None:
 def main() -> None:
     """Run the command line. A `NeuroFedError` becomes one line on standard error and its exit code."""
     set_environment()
-    atexit.register(gc.freeze)  # with torch loaded, the last garbage collection would take a second
+    # With torch loaded, the last garbage collection would take a second. Without it, Triton prints a report of leaks.
+    atexit.register(lambda: gc.unfreeze() if "triton" in sys.modules else gc.freeze())
     try:
         claim(*NAMES)
         cli(standalone_mode=False)

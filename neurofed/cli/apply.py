@@ -1,12 +1,10 @@
-"""Commands that apply a run's model: `caption` and `upscale`; and `interpolate`, which needs no model."""
+"""`caption`, which applies a run's model, and `interpolate`, which needs no model."""
 
 from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -14,11 +12,6 @@ from neurofed.api.run_folder import events_of, trained
 from neurofed.cli.imports import uncollected
 from neurofed.cli.options import json_option, out_option
 from neurofed.errors import ConfigError
-
-if TYPE_CHECKING:
-    from neurofed.transport.tensors import Array
-    from neurofed.v1.control_pb2 import RunSpec
-
 
 WORKLOAD = "video-captioning"
 
@@ -59,6 +52,8 @@ def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Pat
     result = task.caption(checkpoint.model, dict(scores), video, boxes)  # type: ignore[attr-defined]
     target = picture or folder / "captions" / f"{_file_name(video)}.png"
     write_atomically(target, result.png)
+    if result.warning and not as_json:
+        click.echo(f"warning: {result.warning}", err=True)
     if as_json:
         click.echo(
             json.dumps(
@@ -67,6 +62,7 @@ def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Pat
                     "references": result.references,
                     "round": checkpoint.round_number,
                     "picture": str(target),
+                    **({"warning": result.warning} if result.warning else {}),
                 }
             )
         )
@@ -79,39 +75,6 @@ def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Pat
 
 def _file_name(video: str) -> str:
     return Path(video).stem.replace(":", "-") or "clip"
-
-
-@click.command()
-@click.argument("image", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("--run", "run_id", required=True, metavar="RUN", help="Run whose model to use.")
-@out_option
-@click.option(
-    "-o", "--output", type=click.Path(dir_okay=False, path_type=Path), required=True, help="File for the result."
-)
-def upscale(image: Path, run_id: str, out: Path, output: Path) -> None:
-    """Enlarge IMAGE to 4 times its width and height with the newest model of RUN. Keeps grey and alpha channels."""
-    from neurofed.events.log import fold_log
-
-    events = events_of(out, run_id)
-    enlarge = _upscaler(fold_log(events).spec)
-    rows, columns = enlarge(trained(events.parent).model, image, output)
-    click.echo(f"{output}: {columns}x{rows}")
-
-
-def _upscaler(run: RunSpec) -> Callable[[Mapping[str, Array], Path, Path], tuple[int, int]]:
-    """The function that enlarges files, from the task of a run's workload.
-
-    Raises:
-        ConfigError: if the workload enlarges no images.
-    """
-    from workloads import registry
-
-    with uncollected():
-        task: Any = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)
-    found: Callable[[Mapping[str, Array], Path, Path], tuple[int, int]] | None = getattr(task, "upscale", None)
-    if found is None:
-        raise ConfigError(f"--run: expected a run of a workload that enlarges images, got one of {run.workload!r}")
-    return found
 
 
 @click.command()
@@ -129,8 +92,14 @@ def interpolate(image: Path, scale: str, passes: int, output: Path, as_json: boo
     from workloads.interpolation.files import interpolate_file
     from workloads.interpolation.options import Options
 
-    with click.progressbar(length=max(1, passes), label=image.name, file=sys.stderr) as bar:
-        sizes = interpolate_file(image, output, int(scale), Options(passes=passes), lambda _done, _all: bar.update(1))
+    with click.progressbar(length=100, label=image.name, file=sys.stderr) as bar:
+        sizes = interpolate_file(
+            image,
+            output,
+            int(scale),
+            Options(passes=passes),
+            lambda done, whole: bar.update(100 * done // whole - bar.pos),
+        )
     if as_json:
         click.echo(json.dumps({"output": str(output), "scale": int(scale), "passes": passes, **sizes._asdict()}))
     else:

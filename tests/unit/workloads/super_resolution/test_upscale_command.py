@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from neurofed.cli.apply import _upscaler
+from neurofed.cli.predict.upscale import _upscaler
 from neurofed.errors import ConfigError
 from neurofed.v1.control_pb2 import RunSpec
 

@@ -1,0 +1,162 @@
+"""`neurofed upscale`: enlarge pictures with the shipped student, or with one of your own."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import click
+
+from neurofed.api.run_folder import events_of, trained
+from neurofed.cli.imports import uncollected
+from neurofed.cli.options import out_option
+from neurofed.errors import ConfigError, DataError
+
+if TYPE_CHECKING:
+    from neurofed.v1.control_pb2 import RunSpec
+    from workloads.super_resolution.enlarging import Progress
+    from workloads.super_resolution.student import Student
+
+_MARK = "-x4"
+_FILE = click.Path(dir_okay=False, path_type=Path)
+
+
+class _Model(NamedTuple):
+    """A function from (source, target, progress) to rows and columns, and its student if ONNX can hold all of it."""
+
+    enlarge: Callable[[Path, Path, Progress], tuple[int, int]]
+    student: Student | None = None
+
+
+@click.command()
+@click.argument("images", nargs=-1, metavar="[IMAGE_OR_FOLDER]...", type=click.Path(exists=True, path_type=Path))
+@click.option("--run", "run_id", default="", metavar="RUN", help="Use the newest model of this run.")
+@click.option("--student", type=_FILE, help="Use this student.safetensors of a training on your photos.")
+@out_option
+@click.option(
+    "-o",
+    "--output",
+    type=click.Path(path_type=Path),
+    help=f"File for the result, or folder for several. Default: NAME{_MARK}.png beside each image.",
+)
+@click.option("--onnx", type=_FILE, help="Write the model to this ONNX file (extra `onnx`).")
+def upscale(
+    images: tuple[Path, ...], run_id: str, student: Path | None, out: Path, output: Path | None, onnx: Path | None
+) -> None:
+    """Enlarge images to 4 times their width and height. Keeps grey and alpha channels.
+
+    Uses the spiking network that comes with NeuroFed, unless you name another. A file that exists is only replaced if
+    -o names it.
+    """
+    if not images and not onnx:
+        raise click.UsageError("expected an image or a folder, got none")
+    if run_id and student:
+        raise click.UsageError("expected --run or --student, got both")
+    with uncollected():
+        model = _of_run(run_id, out) if run_id else _of_file(student)
+    if onnx:
+        from workloads.super_resolution.onnx_file import write_onnx
+
+        if model.student is None:
+            raise ConfigError("--onnx: expected a run of super-resolution with upsampler=bicubic, got another")
+        write_onnx(onnx, model.student)
+        click.echo(onnx)
+    if output and output.suffix and not output.is_dir() and len(images) == 1 and images[0].is_file():
+        _enlarge(model, images[0], output)
+    else:
+        _enlarge_all(model, list(_targets(images, output)))
+
+
+def _targets(images: Sequence[Path], output: Path | None) -> Iterator[tuple[Path, Path]]:
+    """Each image with the file for its result. Results in a folder are not enlarged again."""
+    from workloads.media.pictures import ENDINGS
+    from workloads.own_data.folders import files_below
+
+    taken: set[Path] = set()
+    for given in images:
+        root, sources = given.parent, [given]
+        if given.is_dir():
+            root, sources = given, [file for file in files_below(given, ENDINGS) if not file.stem.endswith(_MARK)]
+        for source in sources:
+            folder = (output or root) / source.parent.relative_to(root)
+            target, number = folder / f"{source.stem}{_MARK}.png", 1
+            while target in taken:
+                number += 1
+                target = folder / f"{source.stem}-{number}{_MARK}.png"
+            taken.add(target)
+            yield source, target
+
+
+def _enlarge_all(model: _Model, pairs: Sequence[tuple[Path, Path]]) -> None:
+    failed = 0
+    for source, target in pairs:
+        if target.exists():
+            click.echo(f"{target}: exists already, left as it is", err=True)
+            continue
+        try:
+            _enlarge(model, source, target)
+        except (ConfigError, DataError) as error:
+            if len(pairs) == 1:
+                raise
+            failed += 1
+            click.echo(f"left out {error}", err=True)
+    if failed:
+        raise DataError(f"{failed} of {len(pairs)} images could not be enlarged")
+
+
+def _enlarge(model: _Model, source: Path, target: Path) -> None:
+    if sys.stderr.isatty():
+        with click.progressbar(length=100, label=source.name, file=sys.stderr) as bar:
+            rows, columns = model.enlarge(source, target, lambda done, whole: bar.update(100 * done // whole - bar.pos))
+    else:
+        rows, columns = model.enlarge(source, target, lambda _done, _whole: None)
+    click.echo(f"{target}: {columns}x{rows}")
+
+
+def _of_file(path: Path | None) -> _Model:
+    from workloads.super_resolution.enlarging import enlarge_image
+    from workloads.super_resolution.files import upscale_file
+    from workloads.super_resolution.photo_student import load_student
+    from workloads.super_resolution.shipped import PHOTOS, path_of
+
+    student = load_student(path or path_of(PHOTOS, "student"))
+
+    def enlarge(source: Path, target: Path, progress: Progress) -> tuple[int, int]:
+        return upscale_file(partial(enlarge_image, student.enlarge, progress=progress), source, target)
+
+    return _Model(enlarge, student)
+
+
+def _of_run(run_id: str, out: Path) -> _Model:
+    from neurofed.events.log import fold_log
+    from workloads import registry
+    from workloads.super_resolution.files import upscale_file
+    from workloads.super_resolution.task import SuperResolution
+
+    events = events_of(out, run_id)
+    run = fold_log(events).spec
+    task, arrays = _upscaler(run), trained(events.parent).model
+    if type(task) is not SuperResolution:  # a plug-in promises no more than this method
+        return _Model(lambda source, target, _progress: task.upscale(arrays, source, target))
+    student = task.trained(arrays)
+    return _Model(
+        lambda source, target, progress: upscale_file(task.enlarger(student, progress), source, target),
+        student if registry.settings_of(run).upsampler == "bicubic" else None,
+    )
+
+
+def _upscaler(run: RunSpec) -> Any:
+    """The task of a run's workload.
+
+    Raises:
+        ConfigError: if the workload enlarges no images.
+    """
+    from workloads import registry
+
+    task = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)
+    if not hasattr(task, "upscale"):
+        raise ConfigError(f"--run: expected a run of a workload that enlarges images, got one of {run.workload!r}")
+    return task

@@ -1,0 +1,28 @@
+import json
+import math
+import sys
+
+import pytest
+from PIL import Image
+
+from benchmarks.paper_parts.__main__ import PARTS
+from benchmarks.pictures.__main__ import main
+from workloads.super_resolution.photos.images import leaves
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("part", PARTS)
+def test_each_case_scores_with_and_without_its_part(part):
+    row = PARTS[part][0](0, True)
+    assert math.isfinite(row["with"] - row["without"])
+
+
+def test_a_quick_run_compares_all_methods(tmp_path, monkeypatch):
+    Image.fromarray(leaves(0, 0, 64)).save(tmp_path / "a.png")
+    options = ["--quick", f"--photos={tmp_path}", f"--train={tmp_path}", f"--json={tmp_path / 'result.json'}"]
+    monkeypatch.setattr(sys, "argv", ["pictures", *options])
+    main()
+    rows = {row["variant"]: row for row in json.loads((tmp_path / "result.json").read_text())["rows"]}
+    assert rows["x4, spiking student"]["photos psnr-db"] > rows["x4, bicubic"]["photos psnr-db"]
+    assert rows["x2, ours"]["mean_gain_db"] > rows["x2, cubic spline"]["mean_gain_db"]
