@@ -301,6 +301,18 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
     ),
+    "pictures": (
+        Table("PSNR at x4, dB", "measured", ("variant",), {"Set5 psnr-db": "Set5", "photos psnr-db": "photos"}),
+        Table(
+            "Gain over bicubic interpolation at x2, dB",
+            "measured",
+            ("variant",),
+            {"mean_gain_db": "mean", "median_gain_db": "median", "least_gain_db": "worst photo"},
+        ),
+    ),
+    "paper_parts": (
+        Table("Accuracy, CIDEr-D or dB", "measured", ("variant",), {"with": "with the part", "without": "without"}),
+    ),
     "super_resolution": (
         Table(
             "Set5, x4, clean bicubic protocol: means over images and seeds",
