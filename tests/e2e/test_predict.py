@@ -28,7 +28,7 @@ def test_a_board_answers_with_the_newest_model_while_it_trains(federation: Any, 
     url = federation.log_of(board).partition("predictions at ")[2].split()[0]
     chosen = ("--workload", "image-classification", "--preset", "tiny", "--data", "camera", "--rounds", "2")
     federation.train(*chosen, run_id="r", workers=1)
-    with urllib.request.urlopen(url, (folder / "red" / "0-000.png").read_bytes()) as response:
+    with urllib.request.urlopen(f"{url}?top=5", (folder / "red" / "0-000.png").read_bytes()) as response:
         answer = json.load(response)
     assert answer["model"] == {"run": "r", "round": 2}
     asked = federation.command("predict", "a/red/0-000.png", "--run", "r", "--json")
