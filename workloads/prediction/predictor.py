@@ -61,31 +61,31 @@ class Predictor:
         Raises:
             ConfigError: if `attention` asks for a picture that this model cannot draw.
         """
-        reading = self.reading
-        if attention and not (isinstance(reading, FileInput) and reading.attention):
+        if attention and not (isinstance(self.reading, FileInput) and self.reading.attention):
             raise ConfigError("--attention: expected a model with attention, got another: train with --workload tclsta")
         trace = Trace()
         trace.steps = trace.samples = 1
         try:
             self._require_kind(file)
-            with torch.no_grad(), self._model.recording(trace):
-                prediction = self._answer(file)
-            if attention and isinstance(reading, FileInput) and reading.attention:
-                with torch.no_grad():
-                    prediction = replace(prediction, png=reading.attention(self._model, reading.read(file)))
+            with torch.no_grad():
+                prediction = self._answer(file, trace, attention)
         except (ConfigError, DataError, OSError) as error:
             return Prediction(file, (), reason_of(file, error))
         bill = prediction_cost(trace, self.chip)
         return replace(prediction, chip_s=bill.seconds(self.chip), energy_j=bill.energy_j)
 
-    def _answer(self, file: Path) -> Prediction:
+    def _answer(self, file: Path, trace: Trace, attention: bool) -> Prediction:
         if isinstance(self.reading, FileAnswer):
-            made = self.reading.answer(self._model, file)
+            with self._model.recording(trace):
+                made = self.reading.answer(self._model, file)
             empty = Prediction(file, (), warning=self.reading.warning(file) if self.reading.warning else "")
             return replace(empty, caption=made) if isinstance(made, str) else replace(empty, png=made)
-        confidences = self._model(self.reading.read(file))[0].softmax(0).tolist()
+        inputs = self.reading.read(file)
+        with self._model.recording(trace):
+            confidences = self._model(inputs)[0].softmax(0).tolist()
         scores = sorted(zip(self.reading.classes, confidences, strict=True), key=lambda score: -score[1])
-        return Prediction(file, tuple(scores))
+        png = self.reading.attention(self._model, inputs) if attention and self.reading.attention else b""
+        return Prediction(file, tuple(scores), png=png)
 
     def _require_kind(self, file: Path) -> None:
         """Refuse folders and files of other kinds. An unknown ending is no reason, because people rename files."""
