@@ -1,4 +1,4 @@
-"""Trains a teacher. The training can be stopped and continued.
+"""Trains the small teacher, from patches in memory. The package `training` trains the networks for photos.
 
 The random numbers of step n depend only on the seed and n. A training that was stopped therefore gives the same
 teacher.

@@ -12,6 +12,7 @@ PACKAGES = {
     "wordpress-theme-twentytwentyfour": ("**/themes/twentytwentyfour/assets/images/*.webp", 10_000),
     "wordpress-theme-twentytwentyfive": ("**/themes/twentytwentyfive/assets/images/*.webp", 10_000),
     "libjxl-testdata": ("usr/share/libjxl-testdata/external/wesaturate/500px/*_srgb8.png", 0),
+    # The folders animals, buildings, buttons, food, people, plants, tools, transportation
     "openclipart-png": ("usr/share/openclipart/png/[abfpt][nuoelr]*/**/*.png", 70_000),
 }
 """Packages of Debian, with a pattern for their pictures and the least size of a file in bytes."""
