@@ -12,13 +12,11 @@ Images are CIFAR-10 (JPEG) of NEUROFED_DATA; with --quick they are digits. Spiki
 
 from __future__ import annotations
 
-import os
 import statistics
-import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
 from itertools import product
 from pathlib import Path
 
@@ -26,18 +24,16 @@ import numpy as np
 
 from benchmarks.common import finish, must
 from benchmarks.ledger import Row, gap, in_parallel, mean_of, parser, summary
-from benchmarks.own_data import digits, photos
+from benchmarks.own_data import digits
 from benchmarks.published import training
 from benchmarks.published.figure import CODECS, PARTITIONS, RULES, variant_of
-from benchmarks.published.training import Training
+from benchmarks.published.training import FEDSNN, QUICK, Training
 from benchmarks.recordings import nmnist
 
 SEEDS = (0, 1, 2)
-FEDSNN = "fedsnn-cifar10"
 _PROTOCOL = {"width": 0.25, "steps": 4, "rounds": 10, "lr_drops": "4,6,8"}
 _NORM = {"model": "vgg9", "width": 0.25, "rounds": 4, "lr_drops": 3}
 _TRADE_OFF = {"channels": 16, "steps": 2, "rounds": 8}
-_QUICK = {"width": 0.05, "channels": 4, "size": 8, "steps": 2, "rounds": 1, "local_epochs": 1, "batch_size": 128}
 _SMALL_WORKER, _WORKER = "worker, conv3, 1000 images", "worker, conv3, 5000 images"
 _PARTS_WORKER = "worker, VGG-9, 8 steps, micro_batch=4"
 
@@ -78,18 +74,11 @@ def _quick(folder: Path) -> list[Job]:
     images: dict[str, object] = {"data": "folder", "folder": digits(folder, 3)}
     jobs = [*_of_seed(lambda *_: images, 0, ()), *_once(lambda *_: images)]
     kinds = {job[0].partition(",")[0]: job for job in reversed(jobs)}
-    return [(name, measure, replace(run, settings={**run.settings, **_QUICK})) for name, measure, run in kinds.values()]
+    return [(name, measure, replace(run, settings={**run.settings, **QUICK})) for name, measure, run in kinds.values()]
 
 
 def _full(folder: Path, folds: Sequence[Path]) -> list[Job]:
-    archive = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "cifar10/cifar10.tar.gz"
-    if not archive.is_file():
-        sys.exit(f"expected CIFAR-10 in {archive}, got no such file: set NEUROFED_DATA, or use --quick")
-
-    @cache
-    def images(train: int, test: int) -> dict[str, object]:
-        return {"data": "folder", "folder": photos(archive, folder / f"{train}-{test}", train // 10, test // 10)}
-
+    images = partial(training.cifar10, folder)
     return [*_once(images), *(job for seed in SEEDS for job in _of_seed(images, seed, folds))]
 
 

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import io
 import json
+import os
 import statistics
+import sys
 import tempfile
 import time
 from collections.abc import Mapping
 from contextlib import redirect_stdout, suppress
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 from benchmarks.ledger import Row
-from benchmarks.own_data import worker_usage
+from benchmarks.own_data import photos, worker_usage
 from benchmarks.published import spikingjelly_loop
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
@@ -23,6 +26,10 @@ from neurofed.spec import default_spec
 from workloads import registry
 from workloads.base import FederatedTask
 
+FEDSNN = "fedsnn-cifar10"
+QUICK = {"width": 0.05, "channels": 4, "size": 8, "steps": 2, "rounds": 1, "local_epochs": 1, "batch_size": 128}
+"""Settings that make any run take seconds."""
+_DAY_S = 86_400
 CURVES = ("accuracy", "bytes", "energy_j")
 """What `curves` has for each round: measured, counted in both directions, and modelled for chips and links."""
 
@@ -53,6 +60,15 @@ class Training:
         workload = registry.load(self.workload)
         given = {name: str(value) for name, value in self.settings.items()}
         return workload.prepare(workload.settings(self.preset, given), self.seed)
+
+
+@cache
+def cifar10(folder: Path, train: int, test: int) -> dict[str, object]:
+    """Write so many images for training and for the test below a folder. Returns the settings that name them."""
+    archive = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "cifar10/cifar10.tar.gz"
+    if not archive.is_file():
+        sys.exit(f"expected CIFAR-10 in {archive}, got no such file: set NEUROFED_DATA, or use --quick")
+    return {"data": "folder", "folder": photos(archive, folder / f"{train}-{test}", train // 10, test // 10)}
 
 
 def accuracy(training: Training) -> Row:
@@ -117,11 +133,12 @@ def steps_beside_peer(training: Training) -> Row:
 
 
 def worker(training: Training, local_steps: int = 0) -> Row:
-    """Peak memory and CPU time of a real worker's process that has all images, in one round."""
+    """Peak memory and CPU time of a real worker's process that has all images, in one round, and the accuracy then."""
     run = default_spec()
     run.workload, run.preset, run.workers, run.rounds = training.workload, training.preset, 1, 1
-    run.local_steps = local_steps
+    run.local_steps, run.round_timeout_s = local_steps, _DAY_S
     run.settings.update({name: str(value) for name, value in training.settings.items()})
     with tempfile.TemporaryDirectory() as folder:
         peak_mib, worker_s = worker_usage(Path(folder), run)
-    return {"peak_mib": peak_mib, "worker_s": worker_s}
+        report = json.loads(next(Path(folder).glob("runs/*/report.json")).read_text())
+    return {"peak_mib": peak_mib, "worker_s": worker_s, "accuracy": report["final"]["accuracy"]}
