@@ -1,10 +1,10 @@
 """Published protocols in a size for CPUs: as accurate as a loop in SpikingJelly, and at what cost?
 
-    protocol     `fedsnn-cifar10` with 2000 images, 10 rounds, 4 time steps, a quarter of the channels
+    protocol     `fedsnn-cifar10` with 1600 images, 5 rounds, 4 time steps
     full step    training steps of that preset as it is
     N-MNIST      `fed-nmnist` on 800 recordings, a quarter of the channels; each seed tests on 200 others
-    norm         that narrow VGG-9 on one worker: 12,000 images, 4 passes
-    worker       memory and time of a worker: 5 passes, 20 time steps
+    norm         VGG-9 on one worker: 12,000 images, 2 passes
+    worker       memory and time of a worker: 5 passes, 20 time steps; `benchmarks.published.board` has the full size
     trade-off    five aggregation rules, with and without compression; `benchmarks.published.figure` draws them
 
 Images are CIFAR-10 (JPEG) of NEUROFED_DATA; with --quick they are digits. SpikingJelly is in the extra `bench`.
@@ -31,8 +31,8 @@ from benchmarks.published.training import FEDSNN, QUICK, Training
 from benchmarks.recordings import nmnist
 
 SEEDS = (0, 1, 2)
-_PROTOCOL = {"width": 0.25, "steps": 4, "rounds": 10, "lr_drops": "4,6,8"}
-_NORM = {"model": "vgg9", "width": 0.25, "rounds": 4, "lr_drops": 3}
+_PROTOCOL = {"steps": 4, "rounds": 5, "lr_drops": "2,3,4"}
+_NORM = {"model": "vgg9", "rounds": 2, "lr_drops": 1}
 _TRADE_OFF = {"channels": 16, "steps": 2, "rounds": 8}
 _SMALL_WORKER, _WORKER = "worker, conv3, 1000 images", "worker, conv3, 5000 images"
 _PARTS_WORKER = "worker, VGG-9, 8 steps, micro_batch=4"
@@ -43,12 +43,12 @@ Images = Callable[[int, int], dict[str, object]]
 
 
 def _of_seed(images: Images, seed: int, folds: Sequence[Path]) -> Iterator[Job]:
-    for name in ("iid", "dirichlet"):
-        settings = {**images(2000, 1000), **_PROTOCOL, "partition": name}
-        yield f"protocol, {name}", training.beside_peer, Training(FEDSNN, settings, seed)
     for norm in ("weight", "batch"):
         settings = {**images(12_000, 3000), **_NORM, "norm": norm}
         yield f"norm, {norm}", training.accuracy, Training("small", settings, seed, "--workers 1")
+    for name in ("iid", "dirichlet"):
+        settings = {**images(1600, 1000), **_PROTOCOL, "partition": name}
+        yield f"protocol, {name}", training.beside_peer, Training(FEDSNN, settings, seed)
     if folds:
         settings = {"folder": folds[seed], "width": 0.25}
         yield "N-MNIST", training.accuracy, Training("fed-nmnist", settings, seed, workload="tclsta")

@@ -21,7 +21,7 @@ def main() -> None:
         folder = Path(name)
         settings = {"folder": digits(folder, 3), **QUICK} if options.quick else cifar10(folder, 5000, 1000)
         run = Training(FEDSNN, {**settings, "micro_batch": 4})
-        row = {"variant": "VGG-9, micro_batch=4", **worker(run)}
+        row = {"variant": "VGG-9, micro_batch=4", **worker(run, scores=["accuracy"])}
     aim = must("worker, VGG-9, micro_batch=4, whole round: peak memory, MiB", row["peak_mib"], "<=", 800)
     finish("published_board", options, [run.seed], [row], [aim])
 

@@ -9,7 +9,7 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import redirect_stdout, suppress
 from dataclasses import dataclass
 from functools import cache
@@ -93,17 +93,19 @@ def curves(training: Training) -> Row:
 
 
 def beside_peer(training: Training) -> Row:
-    """Our run, then the same in SpikingJelly. Both read the images, calibrate, and evaluate each model."""
+    """Our run, then the same in SpikingJelly. Both read the images and calibrate.
+
+    Ours evaluates the model of each round. The loop evaluates only the last, which shortens its time.
+    """
     began_s = time.process_time()
     report = training.report()
     ours_s = time.process_time() - began_s
     task = training.task()
     model = spikingjelly_loop.initial_model(task)
-    scores = task.evaluate(model)
     for one in report["rounds"]:
         chosen = [int(worker["name"].removeprefix("worker-")) for worker in one["workers"]]
         spikingjelly_loop.train_round(model, task, chosen, report["workers"], one["round"])
-        scores = task.evaluate(model)
+    scores = task.evaluate(model)
     return {
         "accuracy": report["final"]["accuracy"],
         "peer_accuracy": scores["accuracy"],
@@ -132,8 +134,8 @@ def steps_beside_peer(training: Training) -> Row:
     return {"step_s": statistics.median(ours_s[1:]), "time_over_peer": statistics.median(ratios[1:])}
 
 
-def worker(training: Training, local_steps: int = 0) -> Row:
-    """Peak memory and CPU time of a real worker's process that has all images, in one round, and the accuracy then."""
+def worker(training: Training, local_steps: int = 0, scores: Sequence[str] = ()) -> Row:
+    """Peak memory and CPU time of a real worker's process that has all images, in one round, and the named scores."""
     run = default_spec()
     run.workload, run.preset, run.workers, run.rounds = training.workload, training.preset, 1, 1
     run.local_steps, run.round_timeout_s = local_steps, _DAY_S
@@ -141,4 +143,4 @@ def worker(training: Training, local_steps: int = 0) -> Row:
     with tempfile.TemporaryDirectory() as folder:
         peak_mib, worker_s = worker_usage(Path(folder), run)
         report = json.loads(next(Path(folder).glob("runs/*/report.json")).read_text())
-    return {"peak_mib": peak_mib, "worker_s": worker_s, "accuracy": report["final"]["accuracy"]}
+    return {"peak_mib": peak_mib, "worker_s": worker_s, **{name: report["final"][name] for name in scores}}
