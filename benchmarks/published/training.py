@@ -44,12 +44,12 @@ class Training:
     options: str = ""
     workload: str = "image-classification"
 
-    def report(self) -> dict[str, Any]:
-        """Train in this process, so that its CPU time is that of the whole run."""
+    def report(self, out: Path | None = None) -> dict[str, Any]:
+        """Train in this process, so that its CPU time is that of the whole run. `out` keeps the run's folder."""
         chosen = f"--workload {self.workload} --preset {self.preset} --seed {self.seed} {self.options}".split()
         chosen += [f"--set=workload.{name}={value}" for name, value in self.settings.items()]
-        with tempfile.TemporaryDirectory() as out, redirect_stdout(io.StringIO()) as text, suppress(SystemExit):
-            simulate.main([*chosen, "--processes", "1", "--json", "--out", out], standalone_mode=False)
+        with tempfile.TemporaryDirectory() as folder, redirect_stdout(io.StringIO()) as text, suppress(SystemExit):
+            simulate.main([*chosen, "--processes", "1", "--json", "--out", str(out or folder)], standalone_mode=False)
         report: dict[str, Any] = json.loads(text.getvalue())
         if report["exit_code"]:
             raise RuntimeError(f"{self}: {report['reason']}")
@@ -92,6 +92,17 @@ def curves(training: Training) -> Row:
     return {**dict(zip(CURVES, points[-1], strict=True)), "curve": points}
 
 
+def peer_model(task: FederatedTask, report: Mapping[str, Any]) -> spikingjelly_loop.Twin:
+    """Repeat a run in SpikingJelly, with the clients that its report names for each round."""
+    model = spikingjelly_loop.initial_model(task)
+    # Partitions go to the workers in the order of their names: worker-10 comes before worker-2
+    names = sorted(f"worker-{number}" for number in range(report["workers"]))
+    for one in report["rounds"]:
+        chosen = [names.index(worker["name"]) for worker in one["workers"]]
+        spikingjelly_loop.train_round(model, task, chosen, report["workers"], one["round"])
+    return model
+
+
 def beside_peer(training: Training) -> Row:
     """Our run, then the same in SpikingJelly. Both read the images and calibrate.
 
@@ -101,11 +112,7 @@ def beside_peer(training: Training) -> Row:
     report = training.report()
     ours_s = time.process_time() - began_s
     task = training.task()
-    model = spikingjelly_loop.initial_model(task)
-    for one in report["rounds"]:
-        chosen = [int(worker["name"].removeprefix("worker-")) for worker in one["workers"]]
-        spikingjelly_loop.train_round(model, task, chosen, report["workers"], one["round"])
-    scores = task.evaluate(model)
+    scores = task.evaluate(peer_model(task, report))
     return {
         "accuracy": report["final"]["accuracy"],
         "peer_accuracy": scores["accuracy"],

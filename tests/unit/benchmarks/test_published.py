@@ -9,7 +9,8 @@ import torch
 from PIL import Image
 
 from benchmarks.published import figure, spikingjelly_loop
-from benchmarks.published.training import Training
+from benchmarks.published.training import Training, peer_model
+from neurofed.api.run_folder import trained
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
@@ -33,6 +34,22 @@ def test_the_twin_has_our_outputs_and_gradients():
 
 
 @pytest.mark.slow
+def test_a_short_federation_in_fp32_ends_with_the_weights_of_the_loop(tmp_path):
+    # Few neurons and steps: once rounding changes a single spike, the two trainings drift apart
+    small = {"width": 0.05, "size": 8, "steps": 2, "rounds": 2, "lr_drops": 1, "local_epochs": 2, "per_round": 2}
+    settings = {**small, "data": "digits", "clients": 100, "partition": "dirichlet", "precision": "fp32"}
+    run = Training("fedsnn-cifar10", settings)
+    task, report = run.task(), run.report(tmp_path)
+    ours, (checkpoints,) = task.build_model(), tmp_path.glob("*/checkpoints")
+    ours.load_state_dict({name: torch.tensor(value) for name, value in trained(checkpoints.parent).model.items()})
+    first, mine = spikingjelly_loop.initial_model(task).state_dict(), spikingjelly_loop.Twin(ours.layers).state_dict()
+    for name, theirs in peer_model(task, report).state_dict().items():
+        if theirs.is_floating_point():
+            assert not torch.allclose(theirs, first[name], atol=1e-4), f"{name} was not trained"
+            torch.testing.assert_close(mine[name], theirs)
+
+
+@pytest.mark.slow
 def test_a_quick_run_measures_each_kind_of_row_and_can_be_drawn(tmp_path):
     command = [sys.executable, "-m", "benchmarks.published", "--quick", "--json", tmp_path / "result.json"]
     subprocess.run(command, check=True)
@@ -41,3 +58,12 @@ def test_a_quick_run_measures_each_kind_of_row_and_can_be_drawn(tmp_path):
     figure.draw(result, tmp_path / "picture.png")
     with Image.open(tmp_path / "picture.png") as picture:
         assert picture.convert("HSV").getextrema()[1][1] > 100, "no coloured line"
+
+
+@pytest.mark.slow
+def test_a_quick_round_of_a_board_is_scored_and_fits(tmp_path):
+    command = [sys.executable, "-m", "benchmarks.published_board", "--quick", "--json", tmp_path / "result.json"]
+    subprocess.run(command, check=True)
+    result = json.loads((tmp_path / "result.json").read_text())
+    assert "accuracy" in result["rows"][0]
+    assert [aim["met"] for aim in result["must"]] == [True]
