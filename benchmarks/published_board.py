@@ -1,6 +1,7 @@
 """One worker's whole round of `fedsnn-cifar10`: does it fit on a board with 1 GB?
 
 VGG-9 with all its channels trains on 5000 images: 5 passes, 20 time steps. This takes about an hour on one core.
+The worker is a process on this machine. Unlike the preset it has `micro_batch=4`, without which it does not fit.
 Images are CIFAR-10 (JPEG) of NEUROFED_DATA; with --quick they are digits, and the network is tiny.
 """
 
