@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import tarfile
 from pathlib import Path
 from typing import NamedTuple
@@ -12,6 +11,8 @@ import torch
 from PIL import Image
 from sklearn.datasets import load_digits
 from torch import Tensor
+
+from benchmarks.common import cifar10_archive
 
 
 class Images(NamedTuple):
@@ -32,7 +33,7 @@ def load(quick: bool) -> tuple[str, Images, Images]:
         pixels = torch.tensor(np.kron(digits.images[:, None] * 15, np.ones((1, 3, 4, 4)))).byte()
         labels = torch.tensor(digits.target)
         return "digits", Images(pixels[:640], labels[:640]), Images(pixels[-100:], labels[-100:])
-    archive = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "cifar10/cifar10.tar.gz"
+    archive = cifar10_archive()
     if not archive.is_file():
         raise SystemExit(f"there is no {archive}: set NEUROFED_DATA, or use --quick")
     found = {}

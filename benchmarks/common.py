@@ -40,6 +40,11 @@ def must(name: str, value: float | None, op: str, limit: float) -> dict[str, Any
     return {"name": name, "value": value, "op": op, "limit": limit, "met": met}
 
 
+def cifar10_archive() -> Path:
+    """Where CIFAR-10 is expected. The file may be missing."""
+    return Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "cifar10/cifar10.tar.gz"
+
+
 def finish(
     name: str,
     options: argparse.Namespace,

@@ -28,7 +28,7 @@ import numpy as np
 from PIL import Image
 from sklearn.datasets import load_digits
 
-from benchmarks.common import arguments, finish, must
+from benchmarks.common import arguments, cifar10_archive, finish, must
 from benchmarks.main_job import train
 from benchmarks.recordings import nmnist
 from neurofed.client import AggregatorClient
@@ -190,7 +190,7 @@ def listing_cpu_s(folder: Path) -> float:
 def main() -> None:
     """Run the benchmark."""
     options = arguments(__doc__)
-    archive = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "cifar10/cifar10.tar.gz"
+    archive = cifar10_archive()
     full = not options.quick and archive.is_file()
     seeds, each = (SEEDS, EACH) if full else (SEEDS[:1], 0)
     chosen = ("--rounds", str(ROUNDS)) if full else ("--preset", "tiny")

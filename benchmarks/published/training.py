@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import json
-import os
 import statistics
 import sys
 import tempfile
@@ -16,6 +15,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+from benchmarks.common import cifar10_archive
 from benchmarks.ledger import Row
 from benchmarks.own_data import photos, worker_usage
 from benchmarks.published import spikingjelly_loop
@@ -65,7 +65,7 @@ class Training:
 @cache
 def cifar10(folder: Path, train: int, test: int) -> dict[str, object]:
     """Write so many images for training and for the test below a folder. Returns the settings that name them."""
-    archive = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "cifar10/cifar10.tar.gz"
+    archive = cifar10_archive()
     if not archive.is_file():
         sys.exit(f"expected CIFAR-10 in {archive}, got no such file: set NEUROFED_DATA, or use --quick")
     return {"data": "folder", "folder": photos(archive, folder / f"{train}-{test}", train // 10, test // 10)}
