@@ -12,7 +12,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-__version__ = "0.2.0.dev0"
+__version__ = "0.3.0.dev0"
 __all__ = ["Run", "__version__", "connect", "errors", "open_run", "predict", "run", "run_spec"]
 
 import neurofed.moved as _moved  # noqa: F401 (old import paths)
