@@ -13,7 +13,7 @@ from torch.optim import Optimizer
 from neuro_engine.chip import Chip
 from neuro_engine.cost import Cost, cost
 from neuro_engine.network import SpikingNetwork
-from neuro_engine.precision import FP16, loss_scaler
+from neuro_engine.precision import FP16, LossScaler
 from neuro_engine.precision import precision as precision_of
 from neuro_engine.replay import Graphs
 from neuro_engine.trace import Engine, TensorClass, TensorCount, Trace, gradients_written, weights_updated
@@ -64,8 +64,7 @@ class CoreGroup:
 
     def reset(self) -> None:
         """Reset the loss scale to its first value, so that the next steps depend on the network alone."""
-        self.scaler = loss_scaler(self.precision)
-        self._scale = self.scaler.get_scale()
+        self.scaler = LossScaler(self.precision)
 
     def train_step(
         self,
@@ -80,7 +79,8 @@ class CoreGroup:
             inputs: (T, B, ...).
             targets: (B, ...).
             loss: a function of outputs and targets that returns a scalar.
-            optimizer: the optimizer of the network's parameters.
+            optimizer: the optimizer of the network's parameters. Its hooks see gradients without the loss scale, and do
+                not run after an overflow.
 
         Returns:
             Loss, outputs and trace.
@@ -96,10 +96,7 @@ class CoreGroup:
                 value, outputs = torch.stack(values).sum(), torch.cat(found)
             else:
                 value, outputs = self._add_gradients(inputs, targets, loss, 1.0)
-        self.scaler.step(optimizer)
-        self.scaler.update()
-        before, self._scale = self._scale, self.scaler.get_scale()
-        applied = self._scale >= before
+        applied = self.scaler.step(optimizer)
         if trace is not None:
             trace.steps, trace.samples = parts, size
             if applied:

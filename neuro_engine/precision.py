@@ -5,7 +5,7 @@ weights, input, membrane, spikes and gradients. The engines accumulate in binary
 numbers are exact. Weight gradients, the optimizer's copy of the weights and its moments stay in binary32. Tensors
 between layers have the type torch.float16.
 
-Gradients in binary16 need a loss scale (`loss_scaler`). Without it small gradients become zero, and would be counted as
+Gradients in binary16 need a loss scale (`LossScaler`). Without it small gradients become zero, and would be counted as
 sparsity.
 """
 
@@ -14,6 +14,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 import torch
+from torch import Tensor
+from torch.optim import Optimizer
+
+_FIRST_SCALE = 2.0**12
+_MIN_SCALE = 2.0**-100  # its inverse must fit binary32
+_GROWTH_STEPS = 200
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,12 +62,53 @@ def precision(name: str) -> Precision:
         raise ValueError(f"expected a precision of {sorted(PRECISIONS)}, got {name!r}") from None
 
 
-def loss_scaler(precision: Precision) -> torch.amp.GradScaler:
-    """Torch's dynamic loss scaling (Micikevicius et al. 2018). It is off where gradients are not binary16.
+class LossScaler:
+    """Dynamic loss scaling (Micikevicius et al. 2018). It does nothing where gradients are not binary16.
 
     If gradients overflow, the step is skipped and the scale is halved. After 200 good steps in a row the scale is
     doubled. The scale is a power of two, so scaling causes no rounding. It starts low enough that short rounds lose no
     steps to overflow.
+
+    Torch's GradScaler does not fit here. It leaves the scale in the gradients of a fused optimizer, whose hooks it runs
+    even after an overflow. And with parameters on a GPU and the loss on the CPU, it reads copies before they arrive.
     """
-    enabled = precision.storage == torch.float16
-    return torch.amp.GradScaler("cpu", init_scale=2.0**12, growth_interval=200, enabled=enabled)
+
+    def __init__(self, precision: Precision) -> None:
+        self._enabled = precision.storage == torch.float16
+        self._scale = _FIRST_SCALE if self._enabled else 1.0
+        self._good_steps = 0
+
+    def get_scale(self) -> float:
+        """The factor of the next loss."""
+        return self._scale
+
+    def scale(self, loss: Tensor) -> Tensor:
+        """Multiply a loss by the scale."""
+        return loss * self._scale if self._enabled else loss
+
+    def step(self, optimizer: Optimizer) -> bool:
+        """Unscale the gradients, step the optimizer if they are finite, and adapt the scale.
+
+        Returns:
+            False after an overflow. Then neither the optimizer nor its hooks have run.
+        """
+        if self._enabled and not self._unscale(optimizer):
+            self._scale, self._good_steps = max(self._scale / 2, _MIN_SCALE), 0
+            return False
+        optimizer.step()
+        self._good_steps += 1
+        if self._enabled and self._good_steps == _GROWTH_STEPS:
+            self._scale, self._good_steps = self._scale * 2, 0
+        return True
+
+    def _unscale(self, optimizer: Optimizer) -> bool:
+        """Divide the gradients by the scale. Returns whether all are finite, and waits once for each device."""
+        groups: dict[tuple[torch.device, torch.dtype], list[Tensor]] = {}
+        for gradient in (p.grad for group in optimizer.param_groups for p in group["params"] if p.grad is not None):
+            values = gradient._values() if gradient.is_sparse else gradient
+            groups.setdefault((values.device, values.dtype), []).append(values)
+        overflows = {device: torch.zeros((), dtype=torch.float32, device=device) for device, _ in groups}
+        for (device, _), gradients in groups.items():
+            inverse = torch.full_like(overflows[device], 1 / self._scale)
+            torch._amp_foreach_non_finite_check_and_unscale_(gradients, overflows[device], inverse)
+        return not any(overflow.item() for overflow in overflows.values())

@@ -14,7 +14,7 @@ from neuro_engine.kernels import native
 from neuro_engine.layers import Flatten, MaxPool2d, Readout, SpikingConv2d, SpikingLinear
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
-from neuro_engine.precision import FP16, FP16_STOCHASTIC, FP32, precision
+from neuro_engine.precision import FP16, FP16_STOCHASTIC, FP32, LossScaler, precision
 from neuro_engine.surrogate import triangle
 from neuro_engine.synapse import ConvSynapse, LinearSynapse
 from neuro_engine.trace import Engine
@@ -194,3 +194,19 @@ def test_the_core_group_leaves_out_a_step_whose_gradients_overflow(name):
         assert group.train_step(x, y, torch.nn.functional.cross_entropy, optimizer).applied
         group.reset()
         assert group.scaler.get_scale() == scale
+
+
+def test_the_loss_scale_doubles_after_200_good_steps_in_a_row():
+    weight = torch.nn.Parameter(torch.zeros(1))
+    scaler, optimizer = LossScaler(precision("fp16")), torch.optim.SGD([weight], 0.0)
+    first = scaler.get_scale()
+
+    def scale_after(gradients):
+        for gradient in gradients:
+            weight.grad = torch.tensor([gradient])
+            scaler.step(optimizer)
+        return scaler.get_scale()
+
+    assert scale_after([1.0] * 199 + [torch.nan] + [1.0] * 199) == first / 2
+    assert scale_after([1.0]) == first
+    assert scale_after([torch.inf] * 300) > 0

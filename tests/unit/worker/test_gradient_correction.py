@@ -5,7 +5,7 @@ import pytest
 import torch
 from torch import nn
 
-from neuro_engine.precision import FP16, loss_scaler
+from neuro_engine.precision import FP16, LossScaler
 from worker.gradient_correction import MAX_CONTROL, Controlled, add_proximal_term
 
 
@@ -26,7 +26,6 @@ class Point(nn.Module):
         else:
             scaler.scale(loss).backward()
             scaler.step(optimizer)
-            scaler.update()
         return self.w.item()
 
 
@@ -41,7 +40,7 @@ def _arrays(w):
 @pytest.mark.parametrize("scaled", [False, True])
 def test_the_proximal_term_pulls_towards_the_global_model(scaled):
     point = Point(start=1.0)
-    optimizer, scaler = _sgd(point), loss_scaler(FP16) if scaled else None
+    optimizer, scaler = _sgd(point), LossScaler(FP16) if scaled else None
     add_proximal_term(optimizer, 0.5)
     assert point.step(optimizer, scaler) == 2.5  # gradient -3, nothing to pull back yet
     assert point.step(optimizer, scaler) == 2.875  # -1.5 + 0.5 * 1.5 = -0.75
@@ -59,7 +58,7 @@ def test_no_proximal_term_is_no_hook():
 @pytest.mark.parametrize("scaled", [False, True])
 def test_scaffold_steps_along_corrected_gradients_and_keeps_the_mean_of_its_own(scaled):
     point = Point()
-    optimizer, scaler = _sgd(point), loss_scaler(FP16) if scaled else None
+    optimizer, scaler = _sgd(point), LossScaler(FP16) if scaled else None
     controlled = Controlled(_arrays(2.0), _arrays(1.0))
     controlled.attach(point, optimizer)
     assert point.step(optimizer, scaler) == 1.5  # gradient -4, and c - c_i = 1 on top
@@ -99,14 +98,13 @@ def test_the_control_is_of_gradients_whatever_the_optimizer(make):
 
 def test_a_step_that_overflows_counts_for_nothing():
     point = Point()
-    optimizer, scaler = _sgd(point), loss_scaler(FP16)
+    optimizer, scaler = _sgd(point), LossScaler(FP16)
     controlled = Controlled(_arrays(0.0), _arrays(1.0))
     controlled.attach(point, optimizer)
     add_proximal_term(optimizer, 0.5)
     optimizer.zero_grad(set_to_none=True)
     scaler.scale((point.w * torch.tensor(float("inf"))).sum()).backward()
     scaler.step(optimizer)
-    scaler.update()
     change, own = controlled.result()
     assert (point.w.item(), change["w"].item(), own["w"].item()) == (0.0, 0.0, 1.0)
 

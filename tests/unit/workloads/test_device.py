@@ -3,10 +3,13 @@
 import sys
 
 import pytest
+import support_device
 import torch
 from support_device import host_reads, pretend
 
 from neuro_engine import device as choice
+from neuro_engine.chip import Chip
+from neuro_engine.core_group import CoreGroup
 from neuro_engine.kernels import native
 from neuro_engine.layers import Readout
 from neuro_engine.network import SpikingNetwork
@@ -63,8 +66,8 @@ def test_a_worker_gets_the_same_result_on_another_device(monkeypatch, workload):
 
 
 @pytest.mark.parametrize("counting", [True, False])
-def test_the_host_waits_for_the_device_at_most_four_times_in_a_step(monkeypatch, counting):
-    """For the output, the counts, and twice for the check of the gradients."""
+def test_the_host_waits_for_the_device_at_most_three_times_in_a_step(monkeypatch, counting):
+    """For the output, the counts, and the check of the gradients."""
     run = _run("video-classification")
     run.trace, run.local_steps = counting, 2
     with pretend() as gpu:
@@ -72,7 +75,31 @@ def test_the_host_waits_for_the_device_at_most_four_times_in_a_step(monkeypatch,
         trainer, reads = Trainer(spec.to_run_config(run), "core20_28nm"), []
         trainer.train(trainer.shared(), 0, 2, 1, lambda *_: reads.append(len(host_reads)))
     first, second = reads
-    assert second - first == 4, host_reads[first:second]
+    assert second - first == 3, host_reads[first:second]
+
+
+@pytest.mark.parametrize("fused", [False, True])
+def test_an_overflow_on_the_device_is_seen_without_a_copy_that_may_be_late(monkeypatch, fused):
+    run_operation = support_device._run
+
+    def run_blocking(func, args, kwargs):
+        assert not kwargs.get("non_blocking"), func
+        return run_operation(func, args, kwargs)
+
+    monkeypatch.setattr(support_device, "_run", run_blocking)
+    network = SpikingNetwork({"readout": Readout(4, 2)})
+    network.on_cpu = torch.nn.Parameter(torch.ones(()))
+    with pretend() as gpu:
+        monkeypatch.setattr(device, "_gpu", [gpu])
+        device.place(network)
+        group = CoreGroup(network, Chip.load("core20_28nm"))
+        scale, optimizer = group.scaler.get_scale(), torch.optim.Adam(network.parameters(), fused=fused)
+        step = group.train_step(
+            torch.ones(2, 3, 4), torch.zeros(3), lambda y, _: y.sum() * 1e4 + network.on_cpu, optimizer
+        )
+        assert (step.applied, group.scaler.get_scale()) == (False, scale / 2)
+        assert all(p.isfinite().all() for p in network.parameters())
+        assert network.on_cpu == 1
 
 
 def test_the_aggregator_evaluates_on_another_device(monkeypatch):
