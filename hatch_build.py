@@ -1,7 +1,7 @@
 """Gives each build its own version, and compiles the kernels into wheels: an installation needs no compiler.
 
 Without a compiler the wheel is pure Python, and the kernels are compiled at first use, or torch runs in their place. An
-editable installation always compiles at first use. For releases:
+editable installation always compiles at first use. Wheels also get type stubs for old import paths. For releases:
 
     NEUROFED_REQUIRE_KERNELS=1    a wheel without kernels is an error
     NEUROFED_MACHINE=aarch64      the processor that the wheel is for, with a compiler for it in CC
@@ -9,6 +9,7 @@ editable installation always compiles at first use. For releases:
 
 from __future__ import annotations
 
+import ast
 import email
 import importlib.util
 import os
@@ -23,6 +24,7 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 _LIBRARIES = "neuro_engine/kernels/lib"
+_MOVED_TABLES = ("neurofed/moved.py", "neuro_engine/moved.py")
 _WITHOUT_KERNELS = """
 **********************************************************************
 THIS WHEEL HAS NO COMPILED KERNELS: {}
@@ -40,7 +42,7 @@ def version() -> str:
     root = Path(__file__).parent
     if (root / "PKG-INFO").exists():
         return str(email.message_from_string((root / "PKG-INFO").read_text("utf-8"))["Version"])
-    source = (root / "neurofed" / "__init__.py").read_text("utf-8")
+    source = (root / "neurofed" / "version.py").read_text("utf-8")
     base = source.partition('__version__ = "')[2].partition('"')[0]
     release, between, _ = base.partition(".dev")
     if not between:
@@ -49,7 +51,8 @@ def version() -> str:
         found = _commit_from_files(root / "git")
         return f"{base}+g{found}" if found else base
     try:
-        commits, newest = _git(root, "rev-list", "--count", "HEAD"), _git(root, "rev-parse", "--short=12", "HEAD")
+        commits = _run_git(root, "rev-list", "--count", "HEAD")
+        newest = _run_git(root, "rev-parse", "--short=12", "HEAD")
     except (OSError, subprocess.SubprocessError):  # no git, or a checkout of another user
         return base
     return f"{release}.dev{commits}+g{newest}"
@@ -69,13 +72,13 @@ def _commit_from_files(folder: Path) -> str:
     return next((line[:12] for line in packed.splitlines() if line.endswith(f" refs/heads/{branch}")), "")
 
 
-def _git(root: Path, *arguments: str) -> str:
+def _run_git(root: Path, *arguments: str) -> str:
     return subprocess.run(
         ["git", "-C", str(root), *arguments], capture_output=True, text=True, check=True
     ).stdout.strip()
 
 
-def _kernels_build(root: Path) -> ModuleType:
+def _load_kernel_builder(root: Path) -> ModuleType:
     """`neuro_engine/kernels/build.py`, which needs nothing but the standard library."""
     spec = importlib.util.spec_from_file_location("kernels_build", root / "neuro_engine/kernels/build.py")
     assert spec is not None
@@ -86,25 +89,50 @@ def _kernels_build(root: Path) -> ModuleType:
     return module
 
 
-class KernelsHook(BuildHookInterface[Any]):
-    """Hatchling's hook: adds the libraries of all levels of this kind of processor, and the wheel's platform."""
+def _read_moved(path: Path) -> dict[str, str]:
+    """The table `MOVED` of a file. It is parsed, because the packages cannot be imported during the build."""
+    table = next(node for node in ast.walk(ast.parse(path.read_text("utf-8"))) if isinstance(node, ast.Dict))
+    return dict(ast.literal_eval(table))
 
-    _compiled: tempfile.TemporaryDirectory[str] | None = None
+
+def _make_stubs(root: Path) -> dict[str, str]:
+    """Path and text of a stub for each old import path: type checkers and editors do not follow the import hook."""
+    moved = {old: new for table in _MOVED_TABLES for old, new in _read_moved(root / table).items()}
+    packages = {old.rpartition(".")[0] for old in moved}
+    return {
+        old.replace(".", "/") + ("/__init__.pyi" if old in packages else ".pyi"): f"from {new} import *\n"
+        for old, new in moved.items()
+    }
+
+
+class WheelHook(BuildHookInterface[Any]):
+    """Hatchling's hook: adds the generated files to a wheel."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Compile beside the source, unless the installation is editable or there is no compiler."""
-        machine = os.environ.get("NEUROFED_MACHINE") or platform.machine()
-        if version == "editable" or sys.platform != "linux" or machine not in ("aarch64", "x86_64"):
+        """Write stubs and kernels into a temporary folder, unless the installation is editable."""
+        self._generated = tempfile.TemporaryDirectory()
+        if version == "editable":
             return
-        build = _kernels_build(Path(self.root))
-        self._compiled = tempfile.TemporaryDirectory()
+        folder = Path(self._generated.name)
+        for name, text in _make_stubs(Path(self.root)).items():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (folder / name).write_text(text, "utf-8")
+            build_data["force_include"][str(folder / name)] = name
+        self._add_kernels(folder, build_data)
+
+    def _add_kernels(self, folder: Path, build_data: dict[str, Any]) -> None:
+        """Add the libraries of all levels of this kind of processor, and set the wheel's platform."""
+        machine = os.environ.get("NEUROFED_MACHINE") or platform.machine()
+        if sys.platform != "linux" or machine not in ("aarch64", "x86_64"):
+            return
+        build = _load_kernel_builder(Path(self.root))
         try:
             levels = (build.ARM,) if machine == "aarch64" else build.LEVELS
-            libraries = [build.compile_library(Path(self._compiled.name), level) for level in levels]
+            libraries = [build.compile_library(folder, level) for level in levels]
         except (OSError, subprocess.SubprocessError) as error:
             detail = getattr(error, "stderr", None) or error
             if os.environ.get("NEUROFED_REQUIRE_KERNELS"):
-                raise RuntimeError(f"expected a wheel with compiled kernels, got an error: {detail}") from error
+                raise RuntimeError(f"cannot compile the kernels, which this wheel must have: {detail}") from error
             self.app.display_warning(_WITHOUT_KERNELS.format(detail))
             return
         build_data["pure_python"] = False
@@ -113,5 +141,4 @@ class KernelsHook(BuildHookInterface[Any]):
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         """Leave nothing behind."""
-        if self._compiled:
-            self._compiled.cleanup()
+        self._generated.cleanup()

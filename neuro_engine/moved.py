@@ -1,9 +1,10 @@
-"""Old import paths of modules that moved. `neurofed.moved` does the same: neither package imports the other."""
+"""Old import paths of modules that moved, and the import hook that keeps them working. `neurofed.moved` uses it too."""
 
 from __future__ import annotations
 
 import importlib
 import sys
+import warnings
 from collections.abc import Mapping, Sequence
 from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec
@@ -27,16 +28,28 @@ MOVED: Mapping[str, str] = MappingProxyType(
 )
 
 
-class _Finder(MetaPathFinder, Loader):
-    """Imports a module from its new place when a program asks for its old path."""
+class _MovedModuleFinder(MetaPathFinder, Loader):
+    """Imports a module from its new place when a program asks for its old path, and warns."""
+
+    def __init__(self) -> None:
+        self.new_paths: dict[str, str] = {}
 
     def find_spec(
         self, fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        return ModuleSpec(fullname, self) if fullname in MOVED else None
+        return ModuleSpec(fullname, self) if fullname in self.new_paths else None
 
     def exec_module(self, module: ModuleType) -> None:
-        sys.modules[module.__name__] = importlib.import_module(MOVED[module.__name__])
+        old, new = module.__name__, self.new_paths[module.__name__]
+        warnings.warn(f"{old} has moved: import {new} instead", DeprecationWarning, stacklevel=2)
+        sys.modules[old] = importlib.import_module(new)
 
 
-sys.meta_path.insert(0, _Finder())
+def redirect_imports(moved: Mapping[str, str]) -> None:
+    """Keep old import paths working. `moved` has the new path of each."""
+    _FINDER.new_paths.update(moved)
+
+
+_FINDER = _MovedModuleFinder()
+sys.meta_path.insert(0, _FINDER)  # before the finder of a package that moved as a whole
+redirect_imports(MOVED)

@@ -12,10 +12,10 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-__version__ = "0.3.0.dev0"
-__all__ = ["Run", "__version__", "connect", "errors", "open_run", "predict", "run", "run_spec"]
-
 import neurofed.moved as _moved  # noqa: F401 (old import paths)
+from neurofed.version import __version__
+
+__all__ = ["Run", "__version__", "connect", "errors", "open_run", "predict", "run", "run_spec"]
 
 _MODULES = {
     "Run": "neurofed.api.stored",

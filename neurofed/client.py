@@ -10,7 +10,7 @@ from typing import Any
 
 import grpc
 
-from neurofed import __version__, own_data, standing
+from neurofed import own_data, standing
 from neurofed.errors import NeuroFedError, VersionMismatchError
 from neurofed.health import require_serving
 from neurofed.link import channels
@@ -21,6 +21,7 @@ from neurofed.spec import DEFAULT_PORT
 from neurofed.v1 import control_pb2, monitor_pb2
 from neurofed.v1.control_pb2_grpc import ControlServiceStub
 from neurofed.v1.monitor_pb2_grpc import MonitorServiceStub
+from neurofed.version import __version__
 
 _TIMEOUT_S = 20.0
 

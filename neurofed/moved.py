@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import importlib
-import sys
-from collections.abc import Callable, Mapping, Sequence
-from importlib.abc import Loader, MetaPathFinder
-from importlib.machinery import ModuleSpec
-from types import MappingProxyType, ModuleType
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
 from typing import Any
+
+from neurofed.siblings import claim
+
+claim("neuro_engine")  # a user's file of this name must not be imported in its place
+
+from neuro_engine.moved import redirect_imports  # noqa: E402
 
 MOVED: Mapping[str, str] = MappingProxyType(
     {
@@ -136,16 +139,4 @@ def old_names(module: str, *names: str) -> Callable[[str], Any]:
     return get
 
 
-class _Finder(MetaPathFinder, Loader):
-    """Loads a moved module from its new path."""
-
-    def find_spec(
-        self, fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None
-    ) -> ModuleSpec | None:
-        return ModuleSpec(fullname, self) if fullname in MOVED else None
-
-    def exec_module(self, module: ModuleType) -> None:
-        sys.modules[module.__name__] = importlib.import_module(MOVED[module.__name__])
-
-
-sys.meta_path.insert(0, _Finder())  # before the finder of a package that moved as a whole
+redirect_imports(MOVED)

@@ -8,7 +8,7 @@ from importlib.metadata import PackageNotFoundError
 from importlib.metadata import version as installed_version
 from pathlib import Path
 
-from neurofed import __version__
+from neurofed.version import __version__
 
 
 @functools.cache

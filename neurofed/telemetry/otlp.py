@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Any, Final
 
-from neurofed import __version__
 from neurofed.errors import ConfigError, LinkError
 from neurofed.telemetry.spans import Span
+from neurofed.version import __version__
 
 _BATCH: Final = 500
 

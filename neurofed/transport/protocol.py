@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from neurofed import __version__, spec
+from neurofed import spec
 from neurofed.errors import VersionMismatchError
 from neurofed.v1 import fleet_pb2
+from neurofed.version import __version__
 
 OLDEST, NEWEST = 2, 2
 """The revisions of fleet.proto that this version supports. If the meaning of a message changes, add a revision."""

@@ -15,6 +15,9 @@ from pathlib import Path
 import pytest
 from support import need_program
 
+import neuro_engine.moved
+import neurofed.moved
+
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("neurofed", "neuro_engine", "workloads", "server", "worker")
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
@@ -73,7 +76,7 @@ def test_a_wheel_without_kernels_is_not_built_in_silence(tmp_path: Path) -> None
     assert [path.name.partition("-py3-")[2] for path in tmp_path.iterdir()] == ["none-any.whl"]
     refused = _build(tmp_path / "release", CC="no-such-compiler", NEUROFED_REQUIRE_KERNELS="1")
     assert refused.returncode != 0
-    assert "expected a wheel with compiled kernels" in refused.stdout + refused.stderr
+    assert "cannot compile the kernels, which this wheel must have" in refused.stdout + refused.stderr
 
 
 def test_a_wheel_for_arm_is_built_on_another_machine(tmp_path: Path) -> None:
@@ -86,8 +89,10 @@ def test_a_wheel_for_arm_is_built_on_another_machine(tmp_path: Path) -> None:
         assert opened.read(library)[18:20] == b"\xb7\x00", "ELF's number for 64-bit ARM"
 
 
-def test_the_wheel_alone_does_the_main_job(wheel: Path, tmp_path: Path) -> None:
-    place = tmp_path / "environment"
+@pytest.fixture(scope="module")
+def place(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """An environment in which the wheel is installed."""
+    place = tmp_path_factory.mktemp("environment")
     venv.create(place, with_pip=False)
     python = place / "bin" / "python"
     install = [sys.executable, "-m", "pip", "--python", str(python), "install", "-q", "--no-deps", str(wheel)]
@@ -95,6 +100,22 @@ def test_the_wheel_alone_does_the_main_job(wheel: Path, tmp_path: Path) -> None:
     (site,) = place.glob("lib/python*/site-packages")
     # The dependencies are those of here. Files *.pth there, which lead to the checkout, have no effect.
     (site / "dependencies.pth").write_text(sysconfig.get_path("purelib") + "\n")
+    return place
+
+
+def test_mypy_resolves_each_old_import_path(place: Path, tmp_path: Path) -> None:
+    lines = [f"import {old}" for old in (*neuro_engine.moved.MOVED, *neurofed.moved.MOVED)]
+    lines += ["from neurofed.eventlog import EventLog", "reveal_type(EventLog)"]
+    (tmp_path / "program.py").write_text("\n".join(lines))
+    command = [sys.executable, "-m", "mypy", "--python-executable", str(place / "bin" / "python"), "program.py"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "-> neurofed.events.log.EventLog" in done.stdout
+
+
+def test_the_wheel_alone_does_the_main_job(wheel: Path, place: Path, tmp_path: Path) -> None:
+    python = place / "bin" / "python"
+    (site,) = place.glob("lib/python*/site-packages")
     empty = tmp_path / "empty"
     empty.mkdir()
     bare = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "NEUROFED_"))}

@@ -109,9 +109,8 @@ def test_runs_of_the_released_version_open(tmp_path: Path, name: str, state: str
 def test_a_program_that_loads_a_network_as_the_released_manual_said_still_does() -> None:
     if not RELEASED.is_dir():
         pytest.skip("needs the samples of stored runs beside the folder of NEUROFED_DATA")
-    from neurofed.eventlog import fold_log
-    from server.checkpoint import CheckpointStore
-
+    from neurofed.events.log import fold_log
+    from server.rounds.checkpoint import CheckpointStore
     from workloads import registry
     from workloads.parameters import load_state
 

@@ -1,6 +1,8 @@
 """Programs and plug-ins import modules by the paths that they had when they were written."""
 
 import importlib
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -10,6 +12,7 @@ import neurofed.moved
 
 RELEASED = Path(__file__).with_name("released_modules.txt").read_text().splitlines()
 """Every module of commit bbfda05."""
+pytestmark = pytest.mark.filterwarnings("ignore:.* has moved:DeprecationWarning")
 
 
 def test_every_released_module_can_be_imported():
@@ -21,6 +24,13 @@ def test_every_released_module_can_be_imported():
 def test_an_old_path_gives_the_module_at_its_new_place(moved):
     for old, new in moved.items():
         assert importlib.import_module(old) is importlib.import_module(new), old
+
+
+@pytest.mark.parametrize("old", ["neuro_engine.chip_schema", "neurofed.files"])
+def test_an_old_path_warns_at_the_line_that_imports_it(old):
+    new = {**neuro_engine.moved.MOVED, **neurofed.moved.MOVED}[old]
+    done = subprocess.run([sys.executable, "-c", f"import {old}"], capture_output=True, text=True, check=True)
+    assert done.stderr.startswith(f"<string>:1: DeprecationWarning: {old} has moved: import {new} instead")
 
 
 def test_packages_that_were_modules_still_have_their_names():

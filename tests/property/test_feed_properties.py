@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from support_web import COMPLETED, Viewer, new_run
 
 from neurofed.v1 import monitor_pb2 as m
-from server.web import feed as feed_module
+from server.web import live_run as feed_module
 from server.web.live_run import Feed, Place
 
 ROUND = st.integers(1, 3)

@@ -98,7 +98,7 @@ def test_an_image_built_from_a_clone_knows_its_commit(tmp_path: Path, files: dic
 
 def _version_of_build(folder: Path) -> str:
     (folder / "neurofed").mkdir(exist_ok=True)
-    shutil.copy(ROOT / "neurofed/__init__.py", folder / "neurofed")
+    shutil.copy(ROOT / "neurofed/version.py", folder / "neurofed")
     shutil.copy(ROOT / "hatch_build.py", folder)
     return str(runpy.run_path(str(folder / "hatch_build.py"))["version"]())
 

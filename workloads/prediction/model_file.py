@@ -12,10 +12,11 @@ from typing import Any, Final
 import numpy as np
 
 from neuro_engine.chip import Chip, ChipError
-from neurofed import __version__, spec
+from neurofed import spec
 from neurofed.errors import ConfigError, DataError, UnknownChipError
 from neurofed.storage import state_file
 from neurofed.transport.tensors import Array
+from neurofed.version import __version__
 from workloads import registry
 from workloads.base import FederatedTask
 from workloads.prediction import AnswersFiles, ClassifiesFiles, FileAnswer, FileInput

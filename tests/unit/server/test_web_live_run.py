@@ -14,7 +14,7 @@ from support_web import COMPLETED, Run, Viewer, messages, new_run
 from neurofed.v1 import monitor_pb2 as m
 from server.runs import subscription as watch_module
 from server.runs.subscription import LogClosedError, watch
-from server.web import feed as feed_module
+from server.web import live_run as feed_module
 from server.web.live_run import Feed, Place
 
 
