@@ -4,14 +4,18 @@ import hashlib
 import json
 import os
 import platform
+import tempfile
+from contextlib import suppress
 from pathlib import Path
 
 import numpy as np
 import pytest
 import torch
 from support import AtOnce
+from support_folders import WRITERS, write_parts, write_video
 
-from neurofed import spec
+from neurofed import open_run, spec
+from neurofed.cli import cli
 from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import Trainer
 from workloads.parameters import state_arrays
@@ -31,6 +35,29 @@ CASES = {
     "video-captioning": ("video-captioning", {"local_epochs": "2", "train_clips": "24"}, 1),
 }
 """Workload, settings and round."""
+CLIPS = "--set workload.train_clips=16 --set workload.test_clips=4"
+SGD = "--set workload.optimizer=sgd"
+RUNS = {
+    "video-classification": ("video-classification", None, f"{CLIPS} --set workload.lr_half_rounds=1"),
+    "video-classification, SGD and a codec": ("video-classification", None, f"{CLIPS} {SGD} --codec top-k"),
+    "image-classification": ("image-classification", None, "--local-steps 4 --strategy fedadam"),
+    "image-classification, VGG-9": (
+        "image-classification",
+        None,
+        f"--local-steps 2 {SGD} --set workload.model=vgg9 --set workload.width=0.05 --set workload.norm=batch "
+        "--set workload.micro_batch=10 --set workload.lr_drops=1 --set workload.partition=dirichlet",
+    ),
+    "changing-world": ("changing-world", None, "--local-steps 4 --late-layers 2 --warm-up 1"),
+    "tclsta, all stages": ("tclsta", None, f"{CLIPS} --rounds 4"),
+    "private images": ("image-classification", WRITERS["image-classification"], "--strategy scaffold"),
+    "private images, equal weights": ("image-classification", WRITERS["image-classification"], "--equal-weights"),
+    "private event recordings": ("tclsta", WRITERS["tclsta"], "--rounds 4 --strategy fedprox"),
+    "private videos": ("tclsta", write_video, "--rounds 1"),
+    "private videos with captions": ("video-captioning", write_video, "--rounds 1 --set workload.precision=fp32"),
+    "private images, super-resolution": ("super-resolution", WRITERS["super-resolution"], ""),
+    "private images, interpolation": ("interpolation", WRITERS["interpolation"], "--set workload.size=32"),
+}
+"""Whole runs of two workers: workload, what writes its private examples, and options."""
 
 
 def digest(case, wrap=lambda task: task):
@@ -47,6 +74,18 @@ def digest(case, wrap=lambda task: task):
     for name in sorted(trained):
         found.update(name.encode() + np.ascontiguousarray(trained[name]).tobytes())
     return found.hexdigest()
+
+
+def digest_run(case, folder):
+    """Of the last model of a simulated run."""
+    workload, write, options = RUNS[case]
+    data = f"--data own={write_parts(folder / 'parts', write, (4, 6))}" if write else ""
+    common = f"--workload {workload} --preset tiny --seed 5 --workers 2 --processes 1 --out {folder} --run-id golden"
+    with suppress(SystemExit):
+        cli(f"simulate {common} {data} {options}".split(), standalone_mode=False)
+    report = open_run(folder / "golden").report
+    assert report["state"] == "completed", report["reason"]
+    return report["rounds"][-1]["model_sha256"]
 
 
 def machine():
@@ -70,17 +109,30 @@ def same_rounding(monkeypatch):
     torch.set_num_threads(before)
 
 
-@pytest.mark.parametrize("case", CASES)
-def test_weights_do_not_depend_on_when_batches_are_drawn_and_are_what_they_were(case):
-    found, golden = digest(case), json.loads(GOLDEN.read_text())
-    assert found == digest(case, AtOnce)
+def assert_golden(case, found):
+    golden = json.loads(GOLDEN.read_text())
     if golden["machine"] != machine():
         pytest.skip(f"digests are of {golden['machine']}: another machine rounds differently")
     assert found == golden["weights"][case], f"if the weights are meant to change, run {REWRITE}"
 
 
+@pytest.mark.parametrize("case", CASES)
+def test_weights_do_not_depend_on_when_batches_are_drawn_and_are_what_they_were(case):
+    found = digest(case)
+    assert found == digest(case, AtOnce)
+    assert_golden(case, found)
+
+
+@pytest.mark.parametrize("case", RUNS)
+def test_a_whole_run_ends_with_the_released_weights(case, tmp_path):
+    assert_golden(case, digest_run(case, tmp_path))
+
+
 if __name__ == "__main__":
     torch.set_num_threads(1)
     os.environ["NEUROFED_CROSSOVER"] = CROSSOVER
-    kept = {"machine": machine(), "weights": {case: digest(case) for case in CASES}}
-    GOLDEN.write_text(json.dumps(kept, indent=2) + "\n")
+    weights = {case: digest(case) for case in CASES}
+    for case in RUNS:
+        with tempfile.TemporaryDirectory() as folder:
+            weights[case] = digest_run(case, Path(folder))
+    GOLDEN.write_text(json.dumps({"machine": machine(), "weights": weights}, indent=2) + "\n")
