@@ -27,13 +27,13 @@ from scipy import ndimage  # type: ignore[import-untyped]
 from benchmarks.common import finish, must
 from benchmarks.ledger import Ledger, Row, parser
 from neuro_engine.chip import Chip
+from workloads.data.image_metrics import psnr, ssim
+from workloads.data.resampling import box, lanczos3, triangle
 from workloads.interpolation.api import classic, interpolate
 from workloads.interpolation.images import Image, as_type
-from workloads.interpolation.kernels import box, lanczos3, triangle
 from workloads.interpolation.lca import LcaCoder
 from workloads.interpolation.options import Options
 from workloads.interpolation.prior import CLASSES, Coder, Prior, closed_form, moments
-from workloads.media.image_metrics import psnr, ssim
 from workloads.settings import override
 
 BORDER = 5

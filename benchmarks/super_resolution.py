@@ -35,18 +35,18 @@ from workloads.parameters import load_state, state_arrays
 from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.__main__ import main as command
 from workloads.super_resolution.__main__ import means
-from workloads.super_resolution.distilling import Schedule, distil, examples, student_of, teacher_of
-from workloads.super_resolution.enlarging import MARGIN, TILE, enlarge_image
+from workloads.super_resolution.diffusion import Process, sample
+from workloads.super_resolution.inference import MARGIN, TILE, enlarge_image
 from workloads.super_resolution.losses import Example, Terms
+from workloads.super_resolution.model import Student, student_input
 from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.upsampling import UPSAMPLERS, Method
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.patches import clean
-from workloads.super_resolution.process import Process, sample
-from workloads.super_resolution.student import Student, student_input
 from workloads.super_resolution.task import SuperResolution
 from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.teaching import Recipe, pool
+from workloads.super_resolution.training.distillation import Schedule, distil, examples, student_of, teacher_of
+from workloads.super_resolution.training.small_teacher import Recipe, pool
 
 SEEDS = (0, 1, 2)
 WORKERS = 5

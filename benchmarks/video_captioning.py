@@ -31,7 +31,7 @@ from worker.trainer import Trainer
 from workloads.parameters import load_state, state_arrays
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.clips.loaders import read_sentences
-from workloads.video_captioning.clips.sources import Moving
+from workloads.video_captioning.datasets import Moving
 from workloads.video_captioning.decoder import Branch, Encoded
 from workloads.video_captioning.graph import Direction, Link, trajectories
 from workloads.video_captioning.search import search

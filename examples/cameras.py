@@ -9,7 +9,7 @@ from pathlib import Path
 import av
 import numpy as np
 
-from workloads.moving_actions import MOTIONS, MovingActions
+from workloads.data.synthetic.moving_actions import MOTIONS, MovingActions
 
 CLIPS = 40  # of each camera and direction
 

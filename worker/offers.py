@@ -15,8 +15,8 @@ from typing import Final, Literal
 from neurofed.own_data import bounded, is_class_name
 from neurofed.v1.fleet_pb2 import DataOffer
 from worker.continual.turnover import Turnover
+from workloads.data.private.listing import scanned
 from workloads.own_data import Found
-from workloads.own_data.listing import scanned
 
 Tells = Literal["classes", "size", "name"]
 """What the aggregator learns: everything (`classes`), all but the classes (`size`), or only the name (`name`)."""

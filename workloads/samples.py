@@ -84,3 +84,9 @@ def png(picture: NDArray[np.uint8]) -> bytes:
     content = io.BytesIO()
     Image.fromarray(picture).save(content, "PNG", optimize=True)
     return content.getvalue()
+
+
+def describe_prediction(true: str, predicted: str, probability: float) -> str:
+    """The predicted class, its probability, and whether it is right."""
+    verdict = "right" if predicted == true else f"wrong, it is {true}"
+    return f"{predicted} at {100 * probability:.0f} %: {verdict}"

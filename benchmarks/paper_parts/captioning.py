@@ -8,9 +8,9 @@ import numpy as np
 
 from benchmarks.ledger import Row
 from benchmarks.paper_parts.central import train
-from workloads.tclsta.actions import Pose
+from workloads.data.synthetic.actions import Pose
 from workloads.video_captioning.clips.moving import MovingCaptions
-from workloads.video_captioning.clips.sources import Moving
+from workloads.video_captioning.datasets import Moving
 from workloads.video_captioning.settings import PRESETS, Settings
 from workloads.video_captioning.task import VideoCaptioning
 from workloads.video_captioning.text.rules import Scene

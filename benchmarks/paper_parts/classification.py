@@ -8,12 +8,12 @@ import numpy as np
 
 from benchmarks.ledger import Row
 from benchmarks.paper_parts.central import train
-from workloads.moving_actions import MovingActions, Split
-from workloads.tclsta.actions import draw, nines, pose
-from workloads.tclsta.events import Floats, clips_to_inputs
+from workloads.data.events.frames import Floats, clips_to_inputs
+from workloads.data.synthetic.actions import draw, nines, pose
+from workloads.data.synthetic.moving_actions import MovingActions, Split
+from workloads.tclsta.datasets import Clips, Indices
 from workloads.tclsta.model import TwoStreams
 from workloads.tclsta.settings import Settings
-from workloads.tclsta.sources import Clips, Indices
 from workloads.tclsta.task import Tclsta
 
 _ACTION_FRAMES, _ACTION_SIZE = 4, 16

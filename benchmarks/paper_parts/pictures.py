@@ -10,11 +10,11 @@ import torch
 from benchmarks.ledger import Row
 from workloads.interpolation.api import interpolate
 from workloads.interpolation.options import Options
-from workloads.super_resolution.distilling import Schedule, distil, examples
 from workloads.super_resolution.losses import Terms
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.teaching import Recipe, pool
+from workloads.super_resolution.training.distillation import Schedule, distil, examples
+from workloads.super_resolution.training.small_teacher import Recipe, pool
 
 _OUTLIERS = 0.02
 

@@ -23,7 +23,7 @@ from benchmarks.common import finish, must
 from benchmarks.ledger import Ledger, Row, gap, mean_of, parser, summary
 from benchmarks.pictures import interpolating, upscaling
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.training.album import Album
+from workloads.super_resolution.training.patch_dataset import Album
 
 
 def promises(rows: Sequence[Row]) -> list[Row]:

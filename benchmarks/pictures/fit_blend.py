@@ -16,8 +16,8 @@ import torch.nn.functional as F
 from PIL import Image
 from torch import Tensor
 
+from workloads.data.resampling import gaussian
 from workloads.interpolation import blend
-from workloads.interpolation.kernels import gaussian
 from workloads.interpolation.options import Options
 from workloads.interpolation.solver import solve
 from workloads.super_resolution.photos import images

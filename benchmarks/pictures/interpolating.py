@@ -14,10 +14,10 @@ from PIL import Image as Pillow
 from benchmarks.interpolation import BORDER, decimated, spline
 from benchmarks.ledger import Row
 from benchmarks.pictures.nedi import nedi
+from workloads.data.image_metrics import psnr
 from workloads.interpolation.api import classic, interpolate
 from workloads.interpolation.images import Image
 from workloads.interpolation.options import Options
-from workloads.media.image_metrics import psnr
 
 METHODS: Mapping[str, Callable[[Image], Image]] = {
     "cubic spline": lambda known: spline(known, 2),

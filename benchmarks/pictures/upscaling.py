@@ -16,16 +16,16 @@ from safetensors import safe_open
 from benchmarks.ledger import Ledger, Row
 from benchmarks.super_resolution import layers
 from workloads.super_resolution.__main__ import means
-from workloads.super_resolution.distilling import Schedule, distil, examples, student_of, teacher_of
-from workloads.super_resolution.enlarging import Enlarge
+from workloads.super_resolution.inference import Enlarge
 from workloads.super_resolution.losses import Terms
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.patches import pairs
-from workloads.super_resolution.shipped import PHOTOS, path_of
+from workloads.super_resolution.pretrained import PHOTOS, path_of
 from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.training.album import Album
-from workloads.super_resolution.training.lessons import train_teacher
+from workloads.super_resolution.training.distillation import Schedule, distil, examples, student_of, teacher_of
+from workloads.super_resolution.training.objectives import train_teacher
+from workloads.super_resolution.training.patch_dataset import Album
 from workloads.super_resolution.training.recipe import PhotoRecipe
 
 SEEDS = (0, 1, 2)

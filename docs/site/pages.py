@@ -35,6 +35,7 @@ PYTHON = (
     "workloads.plugin",
     "workloads.settings",
     "workloads.partition",
+    "workloads.own_data",
     "workloads.prediction",
     "workloads.samples",
     "server.aggregation.base",

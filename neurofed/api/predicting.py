@@ -61,8 +61,8 @@ def found(paths: Iterable[Path], endings: Collection[str]) -> Iterator[Path]:
 
     A folder without such files is returned itself. Its prediction has the reason. The log names the other files.
     """
+    from workloads.data.private.folders import some_of
     from workloads.notices import warn_once
-    from workloads.own_data.folders import some_of
 
     for path in paths:
         if not path.is_dir():

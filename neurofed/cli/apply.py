@@ -89,7 +89,7 @@ def _file_name(video: str) -> str:
 @json_option
 def interpolate(image: Path, scale: str, passes: int, output: Path, as_json: bool) -> None:
     """Enlarge IMAGE to 2, 3 or 4 times its width and height. The original pixels stay unchanged; no model is needed."""
-    from workloads.interpolation.files import interpolate_file
+    from workloads.interpolation.inference import interpolate_file
     from workloads.interpolation.options import Options
 
     with click.progressbar(length=100, label=image.name, file=sys.stderr) as bar:

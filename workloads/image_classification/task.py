@@ -19,26 +19,16 @@ from neuro_engine.network import SpikingNetwork
 from neurofed.errors import ConfigError
 from workloads import partition
 from workloads.base import Batch, evaluate_classifier
-from workloads.image_classification.images import (
-    DIGITS,
-    Files,
-    Images,
-    Indices,
-    Pixels,
-    Square,
-    digits,
-    encoded,
-    leaves_in_colour,
-    varied,
-)
+from workloads.data.image_datasets import ImageFolder, Images, Indices
+from workloads.data.transforms import CenterCrop, Pixels, augment, encode
+from workloads.image_classification.datasets import DIGITS, digits, leaves_in_colour
 from workloads.image_classification.model import build
 from workloads.image_classification.settings import Settings
 from workloads.optimizers import adam_or_sgd
 from workloads.own_data import KINDS, OwnData, listed, names_of, text_of
 from workloads.prediction import FileInput
-from workloads.samples import Sample
+from workloads.samples import Sample, describe_prediction
 from workloads.settings import data_folder, require
-from workloads.tclsta.pictures import caption
 
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.
 _PARTITION, _ORDER, _LEAVES = 101, 102, 103
@@ -118,7 +108,7 @@ class ImageClassification:
 
     def calibrate(self, model: SpikingNetwork) -> None:
         """Set the gains of the layers in place, on generated images."""
-        calibrate(model, encoded(_leaves(self._seed, self._settings.size), self._settings.steps))
+        calibrate(model, encode(_leaves(self._seed, self._settings.size), self._settings.steps))
 
     def partition_sizes(self, partitions: int) -> list[int]:
         """Number of images in each partition.
@@ -141,7 +131,7 @@ class ImageClassification:
         for start in range(0, len(order), s.batch_size):
             pixels, labels = self._train.read(order[start : start + s.batch_size])
             if s.augment:
-                pixels = varied(pixels, rng, mirror=s.mirror and s.data != "digits")
+                pixels = augment(pixels, rng, mirror=s.mirror and s.data != "digits")
             if len(labels):
                 yield self._batch(pixels, labels)
 
@@ -182,14 +172,17 @@ class ImageClassification:
         model.train(training)
         zoom = math.ceil(_SAMPLE_SIDE / self._settings.size)
         rows = zip(pixels.repeat(zoom, 1).repeat(zoom, 2), labels, named, sure.tolist(), strict=True)
-        return [Sample(caption(self._classes[true], self._classes[said], p), image) for image, true, said, p in rows]
+        return [
+            Sample(describe_prediction(self._classes[true], self._classes[said], p), image)
+            for image, true, said, p in rows
+        ]
 
     def file_input(self) -> FileInput:
         """See `workloads.prediction.ClassifiesFiles`."""
-        s, square = self._settings, Square(self._settings.size)
+        s, square = self._settings, CenterCrop(self._settings.size)
 
         def read(path: Path) -> torch.Tensor:
-            return encoded(square(path)[None], s.steps)
+            return encode(square(path)[None], s.steps)
 
         alone = dataclasses.replace(s, data="own", folder="", classes=text_of(self._classes))
         return FileInput(self._classes, KINDS["images"], read, alone)
@@ -197,7 +190,7 @@ class ImageClassification:
     def _take(self, own: OwnData) -> None:
         own.keep_classes(self._classes)
         self._train, self._test = (
-            Files(own, examples, self._classes, self._settings.size) for examples in (own.train, own.test)
+            ImageFolder(own, examples, self._classes, self._settings.size) for examples in (own.train, own.test)
         )
 
     def _parts(self, partitions: int) -> list[Indices]:
@@ -210,7 +203,7 @@ class ImageClassification:
         return partition.divide(s.partition, labels, partitions, rng, alpha=s.alpha, classes=s.classes_per_worker)
 
     def _batch(self, pixels: Pixels, labels: Indices) -> Batch:
-        return Batch(encoded(pixels, self._settings.steps), torch.from_numpy(labels))
+        return Batch(encode(pixels, self._settings.steps), torch.from_numpy(labels))
 
 
 @functools.cache

@@ -7,9 +7,9 @@ import numpy.typing as npt
 import torch
 
 from neurofed.errors import ConfigError
+from workloads.data.resampling import Kernel, enlarge, keys
 from workloads.interpolation import blend
 from workloads.interpolation.images import SMALLEST, Image, as_type, check, white
-from workloads.interpolation.kernels import Kernel, enlarge, keys
 from workloads.interpolation.options import Options
 from workloads.interpolation.prior import Prior
 from workloads.interpolation.selftest import STEP, shares, stretched

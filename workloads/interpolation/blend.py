@@ -16,7 +16,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from workloads.interpolation.kernels import enlarge, gaussian, keys, lanczos3, triangle
+from workloads.data.resampling import enlarge, gaussian, keys, lanczos3, triangle
 
 FACTOR = 2
 WEIGHTS = Path(__file__).with_suffix(".json")

@@ -19,8 +19,8 @@ import torch
 from torch import Tensor
 from torch.nn import functional
 
+from workloads.data.resampling import enlarge, gaussian
 from workloads.interpolation.images import SMALLEST
-from workloads.interpolation.kernels import enlarge, gaussian
 
 STEP = 2
 """Factor of the test, for every factor of the interpolation. Structure that is too fine for the model shows at 2."""

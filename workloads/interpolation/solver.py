@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator
 import torch
 from torch import Tensor
 
+from workloads.data.resampling import enlarge, gaussian
 from workloads.interpolation import dictionaries
-from workloads.interpolation.kernels import enlarge, gaussian
 from workloads.interpolation.matching import Band, bands, find
 from workloads.interpolation.options import Options
 from workloads.interpolation.prior import Prior

@@ -29,21 +29,21 @@ from neuro_engine.layers import Readout
 from neuro_engine.network import SpikingNetwork
 from neurofed import metrics
 from workloads.base import Batch
+from workloads.data.image_metrics import mean_squared_error, psnr_of
+from workloads.data.images import Bytes
+from workloads.data.private.examples import held_out, one_by_one
+from workloads.data.private.photos import Photo
+from workloads.data.synthetic.leaves import dead_leaves
 from workloads.interpolation import prior, solver
 from workloads.interpolation.api import classic, interpolate
-from workloads.interpolation.files import interpolate_file
 from workloads.interpolation.images import Image
-from workloads.interpolation.leaves import dead_leaves
+from workloads.interpolation.inference import interpolate_file
 from workloads.interpolation.options import Options
-from workloads.interpolation.pictures import side_by_side
+from workloads.interpolation.plots import side_by_side
 from workloads.interpolation.prior import CLASSES, Prior
 from workloads.interpolation.settings import Settings
-from workloads.media.image_metrics import mean_squared_error, psnr_of
-from workloads.media.pictures import Bytes
 from workloads.optimizers import follow
 from workloads.own_data import KINDS, OwnData
-from workloads.own_data.examples import held_out, one_by_one
-from workloads.own_data.photos import Photo
 from workloads.prediction import FileAnswer
 from workloads.prediction.written import written
 from workloads.samples import Sample

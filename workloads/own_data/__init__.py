@@ -1,8 +1,8 @@
 """A worker's own folder of examples: what it contains, and which examples are held out. No other machine sees it."""
 
-from workloads.own_data.class_names import alike, names_of, text_of
-from workloads.own_data.examples import Array, Decode, Decoded, OwnData, TakesOwnData, reason_of
-from workloads.own_data.listing import (
+from workloads.data.private.class_names import alike, names_of, text_of
+from workloads.data.private.examples import Array, Decode, Decoded, OwnData, TakesOwnData, reason_of
+from workloads.data.private.listing import (
     CAPTIONS,
     HELD_OUT,
     KINDS,

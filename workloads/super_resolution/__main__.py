@@ -20,8 +20,7 @@ from neuro_engine.device import choose
 from neurofed.errors import NeuroFedError
 from workloads import device
 from workloads.settings import override, require
-from workloads.super_resolution.distilling import student_of, teacher_of
-from workloads.super_resolution.enlarging import Enlarge, enlarge_image
+from workloads.super_resolution.inference import Enlarge, enlarge_image
 from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.latent import BLOCK
 from workloads.super_resolution.networks.perceptual import Judge, judge, unjudged
@@ -29,14 +28,15 @@ from workloads.super_resolution.networks.upsampling import Upsampler, bicubic
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.patches import clean
+from workloads.super_resolution.pretrained import PHOTOS, path_of
 from workloads.super_resolution.quality import mean_scores, measurable, scores
-from workloads.super_resolution.shipped import PHOTOS, path_of
 from workloads.super_resolution.teacher import load_teacher, save_teacher
-from workloads.super_resolution.teaching import Recipe, Teaching, pool
 from workloads.super_resolution.training import free_photos
-from workloads.super_resolution.training.album import Album
-from workloads.super_resolution.training.lessons import train_student, train_teacher
+from workloads.super_resolution.training.distillation import student_of, teacher_of
+from workloads.super_resolution.training.objectives import train_student, train_teacher
+from workloads.super_resolution.training.patch_dataset import Album
 from workloads.super_resolution.training.recipe import PhotoRecipe
+from workloads.super_resolution.training.small_teacher import Recipe, Teaching, pool
 
 
 def train(given: argparse.Namespace) -> None:

@@ -16,9 +16,9 @@ from torch import Tensor
 from torch.func import functional_call
 
 from workloads.settings import Range
+from workloads.super_resolution.diffusion import Predictor, Process
 from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE, Teacher
 from workloads.super_resolution.networks.discriminator import Discriminator
-from workloads.super_resolution.process import Predictor, Process
 
 Reference: TypeAlias = Literal["teacher", "student"]
 """What score distillation compares phi(q(z)) with: phi(q(z')) as in TAD-SR, or z as in plain score distillation."""

@@ -16,10 +16,10 @@ from torch import Tensor
 from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError
 from neurofed.storage.files import write_atomically
+from workloads.super_resolution.model import Student
 from workloads.super_resolution.networks.latent import BLOCK
 from workloads.super_resolution.photo_student import FLOOR, LOG_SHIFT, PhotoStudent, SpikingResNet
 from workloads.super_resolution.photos.resize import enlarge
-from workloads.super_resolution.student import Student
 
 _OPSET, _IR_VERSION = 17, 8
 

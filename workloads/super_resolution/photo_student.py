@@ -19,9 +19,9 @@ from torch import Tensor, nn
 from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import write_atomically
+from workloads.super_resolution.model import Body, CurrentReadout, Student, student_input
 from workloads.super_resolution.networks.contrast import contrast, detail
 from workloads.super_resolution.networks.latent import CHANNELS
-from workloads.super_resolution.student import Body, CurrentReadout, Student, student_input
 
 FLOOR = 0.01
 """Added to the contrast before dividing by it: about one grey level."""
@@ -79,7 +79,7 @@ class PhotoStudent(Student):
         return inputs.expand(len(x), -1, -1, -1, -1), unit
 
     def enlarge(self, noise: Tensor, y: Tensor) -> Tensor:
-        """The student as a function for `enlarging.enlarge_image`."""
+        """The student as a function for `inference.enlarge_image`."""
         result: Tensor = self(student_input(noise, y, self.shape["steps"]))
         return result
 

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from workloads.media.image_metrics import Image, luma, psnr, ssim
+from workloads.data.image_metrics import Image, luma, psnr, ssim
 from workloads.settings import require
 from workloads.super_resolution.networks.latent import BLOCK
 from workloads.super_resolution.photos.resize import to_bytes

@@ -10,7 +10,7 @@ from typing import Annotated, ClassVar, Literal
 from workloads.own_data import Layout
 from workloads.settings import Range
 from workloads.super_resolution.networks.upsampling import Method
-from workloads.super_resolution.shipped import PHOTOS
+from workloads.super_resolution.pretrained import PHOTOS
 
 
 @dataclass(frozen=True, slots=True)

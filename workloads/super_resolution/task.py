@@ -26,24 +26,22 @@ from workloads.prediction import FileAnswer
 from workloads.prediction.written import written
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
-from workloads.super_resolution.enlarging import Enlarge, Progress, enlarge_image, unseen, without_grain
-from workloads.super_resolution.files import upscale_file
+from workloads.super_resolution.datasets import Examples, OwnPhotos, Source
+from workloads.super_resolution.diffusion import sample
+from workloads.super_resolution.inference import Enlarge, Progress, enlarge_image, unseen, upscale_file, without_grain
 from workloads.super_resolution.losses import Example, Terms, total
-from workloads.super_resolution.making import TestedImage
+from workloads.super_resolution.model import Student, student_input
 from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.discriminator import ADAM_BETAS, Discriminator
 from workloads.super_resolution.networks.upsampling import UPSAMPLERS, Upsampler, bicubic
+from workloads.super_resolution.pairs import TestedImage
 from workloads.super_resolution.photo_student import PhotoStudent, load_student
 from workloads.super_resolution.photos.images import leaves
-from workloads.super_resolution.photos.own import OwnPhotos
 from workloads.super_resolution.photos.patches import clean, crops, pairs
-from workloads.super_resolution.photos.sources import Examples, Source
-from workloads.super_resolution.pictures import triplet
-from workloads.super_resolution.process import sample
+from workloads.super_resolution.plots import triplet
+from workloads.super_resolution.pretrained import path_of
 from workloads.super_resolution.quality import mean_scores, scores
 from workloads.super_resolution.settings import Settings
-from workloads.super_resolution.shipped import path_of
-from workloads.super_resolution.student import Student, student_input
 from workloads.super_resolution.teacher import load_teacher
 
 PSNR, QUALITY = "psnr-db", "quality"

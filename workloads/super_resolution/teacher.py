@@ -14,11 +14,11 @@ from safetensors.torch import save
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import write_atomically
+from workloads.super_resolution.diffusion import Process
 from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.latent import BLOCK, CHANNELS
 from workloads.super_resolution.networks.resnet import ResNet
 from workloads.super_resolution.networks.unet import UNet
-from workloads.super_resolution.process import Process
 
 SHIPPED = "teacher.safetensors"
 """File in this package that is used if no other file is given."""

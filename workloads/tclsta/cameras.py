@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from workloads.moving_actions import Floats
-from workloads.tclsta.actions import Pose, draw, nines
+from workloads.data.synthetic.actions import Pose, draw, nines
+from workloads.data.synthetic.moving_actions import Floats
 from workloads.tclsta.settings import Settings
 
 _CAMERA = 104

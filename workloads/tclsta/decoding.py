@@ -18,8 +18,8 @@ from numpy.typing import NDArray
 
 from neurofed.errors import ConfigError, DataError, StorageError
 from neurofed.storage.files import write_atomically
-from workloads.media.video_files import Bytes, read_film
-from workloads.tclsta.events import Floats, changes
+from workloads.data.events.frames import Floats, changes
+from workloads.data.videos import Bytes, read_video
 
 Motion: TypeAlias = Literal["events", "dis", "farneback", "tvl1"]
 """ON and OFF events, or optical flow: dense inverse search (Kroeger et al. 2016), Farneback (2003), TV-L1 (2007)."""
@@ -39,7 +39,7 @@ def read_pairs(path: Path, frames: int) -> Bytes:
         ConfigError: if PyAV is not installed.
         DataError: if fewer than two frames can be decoded.
     """
-    film = read_film(path, SIDE)
+    film = read_video(path, SIDE)
     if len(film.frames) < 2:
         raise DataError(f"{path.name}: expected at least two frames, got one")
     return film.evenly(frames, following=1)

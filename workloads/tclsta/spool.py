@@ -11,8 +11,8 @@ from pathlib import Path
 import numpy as np
 
 from neurofed.storage.files import storing
-from workloads.own_data.examples import KEPT_BYTES
-from workloads.tclsta.events import Floats
+from workloads.data.events.frames import Floats
+from workloads.data.private.examples import KEPT_BYTES
 
 
 class Spool:

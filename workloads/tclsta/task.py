@@ -23,13 +23,11 @@ from workloads.own_data import OwnData
 from workloads.prediction import FileInput
 from workloads.samples import Sample
 from workloads.settings import require
-from workloads.tclsta.attention_picture import attention_picture
-from workloads.tclsta.file_input import input_of
+from workloads.tclsta.datasets import Clips, OwnFiles, Videos, open_source
+from workloads.tclsta.inference import input_of
 from workloads.tclsta.model import Backbones, TwoStreams, build, published_backbone
-from workloads.tclsta.own import OwnFiles
-from workloads.tclsta.pictures import confusion, fusion, show
+from workloads.tclsta.plots import attention_picture, confusion, fusion, show
 from workloads.tclsta.settings import Settings
-from workloads.tclsta.sources import Clips, Videos, open_source
 from workloads.tclsta.stages import Clock, Stage, stage_of
 from workloads.tclsta.videos import by_group
 

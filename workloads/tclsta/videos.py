@@ -28,10 +28,10 @@ from numpy.typing import NDArray
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.text_files import read_lines
-from workloads.media.video_files import ENDINGS, find_video
+from workloads.data.private.folders import files_in, some_of
+from workloads.data.videos import ENDINGS, find_video
 from workloads.notices import warn_once
 from workloads.own_data import may_be_data
-from workloads.own_data.folders import files_in, some_of
 from workloads.settings import require
 
 _UCF = re.compile(r"v_.+_g(\d+)_c\d+")

@@ -15,10 +15,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from neurofed.errors import NeuroFedError
+from workloads.data.captions import Words
 from workloads.own_data import OwnData, listed
 from workloads.video_captioning.clips import loaders
-from workloads.video_captioning.clips.own import captions_of
-from workloads.video_captioning.clips.sources import Words
+from workloads.video_captioning.datasets import captions_of
 from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.text.vocabulary import Vocabulary, count_words, load_counts, save_counts
 

@@ -18,29 +18,27 @@ from neurofed import metrics
 from neurofed.errors import DataError
 from workloads import partition
 from workloads.base import Batch
+from workloads.data.captions import Words, text_of
 from workloads.own_data import OwnData
 from workloads.prediction import FileAnswer
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
-from workloads.video_captioning.clips import likeness
+from workloads.video_captioning import out_of_distribution
 from workloads.video_captioning.clips.moving import Split
-from workloads.video_captioning.clips.own import OwnClips
 from workloads.video_captioning.clips.regions import Regions
-from workloads.video_captioning.clips.sources import Moving, Source, Words, open_source, vocabulary_of
+from workloads.video_captioning.datasets import Moving, OwnClips, Source, open_source, vocabulary_of
 from workloads.video_captioning.decoder import Encoded
-from workloads.video_captioning.file_answer import answer_of
-from workloads.video_captioning.host import HOST_MACS, host_macs
+from workloads.video_captioning.host_macs import HOST_MACS, host_macs
+from workloads.video_captioning.inference import Told, answer_of, tell
 from workloads.video_captioning.layout import Layout, Stream
 from workloads.video_captioning.model import Captioner, build
-from workloads.video_captioning.pictures import show
+from workloads.video_captioning.plots import show
 from workloads.video_captioning.search import search
 from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.streams import regions_of, streams_of
-from workloads.video_captioning.taught import Teaching
-from workloads.video_captioning.telling import Told, tell
+from workloads.video_captioning.targets import Teaching
 from workloads.video_captioning.text.ngrams import Captions, cider
 from workloads.video_captioning.text.scores import DETAIL, right_words, score
-from workloads.video_captioning.text.sentences import text_of
 from workloads.video_captioning.text.vocabulary import BLANK
 
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.
@@ -275,7 +273,7 @@ class VideoCaptioning:
     def caption(
         self, arrays: Mapping[str, NDArray[Any]], scores: Mapping[str, float], video: str, boxes: Path | None = None
     ) -> Told:
-        """Write a caption for a video file or, with "test:N", for a test clip. Errors are those of `telling.tell`.
+        """Write a caption for a video file or, with "test:N", for a test clip. Errors are those of `inference.tell`.
 
         Args:
             arrays: a trained model.
@@ -292,10 +290,12 @@ class VideoCaptioning:
 
     def _usual_clips(self, scores: Mapping[str, float]) -> Mapping[str, float]:
         """The scores, if they describe the clips of the training; else such scores of the test clips that are here."""
-        if any(name.startswith(likeness.PREFIX) for name in scores):
+        if any(name.startswith(out_of_distribution.PREFIX) for name in scores):
             return scores
         if not self._usual:
-            self._usual = likeness.usual(self.source.clip("test", n)[0] for n in range(self.source.size("test")))
+            self._usual = out_of_distribution.usual(
+                self.source.clip("test", n)[0] for n in range(self.source.size("test"))
+            )
         return self._usual
 
     @property

@@ -14,13 +14,12 @@ from neuro_engine.calibration import calibrate
 from neuro_engine.network import SpikingNetwork
 from workloads import partition
 from workloads.base import Batch, FederatedTask, evaluate_classifier
-from workloads.media.video_files import ENDINGS, read_film
-from workloads.moving_actions import CLASSES, MovingActions, Split, labels
+from workloads.data.synthetic.moving_actions import CLASSES, MovingActions, Split, labels
+from workloads.data.videos import ENDINGS, read_video
 from workloads.optimizers import adam_or_sgd
 from workloads.prediction import FileInput
-from workloads.samples import Sample
+from workloads.samples import Sample, describe_prediction
 from workloads.settings import require
-from workloads.tclsta.pictures import caption
 from workloads.tclsta.settings import Settings as TwoStreams
 from workloads.tclsta.task import Tclsta
 from workloads.video_classification.model import build
@@ -125,14 +124,17 @@ class VideoClassification:
         model.train(training)
         films = (batch.inputs[:, :, 0].clamp(0, 1) * 255).byte().numpy().swapaxes(0, 1)
         rows = zip(films, batch.targets.tolist(), named.tolist(), sure.tolist(), strict=True)
-        return [Sample(caption(CLASSES[true], CLASSES[said], p), _film(frames)) for frames, true, said, p in rows]
+        return [
+            Sample(describe_prediction(CLASSES[true], CLASSES[said], p), _film(frames))
+            for frames, true, said, p in rows
+        ]
 
     def file_input(self) -> FileInput:
         """See `workloads.prediction.ClassifiesFiles`. The clips show bright digits on black."""
         return FileInput(CLASSES, ENDINGS, self._read)
 
     def _read(self, path: Path) -> torch.Tensor:
-        frames = read_film(path, self._settings.size).evenly(self._settings.frames)
+        frames = read_video(path, self._settings.size).evenly(self._settings.frames)
         return torch.from_numpy(frames[:, None, None].astype(np.float32) / 255)
 
     def _parts(self, partitions: int) -> list[NDArray[np.int64]]:

@@ -39,9 +39,9 @@ def check(folder: Path, workload: str, preset: str, as_json: bool) -> None:
     from neurofed.cli.data.tables import print_report, report_json
     from neurofed.v1.control_pb2 import RunSpec
     from workloads import registry
+    from workloads.data.private.check import report as report_on
+    from workloads.data.private.check import unreadable
     from workloads.own_data import Layout, listed
-    from workloads.own_data.check import report as report_on
-    from workloads.own_data.check import unreadable
 
     settings = registry.settings_of(RunSpec(workload=workload, preset=preset, data=registry.OWN))
     layout = registry.layout_of(settings) or Layout(())
@@ -104,7 +104,7 @@ def split(
     disk. A session goes to one worker as a whole. If FOLDER has folders train and test, test becomes TARGET/test.
     """
     from neurofed.cli.data.tables import print_parts
-    from workloads.own_data import split
+    from workloads.data.private import split
 
     for name, value, scheme in (
         ("--alpha", alpha, "dirichlet"),

@@ -15,7 +15,7 @@ from rich.text import Text
 from neurofed.events.summary import one_line
 
 if TYPE_CHECKING:
-    from workloads.own_data.check import Report
+    from workloads.data.private.check import Report
 
 _ITEMS = 10
 """How many files to print for each finding."""

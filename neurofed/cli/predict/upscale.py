@@ -17,8 +17,8 @@ from neurofed.errors import ConfigError, DataError
 
 if TYPE_CHECKING:
     from neurofed.v1.control_pb2 import RunSpec
-    from workloads.super_resolution.enlarging import Progress
-    from workloads.super_resolution.student import Student
+    from workloads.super_resolution.inference import Progress
+    from workloads.super_resolution.model import Student
 
 _MARK = "-x4"
 _FILE = click.Path(dir_okay=False, path_type=Path)
@@ -72,8 +72,8 @@ def upscale(
 
 def _targets(images: Sequence[Path], output: Path | None) -> Iterator[tuple[Path, Path]]:
     """Each image with the file for its result. Results in a folder are not enlarged again."""
-    from workloads.media.pictures import ENDINGS
-    from workloads.own_data.folders import files_below
+    from workloads.data.images import ENDINGS
+    from workloads.data.private.folders import files_below
 
     taken: set[Path] = set()
     for given in images:
@@ -117,10 +117,9 @@ def _enlarge(model: _Model, source: Path, target: Path) -> None:
 
 
 def _of_file(path: Path | None) -> _Model:
-    from workloads.super_resolution.enlarging import enlarge_image
-    from workloads.super_resolution.files import upscale_file
+    from workloads.super_resolution.inference import enlarge_image, upscale_file
     from workloads.super_resolution.photo_student import load_student
-    from workloads.super_resolution.shipped import PHOTOS, path_of
+    from workloads.super_resolution.pretrained import PHOTOS, path_of
 
     student = load_student(path or path_of(PHOTOS, "student"))
 
@@ -133,7 +132,7 @@ def _of_file(path: Path | None) -> _Model:
 def _of_run(run_id: str, out: Path) -> _Model:
     from neurofed.events.log import fold_log
     from workloads import registry
-    from workloads.super_resolution.files import upscale_file
+    from workloads.super_resolution.inference import upscale_file
     from workloads.super_resolution.task import SuperResolution
 
     events = events_of(out, run_id)

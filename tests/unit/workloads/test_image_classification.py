@@ -16,10 +16,12 @@ from neuro_engine.models import MODELS
 from neurofed import metrics
 from neurofed.errors import ConfigError
 from workloads.base import CountsBatches
-from workloads.image_classification import WORKLOAD, images
-from workloads.image_classification.images import Square, digits, encoded, squared, varied
+from workloads.data import transforms
+from workloads.data.images import read_image
+from workloads.data.transforms import CenterCrop, augment, center_crop, encode
+from workloads.image_classification import WORKLOAD
+from workloads.image_classification.datasets import digits
 from workloads.image_classification.settings import Settings
-from workloads.media.pictures import read_picture
 from workloads.own_data import OwnData, TakesOwnData, listed
 from workloads.samples import ShowsSamples
 from workloads.samples import encoded as encoded_picture
@@ -252,12 +254,12 @@ def test_layers_fire_on_photos_as_calibrated():
     task.calibrate(model)
     photos = Path(sklearn.__file__).parent / "datasets/images"
     crops = [
-        squared(read_picture(photos / name)[row : row + 128, column : column + 128], 32)
+        center_crop(read_image(photos / name)[row : row + 128, column : column + 128], 32)
         for name in ("china.jpg", "flower.jpg")
         for row in (40, 200)
         for column in (0, 160, 320, 480)
     ]
-    x = encoded(np.stack(crops), 4)
+    x = encode(np.stack(crops), 4)
     rates = []
     with torch.no_grad():
         for layer in model.layers.values():
@@ -273,36 +275,36 @@ def test_a_picture_keeps_its_shape_and_the_mean_of_its_pixels():
     picture[:, 30:50] = 200  # the middle 40 columns begin at 30
     expected = np.zeros((4, 4, 3), np.uint8)
     expected[:, :2] = 200
-    assert np.array_equal(squared(picture, 4), expected)
+    assert np.array_equal(center_crop(picture, 4), expected)
     fine = np.tile(np.array([[0, 100], [100, 200]], np.uint8), (20, 20))[..., None].repeat(3, 2)
-    assert np.array_equal(squared(fine, 5), np.full((5, 5, 3), 100))
+    assert np.array_equal(center_crop(fine, 5), np.full((5, 5, 3), 100))
 
 
 def test_equal_readers_share_what_is_decoded(tmp_path):
     Image.new("RGB", (30, 20), (10, 20, 30)).save(tmp_path / "a.png")
-    assert Square(8) == Square(8)
-    assert Square(8) != Square(9)
-    assert np.array_equal(Square(8)(tmp_path / "a.png"), np.full((8, 8, 3), (10, 20, 30)))
+    assert CenterCrop(8) == CenterCrop(8)
+    assert CenterCrop(8) != CenterCrop(9)
+    assert np.array_equal(CenterCrop(8)(tmp_path / "a.png"), np.full((8, 8, 3), (10, 20, 30)))
 
 
 def test_varied_images_are_shifted_and_mirrored():
     image = np.zeros((1, 16, 16, 3), np.uint8)
     image[0, 8, 5] = 255
     rng = np.random.default_rng(0)
-    places = {tuple(np.argwhere(varied(image, rng, mirror=False)[0, ..., 0])[0]) for _ in range(400)}
+    places = {tuple(np.argwhere(augment(image, rng, mirror=False)[0, ..., 0])[0]) for _ in range(400)}
     assert places == {(row, column) for row in range(6, 11) for column in range(3, 8)}
-    places = {tuple(np.argwhere(varied(image, rng, mirror=True)[0, ..., 0])[0]) for _ in range(400)}
+    places = {tuple(np.argwhere(augment(image, rng, mirror=True)[0, ..., 0])[0]) for _ in range(400)}
     assert {column for _, column in places} == {3, 4, 5, 6, 7, 8, 9, 10, 11, 12}
 
 
 def test_images_are_standardised_and_take_the_memory_of_one_step():
     pixels = np.random.default_rng(0).integers(0, 256, (3, 8, 8, 3), dtype=np.uint8)
-    inputs = encoded(pixels, 5)
+    inputs = encode(pixels, 5)
     assert inputs.shape == (5, 3, 3, 8, 8)
     assert inputs.stride(0) == 0
     torch.testing.assert_close(inputs[0].mean((1, 2, 3)), torch.zeros(3), atol=1e-5, rtol=0)
     torch.testing.assert_close(inputs[0].std((1, 2, 3)), torch.ones(3))
-    assert torch.equal(encoded(np.full((1, 8, 8, 3), 77, np.uint8), 2), torch.zeros(2, 1, 3, 8, 8))
+    assert torch.equal(encode(np.full((1, 8, 8, 3), 77, np.uint8), 2), torch.zeros(2, 1, 3, 8, 8))
 
 
 def test_the_learning_rate_drops_after_the_given_rounds():
@@ -336,7 +338,7 @@ def cifar10(tmp_path_factory):
 @pytest.mark.parametrize("scheme", ["iid", "dirichlet"])
 def test_the_published_protocol_divides_cifar10_and_reads_only_what_a_batch_needs(cifar10, scheme, monkeypatch):
     read = []
-    monkeypatch.setattr(images, "read_picture", lambda path, **size: read.append(path) or read_picture(path, **size))
+    monkeypatch.setattr(transforms, "read_image", lambda path, **size: read.append(path) or read_image(path, **size))
     settings = WORKLOAD.settings("fedsnn-cifar10", {"folder": str(cifar10), "partition": scheme})
     task = WORKLOAD.prepare(settings, 0)
     sizes = task.partition_sizes(settings.clients)

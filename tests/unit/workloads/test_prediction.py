@@ -19,7 +19,7 @@ from neuro_engine.chip.schema import MembranePolicy
 from neuro_engine.trace import TensorClass, Trace
 from neurofed.errors import CheckpointError, ConfigError
 from workloads import image_classification, registry, tclsta, video_classification
-from workloads.moving_actions import CLASSES
+from workloads.data.synthetic.moving_actions import CLASSES
 from workloads.own_data import OwnData, listed
 from workloads.parameters import state_arrays
 from workloads.prediction import ClassifiesFiles

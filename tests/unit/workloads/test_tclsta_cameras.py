@@ -5,11 +5,11 @@ import dataclasses
 import numpy as np
 import pytest
 
-from workloads.moving_actions import MovingActions
+from workloads.data.events.frames import clips_to_inputs
+from workloads.data.synthetic.moving_actions import MovingActions
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.cameras import cameras
-from workloads.tclsta.events import clips_to_inputs
-from workloads.tclsta.sources import open_source
+from workloads.tclsta.datasets import open_source
 
 
 def settings(**overrides):

@@ -13,11 +13,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from neurofed.errors import ConfigError, DataError
+from workloads.data.events.frames import Events, changes, clips_to_inputs, events_to_input
+from workloads.data.events.recordings import dvs_gesture, nmnist, read_aedat31, read_nmnist
+from workloads.data.synthetic.actions import ALL_MOTIONS, MOTIONS, Actions, draw, pose
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.actions import ALL_MOTIONS, MOTIONS, Actions, draw, pose
-from workloads.tclsta.events import Events, changes, clips_to_inputs, events_to_input
-from workloads.tclsta.recordings import dvs_gesture, nmnist, read_aedat31, read_nmnist
-from workloads.tclsta.sources import Recordings, open_source
+from workloads.tclsta.datasets import Recordings, open_source
 from workloads.tclsta.spool import Spool
 
 HEADER = b"#!AER-DAT3.1\r\n#Format: RAW\r\n#Source 1: DVS128\r\n#!END-HEADER\r\n"

@@ -17,9 +17,9 @@ from neurofed.errors import ConfigError
 from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
 from workloads.base import CountsBatches
+from workloads.data.events.frames import Events, events_to_input, recording_to_input
 from workloads.own_data import Decoded, OwnData, TakesOwnData, listed
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.events import Events, events_to_input, recording_to_input
 
 DATA = Path(os.environ.get("NEUROFED_DATA", "absent")) / "video"
 

@@ -15,7 +15,7 @@ from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.errors import ConfigError, DataError
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.sources import Videos
+from workloads.tclsta.datasets import Videos
 from workloads.tclsta.videos import by_group, hmdb_group, listed, ucf_group
 
 CLIPS = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "video" / "ucf101_clips"

@@ -13,7 +13,7 @@ from abc import ABC, abstractmethod
 import torch
 from torch import Tensor, nn
 
-from workloads.super_resolution.process import Process
+from workloads.super_resolution.diffusion import Process
 
 RESIDUAL_VARIANCE = 0.01
 """v, the variance of x0 - y in the latent. The value is close to that of photos at a factor of 4."""
@@ -42,7 +42,7 @@ def variances(eta: Tensor, kappa: Tensor) -> tuple[Tensor, Tensor]:
 
 
 class Teacher(nn.Module, ABC):
-    """Predicts x0; satisfies `workloads.super_resolution.process.Predictor`.
+    """Predicts x0; satisfies `workloads.super_resolution.diffusion.Predictor`.
 
     Args:
         process: the schedule for `forward`. Training may use others.

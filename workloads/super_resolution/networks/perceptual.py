@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from neurofed.errors import ConfigError
-from workloads.media.image_metrics import Image
+from workloads.data.image_metrics import Image
 from workloads.super_resolution.photos.resize import to_bytes
 
 Judge = Callable[[Image, Image], dict[str, float]]

@@ -12,10 +12,10 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from workloads.super_resolution.diffusion import Process
 from workloads.super_resolution.networks.contrast import detail
 from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE, Teacher, modulate, variances
 from workloads.super_resolution.networks.latent import CHANNELS
-from workloads.super_resolution.process import Process
 
 
 class _Block(nn.Module):

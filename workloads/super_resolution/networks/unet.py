@@ -6,9 +6,9 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from workloads.super_resolution.diffusion import Process
 from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE, Teacher, modulate, sinusoids, variances
 from workloads.super_resolution.networks.latent import CHANNELS
-from workloads.super_resolution.process import Process
 
 __all__ = ["RESIDUAL_VARIANCE", "ResidualBlock", "UNet", "modulate", "sinusoids"]
 _GROUPS = 8
@@ -40,7 +40,7 @@ class ResidualBlock(nn.Module):
 
 
 class UNet(Teacher):
-    """Predicts x0; satisfies `workloads.super_resolution.process.Predictor`.
+    """Predicts x0; satisfies `workloads.super_resolution.diffusion.Predictor`.
 
     Args:
         process: the schedule for `forward`. Training may use others.

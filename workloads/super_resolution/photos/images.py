@@ -15,9 +15,9 @@ import numpy as np
 import numpy.typing as npt
 
 from neurofed.errors import ConfigError, DataError
-from workloads.interpolation.leaves import dead_leaves
-from workloads.media.pictures import ENDINGS, read_picture
-from workloads.own_data.folders import files_below, files_in
+from workloads.data.images import ENDINGS, read_image
+from workloads.data.private.folders import files_below, files_in
+from workloads.data.synthetic.leaves import dead_leaves
 from workloads.super_resolution.photos.resize import to_bytes
 
 Image = npt.NDArray[np.uint8]
@@ -101,4 +101,4 @@ def read(path: Path) -> Image:
     Raises:
         DataError: if the file is not an image.
     """
-    return read_picture(path)
+    return read_image(path)

@@ -15,7 +15,7 @@ import numpy as np
 import numpy.typing as npt
 import torch
 
-from workloads.interpolation.kernels import keys
+from workloads.data.resampling import keys
 
 Image = npt.NDArray[Any]
 _Float = npt.NDArray[np.float64]

@@ -29,7 +29,7 @@ class PhotoRecipe:
     kappa: Annotated[float, Range(1e-3)] = 1.0
     """Noise of the teacher's process. It can be changed after the training."""
     temperature: Annotated[float, Range(0.0, 1.0)] = 0.0
-    """Temperature of the teacher's process, see `process`. It can be changed after the training."""
+    """Temperature of the teacher's process, see `diffusion`. It can be changed after the training."""
     seed: Annotated[int, Range(0)] = 0
     """Seed of patches, initial weights and noise."""
     student_steps: Annotated[int, Range(0)] = 14_000

@@ -10,7 +10,7 @@ import numpy as np
 
 from neurofed.errors import DataError
 from neurofed.storage.text_files import read_numbers
-from workloads.media.video_files import frame_size, read_film
+from workloads.data.videos import frame_size, read_video
 from workloads.video_captioning.clips.regions import Regions, gather, suppress
 from workloads.video_captioning.settings import Settings
 
@@ -23,7 +23,7 @@ def read_detections(path: Path, video: Path, settings: Settings) -> Regions:
     Raises:
         DataError: if a row is wrong, or no box is in these frames.
     """
-    s, film = settings, read_film(video, settings.size)
+    s, film = settings, read_video(video, settings.size)
     found, scale = _by_frame(path), np.array([s.size / side for side in frame_size(video) * 2], np.float32)
     numbers = film.numbers(s.frames) + 1
     frames = [np.array(found[int(number)], np.float32).reshape(-1, 5) for number in numbers]

@@ -12,10 +12,10 @@ from typing import Any, Literal
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.text_files import AROUND, read_json, read_lines
-from workloads.media.video_files import find_video
+from workloads.data.captions import words_of
+from workloads.data.private.folders import some_of
+from workloads.data.videos import find_video
 from workloads.notices import warn_once
-from workloads.own_data.folders import some_of
-from workloads.video_captioning.text.sentences import words_of
 
 Split = Literal["train", "validation", "test"]
 _FILE_AND_CLIP = re.compile(r"(.+?)[\s,;\"]+([^\s,;\"]+)")

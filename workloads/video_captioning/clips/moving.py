@@ -22,8 +22,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from neurofed.errors import ConfigError
-from workloads.moving_actions import scans
-from workloads.tclsta.actions import Pose, draw, pose
+from workloads.data.synthetic.actions import Pose, draw, pose
+from workloads.data.synthetic.moving_actions import scans
 from workloads.video_captioning.clips.regions import Regions, gather, shrunk
 from workloads.video_captioning.graph import Floats
 from workloads.video_captioning.text.rules import ACTIONS, LIGHTS, RELATIONS, SIZES, Scene, describe
@@ -44,7 +44,7 @@ _SCANS: dict[Split, tuple[float, float]] = {
 _SCAN_SEED = 1798
 _ACTIONS = tuple(ACTIONS)
 _MOTIONS = {"left": 0, "right": 1, "up": 2, "down": 3, "circle": 4, "still": 0}
-"""Numbers of the motions in `workloads.tclsta.actions`. A circle can go in both directions."""
+"""Numbers of the motions in `workloads.data.synthetic.actions`. A circle can go in both directions."""
 _SIDES = (0.22, 0.36)
 """Side lengths of a small and of a large digit, as fractions of the frame's side."""
 _LIGHTS = ((0.40, 0.55), (0.85, 1.0))

@@ -19,7 +19,7 @@ from typing import Final
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import write_atomically
 from neurofed.storage.text_files import read_json
-from workloads.video_captioning.text.sentences import is_letter
+from workloads.data.captions import is_letter
 
 BLANK, UNKNOWN, BEGIN, END = range(4)
 SPECIALS: Final = ("<blank>", "<unk>", "<bos>", "<eos>")

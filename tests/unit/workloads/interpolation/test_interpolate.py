@@ -10,10 +10,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from neurofed.errors import ConfigError
+from workloads.data.image_metrics import psnr
+from workloads.data.synthetic.leaves import dead_leaves
 from workloads.interpolation.api import classic, interpolate
-from workloads.interpolation.leaves import dead_leaves
 from workloads.interpolation.options import Options
-from workloads.media.image_metrics import psnr
 from workloads.settings import override
 
 FOLDER = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "sr" / "InterpClassic"

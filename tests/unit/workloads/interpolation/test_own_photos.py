@@ -10,8 +10,8 @@ from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import Trainer
 from workloads import registry
 from workloads.base import CountsBatches
+from workloads.data.synthetic.leaves import dead_leaves
 from workloads.interpolation import WORKLOAD
-from workloads.interpolation.leaves import dead_leaves
 from workloads.interpolation.task import BICUBIC, PSNR
 from workloads.own_data import OwnData, TakesOwnData, listed
 

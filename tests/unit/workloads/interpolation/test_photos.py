@@ -4,10 +4,10 @@ import torch
 from skimage import data
 
 from benchmarks.pictures.nedi import nedi
+from workloads.data.image_metrics import psnr
 from workloads.interpolation.api import classic, interpolate
 from workloads.interpolation.options import Options
 from workloads.interpolation.tiles import tiled
-from workloads.media.image_metrics import psnr
 
 
 def gain(method, original):

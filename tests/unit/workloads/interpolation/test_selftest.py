@@ -5,12 +5,12 @@ import numpy as np
 import pytest
 import torch
 
+from workloads.data.image_metrics import psnr
+from workloads.data.resampling import enlarge
 from workloads.interpolation.api import classic, interpolate
-from workloads.interpolation.kernels import enlarge
 from workloads.interpolation.options import Options
-from workloads.interpolation.pictures import side_by_side
+from workloads.interpolation.plots import side_by_side
 from workloads.interpolation.selftest import shares, stretched
-from workloads.media.image_metrics import psnr
 
 FOLDER = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "sr" / "InterpClassic"
 

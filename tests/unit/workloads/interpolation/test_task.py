@@ -8,8 +8,8 @@ from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.errors import ConfigError
 from workloads import registry
+from workloads.data.synthetic.leaves import dead_leaves
 from workloads.interpolation import WORKLOAD, prior
-from workloads.interpolation.leaves import dead_leaves
 from workloads.interpolation.settings import PRESETS
 from workloads.interpolation.task import BICUBIC, PRIVATE, PRIVATE_BICUBIC, PSNR
 from workloads.parameters import state_arrays

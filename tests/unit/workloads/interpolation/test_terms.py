@@ -4,7 +4,8 @@ import numpy as np
 import pytest
 import torch
 
-from workloads.interpolation import dictionaries, kernels, matching, regression
+from workloads.data import resampling
+from workloads.interpolation import dictionaries, matching, regression
 from workloads.interpolation.solver import Canvas, plane
 
 
@@ -22,23 +23,23 @@ def band(image, size=4, step=2):
 
 
 def test_keys_weights_half_way_are_those_of_the_paper():
-    weights = kernels.keys(torch.tensor([-1.5, -0.5, 0.5, 1.5, 2.0], dtype=torch.float64))
+    weights = resampling.keys(torch.tensor([-1.5, -0.5, 0.5, 1.5, 2.0], dtype=torch.float64))
     assert weights.tolist() == [-0.0625, 0.5625, 0.5625, -0.0625, 0.0]
 
 
-@pytest.mark.parametrize("kernel", [kernels.keys, kernels.triangle, kernels.box, kernels.lanczos3])
+@pytest.mark.parametrize("kernel", [resampling.keys, resampling.triangle, resampling.box, resampling.lanczos3])
 @pytest.mark.parametrize("factor", [2, 3, 4])
 def test_every_kernel_keeps_pixels_and_constants(kernel, factor):
     image = noise(2, 7, 9).double()
-    assert torch.allclose(kernels.enlarge(image, factor, kernel)[:, ::factor, ::factor], image, atol=1e-12)
+    assert torch.allclose(resampling.enlarge(image, factor, kernel)[:, ::factor, ::factor], image, atol=1e-12)
     constant = torch.full((5, 6), 3.0, dtype=torch.float64)
-    assert torch.allclose(kernels.enlarge(constant, factor, kernel), torch.tensor(3.0, dtype=torch.float64))
+    assert torch.allclose(resampling.enlarge(constant, factor, kernel), torch.tensor(3.0, dtype=torch.float64))
 
 
 def test_keys_is_exact_for_a_parabola_away_from_the_border():
     at = torch.arange(12, dtype=torch.float64)
     fine = torch.arange(36, dtype=torch.float64) / 3
-    enlarged = kernels.enlarge((at**2)[:, None].expand(12, 12), 3)
+    enlarged = resampling.enlarge((at**2)[:, None].expand(12, 12), 3)
     assert torch.allclose(enlarged[6:-9, 6], fine[6:-9] ** 2)
 
 

@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 import torch
 
+from workloads.super_resolution.diffusion import Process
 from workloads.super_resolution.networks.unet import UNet
-from workloads.super_resolution.process import Process
 from workloads.super_resolution.teacher import save_teacher
 
 

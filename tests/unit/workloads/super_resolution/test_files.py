@@ -8,8 +8,8 @@ from PIL import ExifTags, ImageCms
 from PIL import Image as Pillow
 
 from neurofed.errors import ConfigError, DataError
-from workloads.media import image_files
-from workloads.super_resolution.files import upscale_file
+from workloads.data import image_files
+from workloads.super_resolution.inference import upscale_file
 from workloads.super_resolution.photos.images import read
 from workloads.super_resolution.photos.resize import enlarge
 

@@ -6,6 +6,7 @@ import pytest
 import torch
 from torch import Tensor
 
+from workloads.super_resolution.diffusion import Process
 from workloads.super_resolution.losses import (
     Example,
     Terms,
@@ -17,7 +18,6 @@ from workloads.super_resolution.losses import (
 )
 from workloads.super_resolution.networks.discriminator import Discriminator
 from workloads.super_resolution.networks.unet import RESIDUAL_VARIANCE, UNet
-from workloads.super_resolution.process import Process
 
 NOTHING = Terms(regression=0.0, truth=0.0, distillation=0.0, adversarial=0.0)
 

@@ -11,14 +11,14 @@ from support_device import pretend
 
 from neurofed.errors import ConfigError, DataError
 from workloads.super_resolution.__main__ import main, means
-from workloads.super_resolution.distilling import student_of
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos.images import leaves
 from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.training.album import Album
-from workloads.super_resolution.training.course import Course
-from workloads.super_resolution.training.lessons import train_student, train_teacher
+from workloads.super_resolution.training.distillation import student_of
+from workloads.super_resolution.training.loop import Course
 from workloads.super_resolution.training.muon import orthogonal
+from workloads.super_resolution.training.objectives import train_student, train_teacher
+from workloads.super_resolution.training.patch_dataset import Album
 from workloads.super_resolution.training.recipe import PhotoRecipe
 
 SMALL = {"size": 32, "width": 16, "blocks": 1, "student_width": 16, "student_blocks": 1}

@@ -14,8 +14,8 @@ from workloads import registry
 from workloads.parameters import state_arrays
 from workloads.samples import MAX_CAPTION_CHARS, MAX_PICTURE_BYTES, ShowsSamples, png
 from workloads.super_resolution import WORKLOAD
+from workloads.super_resolution.model import Student
 from workloads.super_resolution.networks.unet import UNet
-from workloads.super_resolution.student import Student
 from workloads.super_resolution.task import GAIN, PSNR, SuperResolution
 from workloads.super_resolution.teacher import save_teacher
 

@@ -10,9 +10,9 @@ from safetensors.torch import save_file
 
 from neurofed.errors import ConfigError, DataError
 from workloads import super_resolution
+from workloads.super_resolution.diffusion import Process
 from workloads.super_resolution.networks.latent import decode, encode
 from workloads.super_resolution.networks.unet import RESIDUAL_VARIANCE, UNet, modulate, sinusoids
-from workloads.super_resolution.process import Process
 from workloads.super_resolution.teacher import SHIPPED, load_teacher, save_teacher
 
 

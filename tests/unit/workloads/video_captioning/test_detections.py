@@ -7,7 +7,7 @@ from neurofed.errors import ConfigError, DataError
 from workloads.parameters import state_arrays
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.clips.detections import read_detections
-from workloads.video_captioning.clips.sources import read_clip
+from workloads.video_captioning.datasets import read_clip
 
 av = pytest.importorskip("av", reason="it comes with the extra video")
 SETTINGS = WORKLOAD.settings("tiny", {"frames": "3", "size": "48", "regions": "motion"})

@@ -5,7 +5,7 @@ import pytest
 import torch
 from skimage import data
 
-from workloads.video_captioning.clips import likeness
+from workloads.video_captioning import out_of_distribution
 from workloads.video_captioning.search import search
 from workloads.video_captioning.settings import PRESETS
 from workloads.video_captioning.task import VideoCaptioning
@@ -15,10 +15,10 @@ from workloads.video_captioning.text.vocabulary import END, SPECIALS, Vocabulary
 def test_a_photo_is_unlike_moving_digits_and_other_digits_are_not():
     task = VideoCaptioning(PRESETS["tiny"], 0)
     scores = task.evaluate(task.build_model())
-    assert not any(likeness.warning(task.source.clip("train", n)[0], scores) for n in range(200))
+    assert not any(out_of_distribution.warning(task.source.clip("train", n)[0], scores) for n in range(200))
     photo = np.stack([data.camera()[::10, ::10] / 255] * 4)
-    assert "much more light" in likeness.warning(photo, scores)
-    assert likeness.warning(photo, {}) == ""
+    assert "much more light" in out_of_distribution.warning(photo, scores)
+    assert out_of_distribution.warning(photo, {}) == ""
 
 
 @pytest.mark.parametrize("beam", [1, 3])

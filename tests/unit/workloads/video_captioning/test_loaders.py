@@ -146,8 +146,8 @@ def film(path, clip):
 
 def test_a_video_comes_in_even_steps_and_grey(tmp_path):
     need("av", "video")
-    from workloads.media.video_files import has_video
-    from workloads.video_captioning.clips.sources import read_clip
+    from workloads.data.videos import has_video
+    from workloads.video_captioning.datasets import read_clip
 
     levels = np.arange(0, 250, 25, dtype=np.uint8)
     film(tmp_path / "a.mp4", np.broadcast_to(levels[:, None, None], (10, 64, 96)))

@@ -13,9 +13,9 @@ from workloads.base import CountsBatches
 from workloads.own_data import OwnData, TakesOwnData, listed
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.__main__ import main
-from workloads.video_captioning.clips.own import captions_of
+from workloads.video_captioning.datasets import captions_of
+from workloads.video_captioning.inference import tell
 from workloads.video_captioning.task import UNKNOWN_WORDS
-from workloads.video_captioning.telling import tell
 from workloads.video_captioning.text.vocabulary import Vocabulary, load_vocabulary
 
 CAPTIONS = """\

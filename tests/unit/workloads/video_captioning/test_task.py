@@ -18,8 +18,8 @@ from workloads import registry
 from workloads.parameters import state_arrays
 from workloads.settings import override
 from workloads.video_captioning import WORKLOAD
+from workloads.video_captioning.inference import tell
 from workloads.video_captioning.settings import PRESETS
-from workloads.video_captioning.telling import tell
 from workloads.video_captioning.text.vocabulary import BLANK, Vocabulary
 
 

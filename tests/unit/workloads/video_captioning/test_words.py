@@ -7,7 +7,7 @@ import unicodedata
 import numpy as np
 import pytest
 
-from workloads.video_captioning.text.sentences import text_of, words_of
+from workloads.data.captions import text_of, words_of
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,141 @@
+"""A folder divided over workers that each have one of their own."""
+
+from __future__ import annotations
+
+import errno
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from neurofed.errors import ConfigError, StorageError
+from workloads.data.private.split import divided, write
+from workloads.own_data import Layout, listed
+
+WORKERS = ("worker-0", "worker-1", "worker-2")
+
+
+def filled(folder, names):
+    for name in names:
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(name)
+    return folder
+
+
+def split(folder, target, scheme="iid", seed=0, alpha=0.3, classes=1, workers=WORKERS):
+    division = divided(folder, workers, scheme, seed, alpha=alpha, classes=classes)
+    return division, write(division, target, lambda: None)
+
+
+def files(folder):
+    """The content of each file, by its path."""
+    return {path.relative_to(folder).as_posix(): path.read_text() for path in folder.rglob("*") if path.is_file()}
+
+
+@pytest.fixture
+def photos(tmp_path):
+    return filled(tmp_path / "photos", [f"{label}/{number}.png" for label in ("cat", "dog") for number in range(30)])
+
+
+@pytest.mark.parametrize("scheme", ["iid", "dirichlet", "classes"])
+def test_each_example_goes_to_one_worker_and_the_source_stays(photos, tmp_path, scheme):
+    before = files(photos)
+    division, copied = split(photos, tmp_path / "parts", scheme)
+    parts = [files(tmp_path / "parts" / worker) for worker in WORKERS]
+    assert all(parts)
+    assert sorted(item for part in parts for item in part.items()) == sorted(before.items())
+    assert files(photos) == before
+    assert copied == 0
+    assert (photos / "cat" / "0.png").stat().st_nlink == 2
+    counted = [{label: n for label, n in part.items() if n} for part in division.classes().values()]
+    assert counted == [Counter(path.split("/")[0] for path in part) for part in parts]
+
+
+def test_equal_seeds_divide_alike(photos, tmp_path):
+    for name, seed in (("a", 1), ("b", 1), ("c", 2)):
+        split(photos, tmp_path / name, "dirichlet", seed)
+    assert files(tmp_path / "a") == files(tmp_path / "b") != files(tmp_path / "c")
+
+
+def test_sessions_stay_together(tmp_path):
+    names = [f"{label}/day {day}/{n}.png" for label in ("cat", "dog") for day in range(9) for n in range(4)]
+    split(filled(tmp_path / "photos", names), tmp_path / "parts")
+    seen = [Counter(name.rpartition("/")[0] for name in files(tmp_path / "parts" / worker)) for worker in WORKERS]
+    assert sum(map(len, seen)) == 18
+    assert all(count == 4 for part in seen for count in part.values())
+
+
+def test_the_owners_test_goes_to_no_worker(tmp_path):
+    names = [f"{base}/cat/{number}.png" for base in ("Train", "Test") for number in range(9)]
+    split(filled(tmp_path / "photos", names), tmp_path / "parts")
+    assert files(tmp_path / "parts" / "test").keys() == {f"cat/{number}.png" for number in range(9)}
+    of_workers = [name for worker in WORKERS for name in files(tmp_path / "parts" / worker).items()]
+    assert sorted(of_workers) == [(f"cat/{number}.png", f"Train/cat/{number}.png") for number in range(9)]
+    assert {one.label for one in listed(tmp_path / "parts" / "worker-0", Layout(("images",)))} == {"cat"}
+
+
+@pytest.mark.parametrize("base", ["", "train/"])
+def test_all_get_the_captions_and_clips_keep_the_paths_in_them(tmp_path, base):
+    clips = [f"{base}day {number % 3}/{number}.mp4" for number in range(9)]
+    split(filled(tmp_path / "clips", [*clips, "captions.csv", *(["test/a.mp4"] if base else [])]), tmp_path / "parts")
+    parts = [files(tmp_path / "parts" / worker) for worker in WORKERS]
+    assert [part.pop("captions.csv") for part in parts] == ["captions.csv"] * 3
+    assert sorted(name for part in parts for name in part) == sorted(clips)
+    if base:
+        assert files(tmp_path / "parts" / "test").keys() == {"captions.csv", "test/a.mp4"}
+
+
+def test_a_folder_without_classes_is_divided_too(tmp_path):
+    split(filled(tmp_path / "photos", [f"{number}.png" for number in range(9)]), tmp_path / "parts")
+    assert [len(files(tmp_path / "parts" / worker)) for worker in WORKERS] == [3, 3, 3]
+
+
+def test_links_become_the_files_that_they_lead_to(photos, tmp_path):
+    filled(tmp_path, ["elsewhere.png"])
+    (photos / "dog" / "link.png").symlink_to(tmp_path / "elsewhere.png")
+    split(photos, tmp_path / "parts")
+    (found,) = (tmp_path / "parts").glob("*/dog/link.png")
+    assert not found.is_symlink()
+    assert found.samefile(tmp_path / "elsewhere.png")
+
+
+def refuse_links(self, target):
+    raise OSError(errno.EXDEV, "Invalid cross-device link")
+
+
+def test_where_links_are_impossible_there_are_copies(photos, tmp_path, monkeypatch):
+    monkeypatch.setattr(Path, "hardlink_to", refuse_links)
+    _, copied = split(photos, tmp_path / "parts")
+    assert copied == 60
+    assert sum(len(files(tmp_path / "parts" / worker)) for worker in WORKERS) == 60
+    assert (photos / "cat" / "0.png").stat().st_nlink == 1
+
+
+def test_a_target_with_something_in_it_or_in_the_folder_itself_is_refused(photos, tmp_path):
+    before = files(tmp_path)
+    for target in (photos, photos / "parts", photos / "cat" / "0.png", tmp_path):
+        with pytest.raises(ConfigError):
+            split(photos, target)
+    assert files(tmp_path) == before
+
+
+def test_what_was_written_before_an_error_is_removed(photos, tmp_path):
+    division = divided(photos, WORKERS, "iid", 0, alpha=1, classes=1)
+    (tmp_path / "parts").mkdir()
+
+    def fail():
+        if len(files(tmp_path / "parts")) == 40:
+            raise StorageError("full")
+
+    with pytest.raises(StorageError):
+        write(division, tmp_path / "parts", fail)
+    assert list((tmp_path / "parts").iterdir()) == []
+    assert len(files(photos)) == 60
+
+
+@pytest.mark.parametrize(("names", "told"), [([], "got none"), (["cat/1.png", "cat/2.png"], "2 sessions or single")])
+def test_too_few_examples_are_told(tmp_path, names, told):
+    (tmp_path / "photos").mkdir()
+    with pytest.raises(ConfigError, match=told):
+        split(filled(tmp_path / "photos", names), tmp_path / "parts")
+    assert not (tmp_path / "parts").exists()

@@ -1,0 +1,98 @@
+"""Reads events from arrays: .npy, .npz and HDF5.
+
+Accepted are a structured array, four arrays, or one array with the four columns t, x, y, p. Times are whole
+microseconds or fractions of seconds. p is 0 or -1 for OFF and 1 for ON.
+"""
+
+from __future__ import annotations
+
+import importlib
+import zipfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from neurofed.errors import ConfigError, DataError
+from workloads.data.events.common import MAX_EVENTS, Found, Sensor, joined, reading, require_bounded
+from workloads.data.events.frames import Events
+
+Array = NDArray[Any]
+_NAMES: Final = {
+    "t": ("t", "ts", "timestamp", "timestamps", "time"),
+    "x": ("x", "xs"),
+    "y": ("y", "ys"),
+    "p": ("p", "ps", "pol", "polarity", "polarities", "on"),
+}
+"""Possible names of the four arrays."""
+
+
+def read_npy(path: Path, _sensor: Sensor | None) -> Found:
+    """Read an array."""
+    with reading(path, "an array of events"):
+        return _events(path, np.load(path, mmap_mode="r", allow_pickle=False)), None
+
+
+def read_npz(path: Path, _sensor: Sensor | None) -> Found:
+    """Read one array, or four arrays by name."""
+    with reading(path, "arrays of events"):
+        with zipfile.ZipFile(path) as packed:
+            require_bounded(path, sum(member.file_size for member in packed.infolist()))
+        with np.load(path, allow_pickle=False) as found:
+            return _events(path, found[found.files[0]] if len(found.files) == 1 else found), None
+
+
+def read_hdf5(path: Path, _sensor: Sensor | None) -> Found:
+    """Read `events` or `CD/events`, a table or a group of four arrays. This needs h5py."""
+    try:
+        h5py = importlib.import_module("h5py")
+    except ImportError:
+        raise ConfigError("HDF5 files need a package: run pip install h5py") from None
+    with reading(path, "events in HDF5"), h5py.File(path, "r") as file:
+        place = file["CD/events"] if "CD" in file else file["events"]
+        tables = {name: place[name] for name in place} if isinstance(place, h5py.Group) else {"": place}
+        require_bounded(path, sum(table.nbytes for table in tables.values()))
+        columns, _, rows = str(file.attrs.get("geometry", "")).partition("x")
+        sensor = Sensor(int(rows), int(columns)) if rows.isdecimal() and columns.isdecimal() else None
+        return _events(path, tables[""][()] if "" in tables else tables), sensor
+
+
+def _events(path: Path, found: Array | Mapping[str, Any]) -> Events:
+    if isinstance(found, np.ndarray):
+        if found.dtype.names:
+            found = {name: found[name] for name in found.dtype.names}
+        elif found.ndim == 2 and found.shape[1] == len(_NAMES):
+            found = dict(zip(_NAMES, found.T, strict=True))
+        else:
+            raise DataError(f"{path}: expected four columns t, x, y, p, got the shape {found.shape} of {found.dtype}")
+    named = {key: next((name for name in names if name in found), None) for key, names in _NAMES.items()}
+    if None in named.values():
+        raise DataError(f"{path}: expected arrays t, x, y and p, got {', '.join(map(str, found)) or 'none'}")
+    t, x, y, p = (_column(path, key, found[name]) for key, name in named.items() if name)
+    if len({len(column) for column in (t, x, y, p)}) != 1:
+        raise DataError(f"{path}: t, x, y and p must have the same length, got {len(t)}, {len(x)}, {len(y)}, {len(p)}")
+    if not np.isin(p, (-1, 0, 1)).all():
+        raise DataError(f"{path}: expected p to be 0 or -1 for OFF and 1 for ON, got {int(p.min())} to {int(p.max())}")
+    return joined(path, [Events(x, y, p == 1, t)])
+
+
+def _column(path: Path, key: str, values: Any) -> NDArray[np.int64]:
+    """Convert values to whole numbers. Times with fractions are seconds."""
+    if len(values.shape) != 1 or values.dtype.kind not in "biuf" or len(values) > MAX_EVENTS:
+        limit = f"expected at most {MAX_EVENTS} numbers for {key}"
+        raise DataError(f"{path}: {limit}, got the shape {values.shape} of {values.dtype}")
+    column = np.asarray(values[...])
+    if column.dtype.kind != "f":
+        return column.astype(np.int64)
+    rounded = np.rint(column)
+    if key == "t" and not np.array_equal(rounded, column):
+        column = column.astype(np.float64) * 1e6
+        rounded = np.rint(column)
+    elif not np.array_equal(rounded, column):
+        raise DataError(f"{path}: expected whole numbers for {key}, got fractions")
+    if not (np.abs(rounded) < 2.0**53).all():  # also false for NaN
+        raise DataError(f"{path}: expected finite numbers for {key}, got NaN, infinite or too large ones")
+    whole: NDArray[np.int64] = rounded.astype(np.int64)
+    return whole

@@ -1,0 +1,182 @@
+"""Lists a worker's own folder of examples: what it contains, and which examples are held out.
+
+    CLASS/FILE, CLASS/SESSION/FILE        one folder per class
+    train/CLASS/FILE, test/CLASS/FILE     the same, divided by the owner
+    any folders                           if a workload needs no classes
+
+One tenth is held out for evaluation. The name below the class decides: that of the session, or that of the file without
+its ending. An example therefore stays held out, or not, when others are added or removed, and recordings of one session
+are always together.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from workloads.data import images, videos
+from workloads.data.private.class_names import normal
+
+HELD_OUT: Final = 0.1
+"""Fraction of the examples that is held out."""
+KINDS: Final[Mapping[str, frozenset[str]]] = {
+    "images": frozenset(images.ENDINGS),
+    "clips": frozenset(videos.ENDINGS),
+    "recordings": frozenset({".bin", ".bs2", ".aedat", ".aedat4", ".raw", ".dat", ".npy", ".npz", ".h5", ".hdf5"}),
+}
+"""Endings of the files in a folder, by kind of data."""
+CAPTIONS: Final = "captions.csv"
+"""File with lines FILE,CAPTION. A clip may have several lines. FILE is the path of the clip in the folder."""
+_HIDDEN: Final = (".", "@")
+_NO_DATA: Final = frozenset({"thumbs.db", "lost+found", "__macosx"})
+_UNFINISHED: Final = (".part", ".tmp", ".crdownload")
+_TRAINING: Final = "train"
+_TESTS: Final = ("test", "val", "validation", "valid")
+"""Names of the folder that is held out next to `train`. The first one that exists is used."""
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    """The kind of data that a workload uses.
+
+    Attributes:
+        kinds: some of the keys of `KINDS`.
+        by_class: True if the first folder is the class.
+        captioned: True if the file `CAPTIONS` is needed.
+    """
+
+    kinds: tuple[str, ...]
+    by_class: bool = True
+    captioned: bool = False
+
+
+class Example(NamedTuple):
+    """A file: its path in the folder, its class, whether it is held out, and its unit."""
+
+    path: str
+    label: str = ""
+    held_out: bool = False
+    unit: str = ""
+    """The session, or the file without its ending. A unit is held out as a whole."""
+
+
+class Found(NamedTuple):
+    """The content of a folder: the most frequent kind of data, the number of such files, and the classes, sorted.
+
+    Files outside the class folders count only if there are no class folders.
+    """
+
+    kind: str
+    examples: int
+    classes: tuple[str, ...]
+
+
+def found_in(folder: Path) -> Found:
+    """Find out what a folder contains, from the names of its files.
+
+    Raises:
+        OSError: if the folder cannot be read.
+    """
+    return scanned(folder)[0]
+
+
+def scanned(folder: Path) -> tuple[Found, list[str]]:
+    """The result of `found_in`, and the names of the files that it counts."""
+    kind_of = {ending: kind for kind, endings in KINDS.items() for ending in endings}
+    files = [(below, kind_of[_ending(below)]) for _, below in _files(folder, kind_of.keys())]
+    files = [file for file in files if "/" in file[0]] or files
+    counts = {kind: sum(1 for _, its in files if its == kind) for kind in KINDS}
+    kind = max(counts, key=counts.__getitem__)
+    classes = {normal(below.split("/")[0]) for below, its in files if its == kind and "/" in below}
+    return Found(kind, counts[kind], tuple(sorted(classes))), [below for below, its in files if its == kind]
+
+
+def listed(folder: Path, layout: Layout) -> list[Example]:
+    """The examples of a folder, sorted by path.
+
+    Raises:
+        OSError: if the folder cannot be read.
+    """
+    endings = frozenset().union(*(KINDS[kind] for kind in layout.kinds))
+    examples = []
+    for base, below in _files(folder, endings):
+        label, _, name = below.partition("/") if layout.by_class else ("", "", below)
+        if name:
+            unit = _unit(name, by_session=layout.by_class)
+            held_out = base.lower() != _TRAINING if base else is_held_out(unit)
+            examples.append(Example(below if not base else f"{base}/{below}", normal(label), held_out, unit))
+    return sorted(examples)
+
+
+def _unit(name: str, *, by_session: bool) -> str:
+    session, _, file = name.partition("/")
+    return normal(session if file and by_session else name[: name.rfind(".")])
+
+
+def is_held_out(unit: str) -> bool:
+    """Whether a session, or a file without its ending, is held out if the owner has not divided the data."""
+    return int.from_bytes(hashlib.sha256(unit.encode()).digest()[:8], "big") < HELD_OUT * 2.0**64
+
+
+def _files(folder: Path, endings: Collection[str]) -> Iterator[tuple[str, str]]:
+    """Files with one of the endings: the owner's folder `train` or `test`, or "", and the path below it."""
+    for base, path in divisions(folder):
+        for below in _walk(path, "", endings):
+            yield base, below
+
+
+def divisions(folder: Path) -> list[tuple[str, Path]]:
+    """`train` and `test` if the folder contains these folders and no others, otherwise the folder itself."""
+    with os.scandir(folder) as entries:
+        folders = [entry.name for entry in entries if may_be_data(entry.name) and _is_folder(entry, linked=True)]
+    names = {name.lower(): name for name in folders}
+    held = next((name for name in _TESTS if name in names), "")
+    if held and _TRAINING in names and names.keys() <= {_TRAINING, *_TESTS} and len(names) == len(folders):
+        return [(names[_TRAINING], folder / names[_TRAINING]), (names[held], folder / names[held])]
+    return [("", folder)]
+
+
+def _walk(folder: Path | str, below: str, endings: Collection[str]) -> Iterator[str]:
+    """Paths of files. Links to files are followed, and links to folders only at the top level."""
+    try:
+        entries = os.scandir(folder)
+    except FileNotFoundError:
+        if below:  # it was deleted in the meantime
+            return
+        raise
+    with entries:
+        for entry in entries:
+            if not may_be_data(entry.name):
+                continue
+            if _is_folder(entry, linked=not below):
+                yield from _walk(entry.path, f"{below}{entry.name}/", endings)
+            elif _ending(entry.name) in endings and _has_content(entry):
+                yield below + entry.name
+
+
+def may_be_data(name: str) -> bool:
+    """Whether a name can belong to data, not to a file of the operating system or an unfinished download."""
+    return not name.startswith(_HIDDEN) and name.lower() not in _NO_DATA and not name.lower().endswith(_UNFINISHED)
+
+
+def _is_folder(entry: os.DirEntry[str], *, linked: bool) -> bool:
+    try:
+        return entry.is_dir(follow_symlinks=linked)
+    except OSError:  # a link to itself
+        return False
+
+
+def _has_content(entry: os.DirEntry[str]) -> bool:
+    try:
+        return entry.is_file() and entry.stat().st_size > 0
+    except OSError:  # it was deleted in the meantime
+        return False
+
+
+def _ending(name: str) -> str:
+    """The ending in lower case. It is computed without `Path`, because a folder may have very many files."""
+    return name[max(name.rfind("."), 0) :].lower() if "." in name else ""

@@ -1,0 +1,136 @@
+"""Divides a folder of examples into one folder per worker, for experiments on one machine."""
+
+from __future__ import annotations
+
+import shutil
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import numpy as np
+
+from neurofed.errors import ConfigError
+from neurofed.storage.files import storing
+from workloads.data.private.check import grouped
+from workloads.data.private.listing import CAPTIONS, KINDS, Example, Layout, divisions, found_in, listed
+from workloads.partition import Scheme, divide
+
+TEST: Final = "test"
+"""The folder with the examples that the owner holds out."""
+
+
+@dataclass(frozen=True, slots=True)
+class Division:
+    """Which worker gets which examples.
+
+    Attributes:
+        folder: the folder of the examples.
+        parts: for each new folder, the examples by their new paths.
+        shared: paths of files that all workers get.
+    """
+
+    folder: Path
+    parts: Mapping[str, Mapping[str, Example]]
+    shared: tuple[str, ...] = ()
+
+    @property
+    def files(self) -> int:
+        """Number of files in all parts."""
+        return sum(map(len, self.parts.values()))
+
+    def classes(self) -> dict[str, Counter[str]]:
+        """Number of examples of each class, for each part."""
+        return {name: Counter(example.label for example in part.values()) for name, part in self.parts.items()}
+
+
+def divided(folder: Path, workers: Sequence[str], scheme: Scheme, seed: int, *, alpha: float, classes: int) -> Division:
+    """Decide which worker gets which examples. Sessions stay together. No worker gets the owner's `test` folder.
+
+    Args:
+        folder: the folder of the examples.
+        workers: names of the workers' folders.
+        scheme: how to divide, see `workloads.partition.divide`.
+        seed: the same seed gives the same division.
+        alpha: concentration, for the scheme `dirichlet`.
+        classes: number of classes per worker, for the scheme `classes`.
+
+    Raises:
+        ConfigError: if there are not enough examples.
+        OSError: if the folder cannot be read.
+    """
+    captioned = (folder / CAPTIONS).is_file()
+    examples = listed(folder, Layout(tuple(KINDS), by_class=bool(found_in(folder).classes) and not captioned))
+    by_owner = bool(divisions(folder)[0][0])
+
+    def placed(chosen: Sequence[Example]) -> dict[str, Example]:
+        # Captions name files by their paths, so those paths must not change.
+        return {one.path.partition("/")[2] if by_owner and not captioned else one.path: one for one in chosen}
+
+    common = [one for one in examples if by_owner and one.held_out]
+    private = [one for one in examples if not (by_owner and one.held_out)]
+    units = grouped(private, lambda one: (one.label, one.unit))
+    if not units:
+        raise ConfigError(f"{folder}: expected examples to divide, got none: run neurofed data check")
+    labels = np.unique([label for label, _ in units], return_inverse=True)[1].astype(np.int64)
+    try:
+        shares = divide(scheme, labels, len(workers), np.random.default_rng(seed), alpha=alpha, classes=classes)
+    except ValueError as error:
+        raise ConfigError(f"{folder} has {len(units)} sessions or single files to divide: {error}") from None
+    members = list(units.values())
+    parts = {
+        name: placed([one for unit in share for one in members[unit]])
+        for name, share in zip(workers, shares, strict=True)
+    }
+    if common:
+        parts[TEST] = placed(common)
+    return Division(folder, parts, (CAPTIONS,) if captioned else ())
+
+
+def write(division: Division, target: Path, step: Callable[[], object]) -> int:
+    """Make the folders, with hard links, or with copies if the disk does not support links.
+
+    Args:
+        division: which worker gets which examples.
+        target: a new or an empty folder outside the one that is divided.
+        step: called after each file.
+
+    Returns:
+        Number of files that were copied.
+
+    Raises:
+        ConfigError: if `target` is not such a folder.
+        StorageError: if the files cannot be written. Those already written are removed.
+        OSError: if an example cannot be read.
+    """
+    if target.exists() and (not target.is_dir() or any(target.iterdir())):
+        raise ConfigError(f"{target}: expected a new or an empty folder, got one with files: choose another")
+    if target.resolve().is_relative_to(division.folder.resolve()):
+        raise ConfigError(f"{target}: expected a folder outside {division.folder}: choose another")
+    copied = 0
+    try:
+        for name, part in division.parts.items():
+            for path in division.shared:
+                _linked(division.folder / path, target / name / path)
+            for path, example in part.items():
+                copied += not _linked(division.folder / example.path, target / name / path)
+                step()
+    except BaseException:
+        for name in division.parts:
+            shutil.rmtree(target / name, ignore_errors=True)
+        raise
+    return copied
+
+
+def _linked(source: Path, target: Path) -> bool:
+    """Make a hard link, or a copy if that fails. Returns True for a link."""
+    with storing(target):
+        target.parent.mkdir(parents=True, exist_ok=True)
+    try:
+        target.hardlink_to(source.resolve())
+    except OSError:
+        with source.open("rb") as file, storing(target), target.open("xb") as copy:
+            shutil.copyfileobj(file, copy)
+        return False
+    return True

@@ -1,0 +1,1 @@
+"""Data that every machine can generate: moving digits and dead leaves."""

@@ -1,0 +1,68 @@
+"""Turns images into the input of a network: crop, augmentation and encoding."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+import numpy as np
+import torch
+from numpy.typing import NDArray
+from PIL import Image as Pillow
+
+from workloads.data.images import read_image
+
+Pixels = NDArray[np.uint8]
+"""Images (N, S, S, 3)."""
+_SHIFT = 1 / 8
+"""Largest shift of an image, as a fraction of its side."""
+_LEAST_SPREAD = 8.0
+"""Smallest spread by which an image is divided, in grey levels, so that a plain image stays plain."""
+
+
+@dataclass(frozen=True, slots=True)
+class CenterCrop:
+    """Reads the largest square in the middle of a picture, scaled to `size` rows and columns.
+
+    It is a value, not a function, so that equal ones share decoded pictures.
+    """
+
+    size: int
+
+    def __call__(self, path: Path) -> Pixels:
+        """(S, S, 3). Errors are as in `read_image`."""
+        return center_crop(read_image(path, at_least=self.size), self.size)
+
+
+def center_crop(picture: Pixels, size: int) -> Pixels:
+    """Scale the middle of a picture (H, W, 3) to (S, S, 3): the mean of the pixels inside, or interpolated."""
+    height, width = picture.shape[:2]
+    side = min(height, width)
+    left, top = (width - side) / 2, (height - side) / 2
+    filtered = Pillow.Resampling.BOX if side >= size else Pillow.Resampling.BILINEAR
+    box = (left, top, left + side, top + side)
+    return np.asarray(Pillow.fromarray(picture).resize((size, size), filtered, box=box))
+
+
+def augment(pixels: Pixels, rng: np.random.Generator, *, mirror: bool) -> Pixels:
+    """Shift each image by up to an eighth of its side. With `mirror`, also mirror half of them at random."""
+    count, size = pixels.shape[:2]
+    reach = round(size * _SHIFT)
+    down, right = rng.integers(-reach, reach + 1, (2, count, 1))
+    rows, columns = (np.clip(np.arange(size) + shift, 0, size - 1) for shift in (down, right))
+    if mirror:
+        columns = np.where(rng.random((count, 1)) < 0.5, columns[:, ::-1], columns)
+    shifted: Pixels = pixels[np.arange(count)[:, None, None], rows[:, :, None], columns[:, None, :]]
+    return shifted
+
+
+def encode(pixels: Pixels, steps: int) -> torch.Tensor:
+    """Turn images into the input of the network: the same at each time step, with mean 0 and standard deviation 1.
+
+    Returns:
+        (T, N, 3, S, S) float32, which takes the memory of one time step.
+    """
+    values = torch.from_numpy(np.ascontiguousarray(pixels.transpose(0, 3, 1, 2))).float()
+    values -= values.mean((1, 2, 3), keepdim=True)
+    values /= values.std((1, 2, 3), keepdim=True).clamp_min(_LEAST_SPREAD)
+    return values.expand(steps, *values.shape)

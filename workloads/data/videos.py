@@ -1,0 +1,201 @@
+"""Reads the frames of video files, upright and at evenly spaced times.
+
+PyAV decodes them (extra `video`). Frames become grey and are scaled to a square.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from neurofed.errors import ConfigError, DataError
+from workloads.notices import warn_once
+
+Bytes = NDArray[np.uint8]
+ENDINGS = (".avi", ".mp4", ".mkv", ".webm", ".mov", ".m4v", ".mpg", ".mpeg", ".wmv", ".3gp", ".mts")
+"""Endings of video files, in lower case."""
+_MAX_FRAMES = 20_000
+"""Most frames that are read from a clip. The rest is left out."""
+_MAX_PIXELS = 2**26
+"""Most pixels in a frame."""
+
+
+class Video(NamedTuple):
+    """All frames of a file. N is at least 1."""
+
+    frames: Bytes
+    """(N, side, side)."""
+    times_s: NDArray[np.float64]
+    """(N,): the time at which each frame is shown."""
+
+    def numbers(self, count: int) -> NDArray[np.int64]:
+        """The numbers of the frames that `evenly(count)` returns, from 0."""
+        return _evenly(self.times_s, count)
+
+    def evenly(self, count: int, following: int = 0) -> Bytes:
+        """The frames at evenly spaced times, from the first frame to the last. A short film repeats some frames.
+
+        Args:
+            count: number of frames, T.
+            following: number of further frames to return after each of them. The film must have more frames than that.
+
+        Returns:
+            (T, side, side), or with `following` (T, 1 + following, side, side).
+        """
+        chosen = _evenly(self.times_s[: len(self.times_s) - following], count)
+        return self.frames[chosen[:, None] + np.arange(1 + following)] if following else self.frames[chosen]
+
+
+def find_video(folder: Path, name: str) -> Path | None:
+    """Find a clip by its file name, with or without ending. The file may have another ending, also in capitals."""
+    stem = Path(name).stem if Path(name).suffix.lower() in ENDINGS else name
+    endings = [version for ending in ENDINGS for version in (ending, ending.upper())]
+    candidates = (folder / name, *(folder / f"{stem}{ending}" for ending in endings))
+    try:
+        return next((path for path in candidates if path.is_file()), None)
+    except OSError:  # the name is too long for a file
+        return None
+
+
+def has_video(path: Path) -> bool:
+    """Whether the first frame of a file can be decoded. A file that was not downloaded completely may fail.
+
+    Raises:
+        ConfigError: if PyAV is not installed.
+    """
+    try:
+        check_video(path)
+    except DataError:
+        return False
+    return True
+
+
+def check_video(path: Path) -> None:
+    """Decode the first frame of a file.
+
+    Raises:
+        ConfigError: if PyAV is not installed.
+        DataError: if the frame cannot be decoded. The message has the reason.
+    """
+    frame_size(path)
+
+
+def frame_size(path: Path) -> tuple[int, int]:
+    """Columns and rows of the first frame, upright. Errors are as in `check_video`."""
+    with _decoded(path) as frames:
+        if (frame := next(frames, None)) is None:
+            raise DataError(f"{path.name}: expected a video, got a file without frames")
+        rows, columns = _upright(frame, np.empty((frame.height, frame.width), np.uint8)).shape
+    return columns, rows
+
+
+def read_video(path: Path, side: int) -> Video:
+    """Read all frames of a file. Damaged frames are left out.
+
+    Raises:
+        ConfigError: if PyAV is not installed.
+        DataError: if no frame can be decoded.
+    """
+    kept: list[Bytes] = []
+    times_s: list[float | None] = []
+    reformatter = _av().video.reformatter.VideoReformatter()  # one for all frames: its tables take longest
+    try:
+        with _decoded(path) as frames:
+            for frame in frames:
+                if len(kept) >= _MAX_FRAMES:
+                    warn_once(f"{path}: only the first {_MAX_FRAMES} frames are used")
+                    break
+                small = reformatter.reformat(frame, width=side, height=side, format="gray")
+                kept.append(_upright(frame, small.to_ndarray()))
+                times_s.append(frame.time)
+    except DataError as error:
+        if not kept:
+            raise
+        warn_once(f"{path}: only the first {len(kept)} frames are used, the rest cannot be read: {error}")
+    if not kept:
+        raise DataError(f"{path.name}: expected a video, got a file without frames")
+    known = [time for time in times_s if time is not None]
+    # Frames come in the order in which they are shown, but old AVI files have times in the order of decoding.
+    return Video(np.stack(kept), np.sort(known) if len(known) == len(kept) else np.arange(len(kept), dtype=np.float64))
+
+
+def _evenly(times_s: NDArray[np.float64], count: int) -> NDArray[np.int64]:
+    """Numbers of the frames that are shown at evenly spaced times."""
+    first, last, number = times_s[0], times_s[-1], len(times_s)
+    gaps = np.diff(times_s)
+    if np.abs(times_s - np.linspace(first, last, number)).max() <= gaps.sum() / number / 4:
+        return np.linspace(0, number - 1, count).round().astype(np.int64)  # a constant rate, with rounded times
+    half = gaps[gaps > 0].min() / 2  # take the frame in the middle of its time, not at its start
+    chosen: NDArray[np.int64] = np.searchsorted(times_s, np.linspace(first, last, count) + half, side="right") - 1
+    return chosen
+
+
+def _upright(frame: Any, picture: Bytes) -> Bytes:
+    """A frame's picture, turned and mirrored as the file says."""
+    for data in frame.side_data:
+        if data.type.name != "DISPLAYMATRIX":
+            continue
+        # A pixel at (column, row) is shown at column a column + c row, and row b column + d row.
+        a, b, _, c, d = np.frombuffer(bytes(data), np.int32)[:5].tolist()
+        if abs(b) > abs(a):
+            picture, a, d = picture.T, c, b
+        return np.ascontiguousarray(picture[:: -1 if d < 0 else 1, :: -1 if a < 0 else 1])
+    return picture
+
+
+@contextmanager
+def _decoded(path: Path) -> Iterator[Iterator[Any]]:
+    """Context manager: the frames of a file. Every error becomes a `DataError` that names the file."""
+    av = _av()
+    try:
+        with av.open(str(path)) as container:
+            films = [stream for stream in container.streams.video if not _is_cover(stream)]
+            if not films:
+                got = "only sound" if container.streams.audio else "a file without pictures"
+                raise DataError(f"{path.name}: expected a video, got {got}")
+            yield _frames(path, container.demux(films[0]), av.error.FFmpegError)
+    except (av.error.FFmpegError, OSError, ValueError, IndexError) as error:
+        reason = getattr(error, "strerror", None) or str(error)
+        raise DataError(f"{path.name}: expected a video, got: {reason}") from None
+
+
+def _frames(path: Path, packets: Iterator[Any], broken: type[Exception]) -> Iterator[Any]:
+    """The frames in the packets of a film. Damaged frames are left out."""
+    damage, seen = None, False
+    for packet in packets:
+        try:
+            frames = packet.decode()
+        except broken as error:
+            damage = damage or error
+            continue
+        for frame in frames:
+            if frame.width * frame.height > _MAX_PIXELS:
+                size = f"{frame.width}x{frame.height}"
+                raise DataError(f"{path.name}: expected at most {_MAX_PIXELS} pixels per frame, got {size}")
+            seen = True
+            yield frame
+    if damage and not seen:
+        raise damage
+    if damage:
+        warn_once(f"{path}: damaged frames are left out")
+
+
+def _is_cover(stream: Any) -> bool:
+    """Whether a stream is only the cover picture of a song."""
+    return "attached_pic" in str(getattr(getattr(stream, "disposition", None), "name", ""))
+
+
+def _av() -> Any:
+    try:
+        import av.video.reformatter
+    except ImportError:
+        raise ConfigError("video files need PyAV: run pip install 'neurofed[video]'") from None
+    return av
+
+
+read_film = read_video  # its released name

@@ -1,1 +1,0 @@
-"""Reads pictures and films in common file formats."""

@@ -1,0 +1,52 @@
+"""Reads single clips and recordings for a trained model, in the same way as the data that it was trained on."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import torch
+
+from workloads.data.events import Sensor
+from workloads.data.events.frames import clips_to_inputs
+from workloads.data.events.recordings import FORMATS
+from workloads.data.videos import read_video
+from workloads.own_data import KINDS, text_of
+from workloads.prediction import FileInput
+from workloads.settings import require
+from workloads.tclsta import videos
+from workloads.tclsta.datasets import Decoder
+from workloads.tclsta.settings import Settings
+
+_LEAST_SIDE = 27
+"""Smaller frames of DVS128 Gesture have one event per spike in training, but several in other recordings."""
+
+
+def input_of(settings: Settings, classes: tuple[str, ...]) -> FileInput:
+    """Describe how files become the input of a model with these settings.
+
+    Raises:
+        ConfigError: if recordings of this data set are only read as a whole data set.
+    """
+    s = settings
+    if s.data != "own" and s.data not in FORMATS and s.data not in videos.FORMATS:
+        return FileInput(classes, KINDS["clips"], lambda path: _generated(path, s))
+    endings = KINDS["clips"] | KINDS["recordings"] if s.data == "own" else KINDS["clips"]
+    own = replace(s, data="own", folder="", cache="", classes=text_of(classes))
+    if s.data in FORMATS:
+        require(
+            s.data != "dvs-gesture" or s.size >= _LEAST_SIDE,
+            f"setting 'size': a model of single recordings needs frames of at least {_LEAST_SIDE} pixels, got {s.size}",
+        )
+        side = FORMATS[s.data].sensor
+        own, endings = replace(own, sensor=f"{side}x{side}", motion="events"), KINDS["recordings"]
+    sensor = Sensor.of(own.sensor) if own.sensor else None
+    decode = Decoder(own.frames, own.size, own.motion, own.event_threshold, sensor)
+    return FileInput(classes, endings, lambda path: torch.from_numpy(decode(path).astype(np.float32)[:, None]), own)
+
+
+def _generated(path: Path, settings: Settings) -> torch.Tensor:
+    """A film as if it were a generated clip: its events are changes between the frames that the model sees."""
+    frames = read_video(path, settings.size).evenly(settings.frames).astype(np.float32)
+    return torch.from_numpy(clips_to_inputs(frames[None] / np.float32(255), settings.event_threshold))

@@ -1,0 +1,141 @@
+"""Pictures of the model's results: films with attention, the confusion matrix, and the fusion weights."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+import torch
+import torch.nn.functional as F
+from numpy.typing import NDArray
+from PIL import Image, ImageDraw
+from torch import Tensor
+
+from workloads.samples import Sample, describe_prediction, png
+from workloads.tclsta.heads import StreamView
+from workloads.tclsta.model import TwoStreams, View
+
+Pixels = NDArray[np.uint8]
+
+_ZOOM = 3
+"""Pixels of the picture per pixel of a frame."""
+_STRIP = 8
+"""Height of a strip that shows attention, in pixels."""
+_ROW = 12
+"""Height of a line of text, in pixels."""
+_BAR = 120
+"""Length of a whole bar, in pixels."""
+_GREY, _FULL = 96, 255
+_WHITE, _BLUE = (235, 235, 235), (60, 130, 255)
+_SIDE, _GAP, _LINE = 128, 4, 18
+_ORANGE = (255, 140, 0)
+
+
+def show(inputs: Tensor, view: View, classes: Sequence[str], targets: NDArray[np.int64]) -> list[Sample]:
+    """Make one film per clip.
+
+    The frame is on the left. It is white where the static stream looks, and yellow elsewhere. The events are on the
+    right, ON in green and OFF in red. Below them, two strips show the attention to each frame, first that of the static
+    stream, then that of the motion stream. A brighter cell means more attention. The cell of the current frame is
+    yellow.
+
+    Args:
+        inputs: (T, B, 3, S, S).
+        view: the model's output for them.
+        classes: names of the classes.
+        targets: (B,) class numbers.
+    """
+    sure, named = view.probability.max(1)
+    return [
+        Sample(
+            describe_prediction(classes[target], classes[int(named[n])], float(sure[n])), _film(inputs[:, n], view, n)
+        )
+        for n, target in enumerate(targets)
+    ]
+
+
+def confusion(targets: NDArray[np.int64], named: NDArray[np.int64], classes: Sequence[str]) -> Sample:
+    """The confusion matrix of some clips: true classes in rows, predicted classes in columns. White means always."""
+    counts = np.zeros((len(classes), len(classes)))
+    np.add.at(counts, (targets, named), 1)
+    shares = counts / np.maximum(1, counts.sum(1, keepdims=True))
+    cells = np.kron(shares * _FULL, np.ones((_ROW, _ROW))).astype(np.uint8)
+    picture = np.hstack([_names(classes), np.full((len(cells), 1), _GREY, np.uint8), cells])
+    return Sample(f"true class by row, named class by column in the same order, {len(targets)} test clips", picture)
+
+
+def fusion(static_weight: NDArray[np.float32], classes: Sequence[str]) -> Sample:
+    """The weight of each stream's score, by class. The white part of a bar is the static stream's weight."""
+    ends = np.broadcast_to(static_weight, len(classes)).repeat(_ROW)[:, None, None] * _BAR
+    bars = np.where(np.arange(_BAR)[None, :, None] < ends, _WHITE, _BLUE).astype(np.uint8)
+    bars[_ROW - 1 :: _ROW] = 0
+    picture = np.hstack([_names(classes)[..., None].repeat(3, 2), bars])
+    return Sample("weight of the static stream (white) and the motion stream (blue), by class", picture)
+
+
+def _names(classes: Sequence[str]) -> Pixels:
+    """The names of the classes, one below the other. Characters that the font does not have become question marks."""
+    from PIL import Image, ImageDraw, ImageFont
+
+    font = ImageFont.load_default_imagefont()
+    names = [name.encode("latin-1", "replace").decode("latin-1") for name in classes]
+    width = max(int(font.getbbox(name)[2]) for name in names) + 4
+    image = Image.new("L", (width, _ROW * len(classes)))
+    for row, name in enumerate(names):
+        ImageDraw.Draw(image).text((1, row * _ROW), name, _FULL, font)
+    return np.asarray(image)
+
+
+def _film(clip: Tensor, view: View, n: int) -> Pixels:
+    frames = np.clip(clip[:, 0].numpy(), 0, 1)
+    seen = np.repeat(frames[..., None], 3, axis=3)
+    # Blue is dimmed where the stream does not look: it is white where it looks and yellow elsewhere.
+    seen[..., 2] *= _spread(view.static.spatial_attention[:, n].numpy(), frames.shape[-1])
+    events = np.abs(clip[:, 1:].numpy())  # for optical flow, the size of its columns and rows
+    moved = np.stack((events[:, 1], events[:, 0], np.zeros_like(frames)), axis=3)
+    both = np.concatenate((seen, moved), axis=2).repeat(_ZOOM, 1).repeat(_ZOOM, 2)
+    strips = [_strip(stream, n, both.shape[2]) for stream in (view.static, view.motion)]
+    film: Pixels = (np.concatenate((both, *strips), axis=1) * _FULL).astype(np.uint8)
+    return film
+
+
+def _spread(attention: NDArray[np.float32], size: int) -> NDArray[np.float32]:
+    """Attention (T, H, W) as a fraction of each frame's maximum, scaled to (T, S, S)."""
+    index = np.arange(size) * attention.shape[-1] // size
+    shares: NDArray[np.float32] = attention / attention.max((1, 2), keepdims=True)
+    return shares[:, index][:, :, index]
+
+
+def _strip(stream: StreamView, n: int, width: int) -> NDArray[np.float32]:
+    """A stream's attention to frames, as pictures (T, rows, width, 3)."""
+    attention = stream.temporal_attention[:, n].numpy()
+    frame = np.arange(width) * len(attention) // width
+    strip = np.broadcast_to((attention / attention.max())[frame, None], (len(attention), _STRIP, width, 3)).copy()
+    strip[:, 0] = 0
+    strip[..., 2] *= frame != np.arange(len(attention))[:, None, None]
+    return strip
+
+
+def attention_picture(model: TwoStreams, inputs: Tensor) -> bytes:
+    """A PNG file for an input (T, 1, 3, S, S): a row of frames for each stream, with its attention."""
+    view, clip = model.view(inputs), inputs[:, 0]
+    static = _row("static stream", clip[:, 0], view.static)
+    motion = _row("motion stream", clip[:, 1:].abs().sum(1), view.motion)
+    return png(np.vstack([np.asarray(static), np.asarray(motion)]))
+
+
+def _row(title: str, frames: Tensor, stream: StreamView) -> Image.Image:
+    where, when = stream.spatial_attention[:, :1], stream.temporal_attention[:, 0]
+    # Only attention above the even share is coloured, so a stream that looks everywhere shows no colour.
+    above = ((where - where.mean()) / where.amax((2, 3), keepdim=True)).clamp_min(0)
+    tint = 0.7 * F.interpolate(above, (_SIDE, _SIDE), mode="bilinear").movedim(1, 3)
+    grey = 255 * F.interpolate(frames[:, None].clamp(0, 1), (_SIDE, _SIDE)).movedim(1, 3)
+    row = Image.new("RGB", (len(frames) * (_SIDE + _GAP), _SIDE + 3 * _LINE), "white")
+    pen = ImageDraw.Draw(row)
+    pen.text((2, 3), f"{title}. Orange: where it looked. Bars: when.", "black")
+    for t, frame in enumerate((grey * (1 - tint) + tint * torch.tensor(_ORANGE)).byte()):
+        left, top = t * (_SIDE + _GAP), _LINE + _SIDE + 2
+        row.paste(Image.fromarray(frame.numpy()), (left, _LINE))
+        pen.rectangle((left, top, left + float(_SIDE * when[t] / when.max()), top + 10), _ORANGE)
+        pen.text((left + 2, top + 13), f"frame {t + 1}: {100 * float(when[t]):.0f} %", "black")
+    return row
