@@ -26,7 +26,7 @@ from neurofed.transport.buffers import Checksum
 from neurofed.transport.framing import read_frame
 from neurofed.transport.transfer import Sending
 from neurofed.v1 import fleet_pb2, records_pb2
-from server.fleet.uploads import Intake
+from server.fleet.uploads import UploadReceiver
 
 INPUTS, QUICK_INPUTS, SEED = 1_000_000, 20_000, 6
 BUDGET_BYTES = 1 << 20
@@ -78,7 +78,7 @@ def one_input(data: bytes) -> str:
 
 
 def _decode(frames: Iterable[bytes]) -> str:
-    intake, sending = Intake("w"), Sending(TASK.task_id, TASK.content.blob.size_bytes)
+    intake, sending = UploadReceiver("w"), Sending(TASK.task_id, TASK.content.blob.size_bytes)
     for data in frames:
         frame = read_frame(fleet_pb2.WorkRequest, data)
         request = frame.message

@@ -20,10 +20,10 @@ from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
 from neurofed.transport.buffers import Rope
 from neurofed.v1 import records_pb2
-from server.access import Access
+from server.access import AggregatorPorts
 from server.fleet.service import FleetService
 from server.relay_app import Relay
-from worker.fleet_client import FleetClient, Identity
+from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.jobs import RunningTask, TaskCancelled
 from workloads import registry
 
@@ -68,7 +68,7 @@ def main(options: RelayOptions) -> None:
 
 
 async def _serve(options: RelayOptions) -> None:
-    access = Access(options.listen, options.listen_security)
+    access = AggregatorPorts(options.listen, options.listen_security)
     fleet = FleetService()
     server = grpc.aio.server(interceptors=access.interceptors, options=channels.OPTIONS)
     fleet.add_to(server)
@@ -79,7 +79,7 @@ async def _serve(options: RelayOptions) -> None:
     execute = _Execute(fleet, options)
     client = FleetClient(
         options.address,
-        Identity(options.name, "", 0, tuple(registry.available())),
+        WorkerIdentity(options.name, "", 0, tuple(registry.available())),
         execute,
         credentials=options.security.credentials(split_address(options.address)[0]),
         still_wanted=lambda: not options.parent_pid or os.getppid() == options.parent_pid,

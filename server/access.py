@@ -17,7 +17,7 @@ from neurofed.v1.enrol_pb2_grpc import add_EnrolServiceServicer_to_server
 _LOG = logging.getLogger(__name__)
 
 
-class Access:
+class AggregatorPorts:
     """The ports of an aggregator.
 
     Args:
@@ -55,7 +55,7 @@ class Access:
             self._port = server.add_insecure_port(target)
         return join_address(self._host, self._port)
 
-    async def enrol(self, folder: Path, listen: str | None) -> None:
+    async def open_enrolment(self, folder: Path, listen: str | None) -> None:
         """Open a separate port where workers without a certificate can enrol.
 
         Args:
@@ -70,11 +70,11 @@ class Access:
         if self._credentials is None:
             raise ConfigError("--enrol-dir: expected --tls-dir with it, got none: join tokens need TLS")
         from neurofed.security.pki import CaFolder
-        from server.enrolment import LIMITS, MAX_CALLS, EnrolService
+        from server.enrolment import GRPC_OPTIONS, MAX_CALLS, EnrolService
 
         host, port = split_address(listen or join_address(self._host, self._port + 1))
         channels.require_free(host, port)
-        server = grpc.aio.server(options=LIMITS, maximum_concurrent_rpcs=MAX_CALLS)
+        server = grpc.aio.server(options=GRPC_OPTIONS, maximum_concurrent_rpcs=MAX_CALLS)
         add_EnrolServiceServicer_to_server(EnrolService(CaFolder(folder)), server)
         port = server.add_secure_port(join_address(host, port), self._credentials.for_strangers())
         await server.start()

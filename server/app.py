@@ -22,15 +22,15 @@ from neurofed.link import channels
 from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
 from neurofed.transport import heap
-from server.access import Access
-from server.fleet.memory import FILE
+from server.access import AggregatorPorts
+from server.fleet.roster_file import ROSTER_FILE
 from server.fleet.service import FleetService
 from server.runs.queue import RunManager
 from server.runs.services import SERVICES, add_services
 from workloads import device
 
 if TYPE_CHECKING:
-    from server.web.invitation import Entrance
+    from server.web.invitation import JoinEndpoint
     from server.web.serve import WebServer
 
 _LOG = logging.getLogger(__name__)
@@ -93,51 +93,51 @@ async def serve(options: ServerOptions) -> None:
         SecurityError: if a key or certificate cannot be used.
         UnfitError: if this machine does not have the device.
     """
-    access = Access(options.listen, options.security, options.tls_revoked)
-    web = _web(options)
+    ports = AggregatorPorts(options.listen, options.security, options.tls_revoked)
+    web = _create_web_server(options)
     heap.keep(_LARGE_BYTES, _SPARE_BYTES, heaps=1)
     _set_threads(options.torch_threads)
     device.use(options.device, options.device_sharers)
     stopped = asyncio.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(number, stopped.set)
-    memory = None if options.parent_pid else options.out / FILE  # workers of a single run end with it
-    fleet = FleetService(grace_s=options.grace_s, folder=options.out, memory=memory)
+    for signal_number in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(signal_number, stopped.set)
+    roster_file = None if options.parent_pid else options.out / ROSTER_FILE  # workers of a single run end with it
+    fleet = FleetService(grace_s=options.grace_s, folder=options.out, roster_file=roster_file)
     fleet.workers_return = not options.parent_pid
     runs = RunManager(options.out, fleet, options.data)
     if not options.parent_pid:  # an aggregator for a single run does not continue other runs
         runs.recover()
     if options.resume is not None:
         runs.resume(options.resume)
-    server, health = await _server(fleet, runs, access.interceptors)
+    server, health = await _create_grpc_server(fleet, runs, ports.interceptors)
     if options.reflection:
         reflection.enable_server_reflection((*SERVICES[1:], reflection.SERVICE_NAME), server)
-    address = access.open(server)
+    address = ports.open(server)
     if options.enrol_dir:
-        await access.enrol(options.enrol_dir, options.enrol_listen)
+        await ports.open_enrolment(options.enrol_dir, options.enrol_listen)
     await server.start()
     runs.start()
     if web:
-        web.start(runs, fleet, options.out, _entrance(options, address))
+        web.start(runs, fleet, options.out, _create_join_endpoint(options, address))
     if options.address_file:
         write_atomically(options.address_file, "\n".join((address, *((web.url,) if web else ()))).encode())
     _LOG.info("aggregator listening on %s, runs in %s", address, os.path.abspath(options.out))  # noqa: PTH100
-    await _ended(stopped, options.parent_pid)
+    await _await_shutdown(stopped, options.parent_pid)
     _LOG.info("stopping")
     await health.enter_graceful_shutdown()
-    launched = bool(options.parent_pid)
-    await asyncio.to_thread(runs.close, stop=launched)
-    if launched:  # otherwise the workers wait for the next aggregator, which continues the runs
+    single_run = bool(options.parent_pid)
+    await asyncio.to_thread(runs.close, stop=single_run)
+    if single_run:  # otherwise the workers wait for the next aggregator, which continues the runs
         fleet.drain("the aggregator is stopping")
         await asyncio.sleep(0.2)
     if web:
         await web.close()
     await server.stop(_GRACE_S)
     fleet.save()
-    await access.close()
+    await ports.close()
 
 
-def _web(options: ServerOptions) -> WebServer | None:
+def _create_web_server(options: ServerOptions) -> WebServer | None:
     if options.http_enrol and not (options.http and options.http_token_file and options.enrol_dir):
         raise ConfigError(
             "--http-enrol: expected --http, --http-token-file and --enrol-dir with it, got not all of them: add them"
@@ -151,15 +151,15 @@ def _web(options: ServerOptions) -> WebServer | None:
     return WebServer(options.http, options.security, options.http_token_file)
 
 
-def _entrance(options: ServerOptions, address: str) -> Entrance:
-    from server.web.invitation import Entrance
+def _create_join_endpoint(options: ServerOptions, address: str) -> JoinEndpoint:
+    from server.web.invitation import JoinEndpoint
 
-    return Entrance.of(
+    return JoinEndpoint.of(
         address, options.security, options.enrol_dir, options.enrol_listen, makes_tokens=options.http_enrol
     )
 
 
-async def _server(
+async def _create_grpc_server(
     fleet: FleetService, runs: RunManager, interceptors: Sequence[grpc.aio.ServerInterceptor]
 ) -> tuple[grpc.aio.Server, health_aio.HealthServicer]:
     server = grpc.aio.server(interceptors=interceptors, options=channels.OPTIONS)
@@ -167,7 +167,7 @@ async def _server(
     return server, await add_services(server, runs, fleet)
 
 
-async def _ended(stopped: asyncio.Event, parent_pid: int) -> None:
+async def _await_shutdown(stopped: asyncio.Event, parent_pid: int) -> None:
     """Wait for a signal, or for the end of the parent process."""
     while not stopped.is_set() and (not parent_pid or os.getppid() == parent_pid):
         touch_health_file()

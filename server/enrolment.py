@@ -24,7 +24,7 @@ _LOG = logging.getLogger(__name__)
 _MAX_CSR_BYTES = 8192
 _CURVES = ("secp256r1", "secp384r1")
 
-LIMITS: tuple[tuple[str, Any], ...] = (
+GRPC_OPTIONS: tuple[tuple[str, Any], ...] = (
     ("grpc.max_receive_message_length", 2 * _MAX_CSR_BYTES),
     ("grpc.so_reuseport", 0),
 )

@@ -22,7 +22,7 @@ from neurofed.transport.framing import CHUNK_BYTES, chunk_at
 from neurofed.v1 import fleet_pb2, records_pb2
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 from server.fleet.service import FleetService
-from server.fleet.workers import Assignment, Outcome, Parcel
+from server.fleet.workers import Assignment, SharedBlob, TaskOutcome
 
 ARRAYS, METRICS = "arrays", "metrics"
 PATIENCE_S = 60.0
@@ -170,7 +170,7 @@ class Aggregator:
 
     def __init__(self, folder: Path | None = None, grace_s: float = 0.3, memory: Path | None = None) -> None:
         self.events: list[Payload] = []
-        self.outcomes: queue.SimpleQueue[Outcome] = queue.SimpleQueue()
+        self.outcomes: queue.SimpleQueue[TaskOutcome] = queue.SimpleQueue()
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._folder, self._grace_s, self._memory = folder, grace_s, memory
@@ -187,7 +187,7 @@ class Aggregator:
         self._loop.close()
 
     async def _start(self) -> str:
-        self.fleet = FleetService(grace_s=self._grace_s, folder=self._folder, memory=self._memory)
+        self.fleet = FleetService(grace_s=self._grace_s, folder=self._folder, roster_file=self._memory)
         self.fleet.emit = self.events.append
         self.fleet.start_run("run")
         self._server = grpc.aio.server(options=channels.OPTIONS)
@@ -208,7 +208,7 @@ class Aggregator:
         return asyncio.run_coroutine_threadsafe(function(), self._loop)
 
     def assign(
-        self, worker: str, model: Mapping[str, tensors.Array], number: int = 1, parcel: Parcel | None = None
+        self, worker: str, model: Mapping[str, tensors.Array], number: int = 1, parcel: SharedBlob | None = None
     ) -> fleet_pb2.Task:
         """Give a worker the task of a round."""
         content, blob = content_of(model)
@@ -216,10 +216,10 @@ class Aggregator:
             task_id=f"run/{number}/train/{worker}", run_id="run", round=number, kind="train", content=content
         )
         (known,) = [w for w in self.fleet.roster() if w.name == worker]
-        self.fleet.assign(known.node_id, Assignment(task, parcel or Parcel(blob), self.outcomes.put))
+        self.fleet.assign(known.node_id, Assignment(task, parcel or SharedBlob(blob), self.outcomes.put))
         return task
 
-    def outcome(self) -> Outcome:
+    def outcome(self) -> TaskOutcome:
         """The next outcome."""
         return self.outcomes.get(timeout=PATIENCE_S)
 

@@ -20,9 +20,9 @@ from worker import board, memory
 from worker.client_app import executor, ignore_model
 from worker.continual.hours import Hours
 from worker.cooling import Cooling
-from worker.fleet_client import FleetClient, Identity
+from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.jobs import Execute
-from worker.offers import FolderWatch, Tells
+from worker.offers import Disclosure, FolderWatch
 from worker.state import default_folder
 from worker.trainer import Received, load_chip
 from workloads import device, registry
@@ -67,7 +67,7 @@ class WorkerOptions:
     max_temperature_c: float | None = None
     memory_limit_mib: int | None = None
     data: Mapping[str, Path] = field(default_factory=dict)
-    data_tells: Tells = "classes"
+    data_tells: Disclosure = "classes"
     serve: str | None = None
     serve_tls_dir: Path | None = None
     hours: str = ""
@@ -86,31 +86,31 @@ def main(options: WorkerOptions) -> None:
 
     torch.set_num_threads(options.threads)
     logging.getLogger("flwr").setLevel(logging.WARNING)
-    used = device.use(options.device, options.device_sharers)
+    device_name = device.use(options.device, options.device_sharers)
     if options.memory_limit_mib is not None:
-        memory.require_cpu(used)
+        memory.require_cpu(device_name)
     chip = load_chip(options.chip)
-    identity = Identity(
-        options.name, chip.name, chip.cores.count, tuple(registry.available()), used, serves=bool(options.serve)
+    identity = WorkerIdentity(
+        options.name, chip.name, chip.cores.count, tuple(registry.available()), device_name, serves=bool(options.serve)
     )
     cooling, watch = Cooling(options.max_temperature_c), FolderWatch(options.data, options.data_tells, state_dir)
     watch.start()
     closing = contextlib.ExitStack()
-    take, rest = _serving(options, state_dir, cooling, closing)
+    take, rest = _start_serving(options, state_dir, cooling, closing)
     execute: Execute = trace_work(
         executor(options.chip, state_dir, rest, options.data, take),
         options.name,
     )
     if options.memory_limit_mib is not None:
-        memory.bound(options.memory_limit_mib)
-    if options.memory_limit_mib is not None or used != "cpu":
-        execute = memory.told(execute, options.memory_limit_mib)
+        memory.set_limit(options.memory_limit_mib)
+    if options.memory_limit_mib is not None or device_name != "cpu":
+        execute = memory.explain_shortages(execute, options.memory_limit_mib)
     if options.metrics is not None:
-        from worker.prometheus import WorkerNumbers, serve
+        from worker.prometheus import WorkerCollector, serve
 
-        numbers = WorkerNumbers()
-        execute = numbers.observed(execute)
-        serve(numbers, options.metrics, options.security)
+        collector = WorkerCollector()
+        execute = collector.observe(execute)
+        serve(collector, options.metrics, options.security)
     client = FleetClient(
         options.address,
         identity,
@@ -118,20 +118,20 @@ def main(options: WorkerOptions) -> None:
         credentials=credentials,
         give_up_after_s=options.give_up_after_s,
         still_wanted=lambda: not options.parent_pid or os.getppid() == options.parent_pid,
-        heartbeat=lambda: _heartbeat(cooling, hours),
+        heartbeat=lambda: _make_heartbeat(cooling, hours),
         offers=lambda: watch.offers,
     )
     with closing:
-        asyncio.run(_until_signalled(client))
+        asyncio.run(_serve_until_signal(client))
 
 
-def _heartbeat(cooling: Cooling, hours: Hours) -> Heartbeat:
+def _make_heartbeat(cooling: Cooling, hours: Hours) -> Heartbeat:
     heartbeat = board.heartbeat(rested_s=cooling.rested_s)
     heartbeat.duty.too_hot, heartbeat.duty.outside_hours = cooling.too_hot, not hours.allow(datetime.now().time())
     return heartbeat
 
 
-def _serving(
+def _start_serving(
     options: WorkerOptions, state_dir: Path, cooling: Cooling, closing: contextlib.ExitStack
 ) -> tuple[Callable[[Received], object], Callable[[Callable[[], bool]], None]]:
     """Start to answer predictions, if the user wants it. Returns `take` and `rest` of `executor`."""
@@ -151,11 +151,11 @@ def _serving(
     return model.take, rest
 
 
-async def _until_signalled(client: FleetClient) -> None:
+async def _serve_until_signal(client: FleetClient) -> None:
     serving = asyncio.ensure_future(client.serve())
     signalled = asyncio.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(number, signalled.set)
+    for signal_number in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(signal_number, signalled.set)
     waiting = asyncio.ensure_future(signalled.wait())
     await asyncio.wait((serving, waiting), return_when=asyncio.FIRST_COMPLETED)
     if signalled.is_set():

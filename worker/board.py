@@ -8,13 +8,15 @@ from pathlib import Path
 
 from neurofed.v1 import fleet_pb2
 
-THERMAL = Path("/sys/class/thermal")
-PROCESS = Path("/proc/self")
+THERMAL_FOLDER = Path("/sys/class/thermal")
+PROCESS_FOLDER = Path("/proc/self")
 _PLAUSIBLE_C = (-40.0, 150.0)
 """Drivers without a reading report values far outside this range."""
 
 
-def heartbeat(thermal: Path = THERMAL, process: Path = PROCESS, rested_s: float = 0.0) -> fleet_pb2.Heartbeat:
+def heartbeat(
+    thermal: Path = THERMAL_FOLDER, process: Path = PROCESS_FOLDER, rested_s: float = 0.0
+) -> fleet_pb2.Heartbeat:
     """Create a heartbeat with the current measurements.
 
     Args:
@@ -39,7 +41,7 @@ def _resident_bytes(process: Path, peak_bytes: int) -> int:
         return peak_bytes
 
 
-def temperature_c(thermal: Path = THERMAL) -> float | None:
+def temperature_c(thermal: Path = THERMAL_FOLDER) -> float | None:
     """Temperature of the hottest thermal zone in degrees Celsius; None if no zone reports a plausible value."""
     found = []
     for zone in thermal.glob("thermal_zone*/temp"):

@@ -12,7 +12,7 @@ from worker import board
 _LOG = logging.getLogger(__name__)
 HYSTERESIS_C = 5.0
 """A pause ends when the board is this far below the limit. This avoids many short pauses."""
-LOOK_S = 0.5
+POLL_S = 0.5
 """Time between two temperature readings during a pause."""
 
 
@@ -29,7 +29,7 @@ class Cooling:
     """
 
     def __init__(
-        self, limit_c: float | None, thermal: Path = board.THERMAL, sleep: Callable[[float], None] = time.sleep
+        self, limit_c: float | None, thermal: Path = board.THERMAL_FOLDER, sleep: Callable[[float], None] = time.sleep
     ) -> None:
         self._limit_c, self._thermal, self._sleep = limit_c, thermal, sleep
         self.rested_s = 0.0
@@ -45,16 +45,16 @@ class Cooling:
         if self._limit_c is None or not self.too_hot:
             return
         _LOG.warning("the board is above %g °C: training pauses", self._limit_c)
-        while wanted() and self._above(self._limit_c - HYSTERESIS_C):
-            self._sleep(LOOK_S)
-            self.rested_s += LOOK_S
+        while wanted() and self._is_above(self._limit_c - HYSTERESIS_C):
+            self._sleep(POLL_S)
+            self.rested_s += POLL_S
         _LOG.info("training continues; all pauses so far took %.1f s", self.rested_s)
 
     @property
     def too_hot(self) -> bool:
         """Whether training would pause now."""
-        return self._limit_c is not None and self._above(self._limit_c)
+        return self._limit_c is not None and self._is_above(self._limit_c)
 
-    def _above(self, limit_c: float) -> bool:
+    def _is_above(self, limit_c: float) -> bool:
         found_c = board.temperature_c(self._thermal)
         return found_c is not None and found_c > limit_c

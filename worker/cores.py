@@ -9,14 +9,14 @@ from neuro_engine.mapping import map_layers
 from neuro_engine.trace import Engine
 
 
-def core_busy(bill: Cost, chip: Chip) -> list[float]:
+def core_busy(cost: Cost, chip: Chip) -> list[float]:
     """Fraction of the cycles in which each core worked, from 0 to 1; modelled.
 
     The layers are mapped to the cores as in `neuro_engine.cost.cycles`. FP, BP and WG of a core work at the same time
     unless they share an array. The update of the weights is spread over all cores.
 
     Args:
-        bill: the cost of the training on the chip.
+        cost: the cost of the training on the chip.
         chip: the chip.
 
     Returns:
@@ -24,7 +24,7 @@ def core_busy(bill: Cost, chip: Chip) -> list[float]:
     """
     loads: dict[str, float] = {}
     update = 0
-    for (layer, engine), part in bill.layers.items():
+    for (layer, engine), part in cost.layers.items():
         if engine is Engine.UPDATE:
             update += part.cycles
         elif part.cycles:
@@ -34,4 +34,4 @@ def core_busy(bill: Cost, chip: Chip) -> list[float]:
     stages = map_layers(loads, cores).stages
     busy = [stage.time for stage in stages for _ in range(stage.cores * stage.replicas)]
     busy += [0.0] * (cores - len(busy))
-    return [min(1.0, (cycles + update / cores) / bill.cycles) if bill.cycles else 0.0 for cycles in busy]
+    return [min(1.0, (cycles + update / cores) / cost.cycles) if cost.cycles else 0.0 for cycles in busy]

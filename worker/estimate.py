@@ -70,15 +70,15 @@ def estimate(run: RunSpec) -> Estimate:
         raise ConfigError(f"workload {run.workload!r}: expected a SpikingNetwork, got {type(network).__name__}")
     task.calibrate(network)
     group = CoreGroup(network, load_chip(run.chip or spec.DEFAULT_CHIP), precision=task.precision)
-    before = _shared(task, network)
+    before = _shared_arrays(task, network)
     steps, batches = steps_and_batches(task, (0, run.workers, 1), 1.0, run.local_steps)
     batch = next(iter(batches))
     spare_compiler()
     trace = group.train_step(batch.inputs, batch.targets, task.loss, task.optimizer(network)).trace
     if trace is None:
         raise ConfigError(f"workload {run.workload!r}: expected a model that counts its operations, got another one")
-    bill = group.bill(trace)
-    sent_bytes = _sent_bytes(run, before, _shared(task, network), activity(trace_numbers(trace), before))
+    cost = group.bill(trace)
+    sent_bytes = _sent_bytes(run, before, _shared_arrays(task, network), activity(trace_numbers(trace), before))
     sizes = task.partition_sizes(run.workers)
     relative = [1.0 if run.local_steps else size / sizes[0] for size in sizes]  # steps, compared with the first worker
     rounds, link = run.rounds or settings.rounds, group.chip.link.bandwidth_bytes_per_s
@@ -87,12 +87,12 @@ def estimate(run: RunSpec) -> Estimate:
         run.workers,
         sum(array.nbytes for array in before.values()),
         rounds * run.workers * sent_bytes,
-        rounds * steps * sum(relative) * bill.energy_j,
-        rounds * (steps * max(relative) * bill.seconds(group.chip) + sent_bytes / link),
+        rounds * steps * sum(relative) * cost.energy_j,
+        rounds * (steps * max(relative) * cost.seconds(group.chip) + sent_bytes / link),
     )
 
 
-class _Nothing:
+class _EmptyCodecState:
     """What a codec remembers before the first round."""
 
     def load(self, _: str) -> Mapping[str, Array]:
@@ -102,7 +102,7 @@ class _Nothing:
         pass
 
 
-def _shared(task: FederatedTask, network: SpikingNetwork) -> Model:
+def _shared_arrays(task: FederatedTask, network: SpikingNetwork) -> Model:
     personal = personal_names(task, network)
     return {name: array for name, array in state_arrays(network).items() if name not in personal}
 
@@ -114,8 +114,10 @@ def _sent_bytes(run: RunSpec, before: Model, after: Model, rates: Mapping[str, f
     if codecs.plain:
         return 2 * (whole + _ENVELOPE_BYTES)
     context = Context(key=(run.seed, 1, 0), activity=rates)
-    up = Sender(codecs.up, 0.0, _Nothing()).write(after, before, 1, context).nbytes
-    down = Sender(codecs.down, 0.0, _Nothing()).write(after, before, 1, context).nbytes if codecs.down else whole
+    up = Sender(codecs.up, 0.0, _EmptyCodecState()).write(after, before, 1, context).nbytes
+    down = (
+        Sender(codecs.down, 0.0, _EmptyCodecState()).write(after, before, 1, context).nbytes if codecs.down else whole
+    )
     return down + up + 2 * _ENVELOPE_BYTES
 
 

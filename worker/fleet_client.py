@@ -32,7 +32,7 @@ from neurofed.transport.transfer import MAX_BLOB_BYTES, WINDOW_BYTES, BlobReceiv
 from neurofed.v1 import fleet_pb2
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 from worker import board
-from worker.jobs import Execute, Finished, Jobs, RunningTask
+from worker.jobs import Execute, FinishedTask, RunningTask, TaskRunner
 
 if TYPE_CHECKING:
     from neurofed.security.credentials import Credentials
@@ -42,11 +42,11 @@ _BACKOFF_S = (0.2, 10.0)
 _TICK_S = 0.2
 _JOIN_TIMEOUT_S = 10.0
 _LEAVE_S = 2.0
-_WORK = f"/{fleet_pb2.DESCRIPTOR.services_by_name['FleetService'].full_name}/Work"
+_WORK_METHOD = f"/{fleet_pb2.DESCRIPTOR.services_by_name['FleetService'].full_name}/Work"
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class WorkerIdentity:
     """How a worker introduces itself to the aggregator.
 
     Attributes:
@@ -75,13 +75,13 @@ class _Stream:
     Attributes:
         node_id: Flower's number of this worker.
         outbox: frames and chunks to be sent.
-        asked: id of the task announced last on this stream. Only the result of this task may be sent on it.
+        announced_task_id: id of the task announced last on this stream. Only the result of this task may be sent on it.
         incoming: this task, until its blob has arrived.
     """
 
     node_id: int
     outbox: Outbox[bytes] = field(default_factory=Outbox)
-    asked: str = ""
+    announced_task_id: str = ""
     incoming: fleet_pb2.Task | None = None
 
     def send(self, frame: fleet_pb2.WorkRequest) -> None:
@@ -90,10 +90,10 @@ class _Stream:
 
     def received(self, offset: int) -> None:
         """Report that the first `offset` bytes of the task's blob have arrived, and ask for more."""
-        received = fleet_pb2.Received(task_id=self.asked, offset=offset, limit=offset + WINDOW_BYTES)
+        received = fleet_pb2.Received(task_id=self.announced_task_id, offset=offset, limit=offset + WINDOW_BYTES)
         self.send(fleet_pb2.WorkRequest(received=received))
 
-    def offer(self, finished: Finished) -> None:
+    def offer(self, finished: FinishedTask) -> None:
         """Announce a result. Its chunks are sent when the aggregator asks for them."""
         self.outbox.announce(
             fleet_pb2.WorkRequest(result=finished.result).SerializeToString(),
@@ -119,7 +119,7 @@ class FleetClient:
     def __init__(
         self,
         address: str,
-        identity: Identity,
+        identity: WorkerIdentity,
         execute: Execute,
         *,
         credentials: Credentials | None = None,
@@ -132,7 +132,7 @@ class FleetClient:
         self._give_up_after_s, self._still_wanted = give_up_after_s, still_wanted
         self._heartbeat, self._offers = heartbeat, offers
         self._offered: Sequence[fleet_pb2.DataOffer] = ()
-        self._jobs = Jobs(execute, self._offer)
+        self._jobs = TaskRunner(execute, self._offer)
         self._stream: _Stream | None = None
         self._blob: BlobReceiver | None = None
         self._evaluated: BlobReceiver | None = None
@@ -160,8 +160,8 @@ class FleetClient:
                 except LeftFederationError:
                     break
                 except UnreachableError:
-                    patience_s = self._give_up_after_s
-                    if patience_s is not None and time.monotonic() - unreachable_since > patience_s:
+                    timeout_s = self._give_up_after_s
+                    if timeout_s is not None and time.monotonic() - unreachable_since > timeout_s:
                         raise
                 pause_s = backoff_s * random.uniform(0.5, 1.0)  # noqa: S311 (spreads reconnects, no secret)
                 _LOG.info("no aggregator at %s, trying again in %.1f s", self._address, pause_s)
@@ -226,7 +226,9 @@ class FleetClient:
     async def _work(self, channel: grpc.aio.Channel, joined: fleet_pb2.JoinResponse) -> None:
         """Open a stream, and handle its frames until it breaks."""
         # No serializer: the frames in the outbox are bytes already, see `chunk_frame`
-        call: Any = channel.stream_stream(_WORK, response_deserializer=partial(read_frame, fleet_pb2.WorkResponse))()
+        call: Any = channel.stream_stream(
+            _WORK_METHOD, response_deserializer=partial(read_frame, fleet_pb2.WorkResponse)
+        )()
         stream = self._stream = _Stream(joined.node_id)
         stream.send(fleet_pb2.WorkRequest(hello=fleet_pb2.Hello(session=joined.session)))
         reports = self._report(call, stream, joined.heartbeat_s)
@@ -287,13 +289,13 @@ class FleetClient:
             self._receive(stream, frame.chunk)
         match frame.kind:
             case "task":
-                self._ask(stream, response.task)
+                self._accept_task(stream, response.task)
             case "received":
                 stream.outbox.acknowledge(response.received)
             case "verdict":
                 stream.outbox.withdraw(response.verdict.task_id)
                 self._jobs.forget(response.verdict.task_id)
-                if not stream.incoming and not self._jobs.holds(stream.asked):
+                if not stream.incoming and not self._jobs.holds(stream.announced_task_id):
                     self._blob = None
                 if not response.verdict.accepted:
                     _LOG.warning("the result of %s was refused: %s", response.verdict.task_id, response.verdict.reason)
@@ -301,12 +303,12 @@ class FleetClient:
                 self._withdraw(stream, response.cancel.task_id)
             case "drain":
                 self._leaving = LeftFederationError(response.drain.reason)
-        if self._leaving and not stream.incoming and not self._jobs.holds(stream.asked):
+        if self._leaving and not stream.incoming and not self._jobs.holds(stream.announced_task_id):
             raise self._leaving
 
-    def _ask(self, stream: _Stream, task: fleet_pb2.Task) -> None:
+    def _accept_task(self, stream: _Stream, task: fleet_pb2.Task) -> None:
         """Accept a task. Ask only for the part of its blob that has not arrived yet."""
-        stream.asked, stream.incoming = task.task_id, None
+        stream.announced_task_id, stream.incoming = task.task_id, None
         if self._jobs.has(task):
             stream.received(task.content.blob.size_bytes)
             if finished := self._jobs.finished(task):
@@ -361,9 +363,9 @@ class FleetClient:
         if stream.incoming and stream.incoming.task_id == task_id:
             self._blob = stream.incoming = None
 
-    def _offer(self, finished: Finished) -> None:
+    def _offer(self, finished: FinishedTask) -> None:
         """Announce a result if this stream asked for it. Otherwise it waits until the task is announced again."""
-        if self._stream and self._stream.asked == finished.task.task_id:
+        if self._stream and self._stream.announced_task_id == finished.task.task_id:
             self._stream.offer(finished)
 
 

@@ -13,7 +13,7 @@ from neurofed.v1 import fleet_pb2, records_pb2
 
 _LOG = logging.getLogger(__name__)
 _PROGRESS_INTERVAL_S = 0.2
-_MAX_REASON = 500
+_MAX_REASON_CHARS = 500
 
 
 class TaskCancelled(Exception):  # noqa: N818 (not an error: the aggregator decided it)
@@ -39,13 +39,13 @@ class RunningTask:
     progress: fleet_pb2.Progress | None = None
     _reported_s: float = 0.0
 
-    def report(self, done: int, steps: int, numbers: Mapping[str, float]) -> None:
+    def report(self, done: int, steps: int, metrics: Mapping[str, float]) -> None:
         """Report progress, at most every 0.2 s.
 
         Args:
             done: number of finished steps.
             steps: number of all steps.
-            numbers: the current metrics.
+            metrics: the current metrics.
 
         Raises:
             TaskCancelled: if the task was withdrawn.
@@ -55,11 +55,11 @@ class RunningTask:
         now_s = time.monotonic()
         if now_s - self._reported_s >= _PROGRESS_INTERVAL_S or done == steps:
             self._reported_s = now_s
-            self.progress = fleet_pb2.Progress(task_id=self.task.task_id, step=done, steps=steps, values=numbers)
+            self.progress = fleet_pb2.Progress(task_id=self.task.task_id, step=done, steps=steps, values=metrics)
 
 
 @dataclass(frozen=True, slots=True)
-class Finished:
+class FinishedTask:
     """A result that the aggregator has not yet accepted or refused.
 
     Attributes:
@@ -77,7 +77,7 @@ Execute = Callable[[RunningTask], tuple[records_pb2.Content, Buffer | Rope]]
 """Does a task. Returns the records of the result, and the bytes of their arrays."""
 
 
-class Jobs:
+class TaskRunner:
     """Runs tasks one at a time in a thread. All methods must be called in the same event loop.
 
     Args:
@@ -85,10 +85,10 @@ class Jobs:
         done: called with each result.
     """
 
-    def __init__(self, execute: Execute, done: Callable[[Finished], None]) -> None:
+    def __init__(self, execute: Execute, done: Callable[[FinishedTask], None]) -> None:
         self._execute, self._done = execute, done
         self._running: RunningTask | None = None
-        self._finished: Finished | None = None
+        self._finished: FinishedTask | None = None
         self._waiting: set[asyncio.Task[None]] = set()
         self._one_at_a_time = asyncio.Lock()
         self.busy = asyncio.Event()
@@ -102,7 +102,7 @@ class Jobs:
         """True if a task with the same work is running, or its result is kept."""
         return any(job is not None and _is_same_work(job.task, task) for job in (self._running, self._finished))
 
-    def finished(self, task: fleet_pb2.Task) -> Finished | None:
+    def finished(self, task: fleet_pb2.Task) -> FinishedTask | None:
         """The result of a task with the same work, if it is kept."""
         return self._finished if self._finished and _is_same_work(self._finished.task, task) else None
 
@@ -118,14 +118,14 @@ class Jobs:
         self.abandon()
         self._running, self._finished = running, None
         self.busy.set()
-        job = asyncio.create_task(self._do(running))
+        job = asyncio.create_task(self._run(running))
         self._waiting.add(job)
         job.add_done_callback(self._waiting.discard)
 
     def fail(self, task: fleet_pb2.Task, reason: str) -> None:
         """Make an error the result of a task that cannot be started."""
         self.abandon()
-        self._finish(Finished(task, _failed(task, reason)))
+        self._finish(FinishedTask(task, _error_result(task, reason)))
 
     def cancel(self, task_id: str) -> None:
         """Cancel a withdrawn task, and drop its result. If it is running, it ends at its next step."""
@@ -145,36 +145,36 @@ class Jobs:
             self._running = None
             self.busy.clear()
 
-    async def _do(self, running: RunningTask) -> None:
+    async def _run(self, running: RunningTask) -> None:
         task = running.task
         try:
             async with self._one_at_a_time:  # a cancelled task holds it until its next step
                 if running.cancelled:
                     return
                 content, blob = await asyncio.to_thread(self._execute, running)
-            finished = Finished(task, fleet_pb2.Result(task_id=task.task_id, content=content), blob)
+            finished = FinishedTask(task, fleet_pb2.Result(task_id=task.task_id, content=content), blob)
         except Exception as error:
             if running.cancelled:
                 return
             _LOG.exception("task %s failed", task.task_id)
-            finished = Finished(task, _failed(task, f"{type(error).__name__}: {error}"))
+            finished = FinishedTask(task, _error_result(task, f"{type(error).__name__}: {error}"))
         if self._running is running:
             self._running = None
             self.busy.clear()
             self._finish(finished)
 
-    def _finish(self, finished: Finished) -> None:
+    def _finish(self, finished: FinishedTask) -> None:
         self._finished = finished
         self._done(finished)
 
 
 def _is_same_work(task: fleet_pb2.Task, other: fleet_pb2.Task) -> bool:
     """True if both tasks have the same result: they may differ only in how often their round was restarted."""
-    again = fleet_pb2.Task()
-    again.CopyFrom(other)
-    again.begun_before = task.begun_before
-    return task == again
+    comparable = fleet_pb2.Task()
+    comparable.CopyFrom(other)
+    comparable.begun_before = task.begun_before
+    return task == comparable
 
 
-def _failed(task: fleet_pb2.Task, reason: str) -> fleet_pb2.Result:
-    return fleet_pb2.Result(task_id=task.task_id, error=fleet_pb2.TaskError(reason=reason[:_MAX_REASON]))
+def _error_result(task: fleet_pb2.Task, reason: str) -> fleet_pb2.Result:
+    return fleet_pb2.Result(task_id=task.task_id, error=fleet_pb2.TaskError(reason=reason[:_MAX_REASON_CHARS]))

@@ -17,11 +17,11 @@ _GPU_SHORTAGES = ("CUDA out of memory", "CUDA error: out of memory")
 _SPARE_BYTES = 8 * _MIB
 _LARGEST_BYTES = 32 * _MIB
 """The largest threshold that glibc chooses by itself."""
-_LEAST_FREE_MIB = 128
+_MIN_FREE_MIB = 128
 """A limit must exceed the memory of an idle worker by at least this. The smallest task needed about 200 MiB."""
 
 
-def bound(limit_mib: int, status: Path = Path("/proc/self/status")) -> None:
+def set_limit(limit_mib: int, status: Path = Path("/proc/self/status")) -> None:
     """Limit the data of this process (RLIMIT_DATA of setrlimit(2)).
 
     The limit does not include files that are mapped into memory, such as libraries (about 60 MiB resident, measured).
@@ -34,9 +34,9 @@ def bound(limit_mib: int, status: Path = Path("/proc/self/status")) -> None:
         ConfigError: if the limit is too small for any task.
     """
     used_mib = int(status.read_text().partition("VmData:")[2].split()[0]) // 1024
-    if limit_mib < used_mib + _LEAST_FREE_MIB:
+    if limit_mib < used_mib + _MIN_FREE_MIB:
         raise ConfigError(
-            f"--memory-limit-mib: expected at least {used_mib + _LEAST_FREE_MIB}, got {limit_mib}: "
+            f"--memory-limit-mib: expected at least {used_mib + _MIN_FREE_MIB}, got {limit_mib}: "
             f"an idle worker holds {used_mib} MiB of data, and training needs more"
         )
     _, hard = resource.getrlimit(resource.RLIMIT_DATA)
@@ -60,7 +60,7 @@ def require_cpu(device: str) -> None:
         )
 
 
-def told(execute: Execute, limit_mib: int | None) -> Execute:
+def explain_shortages(execute: Execute, limit_mib: int | None) -> Execute:
     """Wrap `execute`: if it runs out of memory, it raises `UnfitError` with advice."""
 
     def execute_or_explain(running: RunningTask) -> tuple[records_pb2.Content, Buffer | Rope]:

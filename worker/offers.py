@@ -18,7 +18,7 @@ from worker.continual.turnover import Turnover
 from workloads.data.private.listing import scanned
 from workloads.own_data import Found
 
-Tells = Literal["classes", "size", "name"]
+Disclosure = Literal["classes", "size", "name"]
 """What the aggregator learns: everything (`classes`), all but the classes (`size`), or only the name (`name`)."""
 _MIN_PAUSE_S: Final = 10.0
 _PAUSE_FACTOR: Final = 500
@@ -41,9 +41,9 @@ class FolderWatch:
         offers: the current offers, sorted by name.
     """
 
-    def __init__(self, folders: Mapping[str, Path], tells: Tells = "classes", state: Path | None = None) -> None:
+    def __init__(self, folders: Mapping[str, Path], tells: Disclosure = "classes", state: Path | None = None) -> None:
         self._turnover = {name: Turnover(state and state / f"files-{name}.safetensors") for name in folders}
-        self._folders, self._tells = folders, tells
+        self._folders, self._disclosure = folders, tells
         self._logged: dict[str, str] = {}
         self.offers: tuple[DataOffer, ...] = ()
 
@@ -51,21 +51,21 @@ class FolderWatch:
         """Scan the folders once, then regularly in a background thread."""
         if self._folders:
             took_s = self.look()
-            threading.Thread(target=self._keep_looking, args=(took_s,), name="own data", daemon=True).start()
+            threading.Thread(target=self._scan_forever, args=(took_s,), name="own data", daemon=True).start()
 
     def look(self) -> float:
         """Scan the folders and update `offers`. Returns the CPU time of the scan, in seconds."""
         began_s = time.thread_time()
-        found = {name: self._found(name, folder) for name, folder in self._folders.items()}
+        found = {name: self._scan_folder(name, folder) for name, folder in self._folders.items()}
         self.offers = tuple(offer for _, offer in sorted(found.items()) if offer is not None)
         return time.thread_time() - began_s
 
-    def _keep_looking(self, took_s: float) -> None:
+    def _scan_forever(self, took_s: float) -> None:
         while True:
             time.sleep(max(_MIN_PAUSE_S, _PAUSE_FACTOR * took_s))
             took_s = self.look()
 
-    def _found(self, name: str, folder: Path) -> DataOffer | None:
+    def _scan_folder(self, name: str, folder: Path) -> DataOffer | None:
         try:
             found, files = scanned(folder)
         except OSError as error:
@@ -75,13 +75,13 @@ class FolderWatch:
             self._log(name, f"data {name}: {folder} has no examples yet")
             return None
         self._log(name, f"data {name}: {found.examples} {found.kind}, {len(found.classes)} classes in {folder}")
-        return self._offer(name, found, self._turnover[name].deleted(files))
+        return self._make_offer(name, found, self._turnover[name].deleted(files))
 
-    def _offer(self, name: str, found: Found, deleted: int) -> DataOffer:
-        if self._tells == "name":
+    def _make_offer(self, name: str, found: Found, deleted: int) -> DataOffer:
+        if self._disclosure == "name":
             return DataOffer(name=name)
         offer = DataOffer(name=name, kind=found.kind, examples=found.examples, deleted=deleted)
-        if self._tells == "classes":
+        if self._disclosure == "classes":
             offer.classes.extend(label for label in found.classes if is_class_name(label))
         return bounded(offer, len(self._folders))
 

@@ -23,10 +23,10 @@ from worker import board
 from worker.jobs import Execute, RunningTask, TaskCancelled
 
 _LOG = logging.getLogger(__name__)
-_SUMMED = (metrics.STEPS, metrics.TRAIN_S, metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.CYCLES)
+_SUMMED_METRICS = (metrics.STEPS, metrics.TRAIN_S, metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.CYCLES)
 
 
-class WorkerNumbers(Collector):
+class WorkerCollector(Collector):
     """Counts a worker's tasks, and adds up the metrics of their results."""
 
     def __init__(self) -> None:
@@ -36,7 +36,7 @@ class WorkerNumbers(Collector):
         self._last: dict[str, float] = {}
         self._running = False
 
-    def observed(self, execute: Execute) -> Execute:
+    def observe(self, execute: Execute) -> Execute:
         """Wrap `execute`, so that each of its tasks is counted."""
 
         def execute_and_count(running: RunningTask) -> tuple[records_pb2.Content, Buffer | Rope]:
@@ -44,7 +44,7 @@ class WorkerNumbers(Collector):
             try:
                 content, blob = execute(running)
                 outcome = "done"
-                self._take(content)
+                self._record(content)
             except TaskCancelled:
                 outcome = "withdrawn"
                 raise
@@ -75,12 +75,12 @@ class WorkerNumbers(Collector):
         yield gauge("worker_loss", "Loss of the last task, measured.", values=single(last.get(metrics.LOSS)))
         rate = last.get(metrics.SPIKE_RATE)
         yield gauge("worker_spike_rate_ratio", "Firing rate in the last task, measured.", values=single(rate))
-        facts = board.heartbeat()
-        temperature = facts.temperature_c if facts.HasField("temperature_c") else None
-        about = "Temperature of the board's hottest zone, measured."
-        yield gauge("worker_board_temperature_celsius", about, values=single(temperature))
+        heartbeat = board.heartbeat()
+        temperature = heartbeat.temperature_c if heartbeat.HasField("temperature_c") else None
+        description = "Temperature of the board's hottest zone, measured."
+        yield gauge("worker_board_temperature_celsius", description, values=single(temperature))
 
-    def _take(self, content: records_pb2.Content) -> None:
+    def _record(self, content: records_pb2.Content) -> None:
         reported = {
             name: float(getattr(value, str(value.WhichOneof("kind"))))
             for record in content.metrics.values()
@@ -90,25 +90,25 @@ class WorkerNumbers(Collector):
         with self._lock:
             self._last = reported
             for name, value in reported.items():
-                if name.partition("/")[0] in _SUMMED:
+                if name.partition("/")[0] in _SUMMED_METRICS:
                     self._sums[name] = self._sums.get(name, 0.0) + value
 
 
 def _cost_counters(sums: dict[str, float]) -> Iterator[Metric]:
     energy = bounded(split(metrics.parts(sums, metrics.ENERGY_J), 2, metrics.ENGINES))
-    about = "Energy of the emulated chip and its DRAM, modelled."
-    yield counter("worker_energy_joules", about, ("engine", "component"), energy)
+    description = "Energy of the emulated chip and its DRAM, modelled."
+    yield counter("worker_energy_joules", description, ("engine", "component"), energy)
     dram = bounded(split(metrics.parts(sums, metrics.DRAM_BYTES), 1))
     yield counter("worker_dram_bytes", "DRAM traffic of the emulated chip, modelled.", ("tensor_class",), dram)
     cycles = bounded(split(metrics.parts(sums, metrics.CYCLES), 1, metrics.ENGINES))
     yield counter("worker_engine_cycles", "Busy core-cycles of the emulated engines, modelled.", ("engine",), cycles)
 
 
-def serve(numbers: WorkerNumbers, listen: str, security: Security) -> str:
+def serve(collector: WorkerCollector, listen: str, security: Security) -> str:
     """Start a background thread that serves the metrics.
 
     Args:
-        numbers: the metrics.
+        collector: the metrics.
         listen: `HOST:PORT`, or only a port of the loopback interface. Port 0 selects a free port.
         security: if it has a certificate, the metrics are served over HTTPS. Clients then need a certificate of the
             same authority.
@@ -125,7 +125,7 @@ def serve(numbers: WorkerNumbers, listen: str, security: Security) -> str:
     credentials = security.credentials(host)
     channels.require_free(host, port, "--metrics")
     registry = CollectorRegistry()
-    registry.register(numbers)
+    registry.register(collector)
     ProcessCollector(registry=registry)
     cert, key = credentials.files if credentials and credentials.files else (None, None)
     server, _ = start_http_server(

@@ -25,7 +25,7 @@ class MaskedWorker:
     """One worker in one round.
 
     Args:
-        number: the worker's number, which the other workers know.
+        index: the worker's number, which the other workers know.
         threshold: number of shares that together open a secret, and the fewest updates in a sum.
         session: identifies run and round. A letter can only be opened in its own session.
         random_bytes: source of the secrets.
@@ -33,12 +33,12 @@ class MaskedWorker:
 
     def __init__(
         self,
-        number: int,
+        index: int,
         threshold: int,
         session: bytes,
         random_bytes: Callable[[int], bytes] = secrets.token_bytes,
     ) -> None:
-        self._number, self._threshold, self._session = number, threshold, session
+        self._index, self._threshold, self._session = index, threshold, session
         self._sealing_key, self._masking_key = random_bytes(crypto.PUBLIC_BYTES), random_bytes(crypto.PUBLIC_BYTES)
         self._seed = random_bytes(KEY_BYTES)
         self._roster: Mapping[int, Keys] = {}
@@ -56,7 +56,7 @@ class MaskedWorker:
         Raises:
             UpdateError: if this is not the next step.
         """
-        self._take("keys", "letters")
+        self._advance("keys", "letters")
         return Keys(
             crypto.public_of(self._sealing_key),
             crypto.public_of(self._masking_key),
@@ -73,12 +73,12 @@ class MaskedWorker:
             UpdateError: if there are fewer workers than the threshold, this worker's keys are missing or changed, two
                 keys are equal, or this is not the next step.
         """
-        self._take("letters", "mask")
+        self._advance("letters", "mask")
         if len(roster) < self._threshold:
             raise UpdateError(f"secure aggregation: expected at least {self._threshold} workers, got {len(roster)}")
-        own = roster.get(self._number)
+        own = roster.get(self._index)
         if own is None or own.masking != crypto.public_of(self._masking_key):
-            raise UpdateError(f"secure aggregation: expected the keys of worker {self._number} as it sent them")
+            raise UpdateError(f"secure aggregation: expected the keys of worker {self._index} as it sent them")
         public = [key for other in roster.values() for key in (other.sealing, other.masking)]
         if len(set(public)) != len(public):
             raise UpdateError("secure aggregation: expected keys that differ, got one twice")
@@ -87,12 +87,12 @@ class MaskedWorker:
         seed_shares = shamir.split(self._seed, self._threshold, len(roster))
         sealed = {}
         for other, key_share, seed_share in zip(sorted(roster), key_shares, seed_shares, strict=True):
-            if other == self._number:
+            if other == self._index:
                 self._shares[other] = key_share, seed_share
                 continue
             letter = messages.letter_of(key_share, seed_share)
             sealed[other] = crypto.seal(
-                self._sealing_key, roster[other].sealing, self._session, self._number, other, letter
+                self._sealing_key, roster[other].sealing, self._session, self._index, other, letter
             )
         return sealed
 
@@ -109,23 +109,23 @@ class MaskedWorker:
         Raises:
             UpdateError: if a letter was changed, there are too few letters, or this is not the next step.
         """
-        self._take("mask", "shares")
+        self._advance("mask", "shares")
         if len(letters) + 1 < self._threshold:
             raise UpdateError(
                 f"secure aggregation: expected letters of {self._threshold - 1} workers, got {len(letters)}"
             )
         for sender in letters:
-            if sender == self._number or sender not in self._roster:
+            if sender == self._index or sender not in self._roster:
                 raise UpdateError(f"secure aggregation: expected letters of the round's other workers, got {sender}'s")
         for sender, sealed in letters.items():
             letter = crypto.unseal(
-                self._sealing_key, self._roster[sender].sealing, self._session, sender, self._number, sealed
+                self._sealing_key, self._roster[sender].sealing, self._session, sender, self._index, sealed
             )
             self._shares[sender] = messages.read_letter(letter)
         Keystream(self._seed).mask(vector, 1)
         for other in letters:
-            key = crypto.mask_key(self._masking_key, self._roster[other].masking, self._session, self._number, other)
-            Keystream(key).mask(vector, 1 if self._number < other else -1)
+            key = crypto.mask_key(self._masking_key, self._roster[other].masking, self._session, self._index, other)
+            Keystream(key).mask(vector, 1 if self._index < other else -1)
         return vector
 
     def shares(self, arrived: Collection[int]) -> Shares:
@@ -138,18 +138,18 @@ class MaskedWorker:
             UpdateError: if there are fewer workers than the threshold, this worker is missing, a worker is not in the
                 round, or this is not the next step.
         """
-        self._take("shares", "nothing")
-        among = set(arrived)
-        if len(among) < self._threshold:
-            raise UpdateError(f"secure aggregation: expected a sum of at least {self._threshold}, got {len(among)}")
-        if self._number not in among or not among <= self._shares.keys():
-            raise UpdateError(f"secure aggregation: expected a sum of {sorted(self._shares)}, got {sorted(among)}")
+        self._advance("shares", "nothing")
+        included = set(arrived)
+        if len(included) < self._threshold:
+            raise UpdateError(f"secure aggregation: expected a sum of at least {self._threshold}, got {len(included)}")
+        if self._index not in included or not included <= self._shares.keys():
+            raise UpdateError(f"secure aggregation: expected a sum of {sorted(self._shares)}, got {sorted(included)}")
         return Shares(
-            seeds={other: seed for other, (_, seed) in self._shares.items() if other in among},
-            keys={other: key for other, (key, _) in self._shares.items() if other not in among},
+            seeds={other: seed for other, (_, seed) in self._shares.items() if other in included},
+            keys={other: key for other, (key, _) in self._shares.items() if other not in included},
         )
 
-    def _take(self, step: Step, then: Step) -> None:
+    def _advance(self, step: Step, then: Step) -> None:
         """Check that `step` is the next one, and set the step after it. A step that fails cannot be repeated."""
         if self._next != step:
             raise UpdateError(f"secure aggregation: expected to be asked for {self._next}, got {step}")

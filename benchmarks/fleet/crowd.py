@@ -7,7 +7,7 @@ import sys
 from typing import Any
 
 from neurofed.v1 import records_pb2
-from worker.fleet_client import FleetClient, Identity
+from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.jobs import RunningTask
 
 
@@ -23,7 +23,7 @@ def echo(running: RunningTask) -> tuple[records_pb2.Content, Any]:
 
 async def _serve(address: str, count: int) -> None:
     names = [f"worker-{number:03d}" for number in range(count)]
-    clients = [FleetClient(address, Identity(name, "none", 1, ()), echo) for name in names]
+    clients = [FleetClient(address, WorkerIdentity(name, "none", 1, ()), echo) for name in names]
     await asyncio.gather(*(client.serve() for client in clients))
 
 

@@ -16,8 +16,8 @@ import numpy as np
 from neurofed.transport import tensors
 from neurofed.transport.buffers import Checksum
 from neurofed.v1 import fleet_pb2, records_pb2
-from worker.fleet_client import FleetClient, Identity
-from worker.jobs import Finished, RunningTask
+from worker.fleet_client import FleetClient, WorkerIdentity
+from worker.jobs import FinishedTask, RunningTask
 
 LATE_S = 6.0
 """Delay of the worker that answers too late, in seconds."""
@@ -93,9 +93,9 @@ class _LyingClient(FleetClient):
 
     def __init__(self, address: str, name: str, kind: str) -> None:
         self._kind, self._asked = kind, False
-        super().__init__(address, Identity(name, "none", 1, ()), partial(_execute, _ANSWERS[kind]))
+        super().__init__(address, WorkerIdentity(name, "none", 1, ()), partial(_execute, _ANSWERS[kind]))
 
-    def _offer(self, finished: Finished) -> None:
+    def _offer(self, finished: FinishedTask) -> None:
         if self._kind == REPLAYED:
             result = type(finished.result)()
             result.CopyFrom(finished.result)
@@ -109,9 +109,9 @@ class _LyingClient(FleetClient):
         if self._kind != LATE:  # the late worker ignores that its task was withdrawn
             super()._withdraw(stream, task_id)
 
-    def _ask(self, stream: Any, task: fleet_pb2.Task) -> None:
+    def _accept_task(self, stream: Any, task: fleet_pb2.Task) -> None:
         if self._kind != LATE or not self._asked:  # the late worker also ignores new tasks
-            super()._ask(stream, task)
+            super()._accept_task(stream, task)
         self._asked = True
 
 

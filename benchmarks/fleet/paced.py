@@ -10,7 +10,7 @@ from typing import Any
 
 from benchmarks.fleet.crowd import echo
 from neurofed.v1 import records_pb2
-from worker.fleet_client import FleetClient, Identity
+from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.jobs import RunningTask
 
 
@@ -29,7 +29,7 @@ def paced(steps: int, step_s: float) -> Callable[[RunningTask], tuple[records_pb
 async def _serve(address: str, count: int, steps: int, step_s: float) -> None:
     asyncio.get_running_loop().set_default_executor(_threads(count))
     names = [f"worker-{number:03d}" for number in range(count)]
-    clients = [FleetClient(address, Identity(name, "none", 1, ()), paced(steps, step_s)) for name in names]
+    clients = [FleetClient(address, WorkerIdentity(name, "none", 1, ()), paced(steps, step_s)) for name in names]
     await asyncio.gather(*(client.serve() for client in clients))
 
 

@@ -27,7 +27,7 @@ from server.flower_runtime.app import new_run
 from server.flower_runtime.grid import ObservedGrid
 from server.rounds.checkpoint import CheckpointStore
 from server.rounds.server_app import run_app
-from server.runs.devices import change_of
+from server.runs.joining import describe_device_change
 from server.runs.run import Run
 from workloads import device
 
@@ -210,7 +210,7 @@ def _stopper(run: Run) -> Callable[[], None]:
 def _compare_devices(run: Run, used: str) -> None:
     """Store the device of the simulation. Tell the user if earlier rounds ran on another one."""
     told = json.loads((run.folder / FILE).read_text())
-    if run.snapshot.rounds and (text := change_of({_CLIENTS: told.get("device", "")}, {_CLIENTS: used})):
+    if run.snapshot.rounds and (text := describe_device_change({_CLIENTS: told.get("device", "")}, {_CLIENTS: used})):
         run.log.emit(RunNoted(text=text))
     _write(run.folder, {**told, "device": used})
 

@@ -34,7 +34,7 @@ NOTHING: Memory = {}
 MAX_ABS = tensors.MAX_ABS
 MAX_EXAMPLES = (1 << 31) - 1
 """Most examples in a round."""
-_MAX_CLAIM = 1 << 22
+_MAX_UPDATE_EXAMPLES = 1 << 22
 """Most examples of an update. A sum adds up to a 32nd of it at once, so a false claim cannot cause much work."""
 _BLOCK = 1 << 16
 
@@ -68,7 +68,7 @@ def _remember_nothing(_state: object) -> Memory:
     return NOTHING
 
 
-def _its_model(update: Update, _base: Model) -> Model:
+def _get_update_model(update: Update, _base: Model) -> Model:
     return update.model
 
 
@@ -103,7 +103,7 @@ class Rule(Generic[State]):
     client: Mapping[str, float] = field(default_factory=dict)
     numbers: Callable[[State], Mapping[str, float]] = _report_nothing
     bounded: bool = False
-    seen: Callable[[Update, Model], Model] = _its_model
+    seen: Callable[[Update, Model], Model] = _get_update_model
 
 
 def pieces(size: int, step: int = _BLOCK) -> Iterator[slice]:
@@ -114,7 +114,7 @@ def pieces(size: int, step: int = _BLOCK) -> Iterator[slice]:
 
 def most_examples(workers: int) -> int:
     """Most examples that each of `workers` updates can claim: its share of the limit of a round."""
-    return min(_MAX_CLAIM, MAX_EXAMPLES // max(1, workers))
+    return min(_MAX_UPDATE_EXAMPLES, MAX_EXAMPLES // max(1, workers))
 
 
 def require_fit(update: Update, model: Model, workers: int) -> None:

@@ -17,16 +17,16 @@ import numpy as np
 
 from neurofed.settings import Range
 from server.aggregation.base import Model, Rule
-from server.aggregation.coordinates import keep, open_spool
-from server.aggregation.distances import Matrix, Vector, combine, distances_from, gram, lengths
+from server.aggregation.coordinates import open_spool, store_update
+from server.aggregation.distances import Matrix, Vector, combine_updates, distances_from, gram_matrix, update_norms
 from server.aggregation.update_file import Spool
 
-_CONVERGED = 1e-10
-_TINY = 1e-150
+_TOLERANCE = 1e-10
+_MIN_DISTANCE = 1e-150
 
 
 @dataclass(frozen=True)
-class Clipping:
+class ClippingSettings:
     """Settings of norm clipping and centred clipping.
 
     Attributes:
@@ -39,7 +39,7 @@ class Clipping:
 
 
 @dataclass(frozen=True)
-class Weiszfeld:
+class GeometricMedianSettings:
     """Settings of the geometric median.
 
     Attributes:
@@ -52,59 +52,59 @@ class Weiszfeld:
     iterations: Annotated[int, Range(1, 100_000)] = 1000
 
 
-def shares(distances: Vector, radius: float) -> Vector:
+def clip_factors(distances: Vector, radius: float) -> Vector:
     """Factors that limit these norms to `radius` (0: to their median)."""
     limit = radius or float(np.median(distances))
     return limit / np.maximum(distances, limit or 1.0)
 
 
-def clipped_about_centre(products: Matrix, settings: Clipping) -> Vector:
+def centred_clipping_weights(products: Matrix, settings: ClippingSettings) -> Vector:
     """Weights of the updates in the centre v. The iteration is v + mean(clip(d_i - v)), from the global model on."""
     count = len(products)
     weights = np.zeros(count)
     for _ in range(settings.iterations):
-        left = shares(distances_from(weights, products), settings.radius) / count
-        weights = weights * (1.0 - left.sum()) + left
+        factors = clip_factors(distances_from(weights, products), settings.radius) / count
+        weights = weights * (1.0 - factors.sum()) + factors
     return weights
 
 
-def geometric_median_weights(products: Matrix, settings: Weiszfeld) -> Vector:
+def geometric_median_weights(products: Matrix, settings: GeometricMedianSettings) -> Vector:
     """Weights of the updates in their geometric median; they sum to 1."""
     count = len(products)
     weights = np.full(count, 1.0 / count)
     for _ in range(settings.iterations):
         distances = distances_from(weights, products)
-        floor = max(settings.smoothing * float(np.median(distances)), _TINY)
-        pull = 1.0 / np.maximum(distances, floor)
-        new = pull / pull.sum()
+        floor = max(settings.smoothing * float(np.median(distances)), _MIN_DISTANCE)
+        inverse_distances = 1.0 / np.maximum(distances, floor)
+        new = inverse_distances / inverse_distances.sum()
         moved, weights = float(np.abs(new - weights).max()), new
-        if moved < _CONVERGED:
+        if moved < _TOLERANCE:
             break
     return weights
 
 
-def _finish_norm_clipping(settings: Clipping, spool: Spool) -> Model:
-    return combine(spool, shares(lengths(spool), settings.radius) / len(spool))
+def _finish_norm_clipping(settings: ClippingSettings, spool: Spool) -> Model:
+    return combine_updates(spool, clip_factors(update_norms(spool), settings.radius) / len(spool))
 
 
-def _finish_centred_clipping(settings: Clipping, spool: Spool) -> Model:
-    return combine(spool, clipped_about_centre(gram(spool), settings))
+def _finish_centred_clipping(settings: ClippingSettings, spool: Spool) -> Model:
+    return combine_updates(spool, centred_clipping_weights(gram_matrix(spool), settings))
 
 
-def _finish_geometric_median(settings: Weiszfeld, spool: Spool) -> Model:
-    return combine(spool, geometric_median_weights(gram(spool), settings))
+def _finish_geometric_median(settings: GeometricMedianSettings, spool: Spool) -> Model:
+    return combine_updates(spool, geometric_median_weights(gram_matrix(spool), settings))
 
 
-def norm_clipping(settings: Clipping) -> Rule[Spool]:
+def norm_clipping(settings: ClippingSettings) -> Rule[Spool]:
     """The mean of updates whose norm is limited to the median."""
-    return Rule("norm-clipping", open_spool, keep, partial(_finish_norm_clipping, settings))
+    return Rule("norm-clipping", open_spool, store_update, partial(_finish_norm_clipping, settings))
 
 
-def centred_clipping(settings: Clipping) -> Rule[Spool]:
+def centred_clipping(settings: ClippingSettings) -> Rule[Spool]:
     """The mean of updates whose distance from the centre is limited."""
-    return Rule("centred-clipping", open_spool, keep, partial(_finish_centred_clipping, settings))
+    return Rule("centred-clipping", open_spool, store_update, partial(_finish_centred_clipping, settings))
 
 
-def geometric_median(settings: Weiszfeld) -> Rule[Spool]:
+def geometric_median(settings: GeometricMedianSettings) -> Rule[Spool]:
     """The point with the smallest sum of distances to the updates."""
-    return Rule("geometric-median", open_spool, keep, partial(_finish_geometric_median, settings))
+    return Rule("geometric-median", open_spool, store_update, partial(_finish_geometric_median, settings))

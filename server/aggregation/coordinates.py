@@ -15,12 +15,12 @@ import numpy as np
 from neurofed.settings import Range
 from neurofed.transport.tensors import is_floating
 from server.aggregation.base import NOTHING, Array, Memory, Model, Rule, Update
-from server.aggregation.tolerance import require_enough, require_possible, tolerated
+from server.aggregation.tolerance import count_attackers, require_enough_updates, require_enough_workers
 from server.aggregation.update_file import Spool
 
 
 @dataclass(frozen=True)
-class Trimming:
+class TrimmedMeanSettings:
     """Settings of the trimmed mean.
 
     Attributes:
@@ -30,7 +30,7 @@ class Trimming:
     attackers: Annotated[float, Range(0.0, 0.49)] = 0.2
 
 
-def per_coordinate(spool: Spool, reduce: Callable[[Array], Array]) -> Model:
+def reduce_coordinates(spool: Spool, reduce: Callable[[Array], Array]) -> Model:
     """Apply `reduce` to each coordinate of the updates (updates, elements)."""
     result = {name: np.empty_like(like, order="C") if is_floating(like) else like for name, like in spool.model.items()}
     for block in spool.blocks():
@@ -38,20 +38,20 @@ def per_coordinate(spool: Spool, reduce: Callable[[Array], Array]) -> Model:
     return result
 
 
-def median_of(rows: Array) -> Array:
+def column_medians(rows: Array) -> Array:
     """Medians of the columns."""
-    ordered, half = _ordered(rows), len(rows) // 2
+    ordered, half = _sort_columns(rows), len(rows) // 2
     middle: Array = ordered[half - 1 + len(rows) % 2 : half + 1].mean(axis=0, dtype=np.float64)
     return middle
 
 
-def trimmed_mean_of(cut: int, rows: Array) -> Array:
+def column_trimmed_means(cut: int, rows: Array) -> Array:
     """Means of the columns without the `cut` lowest and the `cut` highest values."""
-    kept: Array = _ordered(rows)[cut : len(rows) - cut].mean(axis=0, dtype=np.float64)
+    kept: Array = _sort_columns(rows)[cut : len(rows) - cut].mean(axis=0, dtype=np.float64)
     return kept
 
 
-def _ordered(rows: Array) -> Array:
+def _sort_columns(rows: Array) -> Array:
     narrow = rows.dtype.itemsize < np.dtype(np.float32).itemsize  # processors cannot compare these types
     return np.sort(rows.astype(np.float32) if narrow else rows, axis=0)
 
@@ -61,30 +61,30 @@ def open_spool(model: Model, workers: int, _memory: Memory = NOTHING) -> Spool:
     return Spool(model, workers)
 
 
-def keep(spool: Spool, update: Update) -> Spool:
+def store_update(spool: Spool, update: Update) -> Spool:
     """Store an update."""
     spool.add(update)
     return spool
 
 
-MEDIAN: Rule[Spool] = Rule("median", open_spool, keep, partial(per_coordinate, reduce=median_of))
+MEDIAN: Rule[Spool] = Rule("median", open_spool, store_update, partial(reduce_coordinates, reduce=column_medians))
 
 
-def _needed(attackers: int) -> int:
+def _min_updates(attackers: int) -> int:
     return 2 * attackers + 1
 
 
-def _init_trimmed(settings: Trimming, model: Model, workers: int, _memory: Memory = NOTHING) -> Spool:
-    require_possible("trimmed-mean", _needed, settings.attackers, workers)
+def _init_trimmed(settings: TrimmedMeanSettings, model: Model, workers: int, _memory: Memory = NOTHING) -> Spool:
+    require_enough_workers("trimmed-mean", _min_updates, settings.attackers, workers)
     return Spool(model, workers)
 
 
-def _finish_trimmed(settings: Trimming, spool: Spool) -> Model:
-    cut = tolerated(settings.attackers, len(spool))
-    require_enough("trimmed-mean", _needed, cut, len(spool))
-    return per_coordinate(spool, partial(trimmed_mean_of, cut))
+def _finish_trimmed(settings: TrimmedMeanSettings, spool: Spool) -> Model:
+    cut = count_attackers(settings.attackers, len(spool))
+    require_enough_updates("trimmed-mean", _min_updates, cut, len(spool))
+    return reduce_coordinates(spool, partial(column_trimmed_means, cut))
 
 
-def trimmed_mean(settings: Trimming) -> Rule[Spool]:
+def trimmed_mean(settings: TrimmedMeanSettings) -> Rule[Spool]:
     """The mean without the extreme values."""
-    return Rule("trimmed-mean", partial(_init_trimmed, settings), keep, partial(_finish_trimmed, settings))
+    return Rule("trimmed-mean", partial(_init_trimmed, settings), store_update, partial(_finish_trimmed, settings))

@@ -14,13 +14,13 @@ import numpy.typing as npt
 
 from neurofed.transport.tensors import is_floating
 from server.aggregation.base import Model
-from server.aggregation.update_file import Block, Spool
+from server.aggregation.update_file import CoordinateBlock, Spool
 
 Vector = npt.NDArray[np.float64]
 Matrix = npt.NDArray[np.float64]
 
 
-def gram(spool: Spool) -> Matrix:
+def gram_matrix(spool: Spool) -> Matrix:
     """The scalar products G of the changes, (updates, updates)."""
     total = np.zeros((len(spool), len(spool)))
     for block in spool.blocks():
@@ -29,7 +29,7 @@ def gram(spool: Spool) -> Matrix:
     return total
 
 
-def lengths(spool: Spool) -> Vector:
+def update_norms(spool: Spool) -> Vector:
     """The Euclidean norm of each change."""
     total = np.zeros(len(spool))
     for block in spool.blocks():
@@ -37,7 +37,7 @@ def lengths(spool: Spool) -> Vector:
     return np.sqrt(total)
 
 
-def combine(spool: Spool, weights: Vector) -> Model:
+def combine_updates(spool: Spool, weights: Vector) -> Model:
     """The global model plus the weighted sum of the changes."""
     result: dict[str, Any] = {
         name: np.empty_like(like, order="C") if is_floating(like) else like for name, like in spool.model.items()
@@ -57,13 +57,13 @@ def squared_distances(products: Matrix) -> Matrix:
 
 def distances_from(weights: Vector, products: Matrix) -> Vector:
     """Distances of the updates from their weighted sum."""
-    ahead = products @ weights
-    squared = weights @ ahead - 2 * ahead + np.diagonal(products)
+    centre_products = products @ weights
+    squared = weights @ centre_products - 2 * centre_products + np.diagonal(products)
     result: Vector = np.sqrt(np.maximum(squared, 0.0))
     return result
 
 
-def _deltas(block: Block) -> Matrix:
+def _deltas(block: CoordinateBlock) -> Matrix:
     wide = block.rows.astype(np.float64)
     wide -= block.base.astype(np.float64)
     return wide

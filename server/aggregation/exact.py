@@ -30,8 +30,8 @@ LOW_WEIGHT = (1 << 17) - 2
 _SHIFTER = np.float64(1.5 * 2**52)
 _SHIFTER_BITS = _SHIFTER.view(np.int64)
 
-Wide = npt.NDArray[np.float64]
-Step = Callable[[str, slice, Wide], Array]
+Float64Array = npt.NDArray[np.float64]
+Step = Callable[[str, slice, Float64Array], Array]
 """Computes new values of a piece of a tensor, from its name, the piece, and the mean."""
 
 
@@ -45,15 +45,16 @@ class ExactSum:
     def __init__(self, model: Model) -> None:
         self.model = model
         self.weight = 0
-        self._like = floating(model)
-        self._low = np.empty(sum(array.size for array in self._like.values()), np.int64)
-        self._untouched = True
+        self._templates = floating(model)
+        self._low = np.empty(sum(array.size for array in self._templates.values()), np.int64)
+        self._empty = True
         self._high: Array | None = None
-        stops = accumulate(array.size for array in self._like.values())
-        self._places = {
-            name: slice(stop - self._like[name].size, stop) for name, stop in zip(self._like, stops, strict=True)
+        stops = accumulate(array.size for array in self._templates.values())
+        self._slices = {
+            name: slice(stop - self._templates[name].size, stop)
+            for name, stop in zip(self._templates, stops, strict=True)
         }
-        self._room = LOW_WEIGHT
+        self._free_weight = LOW_WEIGHT
 
     def add(self, arrays: Model, weight: int) -> None:
         """Add `weight` times `arrays`.
@@ -65,14 +66,14 @@ class ExactSum:
         if not 1 <= weight <= MAX_EXAMPLES - self.weight:
             raise UpdateError(f"expected a weight of 1 to {MAX_EXAMPLES - self.weight}, got {weight}")
         values, multiples = self._split(arrays)
-        share = self._share(weight)
+        share = self._reserve_weight(weight)
         self._add_checked(values, share)
-        self._room -= share
+        self._free_weight -= share
         left = weight - share
         while left:
-            share = self._share(left)
+            share = self._reserve_weight(left)
             self._add(values, share)
-            self._room -= share
+            self._free_weight -= share
             left -= share
         self._add_multiples(multiples, weight)
         self.weight += weight
@@ -111,15 +112,15 @@ class ExactSum:
         for words in (low, high):
             if words.shape != self._low.shape:
                 raise UpdateError(f"expected {self._low.size} sums, got an array of shape {words.shape}")
-        for name, place in self._places.items():
+        for name, place in self._slices.items():
             reach = weight * int(value_limit(name) / MAX_ABS)
             for words, least, most in ((low[place], 0, (1 << LOW_BITS) - 1), (high[place], -reach, reach)):
                 if words.size and not least <= int(words.min()) <= int(words.max()) <= most:
                     raise UpdateError(f"expected sums with a total weight of {weight}, got larger values")
-        self._room -= self._share(1)  # the lower word is below 2^46, like one value of weight 1
-        np.add(0 if self._untouched else self._low, low, out=self._low)
+        self._free_weight -= self._reserve_weight(1)  # the lower word is below 2^46, like one value of weight 1
+        np.add(0 if self._empty else self._low, low, out=self._low)
         self._upper()[:] += high
-        self._untouched = False
+        self._empty = False
         self.weight += weight
 
     def settle(self, step: Step | None = None) -> dict[str, Array]:
@@ -133,15 +134,16 @@ class ExactSum:
         if self._high is not None:
             self._carry()  # makes the two words independent of the order
         used, places = 0, {}
-        for name, like in self._like.items():
+        for name, like in self._templates.items():
             # An element is not larger than its sum, so writing never reaches sums that are still needed.
             places[name] = used
-            self._settle(name, self._places[name], self._place(used, like), step)
+            self._settle(name, self._slices[name], self._place(used, like), step)
             used += -(-like.nbytes // self._low.itemsize)
         self._low.resize(used, refcheck=False)
         self.weight = 0
         arrays = {
-            name: self._place(at, self._like[name]).reshape(self._like[name].shape) for name, at in places.items()
+            name: self._place(at, self._templates[name]).reshape(self._templates[name].shape)
+            for name, at in places.items()
         }
         return {name: arrays.get(name, like) for name, like in self.model.items()}
 
@@ -164,8 +166,8 @@ class ExactSum:
 
     def _split(self, arrays: Model) -> tuple[list[Array], dict[str, Array]]:
         """The flat values for the lower word, and the multiples of 64 that were taken out of large statistics."""
-        flat, multiples = {name: np.ascontiguousarray(arrays[name]).reshape(-1) for name in self._like}, {}
-        for name in filter(is_statistic, self._like):
+        flat, multiples = {name: np.ascontiguousarray(arrays[name]).reshape(-1) for name in self._templates}, {}
+        for name in filter(is_statistic, self._templates):
             wide = flat[name].astype(np.float64)
             require_bounded(name, largest := float(np.abs(wide).max(initial=0.0)))
             if largest > MAX_ABS:
@@ -174,38 +176,38 @@ class ExactSum:
 
     def _add_multiples(self, multiples: Model, weight: int) -> None:
         for name, values in multiples.items():
-            self._upper()[self._places[name]] += weight * values
+            self._upper()[self._slices[name]] += weight * values
 
     def _upper(self) -> Array:
         """The upper word. Most rounds need none."""
         if self._high is None:
-            self._high = np.zeros(self._low.size, np.int64 if any(map(is_statistic, self._like)) else np.int32)
+            self._high = np.zeros(self._low.size, np.int64 if any(map(is_statistic, self._templates)) else np.int32)
         return self._high
 
     def _add(self, values: list[Array], weight: int) -> list[float]:
         """Add to the lower word, and return the largest magnitude of each tensor."""
         largest = [
-            _add(self._low[place], one, weight, self._untouched)
-            for one, place in zip(values, self._places.values(), strict=True)
+            _add(self._low[place], one, weight, self._empty)
+            for one, place in zip(values, self._slices.values(), strict=True)
         ]
-        self._untouched = False
+        self._empty = False
         return largest
 
     def _add_checked(self, values: list[Array], weight: int) -> None:
         """Add and check the values in one pass. If a value is not valid, undo the addition."""
         largest = self._add(values, weight)
         try:
-            for name, magnitude in zip(self._like, largest, strict=True):
+            for name, magnitude in zip(self._templates, largest, strict=True):
                 require_bounded(name, magnitude)
         except UpdateError:
             self._add(values, -weight)
             raise
 
-    def _share(self, weight: int) -> int:
+    def _reserve_weight(self, weight: int) -> int:
         """The part of `weight` that the lower word can take now, after a carry if necessary."""
-        if not self._room:
+        if not self._free_weight:
             self._carry()
-        return min(weight, self._room)
+        return min(weight, self._free_weight)
 
     def _carry(self) -> None:
         """Move all but the lowest bits into the upper word."""
@@ -213,7 +215,7 @@ class ExactSum:
         for piece in pieces(self._low.size):
             high[piece] += (self._low[piece] >> LOW_BITS).astype(np.int32)
             self._low[piece] &= (1 << LOW_BITS) - 1
-        self._room = LOW_WEIGHT
+        self._free_weight = LOW_WEIGHT
 
 
 def _add(sums: npt.NDArray[np.int64], values: Array, weight: int, first: bool) -> float:
@@ -224,15 +226,15 @@ def _add(sums: npt.NDArray[np.int64], values: Array, weight: int, first: bool) -
 
 def _add_numpy(sums: npt.NDArray[np.int64], values: Array, weight: int, first: bool) -> float:
     """The same as the kernel in csrc/fixed.c, bit for bit."""
-    tops: list[float] = [0.0]
+    maxima: list[float] = [0.0]
     with np.errstate(all="ignore"):
         for piece in pieces(values.size, 1 << 14):
             wide = values[piece].astype(np.float64)
-            tops.append(float(np.abs(wide).max()))
+            maxima.append(float(np.abs(wide).max()))
             wide *= 2.0**FRACTION_BITS
             wide += _SHIFTER
             fixed = wide.view(np.int64)
             fixed -= _SHIFTER_BITS
             fixed *= weight
             sums[piece] = fixed if first else sums[piece] + fixed
-    return float(np.max(tops))
+    return float(np.max(maxima))

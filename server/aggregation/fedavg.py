@@ -16,7 +16,7 @@ from server.aggregation.exact import ExactSum
 
 
 @dataclass(slots=True)
-class Average:
+class AverageState:
     """State of a round.
 
     Attributes:
@@ -28,28 +28,28 @@ class Average:
     workers: int
 
 
-def init(model: Model, workers: int, _memory: Memory = NOTHING) -> Average:
+def init(model: Model, workers: int, _memory: Memory = NOTHING) -> AverageState:
     """Start with empty sums."""
-    return Average(ExactSum(model), workers)
+    return AverageState(ExactSum(model), workers)
 
 
-def add(state: Average, update: Update) -> Average:
+def add(state: AverageState, update: Update) -> AverageState:
     """Add an update, weighted by its number of examples."""
     require_fit(update, state.sums.model, state.workers)
     state.sums.add(update.model, update.examples)
     return state
 
 
-def finish(state: Average) -> Model:
+def finish(state: AverageState) -> Model:
     """The mean."""
     return state.sums.settle()
 
 
-FEDAVG: Rule[Average] = Rule("fedavg", init, add, finish)
+FEDAVG: Rule[AverageState] = Rule("fedavg", init, add, finish)
 
 
 @dataclass(frozen=True)
-class Proximal:
+class FedProxSettings:
     """Settings of FedProx.
 
     Attributes:
@@ -59,6 +59,6 @@ class Proximal:
     mu: Annotated[float, Range(0.0)] = 0.01
 
 
-def fedprox(settings: Proximal) -> Rule[Average]:
+def fedprox(settings: FedProxSettings) -> Rule[AverageState]:
     """FedProx."""
     return Rule("fedprox", init, add, finish, client={PROXIMAL_MU: settings.mu})

@@ -36,7 +36,7 @@ def add(sums: npt.NDArray[np.int64], values: npt.NDArray[Any], weight: int, firs
     """
     if sums.size != values.size:
         raise ValueError(f"expected {sums.size} values, one for each sum, got {values.size}")
-    if not _is_plain(values) or (kernels := library()) is None:
+    if not _is_contiguous_float32(values) or (kernels := library()) is None:
         return None
     bits = kernels.fixed_add(
         ctypes.c_void_p(sums.ctypes.data),
@@ -76,13 +76,13 @@ def squared_distance(one: npt.NDArray[Any], other: npt.NDArray[Any]) -> float | 
     """
     if one.size != other.size:
         raise ValueError(f"expected arrays of the same size, got {one.size} and {other.size}")
-    if not (_is_plain(one) and _is_plain(other)) or (kernels := library()) is None:
+    if not (_is_contiguous_float32(one) and _is_contiguous_float32(other)) or (kernels := library()) is None:
         return None
     pointers = ctypes.c_void_p(one.ctypes.data), ctypes.c_void_p(other.ctypes.data)
     return float(kernels.squared_distance(*pointers, ctypes.c_int64(one.size)))
 
 
-def _is_plain(array: npt.NDArray[Any]) -> bool:
+def _is_contiguous_float32(array: npt.NDArray[Any]) -> bool:
     """True for contiguous, aligned float32, which the kernels need."""
     return array.dtype == np.float32 and array.flags.c_contiguous and array.flags.aligned
 
@@ -94,7 +94,7 @@ def library() -> ctypes.CDLL | None:
     if os.environ.get("NEUROFED_KERNELS") == "reference" or level is None:
         return None
     try:
-        loaded = ctypes.CDLL(str(_built(level)))
+        loaded = ctypes.CDLL(str(_build_library(level)))
     except (OSError, subprocess.SubprocessError):
         return None
     loaded.fixed_add.restype, loaded.fixed_scale.restype = ctypes.c_uint32, None
@@ -102,7 +102,7 @@ def library() -> ctypes.CDLL | None:
     return loaded
 
 
-def _built(level: str) -> Path:
+def _build_library(level: str) -> Path:
     options = build.options(level)
     digest = hashlib.sha256(" ".join(options).encode() + _SOURCE.read_bytes()).hexdigest()
     folder = build.cache_folder()

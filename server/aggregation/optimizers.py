@@ -26,14 +26,14 @@ from neurofed.settings import Range
 from neurofed.transport.tensors import floating, is_statistic
 from server.aggregation import fedavg
 from server.aggregation.base import NOTHING, Memory, Model, Rule, Update
-from server.aggregation.exact import Wide
+from server.aggregation.exact import Float64Array
 
-ROUNDS, MOMENTUM, MOMENT = "rounds", "m/", "v/"
+ROUNDS, MOMENTUM, SECOND_MOMENT = "rounds", "m/", "v/"
 """Names and prefixes in the rule's memory."""
 
 
 @dataclass(frozen=True)
-class Momentum:
+class MomentumSettings:
     """Settings of FedAvgM.
 
     Attributes:
@@ -46,7 +46,7 @@ class Momentum:
 
 
 @dataclass(frozen=True)
-class Adaptive:
+class AdaptiveSettings:
     """Settings of FedAdagrad, FedYogi and FedAdam.
 
     Attributes:
@@ -63,103 +63,107 @@ class Adaptive:
 
 
 @dataclass(slots=True)
-class Optimizing:
+class OptimizerState:
     """State of a round: the sums for the mean, and the optimizer's memory, which `finish` updates."""
 
-    average: fedavg.Average
+    average: fedavg.AverageState
     memory: dict[str, Any]
 
 
-Advance = Callable[[Wide, dict[str, Any], str, slice], Wide]
+OptimizerStep = Callable[[Float64Array, dict[str, Any], str, slice], Float64Array]
 """A step on a piece of a tensor: updates the memory in place, and returns the change of the model."""
 
 
-def _init(moments: bool, model: Model, workers: int, memory: Memory = NOTHING) -> Optimizing:
-    kept: dict[str, Any] = {ROUNDS: np.array(memory.get(ROUNDS, 0), np.int64)}
-    for prefix in (MOMENTUM, MOMENT) if moments else (MOMENTUM,):
+def _init(moments: bool, model: Model, workers: int, memory: Memory = NOTHING) -> OptimizerState:
+    state: dict[str, Any] = {ROUNDS: np.array(memory.get(ROUNDS, 0), np.int64)}
+    for prefix in (MOMENTUM, SECOND_MOMENT) if moments else (MOMENTUM,):
         for name, array in floating(model).items():
             dtype, old = np.promote_types(array.dtype, np.float32), memory.get(prefix + name)
-            kept[prefix + name] = np.zeros(array.size, dtype) if old is None else np.array(old, dtype).reshape(-1)
-    return Optimizing(fedavg.init(model, workers), kept)
+            state[prefix + name] = np.zeros(array.size, dtype) if old is None else np.array(old, dtype).reshape(-1)
+    return OptimizerState(fedavg.init(model, workers), state)
 
 
-def _add(state: Optimizing, update: Update) -> Optimizing:
+def _add(state: OptimizerState, update: Update) -> OptimizerState:
     state.average = fedavg.add(state.average, update)
     return state
 
 
-def _finish(advance: Advance, state: Optimizing) -> Model:
+def _finish(optimizer_step: OptimizerStep, state: OptimizerState) -> Model:
     memory, model = state.memory, state.average.sums.model
     memory[ROUNDS] = memory[ROUNDS] + 1
 
-    def step(name: str, piece: slice, mean: Wide) -> Wide:
+    def step(name: str, piece: slice, mean: Float64Array) -> Float64Array:
         if is_statistic(name):  # momentum could make a variance negative
             return mean
         old = model[name].reshape(-1)[piece].astype(np.float64)
-        return old + advance(mean - old, memory, name, piece)
+        return old + optimizer_step(mean - old, memory, name, piece)
 
     return state.average.sums.settle(step)
 
 
-def _memory(state: Optimizing) -> Memory:
+def _memory(state: OptimizerState) -> Memory:
     return state.memory
 
 
-def _rule(name: str, advance: Advance, moments: bool = True) -> Rule[Optimizing]:
-    return Rule(name, partial(_init, moments), _add, partial(_finish, advance), _memory)
+def _rule(name: str, optimizer_step: OptimizerStep, moments: bool = True) -> Rule[OptimizerState]:
+    return Rule(name, partial(_init, moments), _add, partial(_finish, optimizer_step), _memory)
 
 
-def _decayed(memory: dict[str, Any], name: str, piece: slice, keep: float, delta: Wide, take: float) -> Wide:
+def _update_momentum(
+    memory: dict[str, Any], name: str, piece: slice, decay: float, delta: Float64Array, gain: float
+) -> Float64Array:
     """Compute `m = keep m + take delta`, rounded to the stored type, so that a resumed run gives the same result."""
     m = memory[MOMENTUM + name]
-    m[piece] = keep * m[piece].astype(np.float64) + take * delta
-    return _wide(m, piece)
+    m[piece] = decay * m[piece].astype(np.float64) + gain * delta
+    return _to_float64(m, piece)
 
 
-def _wide(array: Any, piece: slice) -> Wide:
+def _to_float64(array: Any, piece: slice) -> Float64Array:
     return np.asarray(array[piece], np.float64)
 
 
-def _momentum(s: Momentum, delta: Wide, memory: dict[str, Any], name: str, piece: slice) -> Wide:
-    return s.lr * _decayed(memory, name, piece, s.momentum, delta, 1.0)
+def _momentum(
+    s: MomentumSettings, delta: Float64Array, memory: dict[str, Any], name: str, piece: slice
+) -> Float64Array:
+    return s.lr * _update_momentum(memory, name, piece, s.momentum, delta, 1.0)
 
 
-def _adagrad(s: Adaptive, delta: Wide, memory: dict[str, Any], name: str, piece: slice) -> Wide:
-    v = memory[MOMENT + name]
-    v[piece] = _wide(v, piece) + delta**2
-    return s.lr * _decayed(memory, name, piece, 0.0, delta, 1.0) / (np.sqrt(_wide(v, piece)) + s.tau)
+def _adagrad(s: AdaptiveSettings, delta: Float64Array, memory: dict[str, Any], name: str, piece: slice) -> Float64Array:
+    v = memory[SECOND_MOMENT + name]
+    v[piece] = _to_float64(v, piece) + delta**2
+    return s.lr * _update_momentum(memory, name, piece, 0.0, delta, 1.0) / (np.sqrt(_to_float64(v, piece)) + s.tau)
 
 
-def _yogi(s: Adaptive, delta: Wide, memory: dict[str, Any], name: str, piece: slice) -> Wide:
-    m = _decayed(memory, name, piece, s.beta1, delta, 1 - s.beta1)
-    v, squares = memory[MOMENT + name], delta**2
-    v[piece] = _wide(v, piece) - (1 - s.beta2) * squares * np.sign(_wide(v, piece) - squares)
-    return s.lr * m / (np.sqrt(_wide(v, piece)) + s.tau)
+def _yogi(s: AdaptiveSettings, delta: Float64Array, memory: dict[str, Any], name: str, piece: slice) -> Float64Array:
+    m = _update_momentum(memory, name, piece, s.beta1, delta, 1 - s.beta1)
+    v, squares = memory[SECOND_MOMENT + name], delta**2
+    v[piece] = _to_float64(v, piece) - (1 - s.beta2) * squares * np.sign(_to_float64(v, piece) - squares)
+    return s.lr * m / (np.sqrt(_to_float64(v, piece)) + s.tau)
 
 
-def _adam(s: Adaptive, delta: Wide, memory: dict[str, Any], name: str, piece: slice) -> Wide:
-    m = _decayed(memory, name, piece, s.beta1, delta, 1 - s.beta1)
-    v, count = memory[MOMENT + name], int(memory[ROUNDS]) + 1
-    v[piece] = s.beta2 * _wide(v, piece) + (1 - s.beta2) * delta**2
+def _adam(s: AdaptiveSettings, delta: Float64Array, memory: dict[str, Any], name: str, piece: slice) -> Float64Array:
+    m = _update_momentum(memory, name, piece, s.beta1, delta, 1 - s.beta1)
+    v, count = memory[SECOND_MOMENT + name], int(memory[ROUNDS]) + 1
+    v[piece] = s.beta2 * _to_float64(v, piece) + (1 - s.beta2) * delta**2
     lr = s.lr * math.sqrt(1 - s.beta2**count) / (1 - s.beta1**count)
-    return lr * m / (np.sqrt(_wide(v, piece)) + s.tau)
+    return lr * m / (np.sqrt(_to_float64(v, piece)) + s.tau)
 
 
-def fedavgm(settings: Momentum) -> Rule[Optimizing]:
+def fedavgm(settings: MomentumSettings) -> Rule[OptimizerState]:
     """FedAvg with momentum."""
     return _rule("fedavgm", partial(_momentum, settings), moments=False)
 
 
-def fedadagrad(settings: Adaptive) -> Rule[Optimizing]:
+def fedadagrad(settings: AdaptiveSettings) -> Rule[OptimizerState]:
     """FedAdagrad. It does not use the betas."""
     return _rule("fedadagrad", partial(_adagrad, settings))
 
 
-def fedyogi(settings: Adaptive) -> Rule[Optimizing]:
+def fedyogi(settings: AdaptiveSettings) -> Rule[OptimizerState]:
     """FedYogi."""
     return _rule("fedyogi", partial(_yogi, settings))
 
 
-def fedadam(settings: Adaptive) -> Rule[Optimizing]:
+def fedadam(settings: AdaptiveSettings) -> Rule[OptimizerState]:
     """FedAdam."""
     return _rule("fedadam", partial(_adam, settings))

@@ -19,11 +19,11 @@ import numpy as np
 from neurofed.errors import UpdateError
 from neurofed.transport.tensors import floating
 from server.aggregation.base import NOTHING, Array, Memory, Model, Rule, Update, require_fit, require_same
-from server.aggregation.exact import ExactSum, Wide
+from server.aggregation.exact import ExactSum, Float64Array
 
 
 @dataclass(slots=True)
-class Controlled:
+class ScaffoldState:
     """State of a round: sums of models and of changes of controls, and the global control, which `finish` updates."""
 
     models: ExactSum
@@ -32,12 +32,12 @@ class Controlled:
     control: dict[str, Array]
 
 
-def _init(model: Model, workers: int, memory: Memory = NOTHING) -> Controlled:
+def _init(model: Model, workers: int, memory: Memory = NOTHING) -> ScaffoldState:
     control = {name: np.array(memory.get(name, np.zeros_like(array))) for name, array in floating(model).items()}
-    return Controlled(ExactSum(model), ExactSum(control), workers, control)
+    return ScaffoldState(ExactSum(model), ExactSum(control), workers, control)
 
 
-def _add(state: Controlled, update: Update) -> Controlled:
+def _add(state: ScaffoldState, update: Update) -> ScaffoldState:
     require_fit(update, state.models.model, state.workers)
     if state.changes.weight >= state.workers:
         raise UpdateError(f"expected updates of at most {state.workers} workers, got more")
@@ -54,10 +54,10 @@ def _add(state: Controlled, update: Update) -> Controlled:
     return state
 
 
-def _finish(state: Controlled) -> Model:
+def _finish(state: ScaffoldState) -> Model:
     share, control = state.changes.weight / max(1, state.workers), state.control
 
-    def step(name: str, piece: slice, mean: Wide) -> Wide:
+    def step(name: str, piece: slice, mean: Float64Array) -> Float64Array:
         return control[name].reshape(-1)[piece].astype(np.float64) + share * mean
 
     model = state.models.settle()
@@ -65,8 +65,8 @@ def _finish(state: Controlled) -> Model:
     return model
 
 
-def _memory(state: Controlled) -> Memory:
+def _memory(state: ScaffoldState) -> Memory:
     return state.control
 
 
-SCAFFOLD: Rule[Controlled] = Rule("scaffold", _init, _add, _finish, _memory, sends_memory=True)
+SCAFFOLD: Rule[ScaffoldState] = Rule("scaffold", _init, _add, _finish, _memory, sends_memory=True)

@@ -7,30 +7,30 @@ from collections.abc import Callable
 
 from neurofed.errors import ConfigError, NotEnoughWorkersError, UpdateError
 
-Needed = Callable[[int], int]
+MinUpdates = Callable[[int], int]
 """Number of updates that a rule needs to tolerate a number of attackers."""
 
 
-def tolerated(share: float, updates: int) -> int:
-    """The number of attackers: `share` of the updates, rounded down, but at least 1 unless the share is 0."""
-    return max(math.floor(share * updates + 1e-9), 1) if share > 0 else 0
+def count_attackers(fraction: float, updates: int) -> int:
+    """The number of attackers: `fraction` of the updates, rounded down, but at least 1 unless the share is 0."""
+    return max(math.floor(fraction * updates + 1e-9), 1) if fraction > 0 else 0
 
 
-def require_possible(name: str, needed: Needed, share: float, workers: int) -> None:
+def require_enough_workers(name: str, min_updates: MinUpdates, fraction: float, workers: int) -> None:
     """At the start of a round, check that the rule works if all workers send an update.
 
     Raises:
         ConfigError: if there are too few workers.
     """
-    attackers = tolerated(share, workers)
-    if workers < needed(attackers):
+    attackers = count_attackers(fraction, workers)
+    if workers < min_updates(attackers):
         raise ConfigError(
-            f"{name}: expected at least {needed(attackers)} workers to tolerate {attackers} attackers, got {workers}: "
-            "use more workers per round, a lower strategy.attackers, or another strategy"
+            f"{name}: expected at least {min_updates(attackers)} workers to tolerate {attackers} attackers, "
+            f"got {workers}: use more workers per round, a lower strategy.attackers, or another strategy"
         )
 
 
-def require_enough(name: str, needed: Needed, attackers: int, updates: int) -> None:
+def require_enough_updates(name: str, min_updates: MinUpdates, attackers: int, updates: int) -> None:
     """At the end of a round, check that the rule works with the number of updates.
 
     Raises:
@@ -39,8 +39,8 @@ def require_enough(name: str, needed: Needed, attackers: int, updates: int) -> N
     """
     if not updates:
         raise UpdateError("expected at least one update, got none")
-    if updates < needed(attackers):
+    if updates < min_updates(attackers):
         raise NotEnoughWorkersError(
-            f"{name}: expected updates of at least {needed(attackers)} workers to tolerate {attackers} attackers, "
+            f"{name}: expected updates of at least {min_updates(attackers)} workers to tolerate {attackers} attackers, "
             f"got {updates}: restart the missing workers, then resume the run"
         )

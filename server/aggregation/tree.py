@@ -20,7 +20,7 @@ from neurofed.transport.tensors import floating
 from server.aggregation import fedavg
 from server.aggregation.base import Array, Model, Rule, Update
 from server.aggregation.exact import FRACTION_BITS, LOW_BITS
-from server.aggregation.fedavg import Average
+from server.aggregation.fedavg import AverageState
 
 LOW, HIGH = "sum/low", "sum/high"
 """Names of a sum's arrays: the 64-bit words, and the bytes of the 32-bit words. Tensors have other names."""
@@ -31,16 +31,16 @@ def is_sum(model: Model) -> bool:
     return model.keys() == {LOW, HIGH}
 
 
-def _add(state: Average, update: Update) -> Average:
+def _add(state: AverageState, update: Update) -> AverageState:
     if not is_sum(update.model):
         return fedavg.add(state, update)
-    if (words := _words(update)) is None:
+    if (words := _parse_words(update)) is None:
         raise UpdateError("expected a sum of updates, got arrays with other types or shapes")
     state.sums.merge(*words, update.examples)
     return state
 
 
-def _words(update: Update) -> tuple[Array, Array] | None:
+def _parse_words(update: Update) -> tuple[Array, Array] | None:
     """The words of a sum; None if the arrays are not a valid sum."""
     low, high = np.asarray(update.model[LOW]), np.asarray(update.model[HIGH])
     if low.dtype != np.int64 or high.dtype != np.uint8 or low.ndim != 1 or high.shape != (4 * low.size,):
@@ -48,20 +48,20 @@ def _words(update: Update) -> tuple[Array, Array] | None:
     return low, np.ascontiguousarray(high).view("<i4")
 
 
-def _partial(state: Average) -> Model:
+def _finish_partial(state: AverageState) -> Model:
     low, high = state.sums.words()
     return {LOW: low, HIGH: high.astype("<i4", copy=False).view(np.uint8)}
 
 
-def _examples(state: Average) -> dict[str, float]:
+def _report_examples(state: AverageState) -> dict[str, float]:
     return {metrics.NUM_EXAMPLES: state.sums.weight}
 
 
-def _seen(update: Update, base: Model) -> Model:
+def _mean_model(update: Update, base: Model) -> Model:
     """The model of an update, or the mean of a sum."""
     if not is_sum(update.model):
         return update.model
-    words = _words(update)
+    words = _parse_words(update)
     if words is None or words[0].size != sum(array.size for array in floating(base).values()):
         return {}
     low, high = words
@@ -73,5 +73,7 @@ def _seen(update: Update, base: Model) -> Model:
     return means
 
 
-TREE: Rule[Average] = Rule("tree", fedavg.init, _add, fedavg.finish, seen=_seen)
-PARTIAL: Rule[Average] = Rule("partial", fedavg.init, _add, _partial, numbers=_examples, seen=_seen)
+TREE: Rule[AverageState] = Rule("tree", fedavg.init, _add, fedavg.finish, seen=_mean_model)
+PARTIAL: Rule[AverageState] = Rule(
+    "partial", fedavg.init, _add, _finish_partial, numbers=_report_examples, seen=_mean_model
+)

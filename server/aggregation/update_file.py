@@ -26,7 +26,7 @@ BLOCK_BYTES = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Block:
+class CoordinateBlock:
     """Some coordinates of all updates.
 
     Attributes:
@@ -50,8 +50,8 @@ class Spool:
 
     def __init__(self, model: Model, workers: int) -> None:
         self.model, self.workers = model, workers
-        self._like = floating(model)
-        self._row_bytes = sum(array.nbytes for array in self._like.values())
+        self._templates = floating(model)
+        self._row_bytes = sum(array.nbytes for array in self._templates.values())
         self._digests: list[bytes] = []
         with storing(Path(tempfile.gettempdir())):
             self._file, name = tempfile.mkstemp(prefix="neurofed-updates-")
@@ -69,9 +69,9 @@ class Spool:
             StorageError: if it cannot be written.
         """
         require_fit(update, self.model, self.workers)
-        flat = [np.ascontiguousarray(update.model[name]).reshape(-1) for name in self._like]
-        for name, values in zip(self._like, flat, strict=True):
-            require_bounded(name, _largest(values))
+        flat = [np.ascontiguousarray(update.model[name]).reshape(-1) for name in self._templates]
+        for name, values in zip(self._templates, flat, strict=True):
+            require_bounded(name, _max_magnitude(values))
         offset, sha = len(self) * self._row_bytes, hashlib.sha256()
         for values in flat:
             data = values.view(np.uint8).data
@@ -80,7 +80,7 @@ class Spool:
             offset += len(data)
         self._digests.append(sha.digest())
 
-    def blocks(self) -> Iterator[Block]:
+    def blocks(self) -> Iterator[CoordinateBlock]:
         """Iterate over all coordinates, tensor by tensor.
 
         Raises:
@@ -90,19 +90,19 @@ class Spool:
             raise UpdateError("expected at least one update, got none")
         order = sorted(range(len(self)), key=self._digests.__getitem__)
         start = 0
-        for name, like in self._like.items():
+        for name, like in self._templates.items():
             base = like.reshape(-1)
             for piece in pieces(like.size, max(1, BLOCK_BYTES // (len(order) * like.itemsize))):
                 rows = np.empty((len(order), piece.stop - piece.start), like.dtype)
                 for row, index in zip(rows, order, strict=True):
                     _read(self._file, row, index * self._row_bytes + start + piece.start * like.itemsize)
-                yield Block(name, piece, rows, base[piece])
+                yield CoordinateBlock(name, piece, rows, base[piece])
             start += like.nbytes
 
 
-def _largest(values: Array) -> float:
-    tops = [float(np.abs(values[piece].astype(np.float64)).max()) for piece in pieces(values.size)]
-    return float(np.max(tops, initial=0.0))
+def _max_magnitude(values: Array) -> float:
+    maxima = [float(np.abs(values[piece].astype(np.float64)).max()) for piece in pieces(values.size)]
+    return float(np.max(maxima, initial=0.0))
 
 
 def _write(file: int, data: memoryview, offset: int) -> None:

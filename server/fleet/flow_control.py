@@ -32,36 +32,36 @@ class _Permit:
     timer: asyncio.TimerHandle
 
 
-class Upload:
+class UploadWindow:
     """The upload of one blob.
 
     Args:
         arrived_bytes: the number of bytes that have arrived.
         size_bytes: the size of the blob.
-        allow: sends two offsets to the worker: how much has arrived, and how far the worker may send.
+        send_offsets: sends two offsets to the worker: how much has arrived, and how far the worker may send.
     """
 
-    def __init__(self, arrived_bytes: int, size_bytes: int, allow: Callable[[int, int], None]) -> None:
+    def __init__(self, arrived_bytes: int, size_bytes: int, send_offsets: Callable[[int, int], None]) -> None:
         self._arrived_bytes = self._granted_bytes = arrived_bytes
-        self._size_bytes, self._allow = size_bytes, allow
-        self.under_way: deque[_Permit] = deque()
+        self._size_bytes, self._send_offsets = size_bytes, send_offsets
+        self.in_transit: deque[_Permit] = deque()
         self.queued = False
         self.turn_ends_s = 0.0
         """The end of its turn, on the event loop's clock. 0 before its first turn."""
 
     @property
-    def wants(self) -> bool:
+    def needs_grant(self) -> bool:
         """True if the worker may be granted another chunk."""
-        return self._granted_bytes < self._size_bytes and len(self.under_way) < _MAX_CHUNKS_PER_WORKER
+        return self._granted_bytes < self._size_bytes and len(self.in_transit) < _MAX_CHUNKS_PER_WORKER
 
     def grant(self, permit: _Permit) -> None:
-        """Grant one more chunk. The worker learns it from the next call of `tell`."""
-        self.under_way.append(permit)
+        """Grant one more chunk. The worker learns it from the next call of `send_grant`."""
+        self.in_transit.append(permit)
         self._granted_bytes = min(self._granted_bytes + CHUNK_BYTES, self._size_bytes)
 
-    def tell(self) -> None:
+    def send_grant(self) -> None:
         """Send the current grant to the worker."""
-        self._allow(self._arrived_bytes, self._granted_bytes)
+        self._send_offsets(self._arrived_bytes, self._granted_bytes)
 
     def arrive(self, size_bytes: int) -> _Permit:
         """Record that a chunk has arrived, and return its permit.
@@ -69,30 +69,30 @@ class Upload:
         Raises:
             DataError: if the chunk was not granted.
         """
-        if not self.under_way:
+        if not self.in_transit:
             raise DataError("expected no chunk before it was requested, got one")
         self._arrived_bytes += size_bytes
-        return self.under_way.popleft()
+        return self.in_transit.popleft()
 
     def close(self) -> None:
         """Request no more chunks."""
         self._granted_bytes = self._size_bytes
 
 
-class Pace:
+class FlowControl:
     """Decides when the next chunk may be sent, for all workers. Call it from one event loop only."""
 
     def __init__(self) -> None:
-        self._outgoing = asyncio.Semaphore(_MAX_CHUNKS)
+        self._downloads = asyncio.Semaphore(_MAX_CHUNKS)
         self._free = _MAX_CHUNKS
-        self._queue: deque[Upload] = deque()
+        self._queue: deque[UploadWindow] = deque()
 
-    def open(self, upload: Upload) -> None:
+    def open(self, upload: UploadWindow) -> None:
         """Start an upload."""
         self._enqueue(upload)
         self._grant_free()
 
-    def arrive(self, upload: Upload, size_bytes: int) -> None:
+    def arrive(self, upload: UploadWindow, size_bytes: int) -> None:
         """Record that a chunk has arrived and is stored.
 
         Raises:
@@ -102,33 +102,33 @@ class Pace:
         self._enqueue(upload)
         self._grant_free()
 
-    def close(self, upload: Upload) -> None:
+    def close(self, upload: UploadWindow) -> None:
         """End an upload that is complete or was given up."""
         upload.close()
-        while upload.under_way:
-            self._release(upload.under_way.popleft())
+        while upload.in_transit:
+            self._release(upload.in_transit.popleft())
         self._grant_free()
 
-    async def outgoing(self) -> Callable[[], None]:
+    async def acquire_download(self) -> Callable[[], None]:
         """Wait until another chunk may be sent to a worker.
 
         Returns:
             A function. Call it when the chunk has arrived or can no longer arrive.
         """
-        await self._outgoing.acquire()
+        await self._downloads.acquire()
         permit = _Permit()
 
         def release() -> None:
             permit.timer.cancel()
             if permit.counts:
                 permit.counts = False
-                self._outgoing.release()
+                self._downloads.release()
 
         permit.timer = asyncio.get_running_loop().call_later(_SLOW_S, release)
         return release
 
-    def _enqueue(self, upload: Upload) -> None:
-        if upload.wants and not upload.queued:
+    def _enqueue(self, upload: UploadWindow) -> None:
+        if upload.needs_grant and not upload.queued:
             upload.queued = True
             if asyncio.get_running_loop().time() < upload.turn_ends_s:
                 self._queue.appendleft(upload)
@@ -137,11 +137,11 @@ class Pace:
                 self._queue.append(upload)
 
     def _grant_free(self) -> None:
-        granted: dict[Upload, None] = {}
+        granted: dict[UploadWindow, None] = {}
         while self._free > 0 and self._queue:
             upload = self._queue.popleft()
             upload.queued = False
-            if upload.wants:
+            if upload.needs_grant:
                 upload.turn_ends_s = upload.turn_ends_s or asyncio.get_running_loop().time() + _TURN_S
                 permit = _Permit()
                 permit.timer = asyncio.get_running_loop().call_later(_SLOW_S, self._expire, permit)
@@ -150,7 +150,7 @@ class Pace:
                 granted[upload] = None
             self._enqueue(upload)
         for upload in granted:
-            upload.tell()
+            upload.send_grant()
 
     def _expire(self, permit: _Permit) -> None:
         self._release(permit)

@@ -50,7 +50,7 @@ class Quarantine:
         _LOG.warning("worker %s is in quarantine: %s", worker, one_line(reason))
         self._emit(monitor_pb2.WorkerQuarantined(name=worker, round=round_number, reason=one_line(reason)))
 
-    def late(self, worker: str, origin: tuple[str, int], reason: str) -> None:
+    def reject_late_result(self, worker: str, origin: tuple[str, int], reason: str) -> None:
         """Emit `ResultRejected` for a result that arrived after its task was withdrawn.
 
         The worker does not go into quarantine, because any worker can be late once.

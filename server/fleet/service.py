@@ -27,13 +27,13 @@ from neurofed.transport import protocol
 from neurofed.transport.framing import Frame, read_frame
 from neurofed.v1 import fleet_pb2, monitor_pb2
 from neurofed.v1.fleet_pb2_grpc import FleetServiceServicer
-from server.fleet.flow_control import Pace
-from server.fleet.memory import as_json, keep, recall
+from server.fleet.flow_control import FlowControl
 from server.fleet.quarantine import Quarantine
+from server.fleet.roster_file import encode_roster, load_roster, save_roster
 from server.fleet.stream import Context, WorkStream
-from server.fleet.tasks import announce, handle, settle, tell_sent
-from server.fleet.uploads import Intake
-from server.fleet.workers import NAME, Assignment, Outcome, Worker, joined_event, node_id_of
+from server.fleet.tasks import announce, emit_task_sent, finish_task, handle_frame
+from server.fleet.uploads import UploadReceiver
+from server.fleet.workers import WORKER_NAME, Assignment, TaskOutcome, Worker, hash_node_id, joined_event
 
 _LOG = logging.getLogger(__name__)
 
@@ -49,14 +49,14 @@ busy machine.
 """
 GRACE_S = 5.0
 """A worker that does not reconnect within this time is lost, and its task fails."""
-_MAX_TEXT = 200
+_MAX_TEXT_CHARS = 200
 
 
 def _ignore(_: Payload) -> None:
     """Drop an event: no run is active."""
 
 
-_READ = partial(read_frame, fleet_pb2.WorkRequest)
+_READ_FRAME = partial(read_frame, fleet_pb2.WorkRequest)
 
 
 class FleetService(FleetServiceServicer):
@@ -65,23 +65,25 @@ class FleetService(FleetServiceServicer):
     Args:
         grace_s: the time in which a worker must reconnect. After it, the worker is lost and its task fails.
         folder: the folder for uploads that are not aggregated yet. With None, they are kept in memory.
-        memory: the file in which the workers are remembered for the next aggregator; None for no file.
+        roster_file: the file in which the workers are remembered for the next aggregator; None for no file.
 
     Attributes:
         absence_s: the same time for a worker that has announced the end of its process. The active run sets it.
         workers_return: whether somebody starts absent workers again. Nobody does in a run with workers of its own.
     """
 
-    def __init__(self, *, grace_s: float = GRACE_S, folder: Path | None = None, memory: Path | None = None) -> None:
+    def __init__(
+        self, *, grace_s: float = GRACE_S, folder: Path | None = None, roster_file: Path | None = None
+    ) -> None:
         self.emit: Emit = _ignore
         self.quarantine = Quarantine("", _ignore)
         self.changed = threading.Condition()
         self.absence_s = spec.DEFAULT_JOIN_TIMEOUT_S
         self.workers_return = True
         self._loop = asyncio.get_running_loop()
-        self._grace_s, self._folder, self._pace = grace_s, folder, Pace()
-        self._memory, self._saving = memory, False
-        self._workers: dict[str, Worker] = recall(memory, folder) if memory else {}
+        self._grace_s, self._folder, self._flow_control = grace_s, folder, FlowControl()
+        self._roster_file, self._saving = roster_file, False
+        self._workers: dict[str, Worker] = load_roster(roster_file, folder) if roster_file else {}
 
     def add_to(self, server: grpc.aio.Server) -> None:
         """Register the service with `server`.
@@ -94,7 +96,7 @@ class FleetService(FleetServiceServicer):
                 request_deserializer=fleet_pb2.JoinRequest.FromString,
                 response_serializer=fleet_pb2.JoinResponse.SerializeToString,
             ),
-            "Work": grpc.stream_stream_rpc_method_handler(self.Work, request_deserializer=_READ),
+            "Work": grpc.stream_stream_rpc_method_handler(self.Work, request_deserializer=_READ_FRAME),
         }
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, handlers),))
 
@@ -131,10 +133,6 @@ class FleetService(FleetServiceServicer):
         """Withdraw a task. Its outcome is not delivered."""
         self._loop.call_soon_threadsafe(self._cancel, task_id)
 
-    def tell(self, payload: Payload) -> None:
-        """Emit an event for the active run."""
-        self.emit(payload)
-
     # -- the service
 
     async def Join(  # noqa: N802 (the name is the protocol's)
@@ -145,10 +143,12 @@ class FleetService(FleetServiceServicer):
             agreement = protocol.agree(request)
         except VersionMismatchError as error:
             await context.abort(grpc.StatusCode.FAILED_PRECONDITION, str(error))
-        if not NAME.fullmatch(request.name):
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"worker name: {NAME.pattern} expected")
-        if max(len(text) for text in (request.instance, request.version, request.chip)) > _MAX_TEXT:
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"expected texts of at most {_MAX_TEXT} characters")
+        if not WORKER_NAME.fullmatch(request.name):
+            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"worker name: {WORKER_NAME.pattern} expected")
+        if max(len(text) for text in (request.instance, request.version, request.chip)) > _MAX_TEXT_CHARS:
+            await context.abort(
+                grpc.StatusCode.INVALID_ARGUMENT, f"expected texts of at most {_MAX_TEXT_CHARS} characters"
+            )
         await require_name(context, request.name)
         known = self._workers.get(request.name)
         if known is None and len(self._workers) >= spec.MAX_WORKERS:
@@ -175,25 +175,29 @@ class FleetService(FleetServiceServicer):
 
     async def Work(self, _: object, context: Context) -> None:  # type: ignore[override]  # noqa: N802
         """Serve one worker's stream until it ends. `fleet.proto` describes the messages."""
-        worker, stream = await self._identify(context), WorkStream(context, self._pace, SILENCE_S)
+        worker, stream = await self._identify(context), WorkStream(context, self._flow_control, SILENCE_S)
         self._attach(worker, stream)
         writer = asyncio.create_task(stream.write())
-        fault: DataError | None = None
+        stream_error: DataError | None = None
         try:
             await self._serve(worker, stream)
         except TimeoutError:
             _LOG.warning("worker %s: silent for %g s, closing its stream", worker.name, SILENCE_S)
         except DataError as error:
             _LOG.warning("worker %s: %s, closing its stream", worker.name, error)
-            fault = error
+            stream_error = error
         finally:
             writer.cancel()
             stream.close()
             self._detach(worker, stream)
             await asyncio.gather(writer, return_exceptions=True)
-        if fault:  # last, because `abort` may wait for a worker that does not read
-            code = grpc.StatusCode.DATA_LOSS if isinstance(fault, DamagedError) else grpc.StatusCode.INVALID_ARGUMENT
-            await context.abort(code, str(fault))
+        if stream_error:  # last, because `abort` may wait for a worker that does not read
+            code = (
+                grpc.StatusCode.DATA_LOSS
+                if isinstance(stream_error, DamagedError)
+                else grpc.StatusCode.INVALID_ARGUMENT
+            )
+            await context.abort(code, str(stream_error))
 
     async def _serve(self, worker: Worker, stream: WorkStream) -> None:
         """Handle a worker's frames until it ends the stream or opens another one."""
@@ -201,7 +205,7 @@ class FleetService(FleetServiceServicer):
             if worker.stream is not stream:
                 return
             worker.last_seen_s = self._loop.time()
-            handle(self, worker, stream, frame)
+            handle_frame(self, worker, stream, frame)
             del frame  # frees the chunk before the next one arrives, see `WorkStream.frames`
             if worker.leaving:
                 return
@@ -220,7 +224,7 @@ class FleetService(FleetServiceServicer):
         for worker in self._workers.values():
             if worker.stream and name in ("", worker.name):
                 asked = worker.draining = True
-                self.tell(monitor_pb2.WorkerDrained(name=worker.name, reason=reason))
+                self.emit(monitor_pb2.WorkerDrained(name=worker.name, reason=reason))
                 worker.stream.send(fleet_pb2.WorkResponse(drain=fleet_pb2.Drain(reason=reason)))
         return asked
 
@@ -233,26 +237,26 @@ class FleetService(FleetServiceServicer):
         worker = self._workers.get(name)
         if worker is None or worker.connected or worker.assignment:
             return False
-        if worker.patience:
-            worker.patience.cancel()
+        if worker.reconnect_timer:
+            worker.reconnect_timer.cancel()
         del self._workers[name]
-        self._remember()
+        self._save_soon()
         return True
 
     def save(self) -> None:
         """Write the workers to the file, so that the next aggregator knows them."""
-        if self._memory:
-            keep(self._memory, as_json(self._workers.values()))
+        if self._roster_file:
+            save_roster(self._roster_file, encode_roster(self._workers.values()))
 
-    def _remember(self) -> None:
+    def _save_soon(self) -> None:
         """Save soon. Many workers can join at once, so the file is written once a second at most."""
-        if self._memory and not self._saving:
+        if self._roster_file and not self._saving:
             self._saving = True
-            self._loop.call_later(1.0, self._save_in_thread, self._memory)
+            self._loop.call_later(1.0, self._save_in_thread, self._roster_file)
 
-    def _save_in_thread(self, memory: Path) -> None:
+    def _save_in_thread(self, roster_file: Path) -> None:
         self._saving = False
-        self._loop.run_in_executor(None, keep, memory, as_json(self._workers.values()))
+        self._loop.run_in_executor(None, save_roster, roster_file, encode_roster(self._workers.values()))
 
     # -- workers connect and disconnect
 
@@ -271,11 +275,11 @@ class FleetService(FleetServiceServicer):
 
     def _admit(self, request: fleet_pb2.JoinRequest) -> Worker:
         name = request.name
-        worker = self._workers.get(name) or Worker(name, node_id_of(name), Intake(name, self._folder))
+        worker = self._workers.get(name) or Worker(name, hash_node_id(name), UploadReceiver(name, self._folder))
         worker.instance, worker.session = request.instance, secrets.token_hex(16)
         worker.chip, worker.cores, worker.version = request.chip, request.cores, request.version
         worker.device, worker.serves = request.device, request.serves
-        worker.facts.duty.CopyFrom(request.duty)
+        worker.heartbeat.duty.CopyFrom(request.duty)
         worker.draining = worker.leaving = False
         self._workers[name] = worker
         self._await_reconnect(worker)
@@ -284,57 +288,57 @@ class FleetService(FleetServiceServicer):
     def _attach(self, worker: Worker, stream: WorkStream) -> None:
         rejoined = worker.lost or worker.assignment is not None
         worker.stream, worker.lost, worker.last_seen_s = stream, False, self._loop.time()
-        if worker.patience:
-            worker.patience.cancel()
+        if worker.reconnect_timer:
+            worker.reconnect_timer.cancel()
         if worker.assignment:
             worker.assignment.moved_s = time.monotonic()
             announce(stream, worker.assignment)
         _LOG.info("worker %s %s (neurofed %s)", worker.name, "is back" if rejoined else "joined", worker.version)
-        self.tell(joined_event(worker, rejoined=rejoined))
+        self.emit(joined_event(worker, rejoined=rejoined))
         self._notify()
-        self._remember()
+        self._save_soon()
 
     def _detach(self, worker: Worker, stream: WorkStream) -> None:
         if worker.stream is stream:
             worker.stream = None
-            self._remember()
+            self._save_soon()
             if worker.leaving:
                 reason = f"its process ends, and its task waits {self.absence_s:g} s for its return"
                 _LOG.info("worker %s leaves: %s", worker.name, reason)
-                self.tell(monitor_pb2.WorkerDrained(name=worker.name, reason=reason))
+                self.emit(monitor_pb2.WorkerDrained(name=worker.name, reason=reason))
             self._await_reconnect(worker)
 
     def _await_reconnect(self, worker: Worker) -> None:
         """Start the time in which a worker must reconnect. It is longer if the worker announced its end."""
-        if worker.patience:
-            worker.patience.cancel()
-        patience_s = self.absence_s if worker.leaving else self._grace_s
-        worker.patience = self._loop.call_later(patience_s, self._give_up, worker, patience_s)
+        if worker.reconnect_timer:
+            worker.reconnect_timer.cancel()
+        timeout_s = self.absence_s if worker.leaving else self._grace_s
+        worker.reconnect_timer = self._loop.call_later(timeout_s, self._give_up, worker, timeout_s)
 
-    def _give_up(self, worker: Worker, patience_s: float) -> None:
+    def _give_up(self, worker: Worker, timeout_s: float) -> None:
         if worker.connected or worker.lost:
             return
-        reason = f"its stream broke and it did not come back within {patience_s:g} s"
-        tell_sent(self, worker)
+        reason = f"its stream broke and it did not come back within {timeout_s:g} s"
+        emit_task_sent(self, worker)
         worker.lost = True
         _LOG.warning("worker %s is lost: %s", worker.name, reason)
-        self.tell(monitor_pb2.WorkerLost(name=worker.name, reason=reason))
+        self.emit(monitor_pb2.WorkerLost(name=worker.name, reason=reason))
         if worker.assignment:
-            settle(worker, Outcome(worker.assignment.task.task_id, error=reason, lost=True))
+            finish_task(worker, TaskOutcome(worker.assignment.task.task_id, error=reason, lost=True))
         self._notify()
 
     def _notify(self) -> None:
         with self.changed:
             self.changed.notify_all()
 
-    def offered(self, worker: Worker, offers: Iterable[fleet_pb2.DataOffer]) -> None:
+    def replace_offers(self, worker: Worker, offers: Iterable[fleet_pb2.DataOffer]) -> None:
         """Replace a worker's data offers.
 
         Raises:
             DataError: if the offers are malformed or above the limits.
         """
         worker.data = own_data.checked(offers)
-        self.tell(joined_event(worker, rejoined=False))
+        self.emit(joined_event(worker, rejoined=False))
         self._notify()
 
     # -- tasks
@@ -342,18 +346,18 @@ class FleetService(FleetServiceServicer):
     def _assign(self, node_id: int, assignment: Assignment) -> None:
         worker = next((w for w in self._workers.values() if w.node_id == node_id and not w.lost), None)
         if worker is None:
-            assignment.deliver(Outcome(assignment.task.task_id, error="the worker is gone", lost=True))
+            assignment.deliver(TaskOutcome(assignment.task.task_id, error="the worker is gone", lost=True))
             return
         worker.assignment = assignment
-        worker.intake.drop()
+        worker.uploads.drop()
         if worker.stream:
             announce(worker.stream, assignment)
 
     def _cancel(self, task_id: str) -> None:
         for worker in self._workers.values():
             if worker.assignment and worker.assignment.task.task_id == task_id:
-                tell_sent(self, worker)
+                emit_task_sent(self, worker)
                 worker.assignment = None
-                worker.intake.drop()
+                worker.uploads.drop()
                 if worker.stream:
                     worker.stream.withdraw(task_id)

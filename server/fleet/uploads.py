@@ -24,7 +24,7 @@ _MAX_DAMAGED_CHUNKS = 3
 _MAX_REMEMBERED_UPDATES = 256
 
 
-def budget_bytes(task: fleet_pb2.Task) -> int:
+def max_result_bytes(task: fleet_pb2.Task) -> int:
     """The largest result that a worker may upload for a task: four times the size of the task's arrays, plus 16 MiB.
 
     A task may contain only a change of the model. Then the size of the whole model counts, which the configuration has.
@@ -36,7 +36,7 @@ def budget_bytes(task: fleet_pb2.Task) -> int:
 
 
 @dataclass(slots=True)
-class _Upload:
+class _PartialUpload:
     """A result that is being uploaded.
 
     Attributes:
@@ -55,7 +55,7 @@ class _Upload:
 
 
 @dataclass(frozen=True, slots=True)
-class Delivery:
+class CompleteUpload:
     """A complete result.
 
     Attributes:
@@ -69,7 +69,7 @@ class Delivery:
     bytes_up: int
 
 
-class Intake:
+class UploadReceiver:
     """Receives the results of one worker, one at a time. A partial upload is kept while the worker is away.
 
     Args:
@@ -79,7 +79,7 @@ class Intake:
 
     def __init__(self, worker: str, folder: Path | None = None) -> None:
         self._worker, self._folder = worker, folder
-        self._upload: _Upload | None = None
+        self._upload: _PartialUpload | None = None
         self._delivered: OrderedDict[tuple[str, bytes], tuple[str, bytes]] = OrderedDict()
 
     def open(self, task: fleet_pb2.Task, result: fleet_pb2.Result, frame_bytes: int) -> int:
@@ -103,8 +103,8 @@ class Intake:
             upload.result = result
         else:
             earlier = upload.bytes_up if upload and upload.task.task_id == task.task_id else 0
-            receiver = BlobReceiver(announced, budget_bytes(task), self._folder)
-            self._upload = upload = _Upload(task, result, receiver, earlier)
+            receiver = BlobReceiver(announced, max_result_bytes(task), self._folder)
+            self._upload = upload = _PartialUpload(task, result, receiver, earlier)
         upload.bytes_up += frame_bytes
         return upload.receiver.received_bytes
 
@@ -128,7 +128,7 @@ class Intake:
                 raise DataError(f"expected chunks with the right CRC-32C, got {upload.damaged} damaged ones") from None
             raise
 
-    def take(self) -> Delivery | None:
+    def take(self) -> CompleteUpload | None:
         """Return the result if it is complete, else None.
 
         Raises:
@@ -141,14 +141,14 @@ class Intake:
         blob = upload.receiver.finish()
         if upload.result.content.blob.size_bytes:  # results without arrays are scores, which may repeat
             self._require_new(upload.task, upload.result.content.blob.xxh3_128)
-        return Delivery(upload.result, blob, upload.bytes_up)
+        return CompleteUpload(upload.result, blob, upload.bytes_up)
 
     def drop(self) -> None:
         """Delete the partial upload, because its task has ended or was withdrawn."""
         self._upload = None
 
     def _check(self, task: fleet_pb2.Task, result: fleet_pb2.Result) -> None:
-        content, limit = result.content, budget_bytes(task)
+        content, limit = result.content, max_result_bytes(task)
         if (size := result.ByteSize()) > MAX_HEADER_BYTES:
             raise DataError(f"expected a result of at most {MAX_HEADER_BYTES} bytes beside its blob, got {size}")
         declared = 0

@@ -15,18 +15,18 @@ from neurofed.transport.framing import CHUNK_BYTES, chunk_ends
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from neurofed.v1.monitor_pb2 import WorkerEntry, WorkerState
 from server.fleet.stream import WorkStream
-from server.fleet.uploads import Intake
+from server.fleet.uploads import UploadReceiver
 
-NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+WORKER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 """Valid names of workers."""
 
 
-def node_id_of(name: str) -> int:
+def hash_node_id(name: str) -> int:
     """Flower's number for a worker. It is a hash of the name, so it stays the same after a restart."""
     return (int.from_bytes(hashlib.sha256(name.encode()).digest()[:8], "big") >> 1) | 2
 
 
-class Parcel:
+class SharedBlob:
     """A blob that is sent to one or more workers. They share it in memory, and each frame is made when it is sent."""
 
     def __init__(self, blob: Buffer | Rope) -> None:
@@ -50,7 +50,7 @@ class Parcel:
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class TaskOutcome:
     """How a task ended.
 
     Attributes:
@@ -82,20 +82,20 @@ class Assignment:
 
     Attributes:
         task: the task's message.
-        parcel: the bytes of the task's arrays. All workers that get the same model share it.
+        blob: the bytes of the task's arrays. All workers that get the same model share it.
         deliver: called once with the outcome, in the event loop's thread.
         bytes_down: the size of the frames sent for the task since the last `TaskSent` event.
         moved_s: the time of the last progress, on the monotonic clock. Progress is a finished training step, or the
             arrival of a part of the task or its result.
-        misread: True after an acknowledgement that cannot be true.
+        had_bad_acknowledgement: True after an acknowledgement that cannot be true.
     """
 
     task: fleet_pb2.Task
-    parcel: Parcel
-    deliver: Callable[[Outcome], None]
+    blob: SharedBlob
+    deliver: Callable[[TaskOutcome], None]
     bytes_down: int = 0
     moved_s: float = field(default_factory=time.monotonic)
-    misread: bool = False
+    had_bad_acknowledgement: bool = False
 
 
 @dataclass(slots=True)
@@ -103,7 +103,7 @@ class Worker:
     """A worker that has joined. The object stays the same when the worker reconnects.
 
     Attributes:
-        intake: receives its results.
+        uploads: receives its results.
         device: the CPU or GPU that does its computation; empty if it does not report this.
         data: its data offers, by name.
         stream: its open stream, or None.
@@ -111,16 +111,16 @@ class Worker:
         lost: True if it did not reconnect in time. It may still return.
         draining: True after it was asked to leave.
         leaving: True after it announced that its process ends.
-        facts: its last heartbeat, with figures such as memory and temperature.
+        heartbeat: its last heartbeat, with figures such as memory and temperature.
         resting: True while it pauses training to cool down.
         serves: True if it answers predictions.
-        told_s: the time of its last `TaskProgress` event.
-        patience: a timer. It marks the worker as lost if the worker does not reconnect in time.
+        last_progress_s: the time of its last `TaskProgress` event.
+        reconnect_timer: a timer. It marks the worker as lost if the worker does not reconnect in time.
     """
 
     name: str
     node_id: int
-    intake: Intake
+    uploads: UploadReceiver
     instance: str = ""
     session: str = ""
     chip: str = ""
@@ -134,11 +134,11 @@ class Worker:
     draining: bool = False
     leaving: bool = False
     last_seen_s: float = field(default_factory=time.monotonic)
-    facts: fleet_pb2.Heartbeat = field(default_factory=fleet_pb2.Heartbeat)
+    heartbeat: fleet_pb2.Heartbeat = field(default_factory=fleet_pb2.Heartbeat)
     resting: bool = False
     serves: bool = False
-    told_s: float = 0.0
-    patience: asyncio.TimerHandle | None = None
+    last_progress_s: float = 0.0
+    reconnect_timer: asyncio.TimerHandle | None = None
 
     @property
     def connected(self) -> bool:
@@ -158,15 +158,15 @@ class Worker:
             chip=self.chip,
             version=self.version,
             heartbeat_age_s=time.monotonic() - self.last_seen_s,
-            cpu_s=self.facts.cpu_s,
-            rss_bytes=self.facts.rss_bytes,
-            temperature_c=self.facts.temperature_c if self.facts.HasField("temperature_c") else None,
-            rested_s=self.facts.rested_s,
+            cpu_s=self.heartbeat.cpu_s,
+            rss_bytes=self.heartbeat.rss_bytes,
+            temperature_c=self.heartbeat.temperature_c if self.heartbeat.HasField("temperature_c") else None,
+            rested_s=self.heartbeat.rested_s,
             data=self.data.values(),
             quarantined=quarantined,
             leaving=self.leaving or self.draining,
-            resting=self.resting or self.facts.duty.too_hot,
-            outside_hours=self.facts.duty.outside_hours,
+            resting=self.resting or self.heartbeat.duty.too_hot,
+            outside_hours=self.heartbeat.duty.outside_hours,
             device=self.device,
         )
 

@@ -25,7 +25,7 @@ from neurofed.revision import commit, version
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from server.flower_runtime.grid import ObservedGrid
-from server.flower_runtime.monitor import monitored
+from server.flower_runtime.monitor import serve_monitor
 from server.own_data import agree, lacks_classes
 from server.rounds.pretrained import weights_of
 from server.rounds.server_app import Services, build_app, run_app
@@ -35,7 +35,7 @@ from server.runs.run import Run
 
 __all__ = ["Services", "app", "build_app", "new_run", "run_alone", "run_app"]
 app = ServerApp()
-RUNS, LISTEN = "NEUROFED_RUNS", "NEUROFED_LISTEN"
+RUNS_VARIABLE, LISTEN_VARIABLE = "NEUROFED_RUNS", "NEUROFED_LISTEN"
 """Environment variables: the folder of the runs, and the `HOST:PORT` for `neurofed monitor`."""
 _POLL_S = 1.0
 
@@ -69,7 +69,7 @@ def run_alone(grid: Grid, context: Context) -> None:
     Raises:
         NeuroFedError: if the run fails. Flower then also shows it as failed.
     """
-    folder = Path(os.environ.get(RUNS, "runs")) / f"flower-{context.run_id}"
+    folder = Path(os.environ.get(RUNS_VARIABLE, "runs")) / f"flower-{context.run_id}"
     run = new_run(folder, spec.from_run_config(context.run_config))
     observed = ObservedGrid(grid, run.log.emit)
 
@@ -83,8 +83,8 @@ def run_alone(grid: Grid, context: Context) -> None:
         )
         build_app(run.services)(observed, context)
 
-    listen = os.environ.get(LISTEN)
-    with monitored(run, listen) if listen else contextlib.nullcontext():
+    listen = os.environ.get(LISTEN_VARIABLE)
+    with serve_monitor(run, listen) if listen else contextlib.nullcontext():
         run.carry_out(work)
     if run.snapshot.exit_code:
         raise _as_error(run.snapshot)

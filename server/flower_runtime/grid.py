@@ -62,14 +62,14 @@ class ObservedGrid(Grid):
         taken = set[str]()
         for node in sorted(nodes, key=lambda node: (node.node_id not in self._names, node.node_id)):
             known = self._names.get(node.node_id)
-            name = known or _name_of(node)
+            name = known or _node_name(node)
             if name in taken:
-                name = f"{_name_of(node)}-{node.node_id}"
+                name = f"{_node_name(node)}-{node.node_id}"
             taken.add(name)
             if name != known:
                 self._names[node.node_id] = name
                 self._emit(monitor_pb2.WorkerJoined(name=name, chip=self._chips.get(name, "")))
-        return [_renamed(node, self._names[node.node_id]) for node in nodes]
+        return [_rename_node(node, self._names[node.node_id]) for node in nodes]
 
     def push_messages(self, messages: Iterable[Message]) -> Iterable[str]:
         """Calls the engine's `push_messages`."""
@@ -85,18 +85,18 @@ class ObservedGrid(Grid):
         for message in messages:
             self._emit(
                 monitor_pb2.TaskSent(
-                    worker=self._worker(message.metadata.dst_node_id),
+                    worker=self._worker_name(message.metadata.dst_node_id),
                     round=round_of(message),
                     kind=message.metadata.message_type,
                     bytes_down=flower.size_bytes(message.content),
                 )
             )
         requests = {message.metadata.dst_node_id: message for message in messages}
-        return self._observed(self._grid.send_and_receive(messages, timeout=timeout), requests)
+        return self._observe_replies(self._grid.send_and_receive(messages, timeout=timeout), requests)
 
     # -- replies become events
 
-    def _observed(self, replies: Iterable[Message], requests: dict[int, Message]) -> Iterator[Message]:
+    def _observe_replies(self, replies: Iterable[Message], requests: dict[int, Message]) -> Iterator[Message]:
         unanswered = dict(requests)
         for reply in replies:
             by_request = (m for m in requests.values() if m.metadata.message_id == reply.metadata.reply_to_message_id)
@@ -111,30 +111,30 @@ class ObservedGrid(Grid):
             reason = "expected an answer in the round's time, got none"
             is_evaluation = request.metadata.message_type == EVALUATE  # missing scores are no failure
             event = monitor_pb2.TaskWithdrawn if is_evaluation else monitor_pb2.TaskFailed
-            self._emit(event(worker=self._worker(node_id), round=round_of(request), reason=reason))
+            self._emit(event(worker=self._worker_name(node_id), round=round_of(request), reason=reason))
 
     def _emit_reply(self, request: Message, reply: Message) -> None:
-        worker, number = self._worker(request.metadata.dst_node_id), round_of(request)
+        worker, round_number = self._worker_name(request.metadata.dst_node_id), round_of(request)
         try:
             if reply.has_error():
                 raise DataError(reply.error.reason or f"error {reply.error.code}")
             records = flower.unpacked(reply.content)
         except DataError as error:
-            self._emit(monitor_pb2.TaskFailed(worker=worker, round=number, reason=one_line(str(error))))
+            self._emit(monitor_pb2.TaskFailed(worker=worker, round=round_number, reason=one_line(str(error))))
             return
         self._emit(received_event(request, worker, flower.size_bytes(reply.content), records))
 
-    def _worker(self, node_id: int) -> str:
+    def _worker_name(self, node_id: int) -> str:
         return self._names.get(node_id, f"node-{node_id}")
 
 
-def _renamed(node: NodeInfo, name: str) -> NodeInfo:
+def _rename_node(node: NodeInfo, name: str) -> NodeInfo:
     copy = NodeInfo()
     copy.CopyFrom(node)
     copy.name = name
     return copy
 
 
-def _name_of(node: NodeInfo) -> str:
+def _node_name(node: NodeInfo) -> str:
     """The name of a node. If it has none, its number is used."""
     return str(node.name) or f"node-{node.node_id}"

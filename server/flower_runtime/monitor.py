@@ -16,9 +16,9 @@ from neurofed.events.summary import energy_j
 from neurofed.link import channels
 from neurofed.security.options import Security
 from neurofed.v1.control_pb2 import RunEntry, RunSpec
-from server.access import Access
+from server.access import AggregatorPorts
 from server.fleet.service import FleetService
-from server.runs.index import entry_of
+from server.runs.index import make_entry
 from server.runs.run import Run
 from server.runs.services import add_services
 
@@ -26,7 +26,7 @@ _LOG = logging.getLogger(__name__)
 _GRACE_S = 2.0
 
 
-class _OneRun:
+class _SingleRunSource:
     """Replaces `RunManager` for the services, where a process has only one run."""
 
     def __init__(self, run: Run) -> None:
@@ -39,7 +39,7 @@ class _OneRun:
 
     def entries(self) -> list[RunEntry]:
         snapshot = self._run.snapshot
-        return [entry_of(snapshot, energy_j(snapshot.rounds))]
+        return [make_entry(snapshot, energy_j(snapshot.rounds))]
 
     def stop(self, run_id: str) -> None:
         self.get(run_id).stop()
@@ -57,7 +57,7 @@ class _OneRun:
 
 
 @contextlib.contextmanager
-def monitored(run: Run, listen: str) -> Iterator[str]:
+def serve_monitor(run: Run, listen: str) -> Iterator[str]:
     """Context manager: serves `neurofed monitor` and `neurofed stop` for a run.
 
     At the end, it waits up to 2 s until the connected monitors have the last events.
@@ -90,9 +90,9 @@ def monitored(run: Run, listen: str) -> Iterator[str]:
 
 
 async def _serve(run: Run, listen: str) -> tuple[grpc.aio.Server, str]:
-    access = Access(listen, Security())
+    ports = AggregatorPorts(listen, Security())
     server = grpc.aio.server(options=channels.OPTIONS)
-    await add_services(server, _OneRun(run), FleetService())
-    address = access.open(server)
+    await add_services(server, _SingleRunSource(run), FleetService())
+    address = ports.open(server)
     await server.start()
     return server, address

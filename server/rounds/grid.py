@@ -21,7 +21,7 @@ from neurofed.events.summary import one_line
 from neurofed.transport.record_names import EVALUATE, PURPOSE
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from server.fleet.service import FleetService
-from server.fleet.workers import Assignment, Outcome, Parcel, Worker
+from server.fleet.workers import Assignment, SharedBlob, TaskOutcome, Worker
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,13 +69,13 @@ class FleetGrid(Grid):
         stall_timeout_s: float = math.inf,
         begun: Mapping[int, int] = MappingProxyType({}),
         takes_part: Callable[[Worker], bool] = lambda _worker: True,
-        may_train: Callable[[Worker], bool] = lambda worker: not worker.facts.duty.outside_hours,
+        may_train: Callable[[Worker], bool] = lambda worker: not worker.heartbeat.duty.outside_hours,
     ) -> None:
         self._fleet, self._run_id, self._run_number, self._begun = fleet, run_id, run_number, begun
         self._takes_part, self._may_train = takes_part, may_train
         self._stall_timeout_s = stall_timeout_s
         self.quarantine = fleet.start_run(run_id)
-        self._outcomes: queue.SimpleQueue[Outcome | None] = queue.SimpleQueue()
+        self._outcomes: queue.SimpleQueue[TaskOutcome | None] = queue.SimpleQueue()
         self._open: dict[str, _OpenTask] = {}
         self._replies: dict[str, Message] = {}
         self._alarm_s = math.inf
@@ -218,13 +218,13 @@ class FleetGrid(Grid):
                 late = task.deadline_s <= now_s
                 slow, stuck = f"no result within {task.timeout_s:g} s", f"no progress for {self._stall_timeout_s:g} s"
                 self._fleet.cancel(task_id)
-                self._settle(Outcome(task_id, error=slow if late else stuck, late=late))
+                self._settle(TaskOutcome(task_id, error=slow if late else stuck, late=late))
         self._alarm_s = min(map(self._due_s, self._open.values()), default=math.inf)
 
     def _due_s(self, task: _OpenTask) -> float:
         return min(task.deadline_s, task.assignment.moved_s + self._stall_timeout_s)
 
-    def _settle(self, outcome: Outcome | None) -> None:
+    def _settle(self, outcome: TaskOutcome | None) -> None:
         if outcome is None:
             for task_id in list(self._open):
                 self._fleet.cancel(task_id)
@@ -279,20 +279,20 @@ def _purpose(message: Message) -> str:
     return next((str(config.get(PURPOSE, "")) for config in flower.config_records(message.content).values()), "")
 
 
-_Shared = dict[tuple[int, ...], tuple[list[ArrayRecord], records_pb2.Content, Parcel]]
+_Shared = dict[tuple[int, ...], tuple[list[ArrayRecord], records_pb2.Content, SharedBlob]]
 """Serialised array records, by the `id` of each record.
 
 It also keeps the records themselves. Python could otherwise give a new record the `id` of a deleted one.
 """
 
 
-def _content_of(records: RecordDict, shared: _Shared) -> tuple[records_pb2.Content, Parcel]:
+def _content_of(records: RecordDict, shared: _Shared) -> tuple[records_pb2.Content, SharedBlob]:
     """Serialise a message into a header and a blob. Arrays for several workers are serialised once."""
     arrays = flower.array_records(records)
     key = tuple(map(id, arrays.values()))
     if key not in shared:
         content, blob = flower.content_of(RecordDict(dict(arrays)))
-        shared[key] = (list(arrays.values()), content, Parcel(blob))
+        shared[key] = (list(arrays.values()), content, SharedBlob(blob))
     _, common, parcel = shared[key]
     content, _ = flower.content_of(RecordDict({k: v for k, v in records.items() if k not in arrays}))
     for name in common.array_order:

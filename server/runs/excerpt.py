@@ -14,12 +14,14 @@ _FRAME_BYTES = 16
 """Upper limit of the bytes that a message adds to each part: the field's number and the length."""
 
 
-def newest(runs: Sequence[RunEntry], max_bytes: int = MAX_MESSAGE_BYTES) -> Sequence[RunEntry]:
+def limit_runs(runs: Sequence[RunEntry], max_bytes: int = MAX_MESSAGE_BYTES) -> Sequence[RunEntry]:
     """The first runs of the list that fit into a response."""
     return runs[: sum(total <= max_bytes for total in accumulate(run.ByteSize() + _FRAME_BYTES for run in runs))]
 
 
-def excerpt(snapshot: Snapshot, request: GetSnapshotRequest, max_bytes: int = MAX_MESSAGE_BYTES) -> GetSnapshotResponse:
+def limit_rounds(
+    snapshot: Snapshot, request: GetSnapshotRequest, max_bytes: int = MAX_MESSAGE_BYTES
+) -> GetSnapshotResponse:
     """The run with the newest of the requested rounds that fit into a response.
 
     A round that is too large by itself, with thousands of workers, comes without the workers' metrics. Interrupted
@@ -35,9 +37,9 @@ def excerpt(snapshot: Snapshot, request: GetSnapshotRequest, max_bytes: int = MA
     if request.before_round:
         del rounds[bisect_left(rounds, request.before_round, key=lambda view: view.round) :]
     sizes = [view.ByteSize() for view in rounds]
-    room = max_bytes - (snapshot.ByteSize() - sum(sizes)) - 2 * _FRAME_BYTES
+    free_bytes = max_bytes - (snapshot.ByteSize() - sum(sizes)) - 2 * _FRAME_BYTES
     wanted = reversed(sizes[-request.max_rounds :])
-    count = sum(total <= room for total in accumulate(wanted))
+    count = sum(total <= free_bytes for total in accumulate(wanted))
     if rounds and not count:
         for part in rounds[-1].workers:
             part.ClearField("metrics")

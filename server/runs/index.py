@@ -26,27 +26,27 @@ from neurofed.v1.control_pb2 import RunEntry, RunState
 from neurofed.v1.monitor_pb2 import Snapshot
 
 _LOG = logging.getLogger(__name__)
-INDEX, EVENTS = "index.sqlite", "events.jsonl"
-_BUSY_S = 2.0
-_FAULTS = (sqlite3.Error, ValueError, TypeError)
+INDEX_FILE, EVENTS_FILE = "index.sqlite", "events.jsonl"
+_BUSY_TIMEOUT_S = 2.0
+_INDEX_ERRORS = (sqlite3.Error, ValueError, TypeError)
 """Errors that a damaged file can cause."""
-_NOT_THE_FILES_FAULT = tuple(
+_ENVIRONMENT_ERRORS = tuple(
     f"SQLITE_{name}" for name in ("BUSY", "LOCKED", "FULL", "IOERR", "CANTOPEN", "READONLY", "PERM", "AUTH", "NOLFS")
 )
 _SCHEMA = """CREATE TABLE IF NOT EXISTS runs (
     position INTEGER PRIMARY KEY AUTOINCREMENT, run_id TEXT NOT NULL UNIQUE, state TEXT NOT NULL,
     round INTEGER NOT NULL, rounds INTEGER NOT NULL, workload TEXT NOT NULL, reason TEXT NOT NULL,
     started_unix_s REAL NOT NULL, headline TEXT NOT NULL, score REAL, energy_j REAL, log_bytes INTEGER)"""
-_TOLD = ["round", "rounds", "workload", "reason", "started_unix_s", "headline", "score", "energy_j"]
+_ENTRY_COLUMNS = ["round", "rounds", "workload", "reason", "started_unix_s", "headline", "score", "energy_j"]
 """Columns that are the same as fields of a run's entry. The last two can be missing."""
-_FOLLOWING = ["state", *_TOLD, "log_bytes"]
-_COLUMNS = ", ".join(["run_id", *_FOLLOWING])
-_PUT = f"""INSERT INTO runs ({_COLUMNS}) VALUES (?{", ?" * len(_FOLLOWING)}) ON CONFLICT (run_id) DO UPDATE SET
-    {", ".join(f"{name} = excluded.{name}" for name in _FOLLOWING)} RETURNING position"""  # noqa: S608 (all constants)
+_VALUE_COLUMNS = ["state", *_ENTRY_COLUMNS, "log_bytes"]
+_COLUMNS = ", ".join(["run_id", *_VALUE_COLUMNS])
+_UPSERT = f"""INSERT INTO runs ({_COLUMNS}) VALUES (?{", ?" * len(_VALUE_COLUMNS)}) ON CONFLICT (run_id) DO UPDATE SET
+    {", ".join(f"{name} = excluded.{name}" for name in _VALUE_COLUMNS)} RETURNING position"""  # noqa: S608 (all constants)
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class IndexRow:
     """A run in the store.
 
     Attributes:
@@ -74,15 +74,15 @@ class RunStore:
         make_folder(folder)
         self._folder = folder
         self._lock = threading.Lock()
-        self._rows: dict[str, Row] = {}
-        self._database = _open(folder / INDEX)
+        self._rows: dict[str, IndexRow] = {}
+        self._database = _open(folder / INDEX_FILE)
         if self._database:
-            with self._tried():
+            with self._logging_errors():
                 rows = self._database.execute(f"SELECT position, {_COLUMNS} FROM runs ORDER BY position")  # noqa: S608
-                self._rows = {row[1]: _row(row) for row in rows}
-        self._follow_logs()
+                self._rows = {row[1]: _parse_row(row) for row in rows}
+        self._sync_with_logs()
 
-    def rows(self) -> list[Row]:
+    def rows(self) -> list[IndexRow]:
         """The runs in the order of their submission."""
         with self._lock:
             return sorted(self._rows.values(), key=lambda row: row.position)
@@ -95,30 +95,30 @@ class RunStore:
             energy: modelled energy of all its rounds, in joules; None if unknown.
             log_bytes: length of the event log of the snapshot.
         """
-        entry = entry_of(snapshot, energy)
+        entry = make_entry(snapshot, energy)
         with self._lock:
             known = self._rows.get(entry.run_id)
             position = known.position if known else 1 + max((row.position for row in self._rows.values()), default=0)
             if self._database:
-                with self._tried():
-                    (position,) = self._database.execute(_PUT, _values(entry, log_bytes)).fetchone()
-            self._rows[entry.run_id] = Row(position, entry, log_bytes)
+                with self._logging_errors():
+                    (position,) = self._database.execute(_UPSERT, _column_values(entry, log_bytes)).fetchone()
+            self._rows[entry.run_id] = IndexRow(position, entry, log_bytes)
 
     def close(self) -> None:
         """Close the index."""
         with self._lock:
             if self._database:
-                with self._tried():
+                with self._logging_errors():
                     self._database.close()
                 self._database = None
 
-    def _follow_logs(self) -> None:
+    def _sync_with_logs(self) -> None:
         """Update the rows from the logs in the folders."""
-        logs = {path.parent.name: path for path in self._folder.glob(f"*/{EVENTS}")}
+        logs = {path.parent.name: path for path in self._folder.glob(f"*/{EVENTS_FILE}")}
         for run_id in set(self._rows) - set(logs):
             del self._rows[run_id]
             if self._database:
-                with self._tried():
+                with self._logging_errors():
                     self._database.execute("DELETE FROM runs WHERE run_id = ?", (run_id,))
         found = []
         for run_id, path in logs.items():
@@ -137,16 +137,16 @@ class RunStore:
             self.put(snapshot, energy_j(snapshot.rounds), size)
 
     @contextlib.contextmanager
-    def _tried(self) -> Iterator[None]:
+    def _logging_errors(self) -> Iterator[None]:
         try:
             yield
-        except _FAULTS as error:
+        except _INDEX_ERRORS as error:
             _LOG.warning(
                 "cannot update the index of %s; it will be repaired at the next start: %s", self._folder, error
             )
 
 
-def entry_of(snapshot: Snapshot, energy: float | None) -> RunEntry:
+def make_entry(snapshot: Snapshot, energy: float | None) -> RunEntry:
     """The entry of a run, from its snapshot and the energy of all its rounds in joules."""
     latest = next((view.metrics for view in reversed(snapshot.rounds) if is_finished(view)), snapshot.initial_metrics)
     name = headline(snapshot)
@@ -168,7 +168,7 @@ def _open(path: Path) -> sqlite3.Connection | None:
     """Open the index. A damaged one is replaced. None if it cannot be written."""
     for _ in range(2):
         try:
-            database = sqlite3.connect(path, timeout=_BUSY_S, isolation_level=None, check_same_thread=False)
+            database = sqlite3.connect(path, timeout=_BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False)
             try:
                 database.execute("PRAGMA journal_mode = WAL")
                 database.execute("PRAGMA synchronous = NORMAL")
@@ -181,9 +181,9 @@ def _open(path: Path) -> sqlite3.Connection | None:
             except BaseException:
                 database.close()
                 raise
-        except _FAULTS as error:
+        except _INDEX_ERRORS as error:
             _LOG.warning("cannot use the index %s: %s", path, error)
-            if getattr(error, "sqlite_errorname", "").startswith(_NOT_THE_FILES_FAULT):
+            if getattr(error, "sqlite_errorname", "").startswith(_ENVIRONMENT_ERRORS):
                 return None
             _set_aside(path)
     return None
@@ -198,15 +198,15 @@ def _set_aside(path: Path) -> None:
             path.with_name(path.name + suffix).unlink()
 
 
-def _row(columns: tuple[Any, ...]) -> Row:
+def _parse_row(columns: tuple[Any, ...]) -> IndexRow:
     position, run_id, state, *rest, log_bytes = columns
     value = RunState.DESCRIPTOR.values_by_name.get(f"RUN_STATE_{state.upper()}")
-    entry = RunEntry(run_id=run_id, **dict(zip(_TOLD, rest, strict=True)))
+    entry = RunEntry(run_id=run_id, **dict(zip(_ENTRY_COLUMNS, rest, strict=True)))
     entry.state = RunState.ValueType(value.number if value else 0)
-    return Row(position, entry, log_bytes)
+    return IndexRow(position, entry, log_bytes)
 
 
-def _values(entry: RunEntry, log_bytes: int | None) -> tuple[str | float | None, ...]:
-    known = {field.name for field, _ in entry.ListFields()} | set(_TOLD[:-2])
-    told = [getattr(entry, name) if name in known else None for name in _TOLD]
-    return entry.run_id, run_state_name(entry.state), *told, log_bytes
+def _column_values(entry: RunEntry, log_bytes: int | None) -> tuple[str | float | None, ...]:
+    known = {field.name for field, _ in entry.ListFields()} | set(_ENTRY_COLUMNS[:-2])
+    values = [getattr(entry, name) if name in known else None for name in _ENTRY_COLUMNS]
+    return entry.run_id, run_state_name(entry.state), *values, log_bytes

@@ -1,10 +1,11 @@
-"""Waiting for the workers of a run."""
+"""Waits for the workers of a run, and notices if they come back with other devices."""
 
 from __future__ import annotations
 
 import math
+import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from neurofed import spec as run_spec
 from neurofed.errors import NotEnoughWorkersError
@@ -14,6 +15,7 @@ from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
 
 Names = Sequence[str]
+_NUMBERED_DEVICE = re.compile(r"\S+ \((.*)\)")
 
 
 def await_workers(wanted: int, timeout_s: float, joined: Callable[[], Names], pause: Callable[[], object]) -> Names:
@@ -66,3 +68,34 @@ def await_run(
             f"expected {spec.workers} workers within {spec.join_timeout_s:g} s, got {len(names)} "
             f"({', '.join(names) or 'none'}): start the others, or train without them with --min-workers"
         )
+
+
+def describe_device_change(before: Mapping[str, str], after: Mapping[str, str]) -> str:
+    """Compare the devices of a run's workers before and after a break.
+
+    Args:
+        before: the device of each worker as it reports it, such as `cpu` or `cuda:0 (NVIDIA H200)`; empty if unknown.
+        after: the same after the break. Two GPUs of one model are equal.
+
+    Returns:
+        A line for the user; empty if no worker changed its device.
+    """
+    changed = [
+        (name, _device_model(before[name]), _device_model(device))
+        for name, device in after.items()
+        if device and before.get(name) and _device_model(before[name]) != _device_model(device)
+    ]
+    if not changed:
+        return ""
+    name, old, new = changed[0]
+    more = f" and {len(changed) - 1} more" if len(changed) > 1 else ""
+    return (
+        f"{name}{more} trained on {old} before, and continues on {new}: the weights can differ in their last bits from "
+        "those of a run on one device"
+    )
+
+
+def _device_model(device: str) -> str:
+    """The kind of a device without its number on the machine."""
+    match = _NUMBERED_DEVICE.fullmatch(device)
+    return match[1] if match else device

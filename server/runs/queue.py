@@ -26,12 +26,12 @@ from server.fleet.service import FleetService
 from server.rounds.pretrained import weights_of
 from server.rounds.versions import choose
 from server.runs import validation
-from server.runs.index import EVENTS, RunStore, entry_of
+from server.runs.index import EVENTS_FILE, RunStore, make_entry
 from server.runs.run import Run
 from server.standing.hand_out import HandOut
 
 _LOG = logging.getLogger(__name__)
-_INDEXED = frozenset(
+_INDEXED_EVENTS = frozenset(
     {
         "run_submitted",
         "workers_awaited",
@@ -46,7 +46,7 @@ _INDEXED = frozenset(
 """Events that change a run's entry in the list."""
 
 
-_LOOK_S = 2.0
+_POLL_S = 2.0
 """How often to check runs that wait, and workers that need a model."""
 
 
@@ -60,18 +60,18 @@ class RunManager:
     """
 
     def __init__(self, folder: Path, fleet: FleetService, tests: Mapping[str, Path] = MappingProxyType({})) -> None:
-        self._folder, self._fleet, self._tests = folder, fleet, tests
+        self._folder, self._fleet, self._test_folders = folder, fleet, tests
         self._store = RunStore(folder)
         self._runs: dict[str, Run] = {}
         self._changed = threading.Condition(threading.RLock())
-        self._reading: defaultdict[str, threading.RLock] = defaultdict(threading.RLock)
+        self._read_locks: defaultdict[str, threading.RLock] = defaultdict(threading.RLock)
         """One lock for each run, held while its log is read, which can take minutes. Acquire it before `_changed`."""
         self._training: Run | None = None
         self._closing = False
         self._hand_out = HandOut(fleet)
         self._latest: Run | None = None
         """The run that has trained last, or whose model the user has chosen."""
-        self._thread = threading.Thread(target=self._work, name="runs", daemon=True)
+        self._thread = threading.Thread(target=self._train_queued_runs, name="runs", daemon=True)
 
     def start(self) -> None:
         """Start to train the queued runs."""
@@ -88,7 +88,7 @@ class RunManager:
         """
         spec.validate(run_spec)
         settings = validation.check(run_spec)
-        if run_spec.buffer and run_spec.data and run_spec.data not in self._tests:
+        if run_spec.buffer and run_spec.data and run_spec.data not in self._test_folders:
             raise ConfigError(
                 f"--buffer: expected test data on the aggregator, because workers have no time to evaluate, got none: "
                 f"start it with `neurofed server --data {run_spec.data}=FOLDER`"
@@ -98,7 +98,7 @@ class RunManager:
         run_spec.rounds = run_spec.rounds or settings.rounds
         with self._changed:
             run_id = spec.require_run_id(run_id) if run_id else reserve_run_id(self._folder)
-            if _has_events(self._folder / run_id / EVENTS):
+            if _has_events(self._folder / run_id / EVENTS_FILE):
                 raise ConfigError(
                     f"expected a new run id, got {run_id!r}, which exists: choose another, or resume that run"
                 )
@@ -126,7 +126,7 @@ class RunManager:
             if all(run.finished for run in self._runs.values()):
                 raise RunNotFoundError(f"expected an unfinished run in {self._folder}, got none")
             return
-        with self._reading[run_id]:
+        with self._read_locks[run_id]:
             run = self.get(run_id)
             with self._changed:
                 if run.log.closed:
@@ -185,9 +185,9 @@ class RunManager:
             RunStateError: if it is training.
         """
         run = self.get(run_id)
-        with self._reading[run_id], self._changed:
+        with self._read_locks[run_id], self._changed:
             # A run that has just paused or ended still writes its report.
-            self._changed.wait_for(lambda: run is not self._training, _LOOK_S)
+            self._changed.wait_for(lambda: run is not self._training, _POLL_S)
             if run is self._training:
                 raise RunStateError(
                     f"expected a run that waits or has ended, got one that trains: first `neurofed pause {run_id}`"
@@ -216,10 +216,10 @@ class RunManager:
         if run_id not in rows:
             known = ", ".join(rows[-10:]) or "none"
             raise RunNotFoundError(f"expected one of this aggregator's runs ({known}), got {run_id or 'no name'!r}")
-        with self._reading[run_id]:
+        with self._read_locks[run_id]:
             if run_id in self._runs:
                 return self._runs[run_id]
-            run = Run(self._folder / run_id, self._tests)
+            run = Run(self._folder / run_id, self._test_folders)
             run.log.close()
             return run
 
@@ -227,7 +227,7 @@ class RunManager:
         """The runs, newest first."""
         # The index knows the run in training as it was at its last checkpoint, its log knows it now.
         training = self._training
-        now = entry_of(*training.log.summary()) if training else RunEntry()
+        now = make_entry(*training.log.summary()) if training else RunEntry()
         return [now if row.entry.run_id == now.run_id else row.entry for row in reversed(self._store.rows())]
 
     def close(self, *, stop: bool) -> None:
@@ -254,12 +254,12 @@ class RunManager:
 
     def _open(self, run_id: str) -> Run:
         """Open a run for writing, and update its entry in the list with each event."""
-        run = self._runs[run_id] = Run(self._folder / run_id, self._tests)
+        run = self._runs[run_id] = Run(self._folder / run_id, self._test_folders)
 
         def index(event: monitor_pb2.Event) -> None:
-            if event.WhichOneof("payload") in _INDEXED:
+            if event.WhichOneof("payload") in _INDEXED_EVENTS:
                 self._store.put(*run.log.summary(), run.log.whole_bytes)
-                if line := _log_line(event):
+                if line := _describe_event(event):
                     _LOG.info("run %s %s", run_id, line)
 
         run.log.subscribe(index)
@@ -271,11 +271,11 @@ class RunManager:
         state = RunState.RUN_STATE_STOPPED
         run.finish(monitor_pb2.RunFinished(state=state, reason=str(error), exit_code=error.exit_code))
 
-    def _work(self) -> None:
-        while (found := self._next()) is not None:
-            run, number = found
+    def _train_queued_runs(self) -> None:
+        while (found := self._await_next_run()) is not None:
+            run, position = found
             try:
-                run.train(self._fleet, number)
+                run.train(self._fleet, position)
             except Exception:
                 _LOG.exception("cannot continue run %s", run.run_id)
                 run.log.close()
@@ -285,7 +285,7 @@ class RunManager:
                 if run.stop_unheard and not run.log.closed:
                     self._finish_untrained(run)
 
-    def _next(self) -> tuple[Run, int] | None:
+    def _await_next_run(self) -> tuple[Run, int] | None:
         """Wait for the first run in the queue, and return it with its number; None if the queue is closed."""
         with self._changed:
             while not self._closing:
@@ -295,13 +295,13 @@ class RunManager:
                         self._training = run
                         self._hand_out.withdraw()
                         return run, row.position
-                self._idle()
+                self._handle_idle()
         return None
 
-    def _idle(self) -> None:
+    def _handle_idle(self) -> None:
         """Continue the runs whose wait is over. If there is none, hand out the model in use, and wait a little."""
         waiting = [run for run in self._runs.values() if run.waits]
-        awake = [run for run in waiting if self._wakes(run)]
+        awake = [run for run in waiting if self._resume_if_due(run)]
         if awake:
             return
         # After an experiment in between, the boards answer with the standing run's model again.
@@ -310,9 +310,9 @@ class RunManager:
         if source and serving:
             self._hand_out.give(source.recent, source.checkpoints)
         due_s = [left_s for run in waiting if (left_s := run.recent.until_unix_s - time.time()) > 0]
-        self._changed.wait(min([_LOOK_S, *due_s]) if waiting or serving else None)
+        self._changed.wait(min([_POLL_S, *due_s]) if waiting or serving else None)
 
-    def _wakes(self, run: Run) -> bool:
+    def _resume_if_due(self, run: Run) -> bool:
         """Continue a run if its wait is over. A full disk or a missing workload must not end the queue's thread."""
         try:
             if run.wakes(self._fleet):
@@ -322,7 +322,7 @@ class RunManager:
         return not run.waits
 
 
-def _log_line(event: monitor_pb2.Event) -> str:
+def _describe_event(event: monitor_pb2.Event) -> str:
     """What the process log tells of an event; empty where that is nothing."""
     match event.WhichOneof("payload"):
         case "run_submitted":

@@ -35,9 +35,8 @@ from server.rounds.beside import Beside
 from server.rounds.checkpoint import CheckpointStore
 from server.rounds.grid import FleetGrid
 from server.rounds.server_app import Services, run_app
-from server.runs import devices
-from server.runs.index import EVENTS
-from server.runs.joining import await_run
+from server.runs.index import EVENTS_FILE
+from server.runs.joining import await_run, describe_device_change
 from server.runs.run_data import RunData
 from server.standing.waiting import Waiting
 
@@ -66,7 +65,7 @@ class Run:
     def __init__(self, folder: Path, tests: Mapping[str, Path] = MappingProxyType({})) -> None:
         make_folder(folder)
         self.folder, self.run_id = folder, folder.name
-        self.log = EventLog(folder / EVENTS)
+        self.log = EventLog(folder / EVENTS_FILE)
         trace_run(self.log)
         self._lock = threading.RLock()
         self._halting = threading.Event()
@@ -326,7 +325,7 @@ class Run:
         )
         for worker in fleet.workers():
             self._note(joined_event(worker, rejoined=False))
-        if text := devices.change_of(before, _devices(self.recent)):
+        if text := describe_device_change(before, _devices(self.recent)):
             self.log.emit(monitor_pb2.RunNoted(text=text))
 
 

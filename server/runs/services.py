@@ -19,19 +19,19 @@ from neurofed.v1.control_pb2_grpc import ControlServiceServicer, add_ControlServ
 from neurofed.v1.monitor_pb2_grpc import MonitorServiceServicer, add_MonitorServiceServicer_to_server
 from server.fleet.service import FleetService
 from server.rounds import versions
-from server.runs.excerpt import excerpt, newest
+from server.runs.excerpt import limit_rounds, limit_runs
 from server.runs.run import Run
-from server.runs.subscription import STALL_S, LogClosedError, watch
+from server.runs.subscription import STALL_S, LogClosedError, watch_events
 
 SERVICES = ("", "neurofed.v1.FleetService", "neurofed.v1.ControlService", "neurofed.v1.MonitorService")
 """Names for which the health service answers; the empty name means the whole server."""
-DRAINED = "an operator asked it to leave"
+DRAIN_REASON = "an operator asked it to leave"
 
 Context = grpc.aio.ServicerContext[Any, Any]
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_STATUS: Mapping[type[NeuroFedError], grpc.StatusCode] = {
+_STATUS_CODES: Mapping[type[NeuroFedError], grpc.StatusCode] = {
     ConfigError: grpc.StatusCode.INVALID_ARGUMENT,
     RunNotFoundError: grpc.StatusCode.NOT_FOUND,
     RunStateError: grpc.StatusCode.FAILED_PRECONDITION,
@@ -39,14 +39,14 @@ _STATUS: Mapping[type[NeuroFedError], grpc.StatusCode] = {
 }
 
 
-async def _refuse(error: NeuroFedError, context: Context) -> NoReturn:
+async def _abort_call(error: NeuroFedError, context: Context) -> NoReturn:
     """End a call with an error's text and exit code."""
     context.set_trailing_metadata(((channels.EXIT_CODE, str(error.exit_code)),))
-    status = next((code for kind, code in _STATUS.items() if isinstance(error, kind)), grpc.StatusCode.INTERNAL)
+    status = next((code for kind, code in _STATUS_CODES.items() if isinstance(error, kind)), grpc.StatusCode.INTERNAL)
     await context.abort(status, str(error))
 
 
-class Runs(Protocol):
+class RunSource(Protocol):
     """The runs behind the services: an aggregator's `RunManager`, or the single run of another engine."""
 
     def get(self, run_id: str = "") -> Run:
@@ -71,74 +71,74 @@ class Runs(Protocol):
         """Go back to a stored model of a run."""
 
 
-async def _done(context: Context, action: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def _run_in_thread(context: Context, action: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run a request in a thread, because it may read a long log, and the event loop must serve the workers."""
     try:
         return await asyncio.to_thread(action, *args, **kwargs)
     except NeuroFedError as error:
-        await _refuse(error, context)
+        await _abort_call(error, context)
 
 
 class ControlService(ControlServiceServicer):
     """Starts, lists and stops runs; see control.proto."""
 
-    def __init__(self, runs: Runs, fleet: FleetService) -> None:
+    def __init__(self, runs: RunSource, fleet: FleetService) -> None:
         self._runs, self._fleet = runs, fleet
 
     async def SubmitRun(  # noqa: N802
         self, request: control_pb2.SubmitRunRequest, context: Context
     ) -> control_pb2.SubmitRunResponse:
         """Queue a run."""
-        run = await _done(context, self._runs.submit, request.spec, request.run_id)
+        run = await _run_in_thread(context, self._runs.submit, request.spec, request.run_id)
         return control_pb2.SubmitRunResponse(run_id=run.run_id)
 
     async def ListRuns(  # noqa: N802
         self, request: control_pb2.ListRunsRequest, context: Context
     ) -> control_pb2.ListRunsResponse:
         """The newest runs that fit into a message."""
-        return control_pb2.ListRunsResponse(runs=newest(self._runs.entries()))
+        return control_pb2.ListRunsResponse(runs=limit_runs(self._runs.entries()))
 
     async def StopRun(  # noqa: N802
         self, request: control_pb2.StopRunRequest, context: Context
     ) -> control_pb2.StopRunResponse:
         """Stop a run, and keep its model."""
-        await _done(context, self._runs.stop, request.run_id)
+        await _run_in_thread(context, self._runs.stop, request.run_id)
         return control_pb2.StopRunResponse()
 
     async def PauseRun(  # noqa: N802
         self, request: control_pb2.PauseRunRequest, context: Context
     ) -> control_pb2.PauseRunResponse:
         """Pause a run at the end of its round."""
-        await _done(context, self._runs.pause, request.run_id)
+        await _run_in_thread(context, self._runs.pause, request.run_id)
         return control_pb2.PauseRunResponse()
 
     async def ResumeRun(  # noqa: N802
         self, request: control_pb2.ResumeRunRequest, context: Context
     ) -> control_pb2.ResumeRunResponse:
         """Continue a run."""
-        await _done(context, lambda: self._runs.resume(spec.require_run_id(request.run_id)))
+        await _run_in_thread(context, lambda: self._runs.resume(spec.require_run_id(request.run_id)))
         return control_pb2.ResumeRunResponse()
 
     async def ListModels(  # noqa: N802
         self, request: control_pb2.ListModelsRequest, context: Context
     ) -> control_pb2.ListModelsResponse:
         """The stored models of a run."""
-        run = await _done(context, self._runs.get, request.run_id)
-        models = await _done(context, lambda: versions.entries(run.checkpoints, run.snapshot))
+        run = await _run_in_thread(context, self._runs.get, request.run_id)
+        models = await _run_in_thread(context, lambda: versions.entries(run.checkpoints, run.snapshot))
         return control_pb2.ListModelsResponse(models=models)
 
     async def UseModel(  # noqa: N802
         self, request: control_pb2.UseModelRequest, context: Context
     ) -> control_pb2.UseModelResponse:
         """Go back to a stored model."""
-        await _done(context, lambda: self._runs.use_model(spec.require_run_id(request.run_id), request.round))
+        await _run_in_thread(context, lambda: self._runs.use_model(spec.require_run_id(request.run_id), request.round))
         return control_pb2.UseModelResponse()
 
     async def DrainWorker(  # noqa: N802
         self, request: control_pb2.DrainWorkerRequest, context: Context
     ) -> control_pb2.DrainWorkerResponse:
         """Ask a worker to leave after its task."""
-        if not request.name or not self._fleet.drain(one_line(request.reason) or DRAINED, request.name):
+        if not request.name or not self._fleet.drain(one_line(request.reason) or DRAIN_REASON, request.name):
             await context.abort(grpc.StatusCode.NOT_FOUND, f"expected a connected worker, got {request.name!r}")
         return control_pb2.DrainWorkerResponse()
 
@@ -146,20 +146,20 @@ class ControlService(ControlServiceServicer):
 class MonitorService(MonitorServiceServicer):
     """Shows runs and workers; see monitor.proto."""
 
-    def __init__(self, runs: Runs, fleet: FleetService) -> None:
+    def __init__(self, runs: RunSource, fleet: FleetService) -> None:
         self._runs, self._fleet = runs, fleet
 
     async def GetSnapshot(  # noqa: N802
         self, request: monitor_pb2.GetSnapshotRequest, context: Context
     ) -> monitor_pb2.GetSnapshotResponse:
         """The current snapshot of a run."""
-        return await _done(context, lambda: excerpt(self._runs.get(request.run_id).snapshot, request))
+        return await _run_in_thread(context, lambda: limit_rounds(self._runs.get(request.run_id).snapshot, request))
 
     async def WatchEvents(self, request: monitor_pb2.WatchEventsRequest, context: Context) -> None:  # type: ignore[override]  # noqa: N802
         """A run's events, past and new ones, until the run ends."""
-        run, seq = await _done(context, self._runs.get, request.run_id), request.after_seq
+        run, seq = await _run_in_thread(context, self._runs.get, request.run_id), request.after_seq
         try:
-            async for event in watch(run, seq):
+            async for event in watch_events(run, seq):
                 await asyncio.wait_for(context.write(monitor_pb2.WatchEventsResponse(event=event)), STALL_S)
                 seq = event.seq
         except TimeoutError:
@@ -179,7 +179,7 @@ class MonitorService(MonitorServiceServicer):
         )
 
 
-async def add_services(server: grpc.aio.Server, runs: Runs, fleet: FleetService) -> health_aio.HealthServicer:
+async def add_services(server: grpc.aio.Server, runs: RunSource, fleet: FleetService) -> health_aio.HealthServicer:
     """Serve control, monitor and health at `server`. The returned health service can announce the end."""
     add_ControlServiceServicer_to_server(ControlService(runs, fleet), server)
     add_MonitorServiceServicer_to_server(MonitorService(runs, fleet), server)

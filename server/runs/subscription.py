@@ -19,41 +19,41 @@ from server.runs.run import Run
 STALL_S: Final = 30.0
 """A viewer that reads nothing for this time is disconnected."""
 
-_LOOK_S: Final = 1.0
-_BATCH: Final = 500
-_MAX_COMING: Final = 1000
+_POLL_S: Final = 1.0
+_BATCH_EVENTS: Final = 500
+_MAX_BUFFERED_EVENTS: Final = 1000
 
 
 class LogClosedError(Exception):
     """The log was closed before the run ended, because another process continues the run."""
 
 
-class _Coming:
+class _EventBuffer:
     """The new events since the file was read. If there are too many, they are dropped, because the file has them."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._events: deque[Event] = deque()
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
         self.missed = False
 
     def put(self, event: Event) -> None:
         """Add an event. The log calls this in any thread."""
-        self._loop.call_soon_threadsafe(self._take, event)
+        self._loop.call_soon_threadsafe(self._append, event)
 
-    def _take(self, event: Event) -> None:
-        if len(self._events) >= _MAX_COMING:
+    def _append(self, event: Event) -> None:
+        if len(self._events) >= _MAX_BUFFERED_EVENTS:
             self._events.clear()
             self.missed = True
         if not self.missed:
             self._events.append(event)
-        self._news.set()
+        self._changed.set()
 
     async def wait(self) -> None:
         """Wait for the next event, up to a time limit."""
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._news.wait(), _LOOK_S)
-        self._news.clear()
+            await asyncio.wait_for(self._changed.wait(), _POLL_S)
+        self._changed.clear()
 
     def pop_all(self) -> list[Event]:
         """Remove and return the events so far."""
@@ -61,24 +61,24 @@ class _Coming:
         return events
 
 
-async def watch(run: Run, after_seq: int = 0) -> AsyncIterator[Event]:
+async def watch_events(run: Run, after_seq: int = 0) -> AsyncIterator[Event]:
     """A run's events after a number, until the run ends.
 
     Raises:
         LogClosedError: if the log was closed before the run ended.
     """
-    coming, seq = _Coming(), after_seq
-    unsubscribe = run.log.subscribe(coming.put)
+    buffer, seq = _EventBuffer(), after_seq
+    unsubscribe = run.log.subscribe(buffer.put)
     try:
         while True:
-            coming.missed = False
+            buffer.missed = False
             past = run.log.read(seq)
-            while batch := await asyncio.to_thread(_some, past):
+            while batch := await asyncio.to_thread(_read_batch, past):
                 for event in batch:
                     seq = event.seq
                     yield event
-            while not coming.missed:
-                for event in coming.pop_all():
+            while not buffer.missed:
+                for event in buffer.pop_all():
                     if event.seq > seq:
                         seq = event.seq
                         yield event
@@ -86,11 +86,11 @@ async def watch(run: Run, after_seq: int = 0) -> AsyncIterator[Event]:
                     raise LogClosedError(f"expected run {run.run_id} to continue in this process, got a closed log")
                 if run.finished and seq >= run.log.seq:
                     return
-                if not coming.missed:
-                    await coming.wait()
+                if not buffer.missed:
+                    await buffer.wait()
     finally:
         unsubscribe()
 
 
-def _some(events: Iterator[Event]) -> list[Event]:
-    return list(islice(events, _BATCH))
+def _read_batch(events: Iterator[Event]) -> list[Event]:
+    return list(islice(events, _BATCH_EVENTS))

@@ -16,7 +16,7 @@ from neurofed.transport.record_names import ARRAYS, BEGUN, CONFIG, EVALUATE, HAN
 from neurofed.v1.fleet_pb2 import Task
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.fleet.service import FleetService
-from server.fleet.workers import Assignment, Parcel, Worker
+from server.fleet.workers import Assignment, SharedBlob, Worker
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
 
 _LOG = logging.getLogger(__name__)
@@ -67,7 +67,7 @@ class HandOut:
                 "num-partitions": snapshot.spec.workers,
             }
             content, blob = flower.content_of(RecordDict({ARRAYS: model, CONFIG: ConfigRecord(config)}))
-            parcel = parcel or Parcel(blob)
+            parcel = parcel or SharedBlob(blob)
             task_id = self._sent[worker.name][1]
             task = Task(task_id=task_id, run_id=snapshot.run_id, kind=EVALUATE, content=content)
             self._fleet.assign(worker.node_id, Assignment(task, parcel, lambda _outcome: None))

@@ -37,7 +37,7 @@ class Waiting:
 
     def may_train(self, worker: Worker) -> bool:
         """Whether a board allows training now. In a run that does not stand, a hot board pauses within its task."""
-        duty = worker.facts.duty
+        duty = worker.heartbeat.duty
         return not duty.outside_hours and not (duty.too_hot and is_standing(self._run))
 
     def after_round(self, snapshot: Snapshot) -> RunPaused | None:

@@ -25,54 +25,56 @@ from neurofed.spec import DEFAULT_PORT
 from server.fleet.service import FleetService
 from server.rounds import samples
 from server.runs.queue import RunManager
-from server.runs.services import DRAINED
+from server.runs.services import DRAIN_REASON
 from server.runs.subscription import STALL_S
-from server.web.attention import attention
+from server.web.attention import find_alerts
 from server.web.gate import COOKIE
-from server.web.invitation import Entrance
-from server.web.live_run import Feed, Place
+from server.web.invitation import JoinEndpoint
+from server.web.live_run import Feed, StreamPosition
 from server.web.live_runs import Feeds
 from server.web.prometheus import exposition
-from server.web.submission import Estimator, catalogue, earlier, read_spec
+from server.web.submission import Estimator, find_similar_run, list_workloads, read_spec
 
 STATIC: Final = Path(__file__).with_name("static")
 MAX_VIEWERS: Final = 256
 _MAX_TOKEN_BYTES, _MAX_SPEC_BYTES = 512, 16_384
-_SETTLED_S: Final = 30.0
+_REJOIN_S: Final = 30.0
 """After this time, the workers have joined a restarted aggregator again."""
-_STATUS: Final = {ConfigError: 400, RunNotFoundError: 404, RunStateError: 409, StorageError: 507}
-_HERE: Final = Entrance(f"127.0.0.1:{DEFAULT_PORT}")
+_STATUS_CODES: Final = {ConfigError: 400, RunNotFoundError: 404, RunStateError: 409, StorageError: 507}
+_LOCAL_ENDPOINT: Final = JoinEndpoint(f"127.0.0.1:{DEFAULT_PORT}")
 
 
-def build(runs: RunManager, fleet: FleetService, feeds: Feeds, folder: Path, entrance: Entrance = _HERE) -> Starlette:
-    """The application without access control, which `Gate` adds.
+def build_app(
+    runs: RunManager, fleet: FleetService, feeds: Feeds, folder: Path, endpoint: JoinEndpoint = _LOCAL_ENDPOINT
+) -> Starlette:
+    """The application without access control, which `AccessControl` adds.
 
     Args:
         runs: the runs.
         fleet: the workers.
         feeds: the live views of the runs.
         folder: folder that holds the runs.
-        entrance: where boards join.
+        endpoint: where boards join.
     """
-    pages = _Pages(runs, fleet, feeds, folder, entrance)
+    handlers = _Handlers(runs, fleet, feeds, folder, endpoint)
     routes = [
-        Route("/", pages.index),
-        Route("/healthz", pages.healthz),
-        Route("/metrics", pages.metrics),
-        Route("/api/session", pages.session),
-        Route("/api/session", pages.log_in, methods=["POST"]),
-        Route("/api/runs", pages.list_runs),
-        Route("/api/runs", pages.submit, methods=["POST"]),
-        Route("/api/workloads", pages.list_workloads),
-        Route("/api/estimate", pages.estimate, methods=["POST"]),
-        Route("/api/runs/{run_id}/snapshot", pages.snapshot),
-        Route("/api/runs/{run_id}/events", pages.events),
-        Route("/api/runs/{run_id}/samples/{name}", pages.sample),
-        Route("/api/runs/{run_id}/{action:str}", pages.control, methods=["POST"]),
-        Route("/api/workers", pages.list_workers),
-        Route("/api/workers/{name}/drain", pages.drain, methods=["POST"]),
-        Route("/api/workers/{name}/forget", pages.forget, methods=["POST"]),
-        Route("/api/workers/{name}/invite", pages.invite, methods=["POST"]),
+        Route("/", handlers.index),
+        Route("/healthz", handlers.healthz),
+        Route("/metrics", handlers.metrics),
+        Route("/api/session", handlers.session),
+        Route("/api/session", handlers.log_in, methods=["POST"]),
+        Route("/api/runs", handlers.list_runs),
+        Route("/api/runs", handlers.submit, methods=["POST"]),
+        Route("/api/workloads", handlers.list_workloads),
+        Route("/api/estimate", handlers.estimate, methods=["POST"]),
+        Route("/api/runs/{run_id}/snapshot", handlers.snapshot),
+        Route("/api/runs/{run_id}/events", handlers.events),
+        Route("/api/runs/{run_id}/samples/{name}", handlers.sample),
+        Route("/api/runs/{run_id}/{action:str}", handlers.control, methods=["POST"]),
+        Route("/api/workers", handlers.list_workers),
+        Route("/api/workers/{name}/drain", handlers.drain, methods=["POST"]),
+        Route("/api/workers/{name}/forget", handlers.forget, methods=["POST"]),
+        Route("/api/workers/{name}/invite", handlers.invite, methods=["POST"]),
         Mount("/static", StaticFiles(directory=STATIC)),
     ]
     return Starlette(
@@ -87,33 +89,35 @@ class EventStream(StreamingResponse):
 
     media_type = "text/event-stream"
 
-    def __init__(self, feed: Feed, after: Place | None) -> None:
+    def __init__(self, feed: Feed, after: StreamPosition | None) -> None:
         self._feed = feed
         super().__init__(feed.frames(after), headers={"x-accel-buffering": "no"})
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Stream until the run ends or the viewer is disconnected."""
 
-        async def in_time(message: Message) -> None:
+        async def send_with_timeout(message: Message) -> None:
             async with asyncio.timeout(STALL_S):
                 await send(message)
 
         self._feed.viewers += 1
         try:
-            await super().__call__(scope, receive, in_time)
+            await super().__call__(scope, receive, send_with_timeout)
         except* TimeoutError:
             pass
         finally:
             self._feed.viewers -= 1
 
 
-class _Pages:
+class _Handlers:
     """The request handlers."""
 
-    def __init__(self, runs: RunManager, fleet: FleetService, feeds: Feeds, folder: Path, entrance: Entrance) -> None:
+    def __init__(
+        self, runs: RunManager, fleet: FleetService, feeds: Feeds, folder: Path, endpoint: JoinEndpoint
+    ) -> None:
         self._runs, self._fleet, self._feeds, self._folder = runs, fleet, feeds, folder
-        self._entrance, self._estimator = entrance, Estimator()
-        self._began_s = time.monotonic()
+        self._endpoint, self._estimator = endpoint, Estimator()
+        self._started_s = time.monotonic()
 
     async def index(self, _: Request) -> Response:
         """The page."""
@@ -137,7 +141,7 @@ class _Pages:
 
     async def log_in(self, request: Request) -> Response:
         """Exchange a token for a cookie."""
-        body = await _body(request, _MAX_TOKEN_BYTES)
+        body = await _read_body(request, _MAX_TOKEN_BYTES)
         found = request.state.gate.cookie_for(body.decode(errors="replace").strip())
         if found is None:
             return JSONResponse({"error": "expected a valid token, got another one"}, 401)
@@ -154,26 +158,26 @@ class _Pages:
 
     async def list_workloads(self, _: Request) -> Response:
         """The workloads that a run can train."""
-        return JSONResponse({"workloads": await asyncio.to_thread(catalogue)})
+        return JSONResponse({"workloads": await asyncio.to_thread(list_workloads)})
 
     async def estimate(self, request: Request) -> Response:
         """The modelled cost of a run before it starts."""
-        run = read_spec(await _body(request, _MAX_SPEC_BYTES))
-        before = await asyncio.to_thread(earlier, run, self._runs.entries(), self._folder)
+        run = read_spec(await _read_body(request, _MAX_SPEC_BYTES))
+        before = await asyncio.to_thread(find_similar_run, run, self._runs.entries(), self._folder)
         return JSONResponse({**await self._estimator.estimate(run), "earlier": before})
 
     async def submit(self, request: Request) -> Response:
         """Queue a run, as `neurofed submit` does."""
-        run = read_spec(await _body(request, _MAX_SPEC_BYTES))
+        run = read_spec(await _read_body(request, _MAX_SPEC_BYTES))
         return JSONResponse({"run_id": (await asyncio.to_thread(self._runs.submit, run)).run_id})
 
     async def list_workers(self, _: Request) -> Response:
         """The workers with their processes and boards, and what needs care."""
         boards, run_id = self._feeds.boards(), self._feeds.active()
         run = (await self._feeds.get(run_id)).snapshot if run_id else None
-        settled = time.monotonic() - self._began_s > _SETTLED_S
-        needs = attention(boards, run, self._folder, settled=settled)
-        return JSONResponse({"boards": boards, "attention": needs})
+        settled = time.monotonic() - self._started_s > _REJOIN_S
+        active_alerts = find_alerts(boards, run, self._folder, settled=settled)
+        return JSONResponse({"boards": boards, "attention": active_alerts})
 
     async def snapshot(self, request: Request) -> Response:
         """The current state of a run."""
@@ -186,7 +190,7 @@ class _Pages:
         if self._feeds.viewers >= MAX_VIEWERS:
             return JSONResponse({"error": f"expected at most {MAX_VIEWERS} viewers, got one more: try later"}, 503)
         text = request.headers.get("last-event-id") or request.query_params.get("after", "")
-        after = Place.parse(text)
+        after = StreamPosition.parse(text)
         if text and after is None:
             return JSONResponse({"error": "expected the id of a frame or event, got another text"}, 400)
         return EventStream(feed, after)
@@ -213,7 +217,7 @@ class _Pages:
     async def drain(self, request: Request) -> Response:
         """Ask a worker to leave after its task."""
         name = request.path_params["name"]
-        if not self._fleet.drain(DRAINED, name):
+        if not self._fleet.drain(DRAIN_REASON, name):
             return JSONResponse({"error": f"expected a connected worker, got {name!r}"}, 404)
         return JSONResponse({"done": True})
 
@@ -229,11 +233,11 @@ class _Pages:
         name = request.path_params["name"]
         if any(worker.name == name and worker.connected for worker in self._fleet.roster()):
             return JSONResponse({"error": f"expected the name of a new board, got {name!r}, which is connected"}, 409)
-        steps = await asyncio.to_thread(self._entrance.invite, name)
+        steps = await asyncio.to_thread(self._endpoint.invite, name)
         return JSONResponse({"steps": [step._asdict() for step in steps]})
 
 
-async def _body(request: Request, limit: int) -> bytes:
+async def _read_body(request: Request, limit: int) -> bytes:
     """The body of a request.
 
     Raises:
@@ -252,5 +256,5 @@ async def _refusal_response(_: Request, error: Any) -> Response:
 
 
 async def _error_response(_: Request, error: Any) -> Response:
-    status = next((code for kind, code in _STATUS.items() if isinstance(error, kind)), 500)
+    status = next((code for kind, code in _STATUS_CODES.items() if isinstance(error, kind)), 500)
     return JSONResponse({"error": str(error), "exit_code": error.exit_code}, status)

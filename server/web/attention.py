@@ -1,4 +1,4 @@
-"""What needs care in the fleet: the alerts of `alerts.yml` that the aggregator can judge by itself.
+"""What needs care in the fleet: the alerts of `load_alerts.yml` that the aggregator can judge by itself.
 
 Prometheus reads the same file, so the page and the alerts have the same words.
 """
@@ -20,11 +20,13 @@ from neurofed.revision import commit, version
 from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import Snapshot
 
-ALERTS: Final = Path(__file__).with_name("alerts.yml")
-_ALERT: Final = re.compile(r'- alert: (\w+)\n.*?severity: (\w+)}.*?summary: (".*?")\n +action: (".*?")\n', re.DOTALL)
-_PLACE: Final = re.compile(r"{{.*?}}")
+ALERTS_FILE: Final = Path(__file__).with_name("alerts.yml")
+_ALERT_PATTERN: Final = re.compile(
+    r'- alert: (\w+)\n.*?severity: (\w+)}.*?summary: (".*?")\n +action: (".*?")\n', re.DOTALL
+)
+_PLACEHOLDER: Final = re.compile(r"{{.*?}}")
 _MAX_NAMES: Final = 5
-_LOST_S, _HOT_C, _SILENT_S, _FREE = 15.0, 80.0, 300.0, 0.05
+_LOST_S, _HOT_C, _SILENT_S, _MIN_FREE_FRACTION = 15.0, 80.0, 300.0, 0.05
 """The limits of the alerts."""
 _AWAY_S: Final = 600.0
 """Time for the maintenance of a board that has left in an orderly way."""
@@ -39,13 +41,13 @@ class Alert(NamedTuple):
 
 
 @functools.cache
-def alerts() -> dict[str, Alert]:
+def load_alerts() -> dict[str, Alert]:
     """The alerts by name."""
-    found = _ALERT.findall(ALERTS.read_text("utf-8"))
+    found = _ALERT_PATTERN.findall(ALERTS_FILE.read_text("utf-8"))
     return {name: Alert(severity, json.loads(summary), json.loads(action)) for name, severity, summary, action in found}
 
 
-def attention(boards: Sequence[Data], run: Snapshot | None, folder: Path, *, settled: bool = True) -> list[Data]:
+def find_alerts(boards: Sequence[Data], run: Snapshot | None, folder: Path, *, settled: bool = True) -> list[Data]:
     """What needs care, the most urgent first.
 
     Args:
@@ -56,34 +58,38 @@ def attention(boards: Sequence[Data], run: Snapshot | None, folder: Path, *, set
     """
     if not settled:
         boards = [board for board in boards if board["connected"]]
-    found = [*_of_run(run), *_of_boards(boards), *_of_disk(folder)] if run else [*_of_boards(boards), *_of_disk(folder)]
+    found = (
+        [*_run_alerts(run), *_board_alerts(boards), *_disk_alerts(folder)]
+        if run
+        else [*_board_alerts(boards), *_disk_alerts(folder)]
+    )
     lines = [
         {
             "alert": name,
             "severity": alert.severity,
-            "summary": _PLACE.sub(subject, alert.summary),
+            "summary": _PLACEHOLDER.sub(subject, alert.summary),
             "action": alert.action,
         }
         for name, subject in found
-        for alert in [alerts()[name]]
+        for alert in [load_alerts()[name]]
     ]
     return sorted(lines, key=lambda line: line["severity"] != "critical")
 
 
-def other_version(board: Data) -> bool:
+def has_other_version(board: Data) -> bool:
     """Whether a worker runs another version than this aggregator. Of one commit, only some builds have its number."""
     theirs = str(board["version"])
     same = theirs == version() or ("+g" in theirs and theirs.partition("+g")[2] == commit())
     return bool(theirs) and not same
 
 
-def missing_workers(run: Snapshot) -> int:
+def count_missing_workers(run: Snapshot) -> int:
     """The number of workers that a waiting run lacks."""
     present = sum(worker.present for worker in run.workers)
     return max(0, run.spec.workers - present) if run.state == RunState.RUN_STATE_WAITING else 0
 
 
-def _of_boards(boards: Sequence[Data]) -> Iterator[tuple[str, str]]:
+def _board_alerts(boards: Sequence[Data]) -> Iterator[tuple[str, str]]:
     found = {
         "NeuroFedWorkerLost": [
             b
@@ -94,31 +100,31 @@ def _of_boards(boards: Sequence[Data]) -> Iterator[tuple[str, str]]:
         "NeuroFedWorkerHot": [
             b for b in boards if b["connected"] and (b["condition"] == "resting" or (b["temperature_c"] or 0) > _HOT_C)
         ],
-        "NeuroFedWorkerVersion": [b for b in boards if b["connected"] and other_version(b)],
+        "NeuroFedWorkerVersion": [b for b in boards if b["connected"] and has_other_version(b)],
     }
     for alert, concerned in found.items():
         if concerned:
-            names = sorted((board["name"] for board in concerned), key=_in_order)
+            names = sorted((board["name"] for board in concerned), key=_natural_sort_key)
             more = len(names) - _MAX_NAMES
             yield alert, ", ".join(names[:_MAX_NAMES]) + (f" and {more} more" if more > 0 else "")
 
 
-def _in_order(name: str) -> list[str]:
+def _natural_sort_key(name: str) -> list[str]:
     """A key that sorts board-2 before board-10."""
     return [part.zfill(64) if part.isdecimal() else part for part in re.split(r"(\d+)", name)]
 
 
-def _of_run(run: Snapshot) -> Iterator[tuple[str, str]]:
+def _run_alerts(run: Snapshot) -> Iterator[tuple[str, str]]:
     silent_s = time.time() - run.updated_unix_s
     if run.state == RunState.RUN_STATE_RUNNING and silent_s > _SILENT_S:
         yield "NeuroFedNoProgress", units.duration(silent_s)
     if run.state == RunState.RUN_STATE_FAILED:
         yield "NeuroFedRunFailed", ""
-    if missing := missing_workers(run):
+    if missing := count_missing_workers(run):
         yield "NeuroFedRunWaits", str(missing)
 
 
-def _of_disk(folder: Path) -> Iterator[tuple[str, str]]:
+def _disk_alerts(folder: Path) -> Iterator[tuple[str, str]]:
     disk = shutil.disk_usage(folder)
-    if disk.free < _FREE * disk.total:
+    if disk.free < _MIN_FREE_FRACTION * disk.total:
         yield "NeuroFedDiskFilling", ""

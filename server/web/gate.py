@@ -31,9 +31,9 @@ CONTROL_HEADER: Final = "x-neurofed"
 COOKIE: Final = "neurofed"
 _MIN_TOKEN_CHARS: Final = 16
 _COMMENT: Final = re.compile(r"(^|\s)#.*")
-_OPEN: Final = re.compile(r"/|/static/[A-Za-z0-9_./-]+|/healthz|/api/session")
+_PUBLIC_PATHS: Final = re.compile(r"/|/static/[A-Za-z0-9_./-]+|/healthz|/api/session")
 """Paths without login: the empty page, and the login."""
-_HEADERS: Final[Mapping[str, str]] = {
+_SECURITY_HEADERS: Final[Mapping[str, str]] = {
     "content-security-policy": (
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
         "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
@@ -54,13 +54,13 @@ def read_tokens(path: Path) -> dict[str, Role]:
     """
     tokens: dict[str, Role] = {}
     text = decode(read_secret(path, "tokens for the page"), str(path), "tokens for the page", CredentialsError)
-    for number, line in enumerate(text.split("\n"), 1):
+    for line_number, line in enumerate(text.split("\n"), 1):
         role, _, token = _COMMENT.sub("", line).strip().partition(" ")
         if not role:
             continue
         if role not in (Role.OPERATOR, Role.VIEWER) or not token.isascii() or len(token) < _MIN_TOKEN_CHARS:
             raise CredentialsError(
-                f"{path}, line {number}: expected `operator TOKEN` or `viewer TOKEN` with a token of at least "
+                f"{path}, line {line_number}: expected `operator TOKEN` or `viewer TOKEN` with a token of at least "
                 f"{_MIN_TOKEN_CHARS} ASCII characters, got another text"
             )
         tokens[token.strip()] = Role(role)
@@ -69,7 +69,7 @@ def read_tokens(path: Path) -> dict[str, Role]:
     return tokens
 
 
-class Gate:
+class AccessControl:
     """Checks every request, and adds the caller's role to the request's state.
 
     Args:
@@ -90,16 +90,16 @@ class Gate:
         headers = Headers(scope=scope)
         role = self.role_of(headers)
         scope.setdefault("state", {}).update(role=role, gate=self)
-        refusal = self._refusal(scope, headers, role)
+        refusal = self._check_request(scope, headers, role)
 
-        async def sealed(message: Message) -> None:
+        async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
                 out = MutableHeaders(scope=message)
-                for name, value in _HEADERS.items():
+                for name, value in _SECURITY_HEADERS.items():
                     out.setdefault(name, value)
             await send(message)
 
-        await (refusal or self._app)(scope, receive, sealed)
+        await (refusal or self._app)(scope, receive, send_with_headers)
 
     def cookie_for(self, token: str) -> tuple[str, Role] | None:
         """The cookie for a token, valid until this process ends; None if the token is not valid."""
@@ -114,32 +114,37 @@ class Gate:
         scheme, _, token = headers.get("authorization", "").partition(" ")
         if scheme.lower() == "bearer":
             return self._roles.get(self._digest(token.strip()))
-        shown = cookie_parser(headers.get("cookie", "")).get(COOKIE, "")
+        cookie = cookie_parser(headers.get("cookie", "")).get(COOKIE, "")
         return next(
-            (role for digest, role in self._roles.items() if hmac.compare_digest(digest.encode(), shown.encode())), None
+            (role for digest, role in self._roles.items() if hmac.compare_digest(digest.encode(), cookie.encode())),
+            None,
         )
 
     def _digest(self, token: str) -> str:
         return hmac.new(self._secret, token.encode(), hashlib.sha256).hexdigest()
 
-    def _refusal(self, scope: Scope, headers: Headers, role: Role | None) -> JSONResponse | None:
+    def _check_request(self, scope: Scope, headers: Headers, role: Role | None) -> JSONResponse | None:
         host = headers.get("host", "")
-        if not self._roles and not self._is_known(host):
-            return _no(421, f"expected the host {' or '.join(sorted(self._hosts))}, got another one")
+        if not self._roles and not self._is_known_host(host):
+            return _error_response(421, f"expected the host {' or '.join(sorted(self._hosts))}, got another one")
         if scope["method"] not in ("GET", "HEAD"):
             origin = headers.get("origin")
             if headers.get(CONTROL_HEADER) is None or (origin and origin.partition("://")[2] != host):
-                return _no(403, f"expected the header {CONTROL_HEADER} and the same origin, got another request")
+                return _error_response(
+                    403, f"expected the header {CONTROL_HEADER} and the same origin, got another request"
+                )
             if role is not Role.OPERATOR and scope["path"] != "/api/session":
-                return _no(403 if role else 401, "expected a token with the role operator, got another one")
-        if role is None and not _OPEN.fullmatch(scope["path"]):
-            return _no(401, "expected a token, got none: log in at the web page, or send `Authorization: Bearer TOKEN`")
+                return _error_response(403 if role else 401, "expected a token with the role operator, got another one")
+        if role is None and not _PUBLIC_PATHS.fullmatch(scope["path"]):
+            return _error_response(
+                401, "expected a token, got none: log in at the web page, or send `Authorization: Bearer TOKEN`"
+            )
         return None
 
-    def _is_known(self, host: str) -> bool:
+    def _is_known_host(self, host: str) -> bool:
         name = re.sub(r":\d+$", "", host).strip("[]").lower()
         return name in self._hosts or is_loopback(name)
 
 
-def _no(status: int, error: str) -> JSONResponse:
+def _error_response(status: int, error: str) -> JSONResponse:
     return JSONResponse({"error": error}, status)

@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 
 _LOG = logging.getLogger(__name__)
 TOKEN_HOURS = 24
-_EVERYWHERE = ("0.0.0.0", "::", "")  # noqa: S104 (compared, not bound)
+_WILDCARD_HOSTS = ("0.0.0.0", "::", "")  # noqa: S104 (compared, not bound)
 
 
-class Step(NamedTuple):
+class JoinStep(NamedTuple):
     """A command, and where to type it."""
 
     words: str
@@ -32,7 +32,7 @@ class Step(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Entrance:
+class JoinEndpoint:
     """Where boards join, and with what.
 
     Attributes:
@@ -54,7 +54,7 @@ class Entrance:
     @classmethod
     def of(
         cls, address: str, security: Security, ca_folder: Path | None, enrol_listen: str | None, *, makes_tokens: bool
-    ) -> Entrance:
+    ) -> JoinEndpoint:
         """The entrance of an aggregator.
 
         Args:
@@ -66,7 +66,7 @@ class Entrance:
         """
         host, port = split_address(address)
         credentials = security.credentials(host)
-        host = _called(host, hosts_of(credentials.cert) if credentials else [])
+        host = _choose_public_host(host, hosts_of(credentials.cert) if credentials else [])
         enrol_port = split_address(enrol_listen)[1] if enrol_listen else 0
         ca = None
         if makes_tokens and ca_folder:
@@ -82,7 +82,7 @@ class Entrance:
             ca,
         )
 
-    def invite(self, name: str) -> list[Step]:
+    def invite(self, name: str) -> list[JoinStep]:
         """The commands with which a new worker joins. Makes a join token if the page may.
 
         Raises:
@@ -91,62 +91,65 @@ class Entrance:
         if not NAME.fullmatch(name):
             raise ConfigError(f"expected a name like board-1 ({NAME.pattern}), got {name!r}")
         if not self.tls:
-            return self._open(name)
+            return self._steps_without_tls(name)
         if self.ca_folder is None:
-            return self._with_certificate(name)
-        return [*(self._new_token(name, self.ca) if self.ca else self._token_by_hand(name)), *self._with_token(name)]
-
-    def _open(self, name: str) -> list[Step]:
-        option = " --insecure" if self.insecure else ""
-        where = "On the board" if self.insecure else "On this machine"
-        return [Step(where, f"neurofed worker join {self.address} --name {name}{option}")]
-
-    def _with_certificate(self, name: str) -> list[Step]:
-        folder = f"worker-{name}"
+            return self._steps_with_certificate(name)
         return [
-            Step("On the machine with the certificate authority", f"neurofed provision issue pki worker {name}"),
-            Step("Copy the certificate to the board", f"scp -pr pki/{folder} {name}:"),
-            *self._start(f"--tls {folder}", f"--tls-dir {folder}"),
+            *(self._make_token(name, self.ca) if self.ca else self._steps_to_make_token(name)),
+            *self._steps_with_token(name),
         ]
 
-    def _token_by_hand(self, name: str) -> list[Step]:
+    def _steps_without_tls(self, name: str) -> list[JoinStep]:
+        option = " --insecure" if self.insecure else ""
+        where = "On the board" if self.insecure else "On this machine"
+        return [JoinStep(where, f"neurofed worker join {self.address} --name {name}{option}")]
+
+    def _steps_with_certificate(self, name: str) -> list[JoinStep]:
+        folder = f"worker-{name}"
+        return [
+            JoinStep("On the machine with the certificate authority", f"neurofed provision issue pki worker {name}"),
+            JoinStep("Copy the certificate to the board", f"scp -pr pki/{folder} {name}:"),
+            *self._steps_to_start(f"--tls {folder}", f"--tls-dir {folder}"),
+        ]
+
+    def _steps_to_make_token(self, name: str) -> list[JoinStep]:
         folder = self.ca_folder.absolute().parent if self.ca_folder else Path("pki")
         file = f"{name}.token"
         return [
-            Step(
+            JoinStep(
                 "On the aggregator’s machine, make a join token",
                 f"neurofed provision token {shlex.quote(str(folder))} {name} --file {file}",
             ),
-            Step("Copy the token to the board", f"scp -p {file} {name}:"),
+            JoinStep("Copy the token to the board", f"scp -p {file} {name}:"),
         ]
 
-    def _new_token(self, name: str, ca: CaFolder) -> list[Step]:
+    def _make_token(self, name: str, ca: CaFolder) -> list[JoinStep]:
         token = ca.tokens.new(name, timedelta(hours=TOKEN_HOURS), ca.pem.decode())
         _LOG.info("an operator of the web page made a join token for worker %s", name)
         content = shlex.quote(json.dumps(asdict(token)))
         words = f"On the board, save the join token. It works once, within {TOKEN_HOURS} hours"
-        return [Step(words, f"(umask 077 && printf %s {content} > {name}.token)")]
+        return [JoinStep(words, f"(umask 077 && printf %s {content} > {name}.token)")]
 
-    def _with_token(self, name: str) -> list[Step]:
+    def _steps_with_token(self, name: str) -> list[JoinStep]:
         more = f" --enrol-address {self.enrol_address}" if self.enrol_address else ""
-        return self._start(f"--token {name}.token", f"--tls-dir tls --token-file {name}.token{more}")
+        return self._steps_to_start(f"--token {name}.token", f"--tls-dir tls --token-file {name}.token{more}")
 
-    def _start(self, installing: str, joining: str) -> list[Step]:
+    def _steps_to_start(self, install_options: str, join_options: str) -> list[JoinStep]:
         return [
-            Step(
+            JoinStep(
                 "On the board, in a clone of NeuroFed, install a worker that starts with the board",
-                f"sudo deploy/edge/install.sh {self.address} {installing}",
+                f"sudo deploy/edge/install.sh {self.address} {install_options}",
             ),
-            Step(
+            JoinStep(
                 "Or, where NeuroFed is installed, start a worker by hand",
-                f"neurofed worker join {self.address} {joining}",
+                f"neurofed worker join {self.address} {join_options}",
             ),
         ]
 
 
-def _called(host: str, certified: list[str]) -> str:
+def _choose_public_host(host: str, certified: list[str]) -> str:
     """The host that boards call: one in the certificate, if there is one, because they check it."""
     named = [name for name in certified if not is_loopback(name)]
-    if is_loopback(host) or host in named or (host not in _EVERYWHERE and not named):
+    if is_loopback(host) or host in named or (host not in _WILDCARD_HOSTS and not named):
         return host
     return named[0] if named else socket.gethostname()

@@ -15,7 +15,7 @@ from neurofed.report.own_data import own_data
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerEntry, WorkerState
 
 _MAX_NOTES: Final = 50
-_STRUCTURED: Final = {
+_BREAKDOWNS: Final = {
     "energy_by_part": metrics.ENERGY_J,
     "dram_by_class": metrics.DRAM_BYTES,
     "cycles_by_engine": metrics.CYCLES,
@@ -23,25 +23,25 @@ _STRUCTURED: Final = {
     "ops_executed": metrics.OPS_EXECUTED,
 }
 """Figures of a round with parts, such as `{"fp/mac": 1.5e-6}`, summed over its workers."""
-_IN_PARTS: Final = ("rounds", "samples", "undone")
-_IDENTITY: Final = tuple(field.name for field in Snapshot.DESCRIPTOR.fields if field.name not in _IN_PARTS)
-_ELSEWHERE: Final = frozenset(
+_FIELDS_SENT_APART: Final = ("rounds", "samples", "undone")
+_RUN_FIELDS: Final = tuple(field.name for field in Snapshot.DESCRIPTOR.fields if field.name not in _FIELDS_SENT_APART)
+_OMITTED_KEYS: Final = frozenset(
     {"rounds", "final", "fleet", "events", "spec", "provenance", "cycles_rule", "emulated_rule"}
 )
 """Keys of a report that are not part of a run's view."""
-_EVERYTHING: Final = frozenset({"run_submitted", "run_started"})
+_GLOBAL_EVENTS: Final = frozenset({"run_submitted", "run_started"})
 """Events that can change rounds that they do not name."""
 
 
 def run_view(snapshot: Snapshot, rounds: Mapping[int, Data]) -> Data:
     """The data of a run, with its figures over the given rounds, but without rounds and workers themselves."""
-    identity = report_data(Snapshot(**{name: getattr(snapshot, name) for name in _IDENTITY}))
-    for name in _ELSEWHERE:
+    identity = report_data(Snapshot(**{name: getattr(snapshot, name) for name in _RUN_FIELDS}))
+    for name in _OMITTED_KEYS:
         identity.pop(name, None)
     identity["workers_wanted"] = identity.pop("workers")
     return {
         **identity,
-        "figures": run_figures(identity["initial"], [rounds[number] for number in sorted(rounds)]),
+        "figures": run_figures(identity["initial"], [rounds[round_number] for round_number in sorted(rounds)]),
         "headline": headline(snapshot),
         "data": own_data(snapshot),
         "notes": list(snapshot.notes[-_MAX_NOTES:]),
@@ -77,19 +77,19 @@ def round_view(view: RoundView) -> Data:
         shown["train_s"] = reported.get(metrics.TRAIN_S)
         shown["steps_per_s"] = steps_per_s(part)
         shown["core_busy"] = [value for _, value in sorted(metrics.parts(reported, metrics.CORE_BUSY).items())]
-    parts = {name: summed((part.metrics for part in view.workers), key) for name, key in _STRUCTURED.items()}
+    parts = {name: summed((part.metrics for part in view.workers), key) for name, key in _BREAKDOWNS.items()}
     return {**data, **parts, "checkpointed": view.checkpointed}
 
 
-def rounds_touched(snapshot: Snapshot, events: Iterable[Event]) -> list[RoundView]:
+def find_changed_rounds(snapshot: Snapshot, events: Iterable[Event]) -> list[RoundView]:
     """The rounds of a snapshot that these events, which it already contains, can have changed."""
-    numbers = {snapshot.rounds[-1].round} if snapshot.rounds else set()
+    round_numbers = {snapshot.rounds[-1].round} if snapshot.rounds else set()
     for event in events:
         kind = str(event.WhichOneof("payload"))
-        if kind in _EVERYTHING:
+        if kind in _GLOBAL_EVENTS:
             return list(snapshot.rounds)
-        numbers.add(getattr(getattr(event, kind, None), "round", 0))
-    return [view for view in snapshot.rounds if view.round in numbers]
+        round_numbers.add(getattr(getattr(event, kind, None), "round", 0))
+    return [view for view in snapshot.rounds if view.round in round_numbers]
 
 
 def event_view(event: Event) -> Data:

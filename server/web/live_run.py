@@ -23,8 +23,8 @@ from neurofed.events.fold import fold
 from neurofed.report.data import Data
 from neurofed.v1.monitor_pb2 import Event
 from server.runs.run import Run
-from server.runs.subscription import LogClosedError, watch
-from server.web.json_views import event_view, round_view, rounds_touched, run_view, workers_view
+from server.runs.subscription import LogClosedError, watch_events
+from server.web.json_views import event_view, find_changed_rounds, round_view, run_view, workers_view
 
 _LOG = logging.getLogger(__name__)
 
@@ -32,22 +32,22 @@ PERIOD_S, VIEWER_S = 0.25, 0.001
 """Time between two frames, and additional time for each viewer."""
 BOARDS_S: Final = 2.0
 """Time between two messages about the workers' processes and boards."""
-RING: Final = 512
+RING_FRAMES: Final = 512
 """Number of frames in the buffer."""
-_RECENT: Final = 200
-_BATCH: Final = 500
-_NOISE: Final = frozenset({"task_progress", "task_sent", "scores_received"})
+_RECENT_EVENTS: Final = 200
+_BATCH_EVENTS: Final = 500
+_FREQUENT_EVENTS: Final = frozenset({"task_progress", "task_sent", "scores_received"})
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class StreamPosition:
     """The last frame of a viewer: the number of its last event, and the process that sent it."""
 
     seq: int
     epoch: str = ""
 
     @classmethod
-    def parse(cls, text: str) -> Place | None:
+    def parse(cls, text: str) -> StreamPosition | None:
         """Parse a frame's id `EPOCH-SEQ`, or the number of an event; None for other text."""
         epoch, _, seq = text.rpartition("-")
         return cls(int(seq), epoch) if seq.isascii() and seq.isdecimal() and len(seq) < 19 else None
@@ -78,16 +78,16 @@ class Feed:
         self._seq = self.snapshot.seq
         self._epoch = secrets.token_hex(4)
         self._pending: list[Event] = []
-        self._recent: deque[Data] = deque(maxlen=_RECENT)
-        self._recall(event_view(event) for event in latest if event.seq <= self._seq)
-        self._ring: deque[_Frame] = deque(maxlen=RING)
+        self._recent: deque[Data] = deque(maxlen=_RECENT_EVENTS)
+        self._add_recent(event_view(event) for event in latest if event.seq <= self._seq)
+        self._ring: deque[_Frame] = deque(maxlen=RING_FRAMES)
         self._next_number = 0
-        self._kept: tuple[tuple[int, int, bool] | None, bytes] = (None, b"")
-        self._news = asyncio.Event()
-        self._stirred = asyncio.Event()
+        self._cached_frame: tuple[tuple[int, int, bool] | None, bytes] = (None, b"")
+        self._frame_sent = asyncio.Event()
+        self._event_arrived = asyncio.Event()
         self.ended = False
         self.viewers = 0
-        self._task = asyncio.get_running_loop().create_task(self._work())
+        self._task = asyncio.get_running_loop().create_task(self._send_frames())
 
     def close(self) -> None:
         """Stop following the run."""
@@ -106,7 +106,7 @@ class Feed:
             "boards": self._boards(),
         }
 
-    async def frames(self, after: Place | None) -> AsyncIterator[bytes]:
+    async def frames(self, after: StreamPosition | None) -> AsyncIterator[bytes]:
         """Messages for a viewer, until the run ends or the viewer falls behind.
 
         Args:
@@ -116,10 +116,10 @@ class Feed:
         number = self._number_after(after)
         if number is None:
             number, seq = self._next_number, self._seq
-            whole = self._whole_frame(has_events=after is not None)
+            whole = self._full_state_frame(has_events=after is not None)
             if after is not None:
-                async for events in self._missed(after.seq if after.seq <= seq else 0, seq):
-                    yield _message("events", {"events": events}, str(events[-1]["seq"]))
+                async for events in self._read_missed(after.seq if after.seq <= seq else 0, seq):
+                    yield _encode_message("events", {"events": events}, str(events[-1]["seq"]))
             yield whole
         while True:
             first = self._ring[0].number if self._ring else self._next_number
@@ -130,57 +130,57 @@ class Feed:
                 number = frame.number + 1
             if number == self._next_number:
                 if self.ended:
-                    yield _message("end", {}, "")
+                    yield _encode_message("end", {}, "")
                     return
-                await self._news.wait()
+                await self._frame_sent.wait()
 
-    def _whole_frame(self, *, has_events: bool) -> bytes:
+    def _full_state_frame(self, *, has_events: bool) -> bytes:
         """A frame with the complete state. It is reused for a second, because viewers often reconnect at once.
 
         Args:
             has_events: whether the viewer already has the events.
         """
         key = (self._next_number, int(asyncio.get_running_loop().time()), has_events)
-        if self._kept[0] != key:
+        if self._cached_frame[0] != key:
             whole = self.whole() | ({"events": []} if has_events else {})
-            self._kept = key, _message("news", whole, f"{self._epoch}-{self._seq}")
-        return self._kept[1]
+            self._cached_frame = key, _encode_message("news", whole, f"{self._epoch}-{self._seq}")
+        return self._cached_frame[1]
 
-    def _number_after(self, place: Place | None) -> int | None:
+    def _number_after(self, position: StreamPosition | None) -> int | None:
         """The number of the next frame for a viewer; None if it is not in the buffer."""
-        if place is None or place.epoch != self._epoch:
+        if position is None or position.epoch != self._epoch:
             return None
-        if place.seq == self._seq:
+        if position.seq == self._seq:
             return self._next_number
-        return next((frame.number for frame in self._ring if frame.before == place.seq < frame.seq), None)
+        return next((frame.number for frame in self._ring if frame.before == position.seq < frame.seq), None)
 
-    async def _missed(self, after_seq: int, until_seq: int) -> AsyncIterator[list[Data]]:
+    async def _read_missed(self, after_seq: int, until_seq: int) -> AsyncIterator[list[Data]]:
         events: list[Data] = []
         if after_seq < until_seq:
-            async for event in watch(self.run, after_seq):
+            async for event in watch_events(self.run, after_seq):
                 events.append(event_view(event))
-                if len(events) == _BATCH or event.seq == until_seq:
+                if len(events) == _BATCH_EVENTS or event.seq == until_seq:
                     yield events
                     events = []
                 if event.seq == until_seq:
                     return
 
-    async def _work(self) -> None:
+    async def _send_frames(self) -> None:
         """Read the run's events, and send them in frames."""
         follow = asyncio.create_task(self._follow())
-        follow.add_done_callback(lambda _: self._stirred.set())
-        told_s = time.monotonic()
+        follow.add_done_callback(lambda _: self._event_arrived.set())
+        boards_sent_s = time.monotonic()
         try:
             while not follow.done():
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(self._stirred.wait(), BOARDS_S)
-                self._stirred.clear()
+                    await asyncio.wait_for(self._event_arrived.wait(), BOARDS_S)
+                self._event_arrived.clear()
                 # More events often follow at once, and go into the same frame.
                 await asyncio.wait({follow}, timeout=PERIOD_S + self.viewers * VIEWER_S)
                 self._publish()
-                if self.viewers and time.monotonic() - told_s >= BOARDS_S:
-                    told_s = time.monotonic()
-                    self._send(_message("boards", {"boards": self._boards()}, ""), self._seq)
+                if self.viewers and time.monotonic() - boards_sent_s >= BOARDS_S:
+                    boards_sent_s = time.monotonic()
+                    self._send(_encode_message("boards", {"boards": self._boards()}, ""), self._seq)
             self._publish()
             if not follow.cancelled() and (error := follow.exception()):
                 raise error
@@ -194,11 +194,11 @@ class Feed:
             self._wake()
 
     async def _follow(self) -> None:
-        async for event in watch(self.run, self.snapshot.seq):
+        async for event in watch_events(self.run, self.snapshot.seq):
             fold(self.snapshot, event)
             self._pending.append(event)
-            self._stirred.set()
-            if len(self._pending) >= _BATCH:
+            self._event_arrived.set()
+            if len(self._pending) >= _BATCH_EVENTS:
                 self._publish()
 
     def _publish(self) -> None:
@@ -207,10 +207,10 @@ class Feed:
             return
         events, self._pending = self._pending, []
         known = {view.round for view in self.snapshot.rounds}
-        changed = {view.round: round_view(view) for view in rounds_touched(self.snapshot, events)}
+        changed = {view.round: round_view(view) for view in find_changed_rounds(self.snapshot, events)}
         self.rounds = {number: data for number, data in {**self.rounds, **changed}.items() if number in known}
         shown = [event_view(event) for event in events]
-        self._recall(shown)
+        self._add_recent(shown)
         news = {
             "seq": self.snapshot.seq,
             "run": run_view(self.snapshot, self.rounds),
@@ -219,10 +219,10 @@ class Feed:
             "last_round": max(known, default=0),
             "events": shown,
         }
-        self._send(_message("news", news, f"{self._epoch}-{self.snapshot.seq}"), self.snapshot.seq)
+        self._send(_encode_message("news", news, f"{self._epoch}-{self.snapshot.seq}"), self.snapshot.seq)
 
-    def _recall(self, events: Iterable[Data]) -> None:
-        self._recent.extend(event for event in events if event["kind"] not in _NOISE)
+    def _add_recent(self, events: Iterable[Data]) -> None:
+        self._recent.extend(event for event in events if event["kind"] not in _FREQUENT_EVENTS)
 
     def _send(self, data: bytes, seq: int) -> None:
         self._ring.append(_Frame(self._next_number, self._seq, seq, data))
@@ -231,11 +231,11 @@ class Feed:
         self._wake()
 
     def _wake(self) -> None:
-        self._news.set()
-        self._news = asyncio.Event()
+        self._frame_sent.set()
+        self._frame_sent = asyncio.Event()
 
 
-def _message(kind: str, data: Data, identifier: str) -> bytes:
+def _encode_message(kind: str, data: Data, identifier: str) -> bytes:
     """A message of Server-Sent Events. Without an id, it does not change the viewer's position."""
     text = json.dumps(data, allow_nan=False, separators=(",", ":"))
     head = f"id: {identifier}\n" if identifier else ""

@@ -12,15 +12,15 @@ from neurofed.report.data import Data
 from neurofed.v1.control_pb2 import RunEntry, RunState
 from neurofed.v1.monitor_pb2 import Event
 from server.fleet.service import FleetService
-from server.runs.index import EVENTS
+from server.runs.index import EVENTS_FILE
 from server.runs.queue import RunManager
 from server.runs.run import Run
 from server.web.json_views import board_view
 from server.web.live_run import Feed
 
-_MAX_IDLE: Final = 8
+_MAX_IDLE_FEEDS: Final = 8
 _TAIL_BYTES: Final = 1 << 18
-_BUSY: Final = frozenset({RunState.RUN_STATE_RUNNING, RunState.RUN_STATE_PAUSING})
+_TRAINING_STATES: Final = frozenset({RunState.RUN_STATE_RUNNING, RunState.RUN_STATE_PAUSING})
 
 
 class Feeds:
@@ -34,7 +34,7 @@ class Feeds:
     def __init__(self, runs: RunManager, fleet: FleetService) -> None:
         self._runs, self._fleet = runs, fleet
         self._feeds: dict[str, Feed] = {}
-        self._making = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     @property
     def viewers(self) -> int:
@@ -44,7 +44,7 @@ class Feeds:
     def active(self) -> str:
         """Name of the training run, else of the newest; empty if there is none."""
         entries = self._runs.entries()
-        busy = next((entry for entry in entries if entry.state in _BUSY), None)
+        busy = next((entry for entry in entries if entry.state in _TRAINING_STATES), None)
         found = busy or next(iter(entries), None)
         return found.run_id if found else ""
 
@@ -54,7 +54,7 @@ class Feeds:
         Raises:
             NeuroFedError: if there is no such run, or it cannot be read.
         """
-        async with self._making:
+        async with self._lock:
             entry = next((entry for entry in self._runs.entries() if entry.run_id == run_id), None)
             if entry is None:
                 raise RunNotFoundError(f"expected a run of this aggregator, got {run_id!r}")
@@ -63,7 +63,7 @@ class Feeds:
                 run, latest = await asyncio.to_thread(self._open, run_id)
                 feed = Feed(run, self.boards, latest)
             self._feeds[run_id] = feed  # as the newest
-            self._forget()
+            self._close_idle()
             return feed
 
     def boards(self) -> list[Data]:
@@ -77,11 +77,11 @@ class Feeds:
 
     def _open(self, run_id: str) -> tuple[Run, list[Event]]:
         run = self._runs.get(run_id)
-        return run, read_tail(run.folder / EVENTS, _TAIL_BYTES)
+        return run, read_tail(run.folder / EVENTS_FILE, _TAIL_BYTES)
 
-    def _forget(self) -> None:
+    def _close_idle(self) -> None:
         idle = [run_id for run_id, feed in self._feeds.items() if not feed.viewers]
-        for run_id in idle[:-_MAX_IDLE]:
+        for run_id in idle[:-_MAX_IDLE_FEEDS]:
             self._feeds.pop(run_id).close()
 
 

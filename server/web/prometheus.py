@@ -21,7 +21,7 @@ from neurofed.metrics import ENGINES
 from neurofed.prometheus import Parts, bounded, build_info, counter, gauge, single, split
 from neurofed.report.data import Data
 from neurofed.v1.control_pb2 import RunState
-from server.web.attention import missing_workers, other_version
+from server.web.attention import count_missing_workers, has_other_version
 from server.web.json_views import round_view
 from server.web.live_run import Feed
 from server.web.live_runs import Feeds
@@ -43,13 +43,13 @@ def exposition(feed: Feed | None, feeds: Feeds, folder: Path, accept: str) -> tu
         The text and its media type.
     """
     registry = CollectorRegistry()
-    registry.register(_Numbers(feed, feeds, folder))
+    registry.register(_RunCollector(feed, feeds, folder))
     ProcessCollector(registry=registry)
     encode, media_type = choose_encoder(accept)
     return encode(registry), media_type
 
 
-class _Numbers(Collector):
+class _RunCollector(Collector):
     def __init__(self, feed: Feed | None, feeds: Feeds, folder: Path) -> None:
         self._feed, self._feeds, self._folder = feed, feeds, folder
 
@@ -62,22 +62,22 @@ class _Numbers(Collector):
         yield gauge("disk_free_bytes", "Free space on the disk of the runs, measured.", values=single(disk.free))
         yield gauge("disk_size_bytes", "Size of the disk of the runs, measured.", values=single(disk.total))
         yield gauge("viewers", "Viewers of the web page.", values=single(self._feeds.viewers))
-        yield from _boards(self._feeds.boards())
+        yield from _board_metrics(self._feeds.boards())
         if self._feed:
             whole = self._feed.whole()
-            rounds = [whole["rounds"][number] for number in sorted(whole["rounds"])]
-            spent = [*map(round_view, self._feed.snapshot.undone), *rounds]
-            yield from _run(whole["run"], rounds, spent)
-            missing = missing_workers(self._feed.snapshot)
+            rounds = [whole["rounds"][round_number] for round_number in sorted(whole["rounds"])]
+            all_attempts = [*map(round_view, self._feed.snapshot.undone), *rounds]
+            yield from _run_metrics(whole["run"], rounds, all_attempts)
+            missing = count_missing_workers(self._feed.snapshot)
             yield gauge("run_missing_workers", "Workers that a waiting run lacks.", values=single(missing))
-            yield from _quality(whole["run"])
-            yield from _costs(spent)
-            yield from _workers(whole["workers"], rounds, spent)
-            yield from _own_data(whole["run"])
-            yield from _standing(whole["run"], whole["boards"])
+            yield from _quality_metrics(whole["run"])
+            yield from _cost_metrics(all_attempts)
+            yield from _worker_metrics(whole["workers"], rounds, all_attempts)
+            yield from _private_data_metrics(whole["run"])
+            yield from _standing_metrics(whole["run"], whole["boards"])
 
 
-def _boards(boards: list[Data]) -> Iterator[Metric]:
+def _board_metrics(boards: list[Data]) -> Iterator[Metric]:
     def column(name: str) -> list[tuple[Parts, float | None]]:
         return [((board["name"],), board[name]) for board in boards]
 
@@ -92,13 +92,13 @@ def _boards(boards: list[Data]) -> Iterator[Metric]:
     yield gauge("worker_resting", "1 while a worker pauses training to cool down.", ("worker",), resting)
     outside = [((board["name"],), board["condition"] == "off-hours") for board in boards]
     yield gauge("worker_off_hours", "1 outside the hours in which a worker may train.", ("worker",), outside)
-    other = [((board["name"],), other_version(board)) for board in boards]
+    other = [((board["name"],), has_other_version(board)) for board in boards]
     yield gauge("worker_other_version", "1 if a worker's version is not the aggregator's.", ("worker",), other)
     offered = [((board["name"], data), examples) for board in boards for data, examples in board["data"].items()]
     yield gauge("worker_examples", "Examples of a worker, by data set.", ("worker", "data"), offered)
 
 
-def _run(run: Data, rounds: list[Data], spent: list[Data]) -> Iterator[Metric]:
+def _run_metrics(run: Data, rounds: list[Data], all_attempts: list[Data]) -> Iterator[Metric]:
     info = {name: str(run[name]) for name in ("run_id", "workload", "preset", "strategy", "codec")}
     yield gauge("run_info", "The run of these metrics.", info, [(tuple(info.values()), 1)])
     yield gauge("run_state", "1 for the state the run is in.", ("state",), [((s,), run["state"] == s) for s in _STATES])
@@ -106,9 +106,9 @@ def _run(run: Data, rounds: list[Data], spent: list[Data]) -> Iterator[Metric]:
     yield gauge("run_last_event_timestamp_seconds", "Time of the last event.", values=single(run["updated_unix_s"]))
     yield gauge("rounds_planned", "Planned number of rounds.", values=single(run["rounds_planned"]))
     yield gauge("round", "The newest round.", values=single(max((row["round"] for row in rounds), default=0)))
-    safe = max((row["round"] for row in rounds if row["checkpointed"]), default=0)
-    yield gauge("checkpoint_round", "The newest saved round.", values=single(safe))
-    walls = [row["wall_s"] for row in spent if row["wall_s"] is not None]
+    saved_round = max((row["round"] for row in rounds if row["checkpointed"]), default=0)
+    yield gauge("checkpoint_round", "The newest saved round.", values=single(saved_round))
+    walls = [row["wall_s"] for row in all_attempts if row["wall_s"] is not None]
     yield counter("rounds", "Rounds finished.", values=single(len(walls)))
     buckets = [(f"{limit:g}", sum(wall <= limit for wall in walls)) for limit in BUCKETS_S]
     yield HistogramMetricFamily(
@@ -119,14 +119,16 @@ def _run(run: Data, rounds: list[Data], spent: list[Data]) -> Iterator[Metric]:
     )
 
 
-def _quality(run: Data) -> Iterator[Metric]:
+def _quality_metrics(run: Data) -> Iterator[Metric]:
     last: Data = run["figures"]
     yield gauge(
         "accuracy_ratio", "Accuracy of the global model on the test set, measured.", values=single(last["accuracy"])
     )
-    began = run["initial"]["accuracy"]
+    initial_accuracy = run["initial"]["accuracy"]
     yield gauge(
-        "initial_accuracy_ratio", "Accuracy of the initial model on the test set, measured.", values=single(began)
+        "initial_accuracy_ratio",
+        "Accuracy of the initial model on the test set, measured.",
+        values=single(initial_accuracy),
     )
     yield gauge("loss", "Loss of the global model on the test set, measured.", values=single(last["loss"]))
     yield gauge("train_loss", "Mean training loss of the workers, measured.", values=single(last["train_loss"]))
@@ -141,44 +143,44 @@ def _quality(run: Data) -> Iterator[Metric]:
     )
 
 
-def _costs(rounds: list[Data]) -> Iterator[Metric]:
+def _cost_metrics(rounds: list[Data]) -> Iterator[Metric]:
     yield counter("updates", "Updates aggregated.", values=single(sum(row["updates"] for row in rounds)))
-    moved = [((way,), sum(row[f"bytes_{way}"] for row in rounds)) for way in ("up", "down")]
-    yield counter("update_bytes", "Bytes of all transferred models, measured.", ("direction",), moved)
-    energy = [((*key, "modelled"), value) for key, value in _by_engine(rounds, "energy_by_part", 2)]
+    transferred = [((direction,), sum(row[f"bytes_{direction}"] for row in rounds)) for direction in ("up", "down")]
+    yield counter("update_bytes", "Bytes of all transferred models, measured.", ("direction",), transferred)
+    energy = [((*key, "modelled"), value) for key, value in _sum_by_engine(rounds, "energy_by_part", 2)]
     labels = ("engine", "component", "source")
     yield counter("energy_joules", "Energy of the emulated chips and their DRAM, modelled.", labels, energy)
-    cycles = _by_engine(rounds, "cycles_by_engine")
+    cycles = _sum_by_engine(rounds, "cycles_by_engine")
     yield counter("engine_cycles", "Busy core-cycles of the emulated engines, modelled.", ("engine",), cycles)
-    dram = bounded(_summed(rounds, "dram_by_class", 1))
+    dram = bounded(_sum_parts(rounds, "dram_by_class", 1))
     yield counter("dram_bytes", "DRAM traffic of the emulated chips, modelled.", ("tensor_class",), dram)
     ops = [
         ((engine, kind), value)
         for kind in ("dense", "executed")
-        for (engine,), value in _by_engine(rounds, f"ops_{kind}")
+        for (engine,), value in _sum_by_engine(rounds, f"ops_{kind}")
     ]
     yield counter("operations", "Synaptic operations, counted.", ("engine", "kind"), ops)
-    for name, key, about in (
+    for name, key, description in (
         ("link_energy_joules", "link_j", "Energy of the emulated boards' links, modelled."),
         ("emulated_seconds", "emulated_s", "Time the emulated federation would take, modelled."),
     ):
-        yield counter(name, about, values=single(sum(row[key] or 0.0 for row in rounds)))
+        yield counter(name, description, values=single(sum(row[key] or 0.0 for row in rounds)))
 
 
-def _workers(workers: Mapping[str, Data], rounds: list[Data], spent: list[Data]) -> Iterator[Metric]:
+def _worker_metrics(workers: Mapping[str, Data], rounds: list[Data], all_attempts: list[Data]) -> Iterator[Metric]:
     parts: list[Data] = rounds[-1]["workers"] if rounds else []
-    moved = {(name, way): 0.0 for name in workers for way in ("up", "down")}
-    for row in spent:
+    transferred = {(name, direction): 0.0 for name in workers for direction in ("up", "down")}
+    for row in all_attempts:
         for part in row["workers"]:
-            for way in ("up", "down"):
-                key = (part["name"], way)
-                moved[key] = moved.get(key, 0.0) + part[f"bytes_{way}"]
+            for direction in ("up", "down"):
+                key = (part["name"], direction)
+                transferred[key] = transferred.get(key, 0.0) + part[f"bytes_{direction}"]
     label = ("worker",)
     yield counter(
         "worker_update_bytes",
         "Bytes of transferred models by worker, measured.",
         ("worker", "direction"),
-        moved.items(),
+        transferred.items(),
     )
     refused = [((name,), worker["refused"]) for name, worker in workers.items()]
     yield counter("worker_updates_refused", "Updates that were refused.", label, refused)
@@ -192,7 +194,7 @@ def _workers(workers: Mapping[str, Data], rounds: list[Data], spent: list[Data])
     yield gauge("worker_samples_per_second", "Examples trained per second, measured.", label, trained)
 
 
-def _own_data(run: Data) -> Iterator[Metric]:
+def _private_data_metrics(run: Data) -> Iterator[Metric]:
     """Metrics of a run on private data."""
     workers: list[Data] = run["data"]["workers"] if run["data"] else []
     scores = [
@@ -200,43 +202,43 @@ def _own_data(run: Data) -> Iterator[Metric]:
         for worker in workers
         for (metric,), score in bounded({(name,): score for name, score in worker["scores"].items()})
     ]
-    about = "Score of the global model on a worker's held-out examples, measured."
-    yield gauge("worker_score", about, ("worker", "metric"), scores)
+    description = "Score of the global model on a worker's held-out examples, measured."
+    yield gauge("worker_score", description, ("worker", "metric"), scores)
     unreadable = [((worker["name"],), worker["unreadable"]) for worker in workers]
     yield gauge("worker_unreadable_examples", "Examples that a worker cannot read.", ("worker",), unreadable)
-    about = "Number of examples that a waiting run needs to continue."
-    yield gauge("run_awaited_examples", about, values=single(run["until_examples"] or 0))
+    description = "Number of examples that a waiting run needs to continue."
+    yield gauge("run_awaited_examples", description, values=single(run["until_examples"] or 0))
 
 
-def _standing(run: Data, boards: list[Data]) -> Iterator[Metric]:
+def _standing_metrics(run: Data, boards: list[Data]) -> Iterator[Metric]:
     """The model in use of a standing run, its drift, and what waits. Other runs have no values."""
     standing: Data = run["standing"] or {}
-    for name, about, value in (
+    for name, description, value in (
         ("model_round", "The round that made the model in use.", standing.get("model_round")),
         ("model_since_timestamp_seconds", "When that model came into use.", standing.get("model_since_unix_s")),
         ("run_due_timestamp_seconds", "Earliest time at which a waiting run continues.", run["until_unix_s"]),
         ("run_awaited_workers", "Workers that must be able to train before it does.", run["until_workers"]),
     ):
-        yield gauge(name, about, values=single(value))
+        yield gauge(name, description, values=single(value))
     yield counter("models_refused", "New models that were worse.", values=single(standing.get("models_refused")))
     drift = [
         ((worker, metric), change)
         for worker, changes in standing.get("drift", {}).items()
         for (metric,), change in bounded({(name,): change for name, change in changes.items()})
     ]
-    about = "Change of a worker's score through new examples, before the newest burst, measured."
-    yield gauge("worker_score_drift", about, ("worker", "metric"), drift)
+    description = "Change of a worker's score through new examples, before the newest burst, measured."
+    yield gauge("worker_score_drift", description, ("worker", "metric"), drift)
     data = run["data"]["name"] if standing and run["data"] else ""
     totals = {board["name"]: board["data"][data] + board["deleted"][data] for board in boards if data in board["data"]}
     new = [((name,), max(0, total - standing["examples_used"].get(name, 0))) for name, total in totals.items()]
     yield gauge("worker_new_examples", "Examples that wait for the next burst.", ("worker",), new)
 
 
-def _by_engine(rounds: list[Data], name: str, parts: int = 1) -> list[tuple[Parts, float]]:
-    return bounded(_summed(rounds, name, parts, ENGINES))
+def _sum_by_engine(rounds: list[Data], name: str, parts: int = 1) -> list[tuple[Parts, float]]:
+    return bounded(_sum_parts(rounds, name, parts, ENGINES))
 
 
-def _summed(rounds: list[Data], name: str, parts: int, among: Container[str] | None = None) -> dict[Parts, float]:
+def _sum_parts(rounds: list[Data], name: str, parts: int, among: Container[str] | None = None) -> dict[Parts, float]:
     """The parts of a figure, summed over all rounds."""
     sums: dict[Parts, float] = {}
     for row in rounds:

@@ -19,9 +19,9 @@ from neurofed.security.options import Security, is_loopback
 from server.fleet.service import FleetService
 from server.runs.queue import RunManager
 from server.runs.subscription import STALL_S
-from server.web.app import build
-from server.web.gate import Gate, read_tokens
-from server.web.invitation import Entrance
+from server.web.app import build_app
+from server.web.gate import AccessControl, read_tokens
+from server.web.invitation import JoinEndpoint
 from server.web.live_runs import Feeds
 
 _LOG = logging.getLogger(__name__)
@@ -89,19 +89,19 @@ class WebServer:
         address = join_address(self._host, self._socket.getsockname()[1])
         return f"{'https' if self._files else 'http'}://{address}/"
 
-    def start(self, runs: RunManager, fleet: FleetService, folder: Path, entrance: Entrance) -> None:
+    def start(self, runs: RunManager, fleet: FleetService, folder: Path, endpoint: JoinEndpoint) -> None:
         """Start to serve. Call this in the event loop.
 
         Args:
             runs: the runs.
             fleet: the workers.
             folder: folder that holds the runs.
-            entrance: where boards join.
+            endpoint: where boards join.
         """
         logging.getLogger("uvicorn").setLevel(logging.WARNING)
         self._feeds = Feeds(runs, fleet)
-        gate = Gate(
-            build(runs, fleet, self._feeds, folder, entrance), self._tokens, frozenset({self._host, "localhost"})
+        gate = AccessControl(
+            build_app(runs, fleet, self._feeds, folder, endpoint), self._tokens, frozenset({self._host, "localhost"})
         )
         config = uvicorn.Config(
             gate,

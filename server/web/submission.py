@@ -21,9 +21,9 @@ from neurofed.v1.control_pb2 import RunEntry, RunSpec
 from server.runs import validation
 from workloads import registry
 
-_LIMIT_S: Final = 300.0
+_ESTIMATE_TIMEOUT_S: Final = 300.0
 _MAX_REPORTS: Final = 5
-REPORT: Final = "report.json"
+REPORT_FILE: Final = "report.json"
 
 
 def read_spec(body: bytes) -> RunSpec:
@@ -43,7 +43,7 @@ def read_spec(body: bytes) -> RunSpec:
     return run
 
 
-def catalogue() -> list[Data]:
+def list_workloads() -> list[Data]:
     """The installed workloads. Each preset has its number of rounds, and whether it can use the workers' own data."""
     found: list[Data] = []
     for name in registry.available():
@@ -59,7 +59,7 @@ def catalogue() -> list[Data]:
     return found
 
 
-def earlier(run: RunSpec, entries: Iterable[RunEntry], folder: Path) -> Data | None:
+def find_similar_run(run: RunSpec, entries: Iterable[RunEntry], folder: Path) -> Data | None:
     """The newest run with the same workload, preset and number of workers, and the mean duration of its rounds.
 
     Args:
@@ -67,10 +67,10 @@ def earlier(run: RunSpec, entries: Iterable[RunEntry], folder: Path) -> Data | N
         entries: the runs, newest first.
         folder: folder that holds them.
     """
-    alike = [entry.run_id for entry in entries if entry.workload == run.workload and is_over(entry.state)]
-    for run_id in alike[:_MAX_REPORTS]:
+    similar = [entry.run_id for entry in entries if entry.workload == run.workload and is_over(entry.state)]
+    for run_id in similar[:_MAX_REPORTS]:
         try:
-            report = read_json(folder / run_id / REPORT)
+            report = read_json(folder / run_id / REPORT_FILE)
         except ConfigError:  # missing or damaged
             continue
         walls_s = [row["wall_s"] for row in report["rounds"] if row["wall_s"]]
@@ -104,11 +104,11 @@ class Estimator:
             env={**os.environ, "OMP_NUM_THREADS": "1"},
         )
         try:
-            async with asyncio.timeout(_LIMIT_S):
+            async with asyncio.timeout(_ESTIMATE_TIMEOUT_S):
                 output, _ = await process.communicate(json.dumps(spec.to_run_config(run)).encode())
         except TimeoutError:
             process.kill()
-            raise RunStateError(f"expected an estimate within {_LIMIT_S:g} s, got none") from None
+            raise RunStateError(f"expected an estimate within {_ESTIMATE_TIMEOUT_S:g} s, got none") from None
         finally:
             if self._process is process:
                 self._process = None

@@ -15,7 +15,7 @@ from support_web import COMPLETED, Viewer, new_run
 
 from neurofed.v1 import monitor_pb2 as m
 from server.web import live_run as feed_module
-from server.web.live_run import Feed, Place
+from server.web.live_run import Feed, StreamPosition
 
 ROUND = st.integers(1, 3)
 EVENTS = st.one_of(
@@ -52,7 +52,7 @@ def test_each_event_once_and_the_state_at_the_end(steps: list[tuple[str, object]
 async def _follow(folder: Path, steps: list[tuple[str, object]]) -> None:
     run = feed_module.Run(folder / "r")
     feed, viewer = Feed(run, list), Viewer()
-    frames = feed.frames(Place(0))
+    frames = feed.frames(StreamPosition(0))
     for what, value in steps:
         match what, value:
             case "emit" | "emit and wait", list(events):
@@ -65,19 +65,19 @@ async def _follow(folder: Path, steps: list[tuple[str, object]]) -> None:
                     async with asyncio.timeout(0.01):
                         await viewer.read(frames, count)
                 except TimeoutError:  # there was no more, and the viewer has left in the middle of its wait
-                    frames = feed.frames(Place.parse(viewer.last) or Place(0))
+                    frames = feed.frames(StreamPosition.parse(viewer.last) or StreamPosition(0))
             case "cut", _:
                 await frames.aclose()
-                frames = feed.frames(Place.parse(viewer.last) or Place(0))
+                frames = feed.frames(StreamPosition.parse(viewer.last) or StreamPosition(0))
             case _:
                 await frames.aclose()
                 feed.close()
                 feed = Feed(run, list)
-                frames = feed.frames(Place.parse(viewer.last) or Place(0))
+                frames = feed.frames(StreamPosition.parse(viewer.last) or StreamPosition(0))
     run.log.emit(COMPLETED)
     while not viewer.ended:  # the ring may have moved on: then it comes back
         await viewer.read(frames)
-        frames = feed.frames(Place.parse(viewer.last) or Place(0))
+        frames = feed.frames(StreamPosition.parse(viewer.last) or StreamPosition(0))
     await frames.aclose()
     assert viewer.seen == list(range(1, run.log.seq + 1))
     assert viewer.rounds == json.loads(json.dumps(feed.whole()["rounds"]))

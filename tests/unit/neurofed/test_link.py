@@ -18,7 +18,7 @@ from neurofed.link.channels import join_address, split_address
 from neurofed.link.enrolment import enrol
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
-from worker.fleet_client import FleetClient, Identity
+from worker.fleet_client import FleetClient, WorkerIdentity
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def silent(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
 
 
 def test_an_aggregator_that_does_not_answer_cannot_be_reached(silent: str) -> None:
-    worker = FleetClient(silent, Identity("w", "none", 1, ()), lambda _: None, give_up_after_s=0)  # type: ignore[arg-type, return-value]
+    worker = FleetClient(silent, WorkerIdentity("w", "none", 1, ()), lambda _: None, give_up_after_s=0)  # type: ignore[arg-type, return-value]
     with AggregatorClient(silent) as client:
         for call in (
             client.runs,

@@ -183,8 +183,8 @@ def test_the_first_reason_stays_and_is_told_once():
     quarantine.add("w", 2, "second")
     assert quarantine.reasons == {"w": "first line"}
     assert len(events) == 1
-    quarantine.late("v", ("another run", 3), "late")
+    quarantine.reject_late_result("v", ("another run", 3), "late")
     assert len(events) == 1
-    quarantine.late("v", ("run", 3), "late")
+    quarantine.reject_late_result("v", ("run", 3), "late")
     assert (events[-1].worker, events[-1].round) == ("v", 3)
     assert "v" not in quarantine

@@ -100,7 +100,7 @@ def test_bulyan_differs_from_flowers_in_the_choice_alone():
     updates = _updates(model, 7, 1)
     theirs = _of_flower(flower.Bulyan(num_malicious_nodes=1), model, 1, updates)
     flat = np.stack([np.concatenate([u.model[key].ravel() for key in SHAPES]) for u in updates]).astype(np.float64)
-    chosen = krum.best(krum.squared_distances(flat @ flat.T), 1, 5)
+    chosen = krum.select_best(krum.squared_distances(flat @ flat.T), 1, 5)
     for key in SHAPES:
         rows = np.stack([updates[i].model[key].ravel() for i in chosen])
         np.testing.assert_allclose(krum.mean_about_median(3, rows), theirs[key].ravel(), atol=1e-6, rtol=0)

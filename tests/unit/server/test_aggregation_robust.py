@@ -6,11 +6,17 @@ import pytest
 from neurofed.errors import ConfigError, NotEnoughWorkersError, StorageError, UpdateError
 from server.aggregation import rule
 from server.aggregation.base import Update
-from server.aggregation.clipping import Clipping, Weiszfeld, clipped_about_centre, geometric_median_weights, shares
-from server.aggregation.coordinates import median_of, trimmed_mean_of
+from server.aggregation.clipping import (
+    ClippingSettings,
+    GeometricMedianSettings,
+    centred_clipping_weights,
+    clip_factors,
+    geometric_median_weights,
+)
+from server.aggregation.coordinates import column_medians, column_trimmed_means
 from server.aggregation.distances import distances_from, squared_distances
-from server.aggregation.krum import best_by_turns, mean_about_median, scores
-from server.aggregation.tolerance import tolerated
+from server.aggregation.krum import krum_scores, mean_about_median, select_iteratively
+from server.aggregation.tolerance import count_attackers
 
 ROBUST = ("norm-clipping", "centred-clipping", "geometric-median", "median", "trimmed-mean", "multi-krum", "krum")
 
@@ -53,17 +59,17 @@ def test_norm_clipping_measures_from_the_global_model():
 
 
 def test_shares():
-    assert shares(np.array([1.0, 2.0, 8.0]), 0.0).tolist() == [1, 1, 0.25]
-    assert shares(np.array([1.0, 2.0, 8.0]), 4.0).tolist() == [1, 1, 0.5]
-    assert shares(np.zeros(3), 0.0).tolist() == [0, 0, 0]
+    assert clip_factors(np.array([1.0, 2.0, 8.0]), 0.0).tolist() == [1, 1, 0.25]
+    assert clip_factors(np.array([1.0, 2.0, 8.0]), 4.0).tolist() == [1, 1, 0.5]
+    assert clip_factors(np.zeros(3), 0.0).tolist() == [0, 0, 0]
 
 
 def test_centred_clipping_by_hand():
     # On a line from 0, radius 1: clip(1), clip(2), clip(10) move v to 1; then 0, 1, 1 to 5/3.
     d = np.array([[1.0], [2.0], [10.0]])
-    weights = clipped_about_centre(d @ d.T, Clipping(radius=1.0, iterations=1))
+    weights = centred_clipping_weights(d @ d.T, ClippingSettings(radius=1.0, iterations=1))
     assert weights @ d == pytest.approx([1.0])
-    weights = clipped_about_centre(d @ d.T, Clipping(radius=1.0, iterations=2))
+    weights = centred_clipping_weights(d @ d.T, ClippingSettings(radius=1.0, iterations=2))
     assert weights @ d == pytest.approx([5 / 3])
 
 
@@ -76,13 +82,13 @@ def test_distances_by_hand():
 
 def test_means_are_taken_in_double_precision():
     rows = np.array([[2**24], [1], [2**24 + 2]], np.float32)  # which float32 cannot add up
-    assert median_of(rows[:2]).tolist() == [2**23 + 0.5]
-    assert trimmed_mean_of(0, rows).tolist() == [(2**25 + 3) / 3]
+    assert column_medians(rows[:2]).tolist() == [2**23 + 0.5]
+    assert column_trimmed_means(0, rows).tolist() == [(2**25 + 3) / 3]
 
 
 def test_the_geometric_median_of_a_triangle_sees_its_corners_at_120_degrees():
     corners = np.array([[0.0, 0.0], [4.0, 0.0], [1.0, 3.0]])
-    weights = geometric_median_weights(corners @ corners.T, Weiszfeld())
+    weights = geometric_median_weights(corners @ corners.T, GeometricMedianSettings())
     directions = corners - weights @ corners
     directions /= np.linalg.norm(directions, axis=1)[:, None]
     np.testing.assert_allclose(directions.sum(0), 0, atol=1e-6)
@@ -103,7 +109,7 @@ def test_krum_scores_by_hand():
     squared = squared_distances(points @ points.T)
     assert squared[1].tolist() == [1, 0, 4, 9, 361]
     # n = 5, f = 1: the two closest
-    assert scores(squared, 1).tolist() == [1 + 9, 1 + 4, 1 + 4, 1 + 9, 256 + 289]
+    assert krum_scores(squared, 1).tolist() == [1 + 9, 1 + 4, 1 + 4, 1 + 9, 256 + 289]
 
 
 def test_krum_takes_one_and_multi_krum_all_but_the_attackers():
@@ -114,7 +120,7 @@ def test_krum_takes_one_and_multi_krum_all_but_the_attackers():
 
 def test_bulyan_chooses_by_turns_and_averages_about_the_median():
     points = np.array([[0.0], [1.0], [2.25], [3.0], [4.5], [10.0], [60.0]])
-    chosen = best_by_turns(squared_distances(points @ points.T), 1, 5)
+    chosen = select_iteratively(squared_distances(points @ points.T), 1, 5)
     # Four neighbours each: 2.25 and then 1, 3, 0; of the three that are left 4.5 and 10 are closest, and come in turn.
     assert chosen == [0, 1, 2, 3, 4]
     assert mean_about_median(3, points[chosen]).tolist() == pytest.approx([(1.0 + 2.25 + 3.0) / 3])
@@ -126,7 +132,7 @@ def test_bulyan_chooses_by_turns_and_averages_about_the_median():
 def test_bulyan_forgets_whom_it_has_chosen():
     points = np.array([[0.0], [4.0], [7.0], [20.0]])
     # 4 goes first. Then 0 and 7 are each other's closest, and 0 comes before 7, which was closer to 4.
-    assert best_by_turns(squared_distances(points @ points.T), 0, 2) == [0, 1]
+    assert select_iteratively(squared_distances(points @ points.T), 0, 2) == [0, 1]
 
 
 def test_colluders_move_robust_rules_less_than_the_mean():
@@ -175,9 +181,9 @@ def test_nothing_added_is_an_error(name):
 
 
 def test_at_least_one_attacker_is_withstood():
-    assert [tolerated(0.2, n) for n in (1, 4, 5, 9, 10, 20)] == [1, 1, 1, 1, 2, 4]
-    assert tolerated(0.0, 100) == 0
-    assert tolerated(0.29, 100) == 29
+    assert [count_attackers(0.2, n) for n in (1, 4, 5, 9, 10, 20)] == [1, 1, 1, 1, 2, 4]
+    assert count_attackers(0.0, 100) == 0
+    assert count_attackers(0.29, 100) == 29
 
 
 @pytest.mark.parametrize(("name", "workers", "needed"), [("krum", 4, 5), ("bulyan", 10, 11), ("trimmed-mean", 2, 3)])

@@ -6,22 +6,22 @@ from neurofed import spec
 from neurofed.v1 import monitor_pb2 as m
 from server.fleet.service import FleetService
 from server.fleet.workers import Worker
-from server.runs.devices import change_of
+from server.runs.joining import describe_device_change
 from server.runs.run import Run
 
 GPU = "cuda:0 (NVIDIA H200)"
 
 
 def test_another_gpu_of_the_same_model_is_no_change():
-    assert change_of({"a": GPU, "b": "cpu"}, {"a": "cuda:1 (NVIDIA H200)", "b": "cpu"}) == ""
+    assert describe_device_change({"a": GPU, "b": "cpu"}, {"a": "cuda:1 (NVIDIA H200)", "b": "cpu"}) == ""
 
 
 def test_workers_that_are_new_or_do_not_report_a_device_are_no_change():
-    assert change_of({"a": "cpu", "b": "", "c": "cpu"}, {"a": "", "b": GPU, "d": GPU}) == ""
+    assert describe_device_change({"a": "cpu", "b": "", "c": "cpu"}, {"a": "", "b": GPU, "d": GPU}) == ""
 
 
 def test_a_change_is_told_in_one_line():
-    told = change_of({"a": "cpu", "b": "cpu", "c": "cpu"}, {"a": "cpu", "b": GPU, "c": GPU})
+    told = describe_device_change({"a": "cpu", "b": "cpu", "c": "cpu"}, {"a": "cpu", "b": GPU, "c": GPU})
     assert told.startswith("b and 1 more trained on cpu before, and continues on NVIDIA H200: ")
     assert "\n" not in told
 

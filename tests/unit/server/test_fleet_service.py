@@ -49,7 +49,7 @@ def join(aggregator):
 def _arrived_bytes(aggregator):
     """How much of its update the aggregator has of the only worker."""
     (worker,) = aggregator.fleet.roster()
-    upload = worker.intake._upload
+    upload = worker.uploads._upload
     return upload.receiver.received_bytes if upload else 0
 
 
@@ -127,10 +127,10 @@ def test_what_a_board_says_of_itself_is_shown(aggregator, join):
     facts = fleet_pb2.Heartbeat(cpu_s=1.5, rss_bytes=7 << 20, temperature_c=61.5)
     join().send(heartbeat=facts)
     (worker,) = aggregator.fleet.roster()
-    aggregator.wait_until(lambda: worker.facts == facts)
+    aggregator.wait_until(lambda: worker.heartbeat == facts)
     entry = worker.entry()
     assert (entry.cpu_s, entry.rss_bytes, entry.temperature_c) == (1.5, 7 << 20, 61.5)
-    worker.facts = fleet_pb2.Heartbeat()
+    worker.heartbeat = fleet_pb2.Heartbeat()
     assert not worker.entry().HasField("temperature_c")
 
 
@@ -378,7 +378,7 @@ def test_a_broadcast_is_serialised_once(aggregator, join):
     grid.push_messages(messages)
     tasks = [worker.task()[0] for worker in workers]
     assert len({task.content.configs["config"].values["part"].integer for task in tasks}) == 4
-    parcels = {id(worker.assignment.parcel) for worker in aggregator.fleet.roster()}
+    parcels = {id(worker.assignment.blob) for worker in aggregator.fleet.roster()}
     assert len(parcels) == 1, "every stream sends the very same bytes"
 
 
@@ -673,11 +673,11 @@ def test_a_restarted_aggregator_knows_who_is_missing_until_it_is_told_to_forget(
     file = tmp_path / "fleet.json"
 
     async def scenario():
-        fleet = FleetService(memory=file)
+        fleet = FleetService(roster_file=file)
         entries = fleet.entries()
         forgotten = fleet.forget("w"), fleet.forget("w")
         fleet.save()
-        return entries, forgotten, FleetService(memory=file).entries()
+        return entries, forgotten, FleetService(roster_file=file).entries()
 
     now = time.time()
     rows = {"w": {"chip": "c", "cores": 2, "version": "1", "left": False, "seen_unix_s": now - 60}}

@@ -5,7 +5,7 @@ import pytest
 from neurofed.errors import DataError
 from neurofed.transport.framing import CHUNK_BYTES
 from server.fleet import flow_control
-from server.fleet.flow_control import Pace, Upload
+from server.fleet.flow_control import FlowControl, UploadWindow
 
 
 class Sender:
@@ -13,11 +13,11 @@ class Sender:
 
     def __init__(self, chunks, here=0):
         self.told = []
-        self.upload = Upload(here * CHUNK_BYTES, chunks * CHUNK_BYTES - 1, lambda *told: self.told.append(told))
+        self.upload = UploadWindow(here * CHUNK_BYTES, chunks * CHUNK_BYTES - 1, lambda *told: self.told.append(told))
 
     @property
-    def under_way(self):
-        return len(self.upload.under_way)
+    def in_transit(self):
+        return len(self.upload.in_transit)
 
 
 def _run(test):
@@ -26,7 +26,7 @@ def _run(test):
 
 def test_a_worker_alone_may_be_some_chunks_ahead_and_no_more():
     async def test():
-        paces, sender = Pace(), Sender(20)
+        paces, sender = FlowControl(), Sender(20)
         paces.open(sender.upload)
         assert sender.told == [(0, 2 * CHUNK_BYTES)], "told once"
         paces.arrive(sender.upload, CHUNK_BYTES)
@@ -37,7 +37,7 @@ def test_a_worker_alone_may_be_some_chunks_ahead_and_no_more():
 
 def test_nothing_is_granted_beyond_the_end_and_an_upload_goes_on_where_it_was():
     async def test():
-        paces, sender = Pace(), Sender(5, here=3)
+        paces, sender = FlowControl(), Sender(5, here=3)
         paces.open(sender.upload)
         assert sender.told == [(3 * CHUNK_BYTES, 5 * CHUNK_BYTES - 1)]
         paces.arrive(sender.upload, CHUNK_BYTES)
@@ -48,15 +48,15 @@ def test_nothing_is_granted_beyond_the_end_and_an_upload_goes_on_where_it_was():
     _run(test)
 
 
-def test_however_many_there_are_what_is_under_way_is_bounded_and_goes_round():
+def test_however_many_there_are_what_is_in_transit_is_bounded_and_goes_round():
     async def test():
-        paces, senders = Pace(), [Sender(4) for _ in range(100)]
+        paces, senders = FlowControl(), [Sender(4) for _ in range(100)]
         for sender in senders:
             paces.open(sender.upload)
         arrived = [0] * len(senders)
-        while any(sender.under_way for sender in senders):
-            assert sum(sender.under_way for sender in senders) <= 2
-            number = next(n for n, sender in enumerate(senders) if sender.under_way)
+        while any(sender.in_transit for sender in senders):
+            assert sum(sender.in_transit for sender in senders) <= 2
+            number = next(n for n, sender in enumerate(senders) if sender.in_transit)
             arrived[number] += 1
             paces.arrive(senders[number].upload, CHUNK_BYTES)
         assert arrived == [4] * len(senders)
@@ -68,10 +68,10 @@ def test_however_many_there_are_what_is_under_way_is_bounded_and_goes_round():
 def test_uploads_arrive_one_after_the_other_or_side_by_side_if_they_are_slow(monkeypatch, turn_s, one_by_one):
     async def test():
         monkeypatch.setattr(flow_control, "_TURN_S", turn_s)
-        paces, senders, arrived = Pace(), [Sender(6) for _ in range(3)], []
+        paces, senders, arrived = FlowControl(), [Sender(6) for _ in range(3)], []
         for sender in senders:
             paces.open(sender.upload)
-        while busy := [n for n, sender in enumerate(senders) if sender.under_way]:
+        while busy := [n for n, sender in enumerate(senders) if sender.in_transit]:
             arrived.append(busy[0])
             paces.arrive(senders[busy[0]].upload, CHUNK_BYTES)
         assert (arrived == sorted(arrived)) is one_by_one
@@ -83,30 +83,30 @@ def test_uploads_arrive_one_after_the_other_or_side_by_side_if_they_are_slow(mon
 def test_a_link_that_is_slow_or_dead_holds_up_nobody_and_one_that_ends_frees_its_place(monkeypatch):
     async def test():
         monkeypatch.setattr(flow_control, "_SLOW_S", 0.01)
-        paces, dead, others = Pace(), [Sender(9) for _ in range(2)], [Sender(1) for _ in range(20)]
+        paces, dead, others = FlowControl(), [Sender(9) for _ in range(2)], [Sender(1) for _ in range(20)]
         for sender in (*dead, *others):
             paces.open(sender.upload)
-        assert [sender.under_way for sender in dead] == [2, 0]
+        assert [sender.in_transit for sender in dead] == [2, 0]
         while not all(sender.told for sender in others):
             await asyncio.sleep(0.005)
         for sender in (*dead, *others):
             paces.close(sender.upload)
         fresh = Sender(8)
         paces.open(fresh.upload)
-        assert fresh.under_way == 2
+        assert fresh.in_transit == 2
 
     _run(test)
 
 
 def test_a_closed_upload_is_granted_nothing_more():
     async def test():
-        paces, first, second = Pace(), [Sender(8) for _ in range(2)], Sender(8)
+        paces, first, second = FlowControl(), [Sender(8) for _ in range(2)], Sender(8)
         for sender in (*first, second):
             paces.open(sender.upload)
-        assert second.under_way == 0
+        assert second.in_transit == 0
         paces.close(second.upload)
         paces.close(first[0].upload)
-        assert (second.under_way, second.told) == (0, [])
+        assert (second.in_transit, second.told) == (0, [])
 
     _run(test)
 
@@ -114,10 +114,10 @@ def test_a_closed_upload_is_granted_nothing_more():
 def test_so_many_chunks_are_written_at_once_and_slow_ones_do_not_count(monkeypatch):
     async def test():
         monkeypatch.setattr(flow_control, "_SLOW_S", 0.01)
-        paces, held, written = Pace(), asyncio.Event(), []
+        paces, held, written = FlowControl(), asyncio.Event(), []
 
         async def write(number):
-            arrived = await paces.outgoing()
+            arrived = await paces.acquire_download()
             written.append(number)
             await held.wait()
             arrived()
@@ -131,9 +131,9 @@ def test_so_many_chunks_are_written_at_once_and_slow_ones_do_not_count(monkeypat
             await asyncio.sleep(0.005)
         held.set()
         await asyncio.gather(*writers)
-        places = [await asyncio.wait_for(paces.outgoing(), 5) for _ in range(2)]
+        places = [await asyncio.wait_for(paces.acquire_download(), 5) for _ in range(2)]
         with pytest.raises(TimeoutError):
-            await asyncio.wait_for(paces.outgoing(), 0.001)
+            await asyncio.wait_for(paces.acquire_download(), 0.001)
         for arrived in places:
             arrived()
 

@@ -11,7 +11,7 @@ from neurofed import flower
 from neurofed.errors import StoppedError, StorageError
 from neurofed.v1 import fleet_pb2, monitor_pb2
 from server.fleet.quarantine import Quarantine
-from server.fleet.workers import Outcome
+from server.fleet.workers import TaskOutcome
 from server.rounds import grid as grid_module
 from server.rounds.grid import FleetGrid
 
@@ -55,7 +55,7 @@ class Fleet:
     def answer(self, name):
         assignment = self.tasks[name]
         content, blob = content_of(model_of(8), num_examples=1)
-        assignment.deliver(Outcome(assignment.task.task_id, content, blob))
+        assignment.deliver(TaskOutcome(assignment.task.task_id, content, blob))
 
     def of(self, kind):
         return [event for event in self.events if isinstance(event, kind)]
@@ -207,7 +207,7 @@ def test_an_aggregator_that_cannot_go_on_says_why():
     grid = _grid(fleet)
     replies = grid.send_and_receive(_messages(fleet))
     assignment = fleet.tasks["b"]
-    assignment.deliver(Outcome(assignment.task.task_id, error="no room", fault=StorageError("the disk is full")))
+    assignment.deliver(TaskOutcome(assignment.task.task_id, error="no room", fault=StorageError("the disk is full")))
     with pytest.raises(StorageError, match="the disk is full"):
         list(replies)
     assert sorted(fleet.cancelled) == ["run/1/train/a", "run/1/train/b"]
@@ -223,7 +223,7 @@ def test_progress_counts_as_a_sign_and_a_heartbeat_does_not():
         (known,) = aggregator.fleet.roster()
         before_s = known.assignment.moved_s
         worker.send(heartbeat=fleet_pb2.Heartbeat(cpu_s=7.0))
-        aggregator.wait_until(lambda: known.facts.cpu_s == 7.0)
+        aggregator.wait_until(lambda: known.heartbeat.cpu_s == 7.0)
         assert known.assignment.moved_s == before_s
         worker.send(progress=fleet_pb2.Progress(task_id=task.task_id, step=1, steps=2))
         aggregator.wait_for(monitor_pb2.TaskProgress)
@@ -238,7 +238,7 @@ def test_arrays_that_go_to_several_workers_are_serialised_once():
         message.content["control"] = control
     grid.push_messages(messages)
     a, b, c = (fleet.tasks[name] for name in "abc")
-    assert a.parcel is b.parcel is not c.parcel
+    assert a.blob is b.blob is not c.blob
     assert a.task.content == b.task.content
     assert list(a.task.content.array_order) == ["arrays", "control"]
     blob = np.array([1, 1, 3, 3], np.float32).tobytes()

@@ -12,12 +12,12 @@ from neurofed import metrics
 from neurofed.events.log import EventLog
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
-from server.runs.index import EVENTS, INDEX, RunStore, entry_of
+from server.runs.index import EVENTS_FILE, INDEX_FILE, RunStore, make_entry
 
 
 def _log(folder: Path, run_id: str, *payloads: Message, at: float = 1.0) -> m.Snapshot:
     (folder / run_id).mkdir(parents=True, exist_ok=True)
-    with EventLog(folder / run_id / EVENTS, clock=lambda: at) as log:
+    with EventLog(folder / run_id / EVENTS_FILE, clock=lambda: at) as log:
         if not log.seq:
             log.emit(m.RunSubmitted(run_id=run_id, spec=RunSpec(workload="w", rounds=9)))
         for payload in payloads:
@@ -63,9 +63,9 @@ def test_a_line_tells_score_energy_and_beginning(tmp_path: Path) -> None:
         rounds += [m.ResultReceived(worker=w, round=number, metrics={metrics.ENERGY_J: 0.25}) for w in ("a", "b")]
         rounds.append(m.ModelEvaluated(round=number, metrics={"loss": 2.0, "psnr-db": 20.0 + number}))
     _log(tmp_path, "r", *rounds, at=1e9)
-    with EventLog(tmp_path / "r" / EVENTS) as log:
+    with EventLog(tmp_path / "r" / EVENTS_FILE) as log:
         summary, energy = log.summary()
-        assert entry_of(summary, energy) == entry_of(log.snapshot(), energy)
+        assert make_entry(summary, energy) == make_entry(log.snapshot(), energy)
     for _ in range(2):  # folded from the log, then read from the index
         store = RunStore(tmp_path)
         store.close()
@@ -79,17 +79,17 @@ def test_a_lost_or_damaged_index_is_made_again_from_the_logs(tmp_path: Path, dam
     for run_id, at in (("second", 20.0), ("first", 10.0)):
         _log(tmp_path, run_id, at=at)
     _rows(tmp_path)
-    for path in tmp_path.glob(f"{INDEX}*"):
+    for path in tmp_path.glob(f"{INDEX_FILE}*"):
         path.unlink()
     if damage is not None:
-        (tmp_path / INDEX).write_bytes(damage)
+        (tmp_path / INDEX_FILE).write_bytes(damage)
     assert _rows(tmp_path) == [(1, "first", 1), (2, "second", 1)]
     assert _rows(tmp_path) == [(1, "first", 1), (2, "second", 1)]
 
 
 def test_an_index_of_another_version_is_made_again(tmp_path: Path) -> None:
     _log(tmp_path, "r")
-    with sqlite3.connect(tmp_path / INDEX) as database:
+    with sqlite3.connect(tmp_path / INDEX_FILE) as database:
         database.execute("CREATE TABLE runs (position INTEGER, run_id TEXT)")
     database.close()
     assert _rows(tmp_path) == [(1, "r", 1)]
@@ -100,18 +100,18 @@ def test_a_flipped_byte_anywhere_never_hides_a_run(tmp_path: Path) -> None:
     for number in range(3):
         _log(tmp_path, f"r{number}", _DONE, at=float(number))
     expected = _rows(tmp_path)
-    whole = (tmp_path / INDEX).read_bytes()
+    whole = (tmp_path / INDEX_FILE).read_bytes()
     for position in range(0, len(whole), 97):
         damaged = bytearray(whole)
         damaged[position] ^= 0xFF
-        (tmp_path / INDEX).write_bytes(damaged)
+        (tmp_path / INDEX_FILE).write_bytes(damaged)
         assert {row[1] for row in _rows(tmp_path)} == {row[1] for row in expected}
 
 
 def test_the_log_wins_where_a_crash_came_between_the_two(tmp_path: Path) -> None:
     snapshot = _log(tmp_path, "r")
     store = RunStore(tmp_path)
-    store.put(snapshot, None, (tmp_path / "r" / EVENTS).stat().st_size)
+    store.put(snapshot, None, (tmp_path / "r" / EVENTS_FILE).stat().st_size)
     store.close()
     _log(tmp_path, "r", _DONE)
     assert _rows(tmp_path) == [(1, "r", RunState.RUN_STATE_FAILED)]
@@ -132,9 +132,9 @@ def test_an_end_that_is_not_in_the_log_is_forgotten_by_the_next_process(tmp_path
 def test_folders_that_are_no_runs_are_left_out(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     _log(tmp_path, "good")
     (tmp_path / "torn").mkdir()
-    (tmp_path / "torn" / EVENTS).write_bytes(b'{"seq":"1","run_sub')
+    (tmp_path / "torn" / EVENTS_FILE).write_bytes(b'{"seq":"1","run_sub')
     (tmp_path / "broken").mkdir()
-    (tmp_path / "broken" / EVENTS).write_bytes(b"nonsense\n")
+    (tmp_path / "broken" / EVENTS_FILE).write_bytes(b"nonsense\n")
     assert [run_id for _, run_id, _ in _rows(tmp_path)] == ["good"]
     assert "cannot read run broken" in caplog.text
 
@@ -142,13 +142,13 @@ def test_folders_that_are_no_runs_are_left_out(tmp_path: Path, caplog: pytest.Lo
 def test_a_deleted_run_leaves_the_list(tmp_path: Path) -> None:
     _log(tmp_path, "r")
     assert len(_rows(tmp_path)) == 1
-    (tmp_path / "r" / EVENTS).unlink()
+    (tmp_path / "r" / EVENTS_FILE).unlink()
     assert _rows(tmp_path) == []
 
 
 def test_a_disk_without_room_for_an_index_stops_no_run(tmp_path: Path) -> None:
     _log(tmp_path, "r")
-    (tmp_path / INDEX).mkdir()
+    (tmp_path / INDEX_FILE).mkdir()
     assert _rows(tmp_path) == [(1, "r", 1)]
 
 

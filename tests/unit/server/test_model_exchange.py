@@ -16,7 +16,7 @@ from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from server.aggregation.base import Update
 from server.aggregation.fedavg import FEDAVG
 from server.fleet.quarantine import Quarantine
-from server.fleet.uploads import budget_bytes
+from server.fleet.uploads import max_result_bytes
 from server.rounds.downloads import Downloads
 from server.rounds.model_exchange import Wire
 from server.rounds.strategy import RuleStrategy
@@ -250,9 +250,9 @@ def test_who_says_so_when_the_round_is_over_is_no_liar():
 def test_an_update_may_be_as_long_as_the_model_however_short_the_change_was():
     content = records_pb2.Content()
     content.blob.size_bytes = 1000
-    small = budget_bytes(fleet_pb2.Task(content=content))
+    small = max_result_bytes(fleet_pb2.Task(content=content))
     content.configs[CONFIG].values[MODEL_BYTES].integer = 100 << 20
-    assert small < 20 << 20 < 400 << 20 <= budget_bytes(fleet_pb2.Task(content=content))
+    assert small < 20 << 20 < 400 << 20 <= max_result_bytes(fleet_pb2.Task(content=content))
 
 
 @pytest.mark.parametrize("packed", [1, "text", b"", b"nonsense"])
@@ -299,5 +299,5 @@ def test_asking_for_the_budget_leaves_the_task_as_it_is() -> None:
     content.configs["config"].values["seed"].integer = 1
     task = fleet_pb2.Task(content=content)
     before = task.SerializeToString()
-    budget_bytes(task)
+    max_result_bytes(task)
     assert task.SerializeToString() == before

@@ -10,7 +10,7 @@ from neurofed import spec
 from neurofed.errors import ConfigError, DataError
 from neurofed.own_data import bounded, checked
 from neurofed.v1.fleet_pb2 import DataOffer
-from server.fleet.uploads import Intake
+from server.fleet.uploads import UploadReceiver
 from server.fleet.workers import Worker
 from server.own_data import Amounts, Participants, advice, agree, united
 from server.rounds import evaluation
@@ -18,7 +18,7 @@ from server.rounds.parts import Members
 
 
 def _worker(name, *offers):
-    return Worker(name, 1, Intake(name), data={offer.name: offer for offer in offers})
+    return Worker(name, 1, UploadReceiver(name), data={offer.name: offer for offer in offers})
 
 
 def _camera(name, classes, examples=10, kind="images"):

@@ -61,9 +61,9 @@ def test_a_wait_of_an_older_version_ends_at_its_total():
 @pytest.mark.parametrize(("options", "wait"), [({"every_s": 1}, m.RunPaused(until_workers=2)), ({}, None)])
 def test_only_a_standing_run_waits_for_hot_boards(options, wait):
     waiting, workers, snapshot = after_one_round(**options)
-    workers[0].facts.duty.outside_hours = True
+    workers[0].heartbeat.duty.outside_hours = True
     assert waiting.for_workers(snapshot) is None
-    workers[1].facts.duty.too_hot = True
+    workers[1].heartbeat.duty.too_hot = True
     assert waiting.for_workers(snapshot) == wait
 
 

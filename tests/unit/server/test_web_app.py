@@ -17,8 +17,8 @@ from neurofed.security.options import Security
 from neurofed.v1 import monitor_pb2 as m
 from server.fleet.service import FleetService
 from server.runs.queue import RunManager
-from server.web.app import STATIC, build
-from server.web.gate import Gate, read_tokens
+from server.web.app import STATIC, build_app
+from server.web.gate import AccessControl, read_tokens
 from server.web.live_runs import Feeds
 from server.web.serve import WebServer
 
@@ -50,7 +50,7 @@ def ask(
         fleet = FleetService()
         runs = RunManager(folder, fleet)
         feeds = Feeds(runs, fleet)
-        gate = Gate(build(runs, fleet, feeds, folder), tokens or {}, frozenset({"localhost"}))
+        gate = AccessControl(build_app(runs, fleet, feeds, folder), tokens or {}, frozenset({"localhost"}))
         try:
             async with AsyncClient(transport=ASGITransport(gate), base_url="http://localhost:8080") as client:
                 return [await client.request(method, path, **more) for method, path, more in requests]

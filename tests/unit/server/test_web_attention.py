@@ -12,7 +12,7 @@ import yaml
 from neurofed.revision import version
 from neurofed.v1 import control_pb2 as c
 from neurofed.v1 import monitor_pb2 as m
-from server.web.attention import ALERTS, alerts, attention
+from server.web.attention import ALERTS_FILE, find_alerts, load_alerts
 from server.web.json_views import board_view
 
 
@@ -21,12 +21,12 @@ def board(name: str = "a", **facts: Any) -> dict[str, Any]:
 
 
 def summaries(folder: Path, *boards: dict[str, Any], run: m.Snapshot | None = None) -> list[str]:
-    return [line["summary"] for line in attention(boards, run, folder)]
+    return [line["summary"] for line in find_alerts(boards, run, folder)]
 
 
 def test_the_words_are_those_of_the_alerts() -> None:
-    rules = yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]
-    assert {name: (alert.severity, alert.summary, alert.action) for name, alert in alerts().items()} == {
+    rules = yaml.safe_load(ALERTS_FILE.read_text())["groups"][0]["rules"]
+    assert {name: (alert.severity, alert.summary, alert.action) for name, alert in load_alerts().items()} == {
         rule["alert"]: (rule["labels"]["severity"], *(rule["annotations"][key] for key in ("summary", "action")))
         for rule in rules
     }

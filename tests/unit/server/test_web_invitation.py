@@ -11,8 +11,8 @@ from neurofed.errors import ConfigError, TokenError
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
 from neurofed.security.tokens import Token
-from server.app import ServerOptions, _web
-from server.web.invitation import Entrance
+from server.app import ServerOptions, _create_web_server
+from server.web.invitation import JoinEndpoint
 
 
 @pytest.fixture(scope="module")
@@ -22,9 +22,11 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-def entrance(pki: Path, address: str = "0.0.0.0:9050", *, enrols: bool = True, makes_tokens: bool = False) -> Entrance:
+def entrance(
+    pki: Path, address: str = "0.0.0.0:9050", *, enrols: bool = True, makes_tokens: bool = False
+) -> JoinEndpoint:
     ca = pki / "ca" if enrols else None
-    return Entrance.of(address, Security(pki / "server"), ca, None, makes_tokens=makes_tokens)
+    return JoinEndpoint.of(address, Security(pki / "server"), ca, None, makes_tokens=makes_tokens)
 
 
 @pytest.mark.parametrize(
@@ -58,7 +60,7 @@ def test_boards_need_certificates_where_no_token_is_taken_and_nothing_on_this_ma
     issue, _, install, _ = entrance(pki, enrols=False).invite("board-3")
     assert issue.command == "neurofed provision issue pki worker board-3"
     assert install.command.endswith("--tls worker-board-3")
-    (here,) = Entrance("127.0.0.1:9050").invite("board-3")
+    (here,) = JoinEndpoint("127.0.0.1:9050").invite("board-3")
     assert here.command == "neurofed worker join 127.0.0.1:9050 --name board-3"
 
 
@@ -70,4 +72,4 @@ def test_a_name_is_no_command(pki: Path) -> None:
 def test_only_a_page_with_logins_makes_tokens(pki: Path, tmp_path: Path) -> None:
     options = ServerOptions("127.0.0.1:0", tmp_path, http="0", http_enrol=True, enrol_dir=pki / "ca")
     with pytest.raises(ConfigError, match="--http-token-file"):
-        _web(options)
+        _create_web_server(options)

@@ -13,9 +13,9 @@ from support_web import COMPLETED, Run, Viewer, messages, new_run
 
 from neurofed.v1 import monitor_pb2 as m
 from server.runs import subscription as watch_module
-from server.runs.subscription import LogClosedError, watch
+from server.runs.subscription import LogClosedError, watch_events
 from server.web import live_run as feed_module
-from server.web.live_run import Feed, Place
+from server.web.live_run import Feed, StreamPosition
 
 
 def progress(step: int) -> m.TaskProgress:
@@ -61,11 +61,11 @@ def test_a_new_viewer_gets_the_whole_state_and_then_what_changes(run: Run) -> No
 def test_a_viewer_that_reads_nothing_is_left_behind_and_catches_up_when_it_comes_back(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(feed_module, "RING", 3)
+    monkeypatch.setattr(feed_module, "RING_FRAMES", 3)
 
     async def scenario() -> None:
         feed, viewer = Feed(run, list), Viewer()
-        frames = feed.frames(Place(0))
+        frames = feed.frames(StreamPosition(0))
         await viewer.read(frames, 2)  # the events so far, and the state
         for step in range(6):
             run.log.emit(progress(step))
@@ -73,7 +73,7 @@ def test_a_viewer_that_reads_nothing_is_left_behind_and_catches_up_when_it_comes
         with pytest.raises(StopAsyncIteration):  # dropped: its next frame is no longer there
             await anext(frames)
         run.log.emit(COMPLETED)
-        await viewer.read(feed.frames(Place.parse(viewer.last)))
+        await viewer.read(feed.frames(StreamPosition.parse(viewer.last)))
         assert viewer.seen == list(range(1, run.log.seq + 1))
         assert viewer.rounds == json.loads(json.dumps(feed.rounds))
 
@@ -92,8 +92,8 @@ def test_what_is_kept_does_not_grow_with_the_events(run: Run) -> None:
         run.log.emit(COMPLETED)
         while not feed.ended:
             await asyncio.sleep(0.01)
-        assert len(feed._ring) <= feed_module.RING
-        assert len(feed._recent) <= feed_module._RECENT
+        assert len(feed._ring) <= feed_module.RING_FRAMES
+        assert len(feed._recent) <= feed_module._RECENT_EVENTS
         assert not feed._pending
         assert len(json.dumps(feed.whole())) < 20_000
 
@@ -101,11 +101,11 @@ def test_what_is_kept_does_not_grow_with_the_events(run: Run) -> None:
 
 
 def test_a_slow_watcher_goes_back_to_the_file_and_misses_nothing(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watch_module, "_MAX_COMING", 4)
+    monkeypatch.setattr(watch_module, "_MAX_BUFFERED_EVENTS", 4)
 
     async def scenario() -> None:
         seen: list[int] = []
-        async for event in watch(run):
+        async for event in watch_events(run):
             seen.append(event.seq)
             if event.seq % 5 == 3 and event.seq < 40:
                 for step in range(9):
@@ -122,7 +122,7 @@ def test_a_watcher_is_told_when_the_run_goes_on_elsewhere(run: Run) -> None:
         seen: list[int] = []
 
         async def look() -> None:
-            async for event in watch(run, after_seq=1):
+            async for event in watch_events(run, after_seq=1):
                 seen.append(event.seq)
                 run.log.close()
 
@@ -186,19 +186,19 @@ def test_viewers_that_come_together_get_one_frame_made_once(run: Run) -> None:
 
 @pytest.mark.parametrize("text", ["", "x", "-", "1-", "a-b", "²", "9" * 30])
 def test_a_place_that_is_none(text: str) -> None:
-    assert Place.parse(text) is None
+    assert StreamPosition.parse(text) is None
 
 
 def test_places() -> None:
-    assert (Place.parse("12"), Place.parse("ab-12")) == (Place(12), Place(12, "ab"))
+    assert (StreamPosition.parse("12"), StreamPosition.parse("ab-12")) == (StreamPosition(12), StreamPosition(12, "ab"))
 
 
 def test_frames_name_their_place_once_they_hold_the_whole_state(run: Run) -> None:
     async def scenario() -> None:
         run.log.emit(COMPLETED)
-        found = [message async for frame in Feed(run, list).frames(Place(0)) for message in messages(frame)]
+        found = [message async for frame in Feed(run, list).frames(StreamPosition(0)) for message in messages(frame)]
         assert [kind for _, kind, _ in found] == ["events", "news", "end"]
         assert found[0][0] == "4"  # no place of this process yet: who leaves here needs the whole state
-        assert Place.parse(found[1][0]) is not None
+        assert StreamPosition.parse(found[1][0]) is not None
 
     within_a_minute(scenario())

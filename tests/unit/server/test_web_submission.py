@@ -11,7 +11,7 @@ import pytest
 from neurofed import spec
 from neurofed.errors import ConfigError, RunStateError
 from neurofed.v1 import control_pb2 as c
-from server.web.submission import Estimator, earlier, read_spec
+from server.web.submission import Estimator, find_similar_run, read_spec
 
 
 def entry(folder: Path, run_id: str, preset: str, *walls_s: float | None) -> c.RunEntry:
@@ -30,8 +30,8 @@ def test_the_duration_of_the_newest_run_of_the_same_kind(tmp_path: Path) -> None
         entry(tmp_path, "alike", "small", 20.0, 40.0, None),
         entry(tmp_path, "older", "small", 1.0),
     ]
-    assert earlier(spec.default_spec(), entries, tmp_path) == {"run_id": "alike", "round_s": 30.0}
-    assert earlier(spec.default_spec(), entries[:3], tmp_path) is None
+    assert find_similar_run(spec.default_spec(), entries, tmp_path) == {"run_id": "alike", "round_s": 30.0}
+    assert find_similar_run(spec.default_spec(), entries[:3], tmp_path) is None
 
 
 @pytest.mark.timeout(400)  # it waits for a process that gives way to others

@@ -9,7 +9,7 @@ from neurofed import flower, spec
 from neurofed.v1 import fleet_pb2
 from worker import board
 from worker.client_app import executor
-from worker.cooling import LOOK_S, Cooling
+from worker.cooling import POLL_S, Cooling
 from worker.jobs import RunningTask, TaskCancelled
 from workloads import registry
 from workloads.parameters import state_arrays
@@ -37,12 +37,12 @@ def test_a_hot_board_rests_until_it_is_well_below_the_limit(tmp_path):
     board_ = Board(tmp_path, 80.5, 80.0, 76.0, 75.0, 79.9)
     cooling = board_.cooling(80.0)
     cooling.rest()
-    assert board_.waits == [LOOK_S] * 3, "80.0 and 76.0 are not yet 5 °C below 80"
-    assert cooling.rested_s == 3 * LOOK_S
+    assert board_.waits == [POLL_S] * 3, "80.0 and 76.0 are not yet 5 °C below 80"
+    assert cooling.rested_s == 3 * POLL_S
     board_.go_on()
     cooling.rest()
-    assert cooling.rested_s == 3 * LOOK_S, "79.9 is not above the limit"
-    assert board.heartbeat(tmp_path, rested_s=cooling.rested_s).rested_s == 3 * LOOK_S
+    assert cooling.rested_s == 3 * POLL_S, "79.9 is not above the limit"
+    assert board.heartbeat(tmp_path, rested_s=cooling.rested_s).rested_s == 3 * POLL_S
 
 
 def test_without_a_limit_nothing_rests(tmp_path):
@@ -68,7 +68,7 @@ def test_a_task_that_is_withdrawn_is_not_rested_for(tmp_path):
     board_ = Board(tmp_path, 90.0, 90.0, 90.0)
     answers = iter([True, False])
     board_.cooling(80.0).rest(lambda: next(answers))
-    assert board_.waits == [LOOK_S]
+    assert board_.waits == [POLL_S]
 
 
 @pytest.fixture

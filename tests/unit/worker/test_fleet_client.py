@@ -11,8 +11,8 @@ from benchmarks.fleet.link import Link
 from neurofed.transport import tensors
 from neurofed.transport.transfer import CHUNK_BYTES, WINDOW_BYTES
 from neurofed.v1 import fleet_pb2, monitor_pb2
-from server.fleet.workers import Parcel
-from worker.fleet_client import FleetClient, Identity
+from server.fleet.workers import SharedBlob
+from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.jobs import TaskCancelled
 
 MODEL = model_of(20 * CHUNK_BYTES)
@@ -46,7 +46,7 @@ class Worker:
     def _run(self):
         async def main():
             self._loop = asyncio.get_running_loop()
-            client = FleetClient(self._address, Identity(self._name, "none", 1, ()), self._execute)
+            client = FleetClient(self._address, WorkerIdentity(self._name, "none", 1, ()), self._execute)
             self._serving = asyncio.ensure_future(client.serve())
             await self._serving
 
@@ -193,14 +193,14 @@ def test_a_task_that_ends_as_withdrawn_and_is_not_is_answered(aggregator, worker
 
 
 def test_a_model_that_is_not_what_was_announced_is_a_failed_task(aggregator, worker):
-    aggregator.assign("w", MODEL, parcel=Parcel(_expected()))
+    aggregator.assign("w", MODEL, parcel=SharedBlob(_expected()))
     assert "checksum" in aggregator.outcome().error
     aggregator.assign("w", MODEL, number=2)
     assert bytes(aggregator.outcome().blob) == _expected()
 
 
 def test_a_damaged_chunk_costs_a_reconnect_and_not_the_transfer(aggregator, worker):
-    class Damaged(Parcel):
+    class Damaged(SharedBlob):
         """One frame is damaged the first time it is sent."""
 
         def frame(self, offset):
@@ -255,6 +255,6 @@ def test_a_worker_that_is_asked_to_leave_finishes_its_task(aggregator, worker):
 
 def test_heartbeats_tell_of_the_board(aggregator, worker):
     (known,) = aggregator.fleet.roster()
-    aggregator.wait_until(lambda: known.facts != fleet_pb2.Heartbeat())
-    assert known.facts.rss_bytes > 1 << 20
-    assert known.facts.cpu_s > 0
+    aggregator.wait_until(lambda: known.heartbeat != fleet_pb2.Heartbeat())
+    assert known.heartbeat.rss_bytes > 1 << 20
+    assert known.heartbeat.cpu_s > 0

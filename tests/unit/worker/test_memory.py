@@ -14,7 +14,7 @@ from worker import memory
 def test_a_limit_that_no_task_fits_into_is_refused_and_not_set(tmp_path):
     (tmp_path / "status").write_text("VmPeak:\t  900000 kB\nVmData:\t  204800 kB\nVmStk:\t 136 kB\n")
     with pytest.raises(ConfigError, match="expected at least 328, got 327: an idle worker holds 200 MiB"):
-        memory.bound(327, tmp_path / "status")
+        memory.set_limit(327, tmp_path / "status")
 
 
 def test_what_would_go_beyond_is_refused_in_our_words_and_the_process_lives():
@@ -26,14 +26,14 @@ from neurofed.errors import UnfitError
 from worker import memory
 used_mib = int(Path("/proc/self/status").read_text().partition("VmData:")[2].split()[0]) // 1024
 limit = used_mib + 300
-memory.bound(limit)
+memory.set_limit(limit)
 for hold in (
     lambda _: torch.zeros(400 << 18),
     lambda _: bytes(400 << 20),
     lambda _: mmap.mmap(-1, 400 << 20, flags=mmap.MAP_PRIVATE),
 ):
     try:
-        memory.told(hold, limit)(None)
+        memory.explain_shortages(hold, limit)(None)
     except UnfitError as error:
         print(error)
     print(len(bytes(100 << 20)))
@@ -51,7 +51,7 @@ def test_shortages_are_told_apart(error):
         raise error
 
     with pytest.raises(UnfitError, match="512 MiB"):
-        memory.told(fail, 512)(None)
+        memory.explain_shortages(fail, 512)(None)
 
 
 @pytest.mark.parametrize("text", ["CUDA out of memory. Tried to allocate 2 GiB", "CUDA error: out of memory"])
@@ -62,7 +62,7 @@ def test_a_gpu_without_free_memory_is_told_apart(text):
     with pytest.raises(
         UnfitError, match=r"fits into the GPU's memory, got a larger one: .* or fewer workers on this GPU"
     ):
-        memory.told(fail, None)(None)
+        memory.explain_shortages(fail, None)(None)
 
 
 def test_a_limit_is_only_for_workers_on_the_cpu():
@@ -77,7 +77,7 @@ def test_other_errors_stay_what_they_are(error):
         raise error
 
     with pytest.raises(type(error)) as caught:
-        memory.told(fail, 512)(None)
+        memory.explain_shortages(fail, 512)(None)
     assert caught.value is error
 
 

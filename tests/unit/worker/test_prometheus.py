@@ -14,7 +14,7 @@ from neurofed.security.options import Security
 from neurofed.transport.tensors import Buffer
 from neurofed.v1 import fleet_pb2, records_pb2
 from worker.jobs import RunningTask, TaskCancelled
-from worker.prometheus import WorkerNumbers, serve
+from worker.prometheus import WorkerCollector, serve
 
 REPORTED = {"steps": 4, "train-s": 2.0, "loss": 0.5, "energy-j": 3.0, "energy-j/fp/mac": 3.0, "cycles/fp": 10.0}
 
@@ -44,13 +44,13 @@ def broken(_: RunningTask) -> tuple[records_pb2.Content, Buffer]:
 
 @pytest.fixture(scope="module")
 def text() -> str:
-    numbers = WorkerNumbers()
+    numbers = WorkerCollector()
     for _ in range(2):
-        numbers.observed(answer)(task())
+        numbers.observe(answer)(task())
     with pytest.raises(TaskCancelled):
-        numbers.observed(withdrawn)(task())
+        numbers.observe(withdrawn)(task())
     with pytest.raises(ValueError, match="no memory"):
-        numbers.observed(broken)(task())
+        numbers.observe(broken)(task())
     url = serve(numbers, "0", Security())
     with urllib.request.urlopen(url) as response:
         found: str = response.read().decode()
@@ -82,10 +82,10 @@ def test_promtool_finds_nothing_to_complain_of(text: str) -> None:
 
 def test_off_the_loopback_interface_tls_is_needed() -> None:
     with pytest.raises(ConfigError, match="TLS"):
-        serve(WorkerNumbers(), "0.0.0.0:0", Security())
+        serve(WorkerCollector(), "0.0.0.0:0", Security())
 
 
 def test_a_port_that_is_taken() -> None:
-    port = serve(WorkerNumbers(), "0", Security()).partition("127.0.0.1:")[2].partition("/")[0]
+    port = serve(WorkerCollector(), "0", Security()).partition("127.0.0.1:")[2].partition("/")[0]
     with pytest.raises(AddressInUseError, match="--metrics"):
-        serve(WorkerNumbers(), port, Security())
+        serve(WorkerCollector(), port, Security())

@@ -12,34 +12,34 @@ from typing import Any
 from neurofed.errors import ConfigError, StorageError
 from neurofed.storage.files import write_atomically
 from neurofed.storage.text_files import read_json
-from server.fleet.uploads import Intake
-from server.fleet.workers import NAME, Worker, node_id_of
+from server.fleet.uploads import UploadReceiver
+from server.fleet.workers import WORKER_NAME, Worker, hash_node_id
 
 _LOG = logging.getLogger(__name__)
-FILE = "fleet.json"
-_KEPT_S = 30 * 86400.0
+ROSTER_FILE = "fleet.json"
+_RETENTION_S = 30 * 86400.0
 """A worker that was away for this long is forgotten."""
 
 
-def recall(path: Path, uploads: Path | None) -> dict[str, Worker]:
+def load_roster(path: Path, uploads: Path | None) -> dict[str, Worker]:
     """The workers of an earlier aggregator, by name. They are lost until they join again.
 
     Args:
         path: the file; a missing or damaged one has no workers.
-        uploads: the folder for uploads, see `Intake`.
+        uploads: the folder for uploads, see `UploadReceiver`.
     """
     if not path.exists():
         return {}
     try:
         rows = read_json(path)
-        workers = [_worker(name, row, uploads) for name, row in rows.items() if NAME.fullmatch(name)]
+        workers = [_parse_worker(name, row, uploads) for name, row in rows.items() if WORKER_NAME.fullmatch(name)]
     except (ConfigError, AttributeError, KeyError, TypeError, ValueError) as error:
         _LOG.warning("%s: expected a list of workers, got a damaged file, which is not used: %s", path, error)
         return {}
-    return {worker.name: worker for worker in workers if time.monotonic() - worker.last_seen_s < _KEPT_S}
+    return {worker.name: worker for worker in workers if time.monotonic() - worker.last_seen_s < _RETENTION_S}
 
 
-def as_json(workers: Iterable[Worker]) -> bytes:
+def encode_roster(workers: Iterable[Worker]) -> bytes:
     """The content of the file."""
     offset_s = time.time() - time.monotonic()
     rows = {
@@ -56,7 +56,7 @@ def as_json(workers: Iterable[Worker]) -> bytes:
     return json.dumps(rows, indent=1).encode()
 
 
-def keep(path: Path, content: bytes) -> None:
+def save_roster(path: Path, content: bytes) -> None:
     """Write the file. A failure is only logged, because the fleet works without it."""
     try:
         write_atomically(path, content)
@@ -64,12 +64,12 @@ def keep(path: Path, content: bytes) -> None:
         _LOG.warning("the list of workers is not saved: %s", error)
 
 
-def _worker(name: str, row: dict[str, Any], uploads: Path | None) -> Worker:
+def _parse_worker(name: str, row: dict[str, Any], uploads: Path | None) -> Worker:
     away_s = max(0.0, time.time() - float(row["seen_unix_s"]))
     return Worker(
         name,
-        node_id_of(name),
-        Intake(name, uploads),
+        hash_node_id(name),
+        UploadReceiver(name, uploads),
         chip=str(row["chip"]),
         cores=int(row["cores"]),
         version=str(row["version"]),
