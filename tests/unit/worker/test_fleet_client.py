@@ -10,7 +10,7 @@ from support_fleet import PATIENCE_S, Aggregator, content_of, model_of
 from benchmarks.fleet.link import Link
 from neurofed.transport import tensors
 from neurofed.transport.transfer import CHUNK_BYTES, WINDOW_BYTES
-from neurofed.v1 import fleet_pb2, monitor_pb2
+from neurofed.v1 import monitor_pb2
 from server.fleet.workers import SharedBlob
 from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.jobs import TaskCancelled
@@ -255,6 +255,6 @@ def test_a_worker_that_is_asked_to_leave_finishes_its_task(aggregator, worker):
 
 def test_heartbeats_tell_of_the_board(aggregator, worker):
     (known,) = aggregator.fleet.roster()
-    aggregator.wait_until(lambda: known.heartbeat != fleet_pb2.Heartbeat())
+    aggregator.wait_until(lambda: known.heartbeat.rss_bytes)  # the join already sets the field `duty`
     assert known.heartbeat.rss_bytes > 1 << 20
     assert known.heartbeat.cpu_s > 0
