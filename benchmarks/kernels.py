@@ -1,19 +1,13 @@
-"""The engines' native kernels compared with numba and plain torch, to decide which of them the engines should use.
+"""The engines' native kernels compared with plain torch, by density of the events.
 
-All contestants do the same work on the same float32 maps, on one thread, and take turns in each round. Rows marked fp16
-use fp16, which numba does not have on CPUs. A row has the CPU time of torch's dense operation. For the other
-contestants it has their time relative to torch's in the same round, as the median over the rounds. Spikes are packed,
-as in the engines. The time to arrange the weights is included.
-
-numba is optional and not a dependency of NeuroFed. Its rows are missing if it is not installed. To get them, install it
-into the environment of the benchmark.
+Both do the same work on the same maps, on one thread, and take turns in each round. A row has the CPU time of torch's
+dense operation. For the kernels it has their time relative to torch's in the same round, as the median over the rounds.
+Spikes are packed, as in the engines. The time to arrange the weights is included.
 """
 
 from __future__ import annotations
 
 import ctypes
-import importlib.util
-import os
 import sys
 import tempfile
 from pathlib import Path
@@ -21,8 +15,7 @@ from pathlib import Path
 from benchmarks.common import arguments, finish
 from benchmarks.event_kernels.case import SEED
 from benchmarks.event_kernels.contest import Contest
-from benchmarks.event_kernels.costs import costs
-from benchmarks.event_kernels.numba_kernels import Numba
+from benchmarks.event_kernels.costs import measure_build
 from benchmarks.event_kernels.timing import threads
 from neuro_engine.kernels import build, native
 
@@ -37,15 +30,12 @@ def main() -> None:
         folder, levels = Path(name), list(build.LEVELS)
         below = levels[levels.index(level) + 1 :] if level in levels else []
         lower = (below[0], ctypes.CDLL(str(build.compile_library(folder / "lower", below[0])))) if below else None
-        with_numba = importlib.util.find_spec("numba") is not None
-        if with_numba:
-            os.environ["NUMBA_CACHE_DIR"] = str(folder / "here")
-        contest = Contest(level, lower, Numba() if with_numba else None)
+        contest = Contest(level, lower)
         with threads(1):
             rows = list(contest.rows(quick=options.quick))
             musts = contest.musts(quick=options.quick)
-        rows += costs(level, folder, with_numba=with_numba)
-    finish("kernels", options, [SEED], rows, musts, ("numba", "llvmlite") if with_numba else ())
+        rows.append(measure_build(level, folder))
+    finish("kernels", options, [SEED], rows, musts)
 
 
 if __name__ == "__main__":

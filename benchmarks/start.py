@@ -1,7 +1,6 @@
 """`neurofed run` from the command to the first task, and the time in which its workers have nothing to do.
 
-Another checkout can take part, to compare two versions: `--before FOLDER`. It uses the packages of this environment.
-Runs of both alternate. CPU time is that of all processes together.
+CPU time is that of all processes together.
 """
 
 from __future__ import annotations
@@ -13,11 +12,11 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from benchmarks.common import finish, must, parser
+from benchmarks.common import arguments, finish, must
 from neurofed.events.log import read_events
 from neurofed.v1.monitor_pb2 import Event
 
@@ -45,8 +44,8 @@ def _cpu_s(mark: str) -> float:
     return sum(int(ticks) for field in fields for ticks in field[11:15]) / os.sysconf("SC_CLK_TCK")
 
 
-def _measured(checkout: Path, rounds: int) -> dict[str, Any]:
-    """Run the default job of a checkout, and measure its start and its pauses between rounds."""
+def _measured(rounds: int) -> dict[str, Any]:
+    """Run the default job, and measure its start and its pauses between rounds."""
     mark = str(time.time_ns())
     command = [sys.executable, "-P", "-m", "neurofed", "run", "--rounds", str(rounds), "--run-id", "run"]
     with tempfile.TemporaryDirectory() as folder:
@@ -54,14 +53,14 @@ def _measured(checkout: Path, rounds: int) -> dict[str, Any]:
         begun_s = time.monotonic()
         process = subprocess.Popen(
             [*command, "--out", folder],
-            env=os.environ | {_MARK: mark, "PYTHONPATH": str(checkout)},
+            env=os.environ | {_MARK: mark, "PYTHONPATH": str(_HERE)},
             cwd=folder,
             stdout=subprocess.DEVNULL,
         )
         try:
             while not (log.exists() and b'"taskSent"' in log.read_bytes().replace(b"task_sent", b"taskSent")):
                 if process.poll() is not None or time.monotonic() - begun_s > _PATIENCE_S:
-                    raise RuntimeError(f"{checkout}: expected a task, got none")
+                    raise RuntimeError("the run sent no task; run `neurofed run` to see why")
                 time.sleep(_TICK_S)
             row = {"cpu_s": _cpu_s(mark), "wall_s": time.monotonic() - begun_s}
             process.wait(_PATIENCE_S)
@@ -83,32 +82,14 @@ def _idle_share(events: Sequence[Event]) -> float:
     return sum(pauses) / (max(results) - min(sent))
 
 
-def _ratio(rows: Sequence[Mapping[str, Any]], what: str) -> float | None:
-    """Median of the ratios of each pair of runs; None without another checkout."""
-    before, after = ([row[what] for row in rows if row["checkout"] == name] for name in ("before", "after"))
-    return statistics.median(old / new for old, new in zip(before, after, strict=True)) if before else None
-
-
 def main() -> None:
     """Run the benchmark."""
-    given = parser(__doc__)
-    given.add_argument("--before", type=Path, help="root of another checkout")
-    options = given.parse_args()
-    checkouts = {"before": options.before.resolve()} if options.before else {}
-    checkouts["after"] = _HERE
-    for checkout in checkouts.values():  # kernels are compiled at first use
-        _measured(checkout, 1)
+    options = arguments(__doc__)
+    _measured(1)  # kernels are compiled at first use
     repeats, rounds = (1, 2) if options.quick else (5, 3)
-    rows = [
-        {"checkout": name, **_measured(checkout, rounds)}
-        for _ in range(repeats)
-        for name, checkout in checkouts.items()
-    ]
-    idle = statistics.median(row["idle"] for row in rows if row["checkout"] == "after")
-    musts = [
-        must("command to first task, CPU time: before over after", _ratio(rows, "cpu_s"), ">=", 1.5),
-        must("share of a run in which no worker has a task", idle, "<=", 0.02),
-    ]
+    rows = [_measured(rounds) for _ in range(repeats)]
+    idle = statistics.median(row["idle"] for row in rows)
+    musts = [must("share of a run in which no worker has a task", idle, "<=", 0.02)]
     finish("start", options, [], rows, musts)
 
 

@@ -198,7 +198,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "Processor time by that of torch's dense operation: 64 channels, 32x32, 5 % active",
             "measured",
             ("operation",),
-            {"c x86-64-v4": "ours, AVX-512", "c x86-64-v3": "ours, AVX2", "numba": "numba"},
+            {"c x86-64-v4": "ours, AVX-512", "c x86-64-v3": "ours, AVX2"},
             only={"channels": 64, "density": 0.05},
         ),
     ),

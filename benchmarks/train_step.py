@@ -1,7 +1,6 @@
 """One training step of spiking networks, compared with SpikingJelly, snnTorch, Norse, Sinabs, and with float64.
 
-Three networks are large. The others are those that our workloads train; `--shipped` measures only these. With
-`--before FOLDER`, another checkout trains them too, to compare two versions.
+Three networks are large. The others are those that our workloads train; `--shipped` measures only these.
 
 The contestants make steps in turn. Their CPU times are compared round by round. Idle threads of OpenMP sleep in all
 libraries, because waiting in a loop would count as work. `pip install -e ".[bench]"` installs the libraries. Those that
@@ -14,7 +13,6 @@ import os
 import statistics
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any
 
 os.environ.setdefault("OMP_WAIT_POLICY", "passive")  # must be set before torch loads
@@ -22,14 +20,13 @@ os.environ.setdefault("OMP_WAIT_POLICY", "passive")  # must be set before torch 
 import torch
 
 from benchmarks.common import finish, must, parser
-from benchmarks.snn import accuracy, contestants, gradients, memory, shipped, timing, versions
+from benchmarks.snn import accuracy, contestants, gradients, memory, shipped, timing
 from benchmarks.snn.nets import NETS, Net, batch
 from benchmarks.snn.ours import UNCOUNTED, VARIANTS, Variant
 from benchmarks.snn.peers import LIBRARIES, PLAIN, present
 from benchmarks.snn.trainers import Activity
 
 THREADS = 2
-_HERE = Path(__file__).parents[1]
 WEIGHT, BATCH = Variant("weight", "fp16"), Variant("batch", "fp16")
 
 Row = dict[str, Any]
@@ -165,20 +162,6 @@ def shipped_musts(rows: Iterable[Row]) -> list[Row]:
     return [must(f"{shipped.FIRST}: {name} over NeuroFed", times.get(name), ">=", n) for name, n in limits.items()]
 
 
-def measure_versions(before: Path, scale: Scale) -> tuple[list[Row], list[Row]]:
-    """Rows and targets: how many times as long a step took in another checkout."""
-    preset, rounds = scale.shipped
-    limits = {"tclsta": 1.5, "video-captioning": 1.3, "super-resolution": 1.2}
-    rows, musts = [], []
-    for workload in (shipped.FIRST, *shipped.OTHERS):
-        ratios = versions.compare(before, _HERE, workload, preset, rounds=rounds, passes=_SHIPPED_PASSES)
-        quartiles = [round(q, 3) for q in timing.quartiles(ratios)]
-        rows.append({"net": workload, "contestant": "NeuroFed before", "times_ours": quartiles})
-        if workload in limits:
-            musts.append(must(f"{workload}: step before over after", quartiles[1], ">=", limits[workload]))
-    return rows, musts
-
-
 def measure_memory(net: Net, scale: Scale) -> list[Row]:
     """Peak memory of each contestant's step, one row each."""
     rows = []
@@ -255,7 +238,6 @@ def main() -> None:
     """Run the benchmark."""
     reader = parser(__doc__)
     reader.add_argument("--shipped", action="store_true", help="measure only the networks of our workloads")
-    reader.add_argument("--before", type=Path, help="root of another checkout")
     options = reader.parse_args()
     scale = QUICK if options.quick else FULL
     torch.set_num_threads(THREADS)
@@ -268,10 +250,6 @@ def main() -> None:
         print(f"{workload}: time", flush=True)
         rows += measure_shipped(workload, scale)
     musts += shipped_musts(row for row in rows if row["net"] == shipped.FIRST)
-    if options.before:
-        print("another checkout: time", flush=True)
-        compared, promised = measure_versions(options.before.resolve(), scale)
-        rows, musts = rows + compared, musts + promised
     if options.shipped:
         finish("train_step", options, scale.seeds, rows, musts, list(present().values()))
         return

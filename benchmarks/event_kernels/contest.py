@@ -12,7 +12,6 @@ from torch import Tensor
 
 from benchmarks.common import must
 from benchmarks.event_kernels.case import NEURAL, SYNAPTIC, Call, Case
-from benchmarks.event_kernels.numba_kernels import Numba
 from benchmarks.event_kernels.timing import longest_wait, race, threads, within
 
 SHAPES = ((8, 64, 32), (8, 128, 16))
@@ -28,12 +27,10 @@ class Contest:
     Attributes:
         level: instruction set of the native kernels on this machine.
         lower: the next lower instruction set and its library, or None.
-        numba: numba's kernels, or None.
     """
 
     level: str
     lower: tuple[str, ctypes.CDLL] | None
-    numba: Numba | None
 
     def rows(self, *, quick: bool) -> Iterator[dict[str, Any]]:
         """One row for each operation, shape and density."""
@@ -43,11 +40,11 @@ class Contest:
             for density in DENSITIES[1:4:2] if quick else DENSITIES:
                 case = Case(images, channels, side, density)
                 for operation in SYNAPTIC:
-                    timed = race(case.dense(operation), self._contestants(case, operation), rounds)
+                    timed = race(case.dense(operation), self._native(case, operation), rounds)
                     yield {"operation": operation, "storage": "fp32", **where, "density": density, **timed}
             case = Case(images, channels, side, DENSITIES[2])
             for operation in NEURAL:
-                timed = race(case.dense(operation), self._contestants(case, operation), rounds)
+                timed = race(case.dense(operation), self._native(case, operation), rounds)
                 yield {"operation": operation, "storage": "fp32", **where, "density": None, **timed}
                 half = torch.float16
                 timed = race(case.dense(operation, half), self._native(case, operation, half), rounds)
@@ -60,15 +57,9 @@ class Contest:
             found[f"c {self.lower[0]}"] = within(self.lower[1], call)
         return found
 
-    def _contestants(self, case: Case, operation: str) -> dict[str, Call]:
-        found = self._native(case, operation)
-        if self.numba:
-            found["numba"] = self.numba.kernel(case, operation)
-        return found
-
     def musts(self, *, quick: bool) -> list[dict[str, Any]]:
         """The targets of the kernels."""
-        worst = dict.fromkeys(("native", "numba"), 0.0)
+        worst = 0.0
         fixed_threads = fixed_levels = True
         for images, channels, side in SHAPES[:1] if quick else SHAPES:
             case = Case(images, channels, side, 0.2)
@@ -76,22 +67,17 @@ class Contest:
                 wanted = _tensors(case.wanted(operation))
                 call = case.kernel(operation)
                 one = _tensors(call())
-                worst["native"] = max(worst["native"], _error(one, wanted))
-                if self.numba:
-                    found = _tensors(self.numba.kernel(case, operation)())
-                    worst["numba"] = max(worst["numba"], _error(found, wanted))
+                worst = max(worst, _error(one, wanted))
                 with threads(2):
                     fixed_threads &= _same(_tensors(call()), one)
                 if self.lower:
                     fixed_levels &= _same(_tensors(within(self.lower[1], call)()), one)
         musts = [
-            must("largest error by largest value, native kernels", worst["native"], "<=", 1e-5),
+            must("largest error by largest value, native kernels", worst, "<=", 1e-5),
             must("same bits on 1 and 2 threads", float(fixed_threads), "==", 1.0),
         ]
         if self.lower:
             musts.append(must(f"same bits at {self.lower[0]}", float(fixed_levels), "==", 1.0))
-        if self.numba:
-            musts.append(must("largest error by largest value, numba", worst["numba"], "<=", 1e-5))
         musts.append(must("longest wait of another Python thread, by the kernel's time", longest_wait(), "<=", 0.5))
         return musts
 
