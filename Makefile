@@ -78,6 +78,7 @@ format: .venv/dev
 protos: .venv/dev
 	$(BIN)/python -m grpc_tools.protoc -I proto --python_out=. --grpc_python_out=. --mypy_out=. --mypy_grpc_out=. proto/neurofed/v1/*.proto
 	rm neurofed/v1/records_pb2_grpc.py*
+	$(BIN)/python proto/write_option_lists.py
 
 clean:
 	rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .hypothesis

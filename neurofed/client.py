@@ -10,14 +10,13 @@ from typing import Any
 
 import grpc
 
-from neurofed import own_data, standing
 from neurofed.errors import NeuroFedError, VersionMismatchError
 from neurofed.health import require_serving
 from neurofed.link import channels
 from neurofed.link.addresses import split_address
 from neurofed.report.data import report_data
 from neurofed.security.options import Security
-from neurofed.spec import DEFAULT_PORT
+from neurofed.spec import DEFAULT_PORT, OPTIONS
 from neurofed.v1 import control_pb2, monitor_pb2
 from neurofed.v1.control_pb2_grpc import ControlServiceStub
 from neurofed.v1.monitor_pb2_grpc import MonitorServiceStub
@@ -90,16 +89,12 @@ class AggregatorClient:
         Raises:
             VersionMismatchError: if the run has an option for which the aggregator is too old.
         """
-        if run_spec.data and own_data.FEATURE not in self._workers().features:
+        newer = [option for name, option in OPTIONS.items() if option.feature and getattr(run_spec, name)]
+        features = self._workers().features if newer else ()
+        if unknown := [option for option in newer if option.feature not in features]:
             raise VersionMismatchError(
-                f"--data: expected an aggregator that supports private data, got an older one at {self._address}: "
-                f"update it to neurofed {__version__}"
-            )
-        newer = [name.replace("_", "-") for name in standing.OPTIONS if getattr(run_spec, name)]
-        if newer and standing.FEATURE not in self._workers().features:
-            raise VersionMismatchError(
-                f"--{newer[0]}: expected an aggregator that has this option, got an older one at {self._address}: "
-                f"update it to neurofed {__version__}"
+                f"the aggregator at {self._address} is too old for --{unknown[0].key}: update it to neurofed "
+                f"{__version__}"
             )
         request = control_pb2.SubmitRunRequest(spec=run_spec, run_id=run_id)
         try:

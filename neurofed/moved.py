@@ -105,6 +105,7 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "workloads.video_captioning.text.sentences": "workloads.data.captions",
         "workloads.video_captioning.vocabulary": "workloads.video_captioning.text.vocabulary",
         "workloads.video_files": "workloads.data.videos",
+        "neurofed.cli.data.continual": "neurofed.cli.options",
         "neurofed.cli.caption": "neurofed.cli.apply",
         "neurofed.cli.compare": "neurofed.cli.reports",
         "neurofed.cli.export": "neurofed.cli.reports",

@@ -14,8 +14,6 @@ MAX_CLASSES: Final = 1000
 MAX_OFFERS: Final = 16
 MAX_OFFERS_BYTES: Final = 64_000
 """Largest description that a worker can send of all its data sets."""
-FEATURE: Final = "own-data"
-"""Feature that an aggregator must have for a run on private data."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,39}")
 _MAX_CLASS_CHARS = 100

@@ -1,11 +1,16 @@
-"""The description of a run: `RunSpec`, its defaults and limits, and its form as a Flower run configuration."""
+"""The description of a run: `RunSpec`, the table of its options, and its form as a Flower run configuration.
+
+A new option is a field of `RunSpec` in `proto/neurofed/v1/control.proto` and a row of `OPTIONS`. Then run
+`make protos`.
+"""
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from enum import StrEnum
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -15,16 +20,12 @@ from neurofed.plugins import installed
 from neurofed.standing import is_standing
 from neurofed.v1.control_pb2 import RunSpec
 
-_CONTINUAL_COUNTS = ("late_layers", "replay", "warm_up", "burst")
 DEFAULT_WORKLOAD = "video-classification"
 DEFAULT_PRESET = "small"
 DEFAULT_CHIP = "core20_28nm"
 DEFAULT_WORKERS = 5
 DEFAULT_PORT = 9050
 DEFAULT_JOIN_TIMEOUT_S = 120.0
-DEFAULT_ROUND_TIMEOUT_S = 600.0
-DEFAULT_STALL_TIMEOUT_S = 300.0
-DEFAULT_MAX_STALENESS = 20
 CODECS = ("dense", "fp16", "int8", "top-k", "low-rank")
 STRATEGIES = (
     "fedavg", "fedprox", "fedavgm", "fedadam", "fedyogi", "fedadagrad", "scaffold", "norm-clipping",
@@ -71,23 +72,164 @@ CHOICES: Mapping[str, Choice] = {
 """The kinds of `--set KIND.KEY=VALUE`. Each is also a field of `RunSpec`, which holds the chosen name."""
 
 
+class Section(StrEnum):
+    """The sections of a command's `--help`, in their order."""
+
+    COMMON = "Common options"
+    SIMULATION = "Simulation"
+    ALGORITHM = "Federated algorithm"
+    ROUNDS = "Slow and missing workers"
+    CONTINUAL = "Continual learning"
+    COST = "Cost on the chip"
+    NETWORK = "Network"
+
+
+@dataclass(frozen=True, slots=True)
+class Limit:
+    """The valid values of an option.
+
+    Attributes:
+        expected: the values in words, for the error message. `{workers}` stands for the run's number of workers.
+        allows: checks a value, given the run's number of workers.
+    """
+
+    expected: str
+    allows: Callable[[Any, int], bool]
+
+
+def _between(low: int, high: int) -> Limit:
+    return Limit(f"{low} to {high}", lambda value, _: low <= value <= high)
+
+
+_COUNT = _between(0, MAX_ROUNDS)
+_AT_MOST_WORKERS = Limit("0 to {workers}", lambda value, workers: 0 <= value <= workers)
+_TIMEOUT = Limit("a positive number below 1e6", lambda value, _: 0 < value < 1e6)
+
+
+@dataclass(frozen=True, slots=True)
+class RunOption:
+    """An option of a run. Commands, run files, the Python API and Flower's configuration all follow from it.
+
+    Attributes:
+        name: its field in `RunSpec`.
+        default: its default, which also gives its type.
+        section: its section of `--help`.
+        help: its text in `--help`.
+        limit: its valid values; None allows all of its type.
+        feature: what an aggregator must announce to get this option, because an older one would ignore it. Empty if all
+            aggregators know it. Such an option must be off by default: 0, false or empty.
+        metavar: the name of its value in `--help`; empty for that of its type.
+        omit_default: whether tasks leave it out while it has its default, to save bytes.
+    """
+
+    name: str
+    default: bool | int | float | str
+    section: Section
+    help: str
+    limit: Limit | None = None
+    feature: str = ""
+    metavar: str = ""
+    omit_default: bool = False
+
+    @property
+    def key(self) -> str:
+        """Its name on the command line, without the leading dashes."""
+        return self.name.replace("_", "-")
+
+
+_PRIVATE_DATA, _CONTINUAL = "own-data", "continual"
+# fmt: off
+OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
+    RunOption("workload", DEFAULT_WORKLOAD, Section.COMMON,
+              "Model and data set to train; see `neurofed workloads`.", metavar="NAME"),
+    RunOption("preset", DEFAULT_PRESET, Section.COMMON,
+              "Named group of workload settings.", metavar="NAME"),
+    RunOption("workers", DEFAULT_WORKERS, Section.COMMON,
+              "Number of workers.", _between(1, MAX_WORKERS)),
+    RunOption("rounds", 0, Section.COMMON,
+              "Number of rounds. Default: the preset's.", _COUNT),
+    RunOption("seed", 0, Section.COMMON,
+              "Random seed of the data, their partition and the initial model.", _between(0, 2**31 - 1)),
+    RunOption("chip", DEFAULT_CHIP, Section.COMMON,
+              "Chip to emulate: a shipped one, the full path of a file on all workers, or '' for each worker's own.",
+              Limit("one chip, or an empty name for each worker's default", lambda name, _: "," not in name),
+              metavar="NAME"),
+    RunOption("data", "", Section.COMMON,
+              "Train on the workers' private data set of this name. Default: the workload's public data.",
+              feature=_PRIVATE_DATA, metavar="NAME"),
+    RunOption("initial", "", Section.COMMON,
+              "Fine-tune: start with the weights of RUN, a run in the same folder of runs.",
+              feature=_CONTINUAL, metavar="RUN"),
+
+    RunOption("strategy", STRATEGIES[0], Section.ALGORITHM,
+              f"Aggregation rule: {', '.join(STRATEGIES)}.", metavar="NAME"),
+    RunOption("codec", CODECS[0], Section.ALGORITHM,
+              f"Compression of updates: {', '.join(CODECS)}.", metavar="NAME"),
+    RunOption("privacy", PRIVACY[0], Section.ALGORITHM,
+              f"Privacy mechanism: {', '.join(PRIVACY)}.", metavar="NAME"),
+    RunOption("selection", SELECTIONS[0], Section.ALGORITHM,
+              f"Selection of the workers of a round: {', '.join(SELECTIONS)}.", metavar="NAME"),
+    RunOption("local_steps", 0, Section.ALGORITHM,
+              "Training steps per worker and round. Default: whole epochs.", _COUNT, feature=_PRIVATE_DATA),
+    RunOption("equal_weights", False, Section.ALGORITHM,
+              "Give all updates the same weight. Default: weight by number of examples.", feature=_PRIVATE_DATA),
+
+    RunOption("min_workers", 0, Section.ROUNDS,
+              "Fewest updates that a round needs. Default: more than half of the workers.", _AT_MOST_WORKERS),
+    RunOption("updates", 0, Section.ROUNDS,
+              "End a round after this many updates, and cancel the other tasks. Default: all.", _AT_MOST_WORKERS),
+    RunOption("buffer", 0, Section.ROUNDS,
+              "Asynchronous training: end a round after this many updates; late ones count in a later round. "
+              "Default: wait for all.", _AT_MOST_WORKERS),
+    RunOption("max_staleness", 20, Section.ROUNDS,
+              "With --buffer: discard updates that are more rounds late than this.", _COUNT),
+    RunOption("join_timeout_s", DEFAULT_JOIN_TIMEOUT_S, Section.ROUNDS,
+              "Longest wait for the workers to join, in seconds.", _TIMEOUT),
+    RunOption("round_timeout_s", 600.0, Section.ROUNDS,
+              "Longest wait for the updates of a round, in seconds.", _TIMEOUT),
+    RunOption("stall_timeout_s", 300.0, Section.ROUNDS,
+              "Cancel a worker's task after this many seconds without progress; 0 for no limit.",
+              Limit("0 or a positive number below 1e6", lambda value, _: 0 <= value < 1e6)),
+
+    RunOption("new_examples", 0, Section.CONTINUAL,
+              "With --data: after each burst of rounds, wait until the workers have this many new examples.",
+              _between(0, 2**31 - 1), feature=_PRIVATE_DATA),
+    RunOption("every_s", 0.0, Section.CONTINUAL,
+              "Train a burst of rounds at this interval in seconds, such as 86400.",
+              Limit("0, or 0.1 to 1e8 seconds", lambda value, _: value == 0 or 0.1 <= value <= 1e8),
+              feature=_CONTINUAL, omit_default=True),
+    RunOption("burst", 0, Section.CONTINUAL,
+              "With --new-examples or --every-s: number of rounds between two waits. Default: 1.",
+              _COUNT, feature=_CONTINUAL, omit_default=True),
+    RunOption("warm_up", 0, Section.CONTINUAL,
+              "Number of first rounds that train all layers, replay nothing, and do not wait in between.",
+              _COUNT, feature=_CONTINUAL, omit_default=True),
+    RunOption("max_drop", 0.0, Section.CONTINUAL,
+              "With --data: reject a new model that loses more accuracy than this, such as 0.02, on held-out data. "
+              "Default: accept every model.",
+              Limit("0 or a fraction below 1", lambda value, _: 0 <= value < 1), feature=_CONTINUAL),
+    RunOption("late_layers", 0, Section.CONTINUAL,
+              "Train only this many last layers, and freeze the others. Default: train all.",
+              _COUNT, feature=_CONTINUAL, omit_default=True),
+    RunOption("replay", 0, Section.CONTINUAL,
+              "Size of each worker's replay memory, in examples of earlier rounds.",
+              _COUNT, feature=_CONTINUAL, omit_default=True),
+
+    RunOption("trace", True, Section.COST,
+              "Count operations, and model time and energy on the chip."),
+    RunOption("scale_work", False, Section.COST,
+              "Give workers with slow chips fewer training steps."),
+)}
+# fmt: on
+"""All fields of `RunSpec` except the settings, by name, in the order of `--help`."""
+FEATURES = tuple(sorted({option.feature for option in OPTIONS.values()} - {""}))
+"""What an aggregator of this version announces."""
+
+
 def default_spec() -> RunSpec:
     """The defaults of `neurofed run`. 0 rounds means the preset's number."""
-    return RunSpec(
-        workload=DEFAULT_WORKLOAD,
-        preset=DEFAULT_PRESET,
-        workers=DEFAULT_WORKERS,
-        chip=DEFAULT_CHIP,
-        codec=CODECS[0],
-        strategy=STRATEGIES[0],
-        selection=SELECTIONS[0],
-        privacy=PRIVACY[0],
-        trace=True,
-        join_timeout_s=DEFAULT_JOIN_TIMEOUT_S,
-        round_timeout_s=DEFAULT_ROUND_TIMEOUT_S,
-        stall_timeout_s=DEFAULT_STALL_TIMEOUT_S,
-        max_staleness=DEFAULT_MAX_STALENESS,
-    )
+    defaults: dict[str, Any] = {name: option.default for name, option in OPTIONS.items()}
+    return RunSpec(**defaults)
 
 
 def checked(values: Mapping[str, Any], settings: Mapping[str, str]) -> RunSpec:
@@ -112,16 +254,15 @@ def validate(spec: RunSpec) -> None:
     Raises:
         ConfigError: if a value is wrong.
     """
-    _require("workers", 1 <= spec.workers <= MAX_WORKERS, f"1 to {MAX_WORKERS}", spec.workers)
-    _require("min-workers", 0 <= spec.min_workers <= spec.workers, f"0 to {spec.workers}", spec.min_workers)
-    _require("rounds", 0 <= spec.rounds <= MAX_ROUNDS, f"1 to {MAX_ROUNDS}", spec.rounds)
-    _require("seed", 0 <= spec.seed < 2**31, "0 to 2147483647", spec.seed)
+    for option in OPTIONS.values():
+        value, limit = getattr(spec, option.name), option.limit
+        if limit and not limit.allows(value, spec.workers):
+            raise ConfigError(f"{option.key}: expected {limit.expected.format(workers=spec.workers)}, got {value!r}")
     if spec.initial:
         require_run_id(spec.initial, "initial")
-    _require("join-timeout-s", 0 < spec.join_timeout_s < 1e6, "a positive number", spec.join_timeout_s)
-    _require("round-timeout-s", 0 < spec.round_timeout_s < 1e6, "a positive number", spec.round_timeout_s)
+    if spec.data:
+        require_data_name(spec.data)
     _validate_rounds(spec)
-    _require("chip", "," not in spec.chip, "one chip, or an empty name for each worker's default", spec.chip)
     _validate_data(spec)
     _validate_continual(spec)
     for kind, choice in CHOICES.items():
@@ -132,8 +273,6 @@ def validate(spec: RunSpec) -> None:
 
 def _validate_rounds(spec: RunSpec) -> None:
     """Check the options that decide when a round ends, and what happens to late updates."""
-    _require("updates", 0 <= spec.updates <= spec.workers, f"0 to {spec.workers}", spec.updates)
-    _require("buffer", 0 <= spec.buffer <= spec.workers, f"0 to {spec.workers}", spec.buffer)
     _require(
         "buffer",
         not (spec.buffer and spec.updates),
@@ -144,8 +283,6 @@ def _validate_rounds(spec: RunSpec) -> None:
     _require(
         "min-workers", spec.min_workers <= enough, f"0 to {enough}, the updates that end a round", spec.min_workers
     )
-    _require("max-staleness", 0 <= spec.max_staleness <= MAX_ROUNDS, f"0 to {MAX_ROUNDS}", spec.max_staleness)
-    _require("stall-timeout-s", 0 <= spec.stall_timeout_s < 1e6, "0 or a positive number", spec.stall_timeout_s)
     everybody = spec.selection in ("", SELECTIONS[0])
     _require(
         "selection",
@@ -159,22 +296,13 @@ def _validate_rounds(spec: RunSpec) -> None:
 
 def _validate_data(spec: RunSpec) -> None:
     """Check the options about the workers' data."""
-    if spec.data:
-        require_data_name(spec.data)
-    _require("new-examples", 0 <= spec.new_examples < 2**31, "0 or more", spec.new_examples)
     _require("new-examples", bool(spec.data) or not spec.new_examples, "0 without --data", spec.new_examples)
-    _require("max-drop", 0 <= spec.max_drop < 1, "0 or a fraction below 1", spec.max_drop)
     _require("max-drop", bool(spec.data) or not spec.max_drop, "0 without --data", spec.max_drop)
     _require("max-drop", not (spec.max_drop and spec.buffer), "0 with --buffer", spec.max_drop)
-    _require("local-steps", 0 <= spec.local_steps <= MAX_ROUNDS, f"0 to {MAX_ROUNDS}", spec.local_steps)
 
 
 def _validate_continual(spec: RunSpec) -> None:
     """Check the options of continual learning."""
-    for field in _CONTINUAL_COUNTS:
-        value = getattr(spec, field)
-        _require(field.replace("_", "-"), 0 <= value <= MAX_ROUNDS, f"0 to {MAX_ROUNDS}", value)
-    _require("every-s", spec.every_s == 0 or 0.1 <= spec.every_s <= 1e8, "0, or 0.1 to 1e8 seconds", spec.every_s)
     _require("burst", is_standing(spec) or not spec.burst, "0 without --new-examples or --every-s", spec.burst)
 
 
@@ -242,8 +370,7 @@ def settings_of(spec: RunSpec, kind: str) -> dict[str, str]:
 
 
 _TABLES = {choice.settings: choice.settings.replace("_", "-") for choice in CHOICES.values()}
-_KEYS = {field.name: field.name.replace("_", "-") for field in RunSpec.DESCRIPTOR.fields if field.name not in _TABLES}
-_KEYS["rounds"] = "num-server-rounds"
+_KEYS = {name: option.key for name, option in OPTIONS.items()} | {"rounds": "num-server-rounds"}
 """Key of each field in Flower's configuration, in kebab case. The number of rounds has Flower's own key."""
 
 
@@ -256,7 +383,7 @@ def to_run_config(spec: RunSpec) -> dict[str, bool | int | float | str]:
 
 def to_task_config(spec: RunSpec) -> dict[str, bool | int | float | str]:
     """The configuration that each task carries. Options of continual learning that are off cost no bytes."""
-    unused = {_KEYS[field] for field in (*_CONTINUAL_COUNTS, "every_s") if not getattr(spec, field)}
+    unused = {_KEYS[name] for name, one in OPTIONS.items() if one.omit_default and getattr(spec, name) == one.default}
     return {key: value for key, value in to_run_config(spec).items() if key not in unused}
 
 

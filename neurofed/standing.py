@@ -3,14 +3,9 @@
 from __future__ import annotations
 
 import time
-from typing import Final
 
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunPaused, Snapshot
-
-FEATURE: Final = "continual"
-"""Feature that an aggregator must have for `OPTIONS`. An older one would ignore them."""
-OPTIONS: Final = ("late_layers", "replay", "warm_up", "every_s", "burst", "max_drop")
 
 
 def is_standing(run: RunSpec) -> bool:

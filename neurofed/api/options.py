@@ -20,29 +20,30 @@ Settings: TypeAlias = Mapping[str, object]
 class MoreOptions(TypedDict, total=False):
     """The rarer options of a run; `neurofed run --help` explains each."""
 
-    min_workers: int
-    selection: str
+    device: str
+    """Only of `neurofed.run`."""
+    # `make protos` writes the following lines from `neurofed.spec.OPTIONS`.
+    initial: str
     privacy: str
-    trace: bool
-    join_timeout_s: float
-    round_timeout_s: float
-    stall_timeout_s: float
+    selection: str
+    local_steps: int
+    equal_weights: bool
+    min_workers: int
     updates: int
     buffer: int
     max_staleness: int
+    join_timeout_s: float
+    round_timeout_s: float
+    stall_timeout_s: float
     new_examples: int
-    local_steps: int
-    equal_weights: bool
-    initial: str
+    every_s: float
+    burst: int
+    warm_up: int
     max_drop: float
     late_layers: int
     replay: int
-    warm_up: int
-    every_s: float
-    burst: int
+    trace: bool
     scale_work: bool
-    device: str
-    """Only of `neurofed.run`."""
 
 
 def run_spec(
@@ -103,12 +104,10 @@ def checked_spec(options: Mapping[str, object], settings: Settings | None) -> Ru
     Raises:
         ConfigError: naming the option that is wrong.
     """
-    defaults = spec.default_spec()
-    known = [field.name for field in RunSpec.DESCRIPTOR.fields if not field.is_repeated]
-    values: dict[str, Any] = {name: getattr(defaults, name) for name in known}
+    values: dict[str, Any] = {name: option.default for name, option in spec.OPTIONS.items()}
     for name, value in options.items():
         if name not in values:
-            raise UnknownNameError(f"a run has no option {name!r}: {nearest(name, known)}")
+            raise UnknownNameError(f"a run has no option {name!r}: {nearest(name, values)}")
         if value is not None:
             values[name] = parse(name, type(values[name]), _plain(value))
     return spec.checked(values, _texts(settings or {}))

@@ -17,50 +17,57 @@ from neurofed.errors import ConfigError, NeuroFedError, UnknownNameError, neares
 from neurofed.siblings import NAMES, claim
 from neurofed.storage.text_files import read_toml
 
-_COMMANDS: dict[str, tuple[str, str]] = {
-    "run": ("neurofed.cli.run:run", "Train on this machine, with an aggregator and workers."),
-    "server": ("neurofed.cli.serve:server", "Start an aggregator."),
-    "worker": ("neurofed.cli.serve:worker", "Start a worker: worker join HOST:PORT."),
-    "simulate": ("neurofed.cli.simulate:simulate", "Train with thousands of simulated clients on this machine."),
-    "relay": ("neurofed.cli.relay:relay", "Start an aggregator that joins another aggregator as a worker."),
-    "estimate": ("neurofed.cli.estimate:estimate", "Model what a run will cost before it starts."),
-    "submit": ("neurofed.cli.aggregator:submit", "Submit a run to an aggregator."),
-    "runs": ("neurofed.cli.aggregator:runs", "List an aggregator's runs."),
-    "stop": ("neurofed.cli.aggregator:stop", "Stop a run and keep its model."),
-    "pause": ("neurofed.cli.aggregator:pause", "Pause a run at the end of its current round."),
-    "resume": ("neurofed.cli.aggregator:resume", "Continue a paused, stopped or failed run."),
-    "monitor": ("neurofed.cli.aggregator:monitor", "Watch a run."),
-    "workers": ("neurofed.cli.aggregator:workers", "List the workers that have joined an aggregator."),
-    "data": ("neurofed.cli.data.commands:data", "Check a folder of examples, or split it between workers."),
-    "provision": ("neurofed.cli.provision:provision", "Create certificates and join tokens for a federation."),
-    "report": ("neurofed.cli.reports:report", "Rebuild the report of a run from its event log."),
-    "compare": ("neurofed.cli.reports:compare", "Compare runs: settings, quality and cost."),
-    "export": ("neurofed.cli.reports:export", "Export a run's model, or its figures to other tools."),
-    "predict": (
-        "neurofed.cli.predict.command:predict",
-        "Classify pictures, clips or recordings with the model of a run.",
-    ),
-    "models": ("neurofed.cli.predict.models:models", "List the models of a run, or go back to an older one."),
-    "caption": ("neurofed.cli.apply:caption", "Caption a video with the model of a run."),
-    "interpolate": ("neurofed.cli.apply:interpolate", "Enlarge an image without a trained model."),
-    "upscale": ("neurofed.cli.predict.upscale:upscale", "Enlarge images with a spiking network."),
-    "init": ("neurofed.cli.init:init", "Create a project with your own workload, chip and run file."),
-    "workloads": ("neurofed.cli.catalogue:workloads", "List the installed workloads and their presets."),
-    "cluster": ("neurofed.cli.cluster:cluster", "Run a federation in containers, and test faults."),
-    "doctor": ("neurofed.cli.doctor:doctor", "Check this machine and the connection to an aggregator."),
-    "profile": ("neurofed.cli.hardware.commands:profile", "Model the time and energy of training a network on a chip."),
-    "sweep": (
-        "neurofed.cli.hardware.commands:sweep",
-        "Vary a chip's parameters, and find the best in time and energy.",
-    ),
-    "claims": (
-        "neurofed.cli.hardware.commands:claims",
-        "Compare modelled figures with the claims of arXiv:2412.05302.",
-    ),
-    "chips": ("neurofed.cli.catalogue:chips", "List the emulated chips, or show or check one."),
-    "bench": ("neurofed.cli.bench:bench", "Run the benchmarks of a source checkout."),
+_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
+    "Train on this machine": {
+        "run": ("neurofed.cli.run", "Train on this machine, with an aggregator and workers."),
+        "simulate": ("neurofed.cli.simulate", "Train with thousands of simulated clients."),
+        "estimate": ("neurofed.cli.estimate", "Estimate the cost of a run before it starts."),
+        "workloads": ("neurofed.cli.catalogue", "List the installed workloads and their presets."),
+        "data": ("neurofed.cli.data.commands", "Check a folder of examples, or partition it among workers."),
+        "init": ("neurofed.cli.init", "Create a project with your own workload, chip and run file."),
+    },
+    "Use a trained model": {
+        "predict": (
+            "neurofed.cli.predict.command",
+            "Classify images, videos or event recordings with a trained model.",
+        ),
+        "caption": ("neurofed.cli.apply", "Caption a video with the model of a run."),
+        "upscale": ("neurofed.cli.predict.upscale", "Upscale images with a spiking network."),
+        "interpolate": ("neurofed.cli.apply", "Upscale an image without a trained model."),
+        "models": ("neurofed.cli.predict.models", "List the models of a run, or roll back to an older one."),
+    },
+    "Results": {
+        "report": ("neurofed.cli.reports", "Rebuild the report of a run from its event log."),
+        "compare": ("neurofed.cli.reports", "Compare runs: settings, quality and cost."),
+        "export": ("neurofed.cli.reports", "Export a run's model, or its metrics to other tools."),
+    },
+    "Train on several machines": {
+        "server": ("neurofed.cli.serve", "Start an aggregator."),
+        "worker": ("neurofed.cli.serve", "Start a worker: worker join HOST:PORT."),
+        "submit": ("neurofed.cli.aggregator", "Submit a run to an aggregator."),
+        "monitor": ("neurofed.cli.aggregator", "Watch a run in the terminal."),
+        "runs": ("neurofed.cli.aggregator", "List an aggregator's runs."),
+        "workers": ("neurofed.cli.aggregator", "List the workers that have joined an aggregator."),
+        "pause": ("neurofed.cli.aggregator", "Pause a run at the end of its current round."),
+        "resume": ("neurofed.cli.aggregator", "Continue a paused, stopped or failed run."),
+        "stop": ("neurofed.cli.aggregator", "Stop a run and keep its model."),
+        "relay": ("neurofed.cli.relay", "Start an aggregator that joins another aggregator as a worker."),
+    },
+    "Chips": {
+        "chips": ("neurofed.cli.catalogue", "List the emulated chips, or show or check one."),
+        "profile": ("neurofed.cli.hardware.commands", "Model the time and energy of training a network on a chip."),
+        "sweep": ("neurofed.cli.hardware.commands", "Search a chip's parameters for the best time and energy."),
+        "claims": ("neurofed.cli.hardware.commands", "Compare modelled figures with those of arXiv:2412.05302."),
+    },
+    "Set-up and checks": {
+        "provision": ("neurofed.cli.provision", "Create certificates and join tokens for a federation."),
+        "cluster": ("neurofed.cli.cluster", "Run a federation in containers, and test faults."),
+        "doctor": ("neurofed.cli.doctor", "Check this machine and the connection to an aggregator."),
+        "bench": ("neurofed.cli.bench", "Run the benchmarks of a source checkout."),
+    },
 }
-"""Module and help text of each command. Thanks to the text, `neurofed --help` imports no command."""
+"""Module and help text of each command, by section. Thanks to the text, `neurofed --help` imports no command."""
+_COMMANDS = {name: module for commands in _SECTIONS.values() for name, (module, _) in commands.items()}
 
 
 class _LazyGroup(click.Group):
@@ -72,8 +79,7 @@ class _LazyGroup(click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in _COMMANDS:
             return None
-        module, _, attribute = _COMMANDS[cmd_name][0].partition(":")
-        command = getattr(importlib.import_module(module), attribute)
+        command = getattr(importlib.import_module(_COMMANDS[cmd_name]), cmd_name)
         return command if isinstance(command, click.Command) else None
 
     def resolve_command(
@@ -84,8 +90,10 @@ class _LazyGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, text) for name, (_, text) in _COMMANDS.items()])
+        width = max(map(len, _COMMANDS))
+        for title, commands in _SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), text) for name, (_, text) in commands.items()])
 
 
 def _load_config(ctx: click.Context, _: click.Parameter, path: Path | None) -> Path | None:

@@ -10,12 +10,20 @@ from typing import Any
 
 import click
 
-from neurofed import spec, units
+from neurofed import units
 from neurofed.api.options import require_sendable
-from neurofed.cli.data.options import data_option
 from neurofed.cli.live.follow import look_on, say_lost
 from neurofed.cli.live.reconnect import Feed
-from neurofed.cli.options import address_argument, json_option, run_options, security_options, to_spec
+from neurofed.cli.options import (
+    RunCommand,
+    address_argument,
+    json_option,
+    run_id_option,
+    run_option,
+    run_options,
+    security_options,
+    to_spec,
+)
 from neurofed.cli.run_file import merge_settings, run_file_argument
 from neurofed.client import AggregatorClient
 from neurofed.events.fold import fold
@@ -26,19 +34,14 @@ from neurofed.security.options import Security
 from neurofed.v1.monitor_pb2 import Snapshot
 
 
-@click.command()
+@click.command(cls=RunCommand)
 @run_file_argument
 @address_argument
 @security_options
 @run_options
-@data_option
-@click.option(
-    "--chip",
-    default=spec.DEFAULT_CHIP,
-    show_default=True,
-    help="Chip to emulate: a shipped one, the full path of a file on all workers, or '' for each worker's own.",
-)
-@click.option("--run-id", default="", help="Name of the run. Default: date and time.")
+@run_option("data")
+@run_option("chip")
+@run_id_option
 @json_option
 def submit(
     run_file: dict[str, str], address: str, security: Security, run_id: str, as_json: bool, **options: Any

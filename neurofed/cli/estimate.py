@@ -8,15 +8,15 @@ from typing import Any
 
 import click
 
-from neurofed import spec, units
-from neurofed.cli.options import json_option, run_options, to_spec
+from neurofed import units
+from neurofed.cli.options import RunCommand, json_option, run_option, run_options, to_spec
 from neurofed.cli.run_file import merge_settings, run_file_argument
 
 
-@click.command()
+@click.command(cls=RunCommand)
 @run_file_argument
 @run_options
-@click.option("--chip", default=spec.DEFAULT_CHIP, show_default=True, help="Chip to emulate, or its TOML file.")
+@run_option("chip", help="Chip to emulate, or its TOML file.")
 @json_option
 def estimate(run_file: dict[str, str], as_json: bool, **options: Any) -> None:
     """Model the traffic, chip time and energy of a run before it starts.

@@ -11,7 +11,6 @@ import click
 from click.core import ParameterSource
 
 from neurofed import log, spec
-from neurofed.cli.data.continual import CONTINUAL_OPTIONS
 from neurofed.errors import ConfigError
 from neurofed.local_fleet import device_names
 from neurofed.security.options import Security
@@ -20,125 +19,79 @@ from neurofed.v1.control_pb2 import RunSpec
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-def _names(what: str, kind: str) -> str:
-    """Help text of an option whose value is one of several names."""
-    return f"{what}: {', '.join(spec.CHOICES[kind].names)}."
+_COMMAND_SECTIONS = {
+    **dict.fromkeys(("clients", "per_round", "processes", "population", "deadline_s"), spec.Section.SIMULATION),
+    **dict.fromkeys(("address", "listen", "http"), spec.Section.NETWORK),
+    **dict.fromkeys(("tls_dir", "tls_ca", "tls_cert", "tls_key", "insecure"), spec.Section.NETWORK),
+}
+"""The section of options that are not in `spec.OPTIONS`. All others are common options."""
 
 
-_RUN_OPTIONS = (
-    click.option("--workload", default=spec.DEFAULT_WORKLOAD, show_default=True, help="Model and data to train."),
-    click.option("--preset", default=spec.DEFAULT_PRESET, show_default=True, help="Named group of workload settings."),
-    click.option(
-        "--workers", type=int, default=spec.DEFAULT_WORKERS, show_default=True, help="Number of workers to wait for."
-    ),
-    click.option(
-        "--min-workers",
-        type=int,
-        default=0,
-        help="Fewest updates that a round needs. Default: more than half of the workers.",
-    ),
-    click.option("--rounds", type=int, default=0, help="Number of rounds. Default: the preset's."),
-    click.option(
-        "--seed", type=int, default=0, show_default=True, help="Random seed of data, partition and initial model."
-    ),
-    click.option(
-        "--initial", default="", metavar="RUN", help="Start with the weights of RUN, a run in the same folder of runs."
-    ),
-    click.option("--codec", default=spec.CODECS[0], show_default=True, help=_names("Compression of updates", "codec")),
-    click.option(
-        "--strategy", default=spec.STRATEGIES[0], show_default=True, help=_names("Aggregation rule", "strategy")
-    ),
-    click.option(
-        "--selection",
-        default=spec.SELECTIONS[0],
-        show_default=True,
-        help=_names("Selection of workers in a round", "selection"),
-    ),
-    click.option(
-        "--privacy", default=spec.PRIVACY[0], show_default=True, help=_names("Protection of updates", "privacy")
-    ),
-    click.option(
-        "--trace/--no-trace",
-        default=True,
-        show_default=True,
-        help="Count operations, and model time and energy on the chip.",
-    ),
-    click.option(
-        "--join-timeout-s",
-        type=float,
-        default=spec.DEFAULT_JOIN_TIMEOUT_S,
-        show_default=True,
-        help="Longest wait for the workers to join, in seconds.",
-    ),
-    click.option(
-        "--round-timeout-s",
-        type=float,
-        default=spec.DEFAULT_ROUND_TIMEOUT_S,
-        show_default=True,
-        help="Longest wait for the updates of a round, in seconds.",
-    ),
-    click.option(
-        "--stall-timeout-s",
-        type=float,
-        default=spec.DEFAULT_STALL_TIMEOUT_S,
-        show_default=True,
-        help="Cancel a worker's task after this many seconds without progress; 0 for no limit.",
-    ),
-    click.option(
-        "--updates",
-        type=int,
-        default=0,
-        help="End a round after this many updates, and cancel the other tasks. Default: all.",
-    ),
-    click.option(
-        "--buffer",
-        type=int,
-        default=0,
-        help="End a round after this many updates; late ones count in a later round. 0: wait for all.",
-    ),
-    click.option(
-        "--max-staleness",
-        type=int,
-        default=spec.DEFAULT_MAX_STALENESS,
-        show_default=True,
-        help="With --buffer: discard updates that are more rounds late than this.",
-    ),
-    *CONTINUAL_OPTIONS,
-    click.option(
-        "--local-steps",
-        type=int,
-        default=0,
-        help="Training steps per worker and round. Default: whole passes over the worker's examples.",
-    ),
-    click.option(
-        "--equal-weights", is_flag=True, help="Give all updates the same weight. Default: weight by number of examples."
-    ),
-    click.option("--scale-work", is_flag=True, help="Give workers with slow chips fewer training steps."),
-    click.option(
+class RunCommand(click.Command):
+    """A command with the options of a run, whose help has sections."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the options section by section, those of `spec.OPTIONS` first."""
+        sections = {name: option.section for name, option in spec.OPTIONS.items()} | _COMMAND_SECTIONS
+        order = {name: position for position, name in enumerate(sections)}
+        rows: dict[spec.Section, list[tuple[str, str]]] = {section: [] for section in spec.Section}
+        for parameter in sorted(self.get_params(ctx), key=lambda one: order.get(str(one.name), len(order))):
+            if isinstance(parameter, click.Option) and (row := parameter.get_help_record(ctx)):
+                rows[sections.get(str(parameter.name), spec.Section.COMMON)].append(row)
+        for section, its_rows in rows.items():
+            if its_rows:
+                with formatter.section(section):
+                    formatter.write_dl(its_rows)
+
+
+def run_option(name: str, **changes: str) -> Callable[[F], F]:
+    """One option of `spec.OPTIONS`. `changes` replace its `help` or `metavar`."""
+    option = spec.OPTIONS[name]
+    flag = f"--{option.key}/--no-{option.key}" if option.default is True else f"--{option.key}"
+    attributes: dict[str, Any] = {"help": option.help, "metavar": option.metavar or None, **changes}
+    if isinstance(option.default, bool):
+        attributes["is_flag"] = True
+    return click.option(flag, default=option.default, show_default=bool(option.default), **attributes)
+
+
+def run_options(function: F) -> F:
+    """The options of a run, except `--chip` and `--data`, whose form depends on the command."""
+    function = click.option(
         "--set",
         "settings",
         multiple=True,
         metavar="KIND.KEY=VALUE",
         help=f"Change a setting, such as workload.lr=0.01. KIND is one of {', '.join(spec.CHOICES)}; repeatable.",
-    ),
-)
+    )(function)
+    for name in reversed(list(spec.OPTIONS)):
+        if name not in ("chip", "data"):
+            function = run_option(name)(function)
+    return function
 
 
-def run_options(function: F) -> F:
-    """Options of a `RunSpec`, except the chip."""
-    for option in reversed(_RUN_OPTIONS):
+def local_run_options(function: F) -> F:
+    """The options of commands that start the workers themselves: `run` and `simulate`."""
+    options = (
+        run_options,
+        run_option("chip", help="Chip to emulate. With a list A,B,... the workers take the chips in turn."),
+        run_option(
+            "data",
+            metavar="NAME=FOLDER",
+            help="Train on private data from FOLDER/worker-0, FOLDER/worker-1 and so on; see `neurofed data split`.",
+        ),
+        device_option("training and evaluation", several=True),
+        out_option,
+        run_id_option,
+        click.option("--resume", default=None, metavar="RUN", help="Continue RUN from its last checkpoint."),
+    )
+    for option in reversed(options):
         function = option(function)
     return function
 
 
-def chips_option(function: F) -> F:
-    """`--chip` of commands that start the workers themselves."""
-    return click.option(
-        "--chip",
-        default=spec.DEFAULT_CHIP,
-        show_default=True,
-        help="Chip to emulate. With a list A,B,... the workers take the chips in turn.",
-    )(function)
+def run_id_option(function: F) -> F:
+    """The name of a new run."""
+    return click.option("--run-id", default="", help="Name of the run. Default: date and time.")(function)
 
 
 def device_option(what: str, *, several: bool = False) -> Callable[[F], F]:

@@ -9,15 +9,13 @@ from typing import Any
 import click
 
 from neurofed.api.local_run import prepare
-from neurofed.cli.data.options import local_data_option, split_data
+from neurofed.cli.data.options import split_data
 from neurofed.cli.live.follow import follow, stopped_by_interrupt
 from neurofed.cli.options import (
-    chips_option,
-    device_option,
+    RunCommand,
     json_option,
-    out_option,
+    local_run_options,
     require_alone,
-    run_options,
     split_chips,
     to_spec,
 )
@@ -26,15 +24,9 @@ from neurofed.errors import StorageError
 from neurofed.local_fleet import find_devices
 
 
-@click.command()
+@click.command(cls=RunCommand)
 @run_file_argument
-@run_options
-@chips_option
-@device_option("training and evaluation", several=True)
-@out_option
-@local_data_option
-@click.option("--run-id", default="", help="Name of the run. Default: date and time.")
-@click.option("--resume", default=None, metavar="RUN", help="Continue RUN from its last checkpoint.")
+@local_run_options
 @click.option("--listen", default="127.0.0.1:0", show_default=True, help="Address of the aggregator.")
 @click.option(
     "--http", default="0", show_default=True, help="Port of the web page, or HOST:PORT, or off; 0 picks a free port."

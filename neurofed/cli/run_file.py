@@ -12,10 +12,9 @@ from neurofed.cli.defaults import as_default, as_text
 from neurofed.errors import ConfigError, UnknownNameError, nearest
 from neurofed.settings import field_of
 from neurofed.storage.text_files import read_toml
-from neurofed.v1.control_pb2 import RunSpec
 
 _TABLES = {choice.settings: kind for kind, choice in spec.CHOICES.items()}
-_KEYS = {field.name for field in RunSpec.DESCRIPTOR.fields} | {"run_id"}
+_KEYS = {*spec.OPTIONS, *_TABLES, "run_id"}
 
 
 def load_run_file(ctx: click.Context, _: click.Parameter, path: Path | None) -> dict[str, str]:

@@ -14,15 +14,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from neurofed import metrics, spec
-from neurofed.cli.data.options import local_data_option, split_data
+from neurofed.cli.data.options import split_data
 from neurofed.cli.options import (
-    chips_option,
-    device_option,
+    RunCommand,
     is_default,
     json_option,
-    out_option,
+    local_run_options,
     require_alone,
-    run_options,
     split_chips,
     to_spec,
 )
@@ -35,7 +33,7 @@ if TYPE_CHECKING:
     from neurofed.simulation.run import Run
 
 
-@click.command()
+@click.command(cls=RunCommand)
 @click.option("--clients", type=int, default=0, help="Number of clients; replaces --workers.")
 @click.option("--per-round", type=int, default=0, help="Number of clients selected in each round. Default: all.")
 @click.option("--processes", type=int, default=0, help="Processes for training. Default: one for each core.")
@@ -50,13 +48,7 @@ if TYPE_CHECKING:
     default=0.0,
     help="Time limit of a task in simulated seconds; 0 for no limit.",
 )
-@run_options
-@chips_option
-@device_option("training and evaluation", several=True)
-@out_option
-@local_data_option
-@click.option("--run-id", default="", help="Name of the run. Default: date and time.")
-@click.option("--resume", default=None, metavar="RUN", help="Continue RUN from its last checkpoint.")
+@local_run_options
 @json_option
 def simulate(
     clients: int,

@@ -10,7 +10,7 @@ import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_health.v1.health import aio as health_aio
 
-from neurofed import own_data, spec, standing
+from neurofed import spec
 from neurofed.errors import ConfigError, NeuroFedError, RunNotFoundError, RunStateError, StorageError
 from neurofed.events.summary import one_line
 from neurofed.link import channels
@@ -174,9 +174,7 @@ class MonitorService(MonitorServiceServicer):
         self, request: monitor_pb2.ListWorkersRequest, context: Context
     ) -> monitor_pb2.ListWorkersResponse:
         """All workers that have ever joined, by name."""
-        return monitor_pb2.ListWorkersResponse(
-            workers=self._fleet.entries(), features=[own_data.FEATURE, standing.FEATURE]
-        )
+        return monitor_pb2.ListWorkersResponse(workers=self._fleet.entries(), features=spec.FEATURES)
 
 
 async def add_services(server: grpc.aio.Server, runs: RunSource, fleet: FleetService) -> health_aio.HealthServicer:

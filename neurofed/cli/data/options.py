@@ -14,28 +14,8 @@ from neurofed.own_data import require_data_name
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-def data_option(function: F) -> F:
-    """`--data NAME`, for workers that already run."""
-    return click.option(
-        "--data",
-        default="",
-        metavar="NAME",
-        help="Train on the workers' private data of this name. Default: the workload's public data.",
-    )(function)
-
-
-def local_data_option(function: F) -> F:
-    """`--data NAME=FOLDER`, for workers that this command starts."""
-    return click.option(
-        "--data",
-        default="",
-        metavar="NAME=FOLDER",
-        help="Train on private data from FOLDER/worker-0, FOLDER/worker-1 and so on; see `neurofed data split`.",
-    )(function)
-
-
 def split_data(text: str) -> tuple[str, Path | None]:
-    """Split the value of `local_data_option` into name and folder.
+    """Split the value of `--data NAME=FOLDER` into name and folder.
 
     Raises:
         ConfigError: if the value has another form.

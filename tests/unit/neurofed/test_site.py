@@ -33,7 +33,7 @@ def _words(page: Path) -> str:
 def test_every_command_is_in_the_reference(site: Path) -> None:
     words = _words(site / "reference" / "cli.html")
     listed = subprocess.run([sys.executable, "-m", "neurofed", "--help"], capture_output=True, text=True, check=True)
-    commands = re.findall(r"^  (\w+)  ", listed.stdout.partition("Commands:")[2], re.MULTILINE)
+    commands = re.findall(r"^  (\w+)  ", listed.stdout, re.MULTILINE)
     assert len(commands) > 20
     for command in commands:
         assert f"neurofed {command}" in words
