@@ -344,7 +344,7 @@ HIGHLIGHTS: Final[Mapping[str, str]] = {
     ),
     "FedAvg: times as fast as Flower's": "speed of `fedavg`, relative to Flower",
     "video-classification: plain torch over NeuroFed": (
-        "speed of a training step of `make run`, relative to a loop in plain torch"
+        "speed of a training step of `make run`, relative to an uncompiled torch loop with batch norm"
     ),
     "video-classification: SpikingJelly over NeuroFed": "the same, relative to SpikingJelly",
     "a: VGG-like 32x32: NeuroFed fp16 weight, times faster than the fastest library": (
