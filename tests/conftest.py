@@ -1,7 +1,41 @@
-"""Without a GPU, Triton's interpreter runs the kernels for GPUs. It must be chosen before anything imports triton."""
+"""Chooses Triton's interpreter, and adds the option `--passed=FILE`."""
 
 import os
 from pathlib import Path
 
+# Without a GPU, the interpreter runs the kernels for GPUs. It must be chosen before anything imports triton
 if not Path("/dev/nvidiactl").exists():
     os.environ["TRITON_INTERPRET"] = "1"
+
+
+def pytest_addoption(parser):
+    parser.addoption(
+        "--passed", type=Path, metavar="FILE", help="leave out the tests that FILE lists, and add those that pass to it"
+    )
+
+
+def pytest_configure(config):
+    if path := config.getoption("--passed"):
+        config.pluginmanager.register(PassedTests(path))
+
+
+class PassedTests:
+    """Lets a second session run the rest: tests that were skipped, deselected, or not even collected in the first."""
+
+    def __init__(self, path):
+        self._path, self._failed = path, set()
+        self._passed = set(path.read_text().splitlines()) if path.exists() else set()
+
+    def pytest_collection_modifyitems(self, config, items):
+        config.hook.pytest_deselected(items=[item for item in items if item.nodeid in self._passed])
+        items[:] = [item for item in items if item.nodeid not in self._passed]
+
+    def pytest_runtest_logreport(self, report):
+        if report.failed:
+            self._failed.add(report.nodeid)
+        elif report.when == "call" and (report.passed or hasattr(report, "wasxfail")):
+            self._passed.add(report.nodeid)
+
+    def pytest_sessionfinish(self, session):
+        if not hasattr(session.config, "workerinput"):  # with xdist, the controller gets all reports
+            self._path.write_text("".join(f"{name}\n" for name in sorted(self._passed - self._failed)))

@@ -181,7 +181,11 @@ def _run(arguments: Sequence[str], environment: Mapping[str, str]) -> None:
     try:
         runpy.run_module(arguments[0], run_name="__main__", alter_sys=True)
     except SystemExit as end:
-        code = end.code or 0
+        if isinstance(end.code, int | None):
+            code = end.code or 0
+        else:  # as Python ends after sys.exit("a message")
+            sys.stderr.write(f"{end.code}\n")
+            code = 1
     except BaseException:
         traceback.print_exc()
         code = 1

@@ -1,6 +1,5 @@
 """The examples run as a user would run them."""
 
-import importlib.util
 import os
 import re
 import subprocess
@@ -50,14 +49,17 @@ def test_bill_of_a_step_adds_up() -> None:
     assert int(energy[2].replace(",", "")) > 0
 
 
-def test_from_snntorch_agrees_or_says_what_it_needs() -> None:
-    if importlib.util.find_spec("snntorch"):
-        spikes, bill = printed("from_snntorch.py")
-        assert re.fullmatch(r"spikes: snnTorch (\d+), NeuroFed \1, different 0", spikes)
-        assert re.search(r"[\d.]+ µJ, [\d,]+ cycles, [\d,]+ DRAM bytes", bill)
-    else:
-        with pytest.raises(AssertionError, match=r"needs snnTorch: run pip install 'neurofed\[interop\]'"):
-            printed("from_snntorch.py")
+def test_from_snntorch_agrees() -> None:
+    need("snntorch", "interop")
+    spikes, cost = printed("from_snntorch.py")
+    assert re.fullmatch(r"spikes: snnTorch (\d+), NeuroFed \1, different 0", spikes)
+    assert re.search(r"[\d.]+ µJ, [\d,]+ cycles, [\d,]+ DRAM bytes", cost)
+
+
+def test_from_snntorch_says_what_it_needs(tmp_path: Path) -> None:
+    (tmp_path / "snntorch.py").write_text("raise ModuleNotFoundError(name='snntorch')")
+    with pytest.raises(AssertionError, match=r"needs snnTorch: run pip install 'neurofed\[interop\]'"):
+        printed("from_snntorch.py", packages=tmp_path)
 
 
 def test_a_network_with_its_own_forward_learns_on_two_workers(tmp_path: Path) -> None:

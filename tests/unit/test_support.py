@@ -1,6 +1,12 @@
 """A test that needs an extra or a program is skipped without it, unless CI says that it has to be there."""
 
 import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 from support import need, need_program
@@ -51,3 +57,23 @@ def test_with_the_program_it_goes_on(monkeypatch, tmp_path, required):
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("NEUROFED_REQUIRE", required)
     need_program("a-program")
+
+
+@pytest.mark.parametrize("options", [(), ("--numprocesses", "2")], ids=["one process", "xdist"])
+def test_a_second_session_runs_only_what_has_not_passed(tmp_path, options):
+    shutil.copy(Path(__file__).parents[1] / "conftest.py", tmp_path)
+    (tmp_path / "test_module.py").write_text("import pytest\npytest.importorskip('extra')\ndef test_whole(): pass")
+    (tmp_path / "test_single.py").write_text(
+        "import pytest\ndef test_plain(): pass\ndef test_plain_slow(): pass\ndef test_wrong(): assert False\n"
+        "def test_extra(): pytest.importorskip('extra')"
+    )
+
+    def run_tests(*selection):
+        command = [sys.executable, "-m", "pytest", "-rA", "--passed=passed.txt", *options, *selection]
+        environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_PLUGINS": "xdist.plugin"}
+        done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+        return set(re.findall(r"^(?:PASSED|FAILED) \S+::test_(\w+)", done.stdout, re.MULTILINE))
+
+    assert run_tests("-k", "not slow") == {"plain", "wrong"}
+    (tmp_path / "extra.py").touch()
+    assert run_tests() == {"plain_slow", "extra", "whole", "wrong"}
