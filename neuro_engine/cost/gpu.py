@@ -18,7 +18,7 @@ from typing import TypeVar
 
 from neuro_engine.cost.gpu_kernels import GpuTensor, Kernel, Step, Variant
 from neuro_engine.cost.networks import NetworkShape
-from neuro_engine.cost.networks.shape import nearest
+from neuro_engine.cost.networks.shape import suggest_names
 
 __all__ = ["BAND", "GPUS", "Gpu", "GpuBill", "GpuTensor", "Kernel", "Variant", "gpu_bill"]
 
@@ -168,10 +168,10 @@ def gpu_bill(
         )
     if isinstance(gpu, str):
         if gpu not in GPUS:
-            raise ValueError(f"there is no GPU {gpu!r}{nearest(gpu, GPUS)}")
+            raise ValueError(f"there is no GPU {gpu!r}{suggest_names(gpu, GPUS)}")
         gpu = GPUS[gpu]
     if variant not in tuple(Variant):
-        raise ValueError(f"there is no variant {variant!r}{nearest(variant, Variant)}")
+        raise ValueError(f"there is no variant {variant!r}{suggest_names(variant, Variant)}")
     variant = Variant(variant)
     step = Step(shape, batch, variant, folded, optimizer_moments, gpu.l2_bytes * gpu.l2_fraction)
     return GpuBill(gpu, variant, folded, batch, tuple(step.kernels()))

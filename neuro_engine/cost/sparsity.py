@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from neuro_engine import text_files
 from neuro_engine.cost.networks import NetworkShape
-from neuro_engine.cost.networks.shape import nearest
+from neuro_engine.cost.networks.shape import suggest_names
 from neuro_engine.trace import Engine, TensorClass, TensorCount, Trace
 
 SPIKE_RATE = 0.15
@@ -191,5 +191,5 @@ def _known(table: object, keys: tuple[str, ...] | None, where: str) -> dict[str,
         raise ValueError(f"{where}: expected a table, got {table!r}")
     for key in table:
         if keys is not None and key not in keys:
-            raise ValueError(f"{where}: unknown key {key!r}{nearest(key, keys)}")
+            raise ValueError(f"{where}: unknown key {key!r}{suggest_names(key, keys)}")
     return dict(table)

@@ -16,7 +16,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from neuro_engine.cost.networks import NetworkShape
-from neuro_engine.cost.networks.shape import nearest
+from neuro_engine.cost.networks.shape import suggest_names
 from neuro_engine.cost.sparsity import Density, LayerSparsity, Sparsity
 from neuro_engine.geometry import Geometry
 from neuro_engine.trace import (
@@ -56,7 +56,9 @@ def synthetic_trace(
     sparsity = sparsity or Sparsity.assumed(shape)
     for name in sparsity.layers:
         if name not in shape.layers:
-            raise ValueError(f"sparsity: network {shape.name!r} has no layer {name!r}{nearest(name, shape.layers)}")
+            raise ValueError(
+                f"sparsity: network {shape.name!r} has no layer {name!r}{suggest_names(name, shape.layers)}"
+            )
     trace = Trace()
     trace.steps, trace.samples = 1, batch
     for name, geometry in shape.layers.items():

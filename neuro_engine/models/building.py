@@ -1,20 +1,41 @@
-"""Builds a `SpikingNetwork` from layers that are described as data."""
+"""Builds modules from layers that are described as data."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Literal
+from typing import Any, Literal
 
-from torch import nn
+from torch import Tensor, nn
 
-from neuro_engine.layers import Flatten, GlobalAvgPool2d, MaxPool2d, Readout, Residual, SpikingConv2d, SpikingLinear
+from neuro_engine.layers import (
+    Chain,
+    Flatten,
+    GlobalAvgPool2d,
+    MaxPool2d,
+    Readout,
+    Residual,
+    SpikingConv2d,
+    SpikingLinear,
+)
 from neuro_engine.models import topology
+from neuro_engine.models.topology import BuildOptions, Norm
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
-from neuro_engine.surrogate import Surrogate, triangle
+from neuro_engine.surrogate import Surrogate
 
-Norm = Literal["weight", "batch"]
+
+class RectifiedConv2d(SpikingConv2d):
+    """A spiking convolution without neurons: the same parameters and current, followed by a ReLU."""
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Map the input (T, B, C, H, W) to values (T, B, C', H', W'), frame by frame."""
+        return self.current(x).relu()
+
+    def follow(self, values: bool) -> bool:
+        """See `Follows`. The output is values."""
+        super().follow(values)
+        return True
 
 
 def assemble(
@@ -44,40 +65,55 @@ def assemble(
     Raises:
         ValueError: if the input is too small for the pools.
     """
-    neuron, slope = LIF(leak=leak), surrogate or triangle()
+    options = BuildOptions(norm=norm, leak=leak, surrogate=surrogate, analog_input=analog_input)
+    return SpikingNetwork(build_modules(layers, channels, side, options))
 
-    def conv(inputs: int, outputs: int, kernel: int = 3, stride: int = 1, *, analog: bool = False) -> SpikingConv2d:
-        return SpikingConv2d(
-            inputs, outputs, kernel, stride, kernel // 2, norm=norm, neuron=neuron, surrogate=slope, analog_input=analog
-        )
 
-    def block(inputs: int, outputs: int, stride: int) -> Residual:
-        body = {"conv1": conv(inputs, outputs, stride=stride), "conv2": conv(outputs, outputs)}
-        same = inputs == outputs and stride == 1
-        return Residual(body, None if same else {"conv": conv(inputs, outputs, 1, stride)})
+def build_modules(
+    layers: Sequence[topology.Layer], channels: int, side: int, options: BuildOptions, readout_leak: float = 0.0
+) -> dict[str, nn.Module]:
+    """Build the modules of `assemble`, by name. The layers already have their width."""
+    neurons: dict[str, Any] = {"neuron": LIF(leak=options.leak), "surrogate": options.surrogate}
+    convolution = SpikingConv2d if options.neuron == "lif" else RectifiedConv2d
+    modules: dict[str, nn.Module] = {}
+    counts: Counter[str] = Counter()
 
-    made: dict[str, nn.Module] = {}
-    numbers: Counter[str] = Counter()
+    def build_conv(inputs: int, outputs: int, kernel: int = 3, stride: int = 1) -> SpikingConv2d:
+        return convolution(inputs, outputs, kernel, stride, kernel // 2, norm=options.norm, **neurons)
 
-    def add(kind: str, layer: nn.Module) -> None:
-        numbers[kind] += 1
-        made[f"{kind}{numbers[kind]}"] = layer
+    def build_block(inputs: int, outputs: int, stride: int) -> Residual:
+        body = {"conv1": build_conv(inputs, outputs, stride=stride), "conv2": build_conv(outputs, outputs)}
+        same_shape = inputs == outputs and stride == 1
+        return Residual(body, None if same_shape else {"conv": build_conv(inputs, outputs, 1, stride)})
+
+    def add(kind: str, module: nn.Module) -> None:
+        counts[kind] += 1
+        add_named(f"{kind}{counts[kind]}", module)
+
+    def add_named(name: str, module: nn.Module) -> None:
+        if name in modules:
+            raise ValueError(f"two layers are named {name!r}; rename the one that a Custom layer builds")
+        modules[name] = module
 
     for layer, inputs in topology.walk(layers, channels, side):
         match layer:
-            case topology.Conv(outputs):
-                add("conv", conv(inputs, outputs, analog=analog_input and not made))
+            case topology.Conv(outputs, kernel, stride):
+                add("conv", build_conv(inputs, outputs, kernel, stride))
             case topology.Block(outputs, stride):
-                add("block", block(inputs, outputs, stride))
+                add("block", build_block(inputs, outputs, stride))
+            case topology.Custom():
+                for name, module in layer.build(inputs, options).items():
+                    add_named(name, module)
             case topology.Pool():
                 add("pool", MaxPool2d(2))
             case topology.GlobalPool():
                 add("mean", GlobalAvgPool2d())
             case topology.Flatten():
-                made["flatten"] = Flatten()
+                add_named("flatten", Flatten())
             case topology.Linear(features):
-                full: Literal["weight", "none"] = "weight" if norm == "weight" else "none"
-                add("linear", SpikingLinear(inputs, features, norm=full, neuron=neuron, surrogate=slope))
+                norm: Literal["weight", "none"] = "weight" if options.norm == "weight" else "none"
+                add("linear", SpikingLinear(inputs, features, norm=norm, **neurons))
             case topology.Readout(classes):
-                made["readout"] = Readout(inputs, classes, leak=0.0)
-    return SpikingNetwork(made)
+                add_named("readout", Readout(inputs, classes, leak=readout_leak))
+    Chain(modules).follow(options.analog_input)
+    return modules

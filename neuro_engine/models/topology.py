@@ -1,22 +1,69 @@
-"""Layers of a feed-forward network as data, so that one description serves every library that is compared."""
+"""Layers of a feed-forward network as data: one description for training, the cost model and other libraries."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import count
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:
+    from torch import nn
+
+    from neuro_engine.surrogate import Surrogate
+
+Norm = Literal["weight", "batch"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BuildOptions:
+    """How layers that are described as data become modules.
+
+    Attributes:
+        width: factor on the channels of all hidden layers. 0.25 leaves a sixteenth of the parameters.
+        norm: norm of the convolutions. With "batch", fully connected layers have none.
+        leak: fraction of a membrane's potential that is left after one time step.
+        surrogate: gradient of the spikes; None for `triangle()`.
+        analog_input: whether the input is values, such as pixels, not spikes.
+        neuron: "relu" replaces the neurons of the convolutions, for a comparison with the same network without spikes.
+    """
+
+    width: float = 1.0
+    norm: Norm = "weight"
+    leak: float = 0.5
+    surrogate: Surrogate | None = None
+    analog_input: bool = True
+    neuron: Literal["lif", "relu"] = "lif"
 
 
 @dataclass(frozen=True, slots=True)
 class Conv:
-    """A 3x3 convolution, norm and neurons."""
+    """A convolution that is padded by half its kernel, norm and neurons."""
 
     channels: int
+    kernel: int = 3
+    stride: int = 1
 
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """A residual block of two such convolutions, with addition. It has a projection if the shape changes."""
+    """A residual block of two 3x3 convolutions, with addition. It has a projection if the shape changes."""
 
+    channels: int
+    stride: int = 1
+
+
+@dataclass(frozen=True, slots=True)
+class Custom:
+    """Any modules from maps (T, B, C, H, W) to maps, such as a converted network.
+
+    Attributes:
+        build: makes the modules by name, from the channels of their input and the options.
+        channels: channels of their output, at every width.
+        stride: factor by which they reduce rows and columns, rounded up.
+    """
+
+    build: Callable[[int, BuildOptions], Mapping[str, nn.Module]]
     channels: int
     stride: int = 1
 
@@ -50,17 +97,38 @@ class Readout:
     classes: int
 
 
-Layer = Conv | Block | Pool | GlobalPool | Flatten | Linear | Readout
+Layer = Conv | Block | Custom | Pool | GlobalPool | Flatten | Linear | Readout
 
 
-def scaled(layer: Layer, width: float) -> Layer:
-    """A hidden layer with `width` times as many channels or features, and at least two."""
-    match layer:
-        case Conv() | Block():
-            return replace(layer, channels=max(2, round(layer.channels * width)))
-        case Linear(features):
-            return Linear(max(2, round(features * width)))
-    return layer
+def scale_width(layers: Sequence[Layer], width: float, min_channels: int = 2) -> tuple[Layer, ...]:
+    """Give each hidden layer `width` times as many channels or features, and at least `min_channels`."""
+
+    def scale(layer: Layer) -> Layer:
+        match layer:
+            case Conv() | Block():
+                return replace(layer, channels=max(min_channels, round(layer.channels * width)))
+            case Linear(features):
+                return Linear(max(min_channels, round(features * width)))
+        return layer
+
+    return tuple(map(scale, layers))
+
+
+def output_shape(layers: Sequence[Layer], channels: int, side: int) -> tuple[int, int]:
+    """Channels or features, and rows and columns, of the layers' output. The side is 0 if the input is too small."""
+    for layer in layers:
+        match layer:
+            case Conv() | Block() | Custom():
+                channels, side = layer.channels, -(-side // layer.stride)
+            case Pool():
+                side //= 2
+            case GlobalPool():
+                side = min(side, 1)
+            case Flatten():
+                channels, side = channels * side**2, min(side, 1)
+            case Linear(features) | Readout(features):
+                channels = features
+    return channels, side
 
 
 def walk(layers: Sequence[Layer], channels: int, side: int) -> Iterator[tuple[Layer, int]]:
@@ -74,22 +142,9 @@ def walk(layers: Sequence[Layer], channels: int, side: int) -> Iterator[tuple[La
     Raises:
         ValueError: if the input is so small that a pool leaves no pixel.
     """
-    inputs, now = channels, side
+    if not output_shape(layers, channels, side)[1]:
+        min_side = next(larger for larger in count(1) if output_shape(layers, channels, larger)[1])
+        raise ValueError(f"expected an input of at least {min_side} rows and columns, got {side}")
     for layer in layers:
-        yield layer, inputs
-        match layer:
-            case Conv(outputs):
-                inputs = outputs
-            case Block(outputs, stride):
-                inputs, now = outputs, -(-now // stride)
-            case Pool():
-                now //= 2
-            case GlobalPool():
-                now = 1
-            case Flatten():
-                inputs *= now**2
-            case Linear(features):
-                inputs = features
-        if not now:
-            pools = sum(isinstance(one, Pool) for one in layers)
-            raise ValueError(f"expected an input of at least {2**pools} rows and columns for {pools} pools, got {side}")
+        yield layer, channels
+        channels, side = output_shape([layer], channels, side)

@@ -7,13 +7,13 @@ from typing import Any
 from torch import nn
 
 from neuro_engine.layers import GlobalAvgPool2d, MaxPool2d, Readout, Residual, SpikingConv2d, SpikingTransformerBlock
-from neuro_engine.models.building import Norm
+from neuro_engine.models.topology import Norm
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
 
 _HEADS, _HEAD_CHANNELS = 4, 32
-_MOST_TOKEN_ROWS = 15
+_MAX_TOKEN_ROWS = 15
 
 
 def spiking_transformer(
@@ -57,7 +57,7 @@ def spiking_transformer(
     for n, outputs in enumerate((features // 4, features // 2, features), 1):
         layers[f"conv{n}"] = SpikingConv2d(channels, outputs, 3, 1, 1, analog_input=analog_input and n == 1, **options)
         channels = outputs
-        if side > _MOST_TOKEN_ROWS:
+        if side > _MAX_TOKEN_ROWS:
             layers[f"pool{n}"], side = MaxPool2d(2), side // 2
     layers["position"] = Residual({"conv": SpikingConv2d(features, features, 3, 1, 1, **options)})
     layers |= {f"block{n + 1}": SpikingTransformerBlock(features, _HEADS, **options) for n in range(blocks)}

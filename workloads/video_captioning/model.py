@@ -13,8 +13,8 @@ from torch import Tensor, nn
 
 from neuro_engine.engines.storage import widened
 from neuro_engine.layers import Chain
+from neuro_engine.models import BuildOptions, build_backbone
 from neuro_engine.network import SpikingNetwork
-from workloads.tclsta.model import backbone
 from workloads.video_captioning.decoder import Branch, Encoded
 from workloads.video_captioning.layout import Layout, Seen
 from workloads.video_captioning.settings import Settings
@@ -83,11 +83,12 @@ def build(settings: Settings, vocabulary: int) -> Captioner:
         vocabulary: number of words, with the special ones.
     """
     s = settings
-    spiking = backbone(1, s.channels, s.leak if s.carry_state else 0.0, analog=True)
+    options = BuildOptions(width=s.channels / 32, leak=s.leak if s.carry_state else 0.0)
+    spiking = build_backbone("conv3", in_channels=1, options=options)
     # The branches are built last, so that the backbone has the same initial weights for all reading orders.
     branches = [
         Branch(
-            channels=3 * s.channels,
+            channels=spiking.out_channels,
             descriptors=s.descriptors,
             centres=s.centres,
             assignment=s.assignment,

@@ -1,152 +1,179 @@
-"""Networks that are often used to compare chips.
+"""The shapes of the networks of `neuro_engine.models`, and the cases that are often used to compare chips.
 
-The shapes are those of the publications. The description says what was chosen where a publication leaves it open (time
-steps, the classifier for CIFAR images). Residual blocks add the spikes after the neurons, as
-`neuro_engine.layers.Residual` does.
+A case's description says what was chosen where its publication leaves it open (time steps, the classifier for CIFAR
+images). Residual blocks add the spikes after the neurons, as `neuro_engine.layers.Residual` does.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from neuro_engine.cost.networks.shape import NetworkShape, nearest
+from neuro_engine.cost.networks.shape import NetworkShape, suggest_names
 from neuro_engine.geometry import Geometry
+from neuro_engine.models.registry import SHORT_NAMES, BackboneSpec, InputSpec, backbone_names, find_backbone
+from neuro_engine.models.topology import Block, Conv, Custom, GlobalPool, Layer, Linear, Readout, output_shape
 
-_VGG11 = (64, "M", 128, "M", 256, 256, "M", 512, 512, "M", 512, 512, "M")
-_VGG16 = (64, 64, "M", 128, 128, "M", 256, 256, 256, "M", 512, 512, 512, "M", 512, 512, 512, "M")
+CLASSES, STEPS = 10, 4
+"""Classes and time steps of a network that is not a case of the catalogue."""
+_EVENT_CHANNELS, _EVENT_STEPS = 2, 16
+
+
+class _Case(NamedTuple):
+    """A network with the norm and the classes of a publication. Without classes it has no readout."""
+
+    spec: BackboneSpec
+    norm: str
+    classes: int
+    description: str
+    source: str
+
+
 _VGG = "quoted: convolutions of Simonyan and Zisserman, ICLR 2015, table 1, column {}, at 32x32 with one classifier"
 _RESNET = "quoted: He et al., CVPR 2016, table 1; spikes added as Fang et al., NeurIPS 2021 (SEW, ADD)"
+_SEW = "SEW-ResNet-{} at ImageNet shapes, 1000 classes, T=4"
+_CASES = {
+    "vgg11": _Case(find_backbone("vgg11"), "batch", 10, "VGG11 at CIFAR shapes, 10 classes, T=4", _VGG.format("A")),
+    "vgg16": _Case(find_backbone("vgg16"), "batch", 10, "VGG16 at CIFAR shapes, 10 classes, T=4", _VGG.format("D")),
+    "resnet18": _Case(
+        find_backbone("sew_resnet18_cifar"), "batch", 10,
+        "ResNet-18 at CIFAR shapes (3x3 stem without pooling), 10 classes, T=4", _RESNET,
+    ),
+    "sew_resnet18": _Case(find_backbone("sew_resnet18_imagenet"), "batch", 1000, _SEW.format(18), _RESNET),
+    "sew_resnet34": _Case(find_backbone("sew_resnet34"), "batch", 1000, _SEW.format(34), _RESNET),
+    "dvs_gesture": _Case(
+        find_backbone("dvs_gesture"), "batch", 110, "5 conv128 + 2 fc at 128x128, event frames, T=16",
+        "quoted: Fang et al., ICCV 2021 (PLIF), DVS128 Gesture network, as in SpikingJelly's DVSGestureNet",
+    ),
+    "sr": _Case(  # the last layer fires; the step from spikes to pixels is left out
+        BackboneSpec("sr", InputSpec(3, 48), (Conv(64),) * 8, ()), "weight", 0,
+        "8 conv64 at 48x48, a super-resolution body, T=4", "chosen: a body of our own",
+    ),
+    "nmnist": _Case(
+        find_backbone("nmnist_fc"), "weight", 10, "2312-800-10 fully connected, event frames, T=16",
+        "quoted: sizes of Wu et al., Frontiers in Neuroscience 2018 (STBP), N-MNIST; chosen: T=16",
+    ),
+}  # fmt: skip
+_FULL_NAMES = {_CASES[name].spec.name: name for name in SHORT_NAMES}
 
 
-class _At(NamedTuple):
-    """A place between layers: its shape, and the layers whose outputs arrive there."""
+class NeedsTraceError(ValueError):
+    """A network is not described as data. Run it, and use `NetworkShape.of_trace`."""
+
+
+def available() -> tuple[str, ...]:
+    """The names of the catalogue's cases."""
+    return tuple(_CASES)
+
+
+def network(name: str, *, norm: str | None = None) -> NetworkShape:
+    """Look up the shape of a network by its name.
+
+    Args:
+        name: one of `available()`, or of `neuro_engine.models.backbone_names()`.
+        norm: a norm that replaces the usual one, see `neuro_engine.layers.norms`.
+
+    Raises:
+        NeedsTraceError: for the transformer, and for a network with `Custom` layers.
+        ValueError: if the network or the norm is unknown.
+    """
+    if (case := _CASES.get(_FULL_NAMES.get(name, name))) is not None:
+        layers = (*case.spec.layers, *case.spec.head, *([Readout(case.classes)] if case.classes else []))
+        shape = _derive_shape(name, case.spec.input, layers, _name_as_published(layers))
+        note = f" ({case.spec.name}; workload.model={name} is {SHORT_NAMES[name]})" if name in SHORT_NAMES else ""
+        shape = replace(shape, norm=case.norm, description=case.description + note, source=case.source)
+    elif name in backbone_names():
+        spec = find_backbone(name)
+        layers = (*spec.layers, *spec.head, Readout(CLASSES))
+        if len(layers) == 1 or any(isinstance(layer, Custom) for layer in layers):
+            raise NeedsTraceError(f"the network {name!r} is not described as data; take its shape from a trace")
+        shape = describe_shape(_derive_shape(name, spec.input, layers, _name_as_trained(layers)), spec)
+    else:
+        raise ValueError(f"no network named {name!r}{suggest_names(name, dict.fromkeys([*_CASES, *backbone_names()]))}")
+    return shape if norm is None else replace(shape, norm=norm)
+
+
+def describe_shape(shape: NetworkShape, spec: BackboneSpec) -> NetworkShape:
+    """Give the shape of a trainable network its description and source."""
+    size, steps = spec.input.size, next(iter(shape.layers.values())).steps
+    description = f"workload.model={spec.name} at {spec.input.channels}x{size}x{size}, {CLASSES} classes, T={steps}"
+    return replace(shape, description=description, source="counted: the network that the workloads train")
+
+
+class _FeatureMap(NamedTuple):
+    """The input of a layer: its shape, the layers whose outputs it adds, and whether it is values, not spikes."""
 
     channels: int
     side: int
     sources: tuple[str, ...] = ()
-    values: bool = True
+    analog: bool = True
 
 
-class _Builder:
-    """Collects layers. Each method adds some and returns the place after them."""
+class _LayerNames(NamedTuple):
+    """Names of the layers with weights, in order, and the suffixes of the three convolutions in a block."""
 
-    def __init__(self, steps: int, *, static: bool) -> None:
-        self.steps, self.static = steps, static
-        self.layers: dict[str, Geometry] = {}
-        self.values: set[str] = set()
+    layers: list[str]
+    in_block: tuple[str, str, str]
 
-    def conv(self, at: _At, name: str, channels: int, kernel: int = 3, stride: int = 1) -> _At:
-        """A convolution padded by half its kernel."""
-        side = -(-at.side // stride)
-        self.layers[name] = Geometry(
-            at.channels, channels, (at.side,) * 2, (side,) * 2, (kernel,) * 2,
-            steps=self.steps, static=self.static and not at.sources, sources=at.sources,
+
+def _derive_shape(name: str, spec: InputSpec, layers: Sequence[Layer], names: _LayerNames) -> NetworkShape:
+    """Follow the input through the layers. An image is the same at all time steps, and event frames are not."""
+    events = spec.channels == _EVENT_CHANNELS
+    geometries: dict[str, Geometry] = {}
+    analog_layers: set[str] = set()
+
+    def add(x: _FeatureMap, layer_name: str, conv: Conv) -> _FeatureMap:
+        _, side = output_shape([conv], x.channels, x.side)
+        geometries[layer_name] = Geometry(
+            x.channels, conv.channels, (x.side,) * 2, (side,) * 2, (conv.kernel,) * 2,
+            steps=_EVENT_STEPS if events else STEPS, static=not events and not x.sources, sources=x.sources,
         )  # fmt: skip
-        if at.values:
-            self.values.add(name)
-        return _At(channels, side, (name,), values=False)
+        if x.analog:
+            analog_layers.add(layer_name)
+        return _FeatureMap(conv.channels, side, (layer_name,), analog=False)
 
-    def linear(self, at: _At, name: str, features: int) -> _At:
-        """A fully connected layer."""
-        return self.conv(_At(at.channels * at.side**2, 1, at.sources, at.values), name, features, kernel=1)
-
-    def block(self, at: _At, name: str, channels: int, stride: int) -> _At:
-        """Two convolutions and a shortcut, whose outputs are added."""
-        middle = self.conv(at, f"{name}.conv1", channels, stride=stride)
-        body = self.conv(middle, f"{name}.conv2", channels)
-        fits = stride == 1 and at.channels == channels
-        shortcut = at if fits else self.conv(at, f"{name}.shortcut", channels, kernel=1, stride=stride)
-        return _At(channels, body.side, body.sources + shortcut.sources, values=True)
-
-    def shape(self, name: str, norm: str, description: str, source: str) -> NetworkShape:
-        last = next(reversed(self.layers))
-        return NetworkShape(name, self.layers, norm, frozenset(self.values), frozenset({last}), {}, description, source)
-
-
-def _pooled(at: _At, window: int = 2) -> _At:
-    return at._replace(side=at.side // window)
-
-
-def _vgg(name: str, column: str, layers: Sequence[int | str]) -> NetworkShape:
-    builder, at = _Builder(4, static=True), _At(3, 32)
-    for entry in layers:
-        at = _pooled(at) if isinstance(entry, str) else builder.conv(at, f"conv{len(builder.layers) + 1}", entry)
-    builder.linear(at, "fc", 10)
-    return builder.shape(name, "batch", f"{name.upper()} at CIFAR shapes, 10 classes, T=4", _VGG.format(column))
+    x, remaining = _FeatureMap(spec.channels, spec.size), iter(names.layers)
+    for layer in layers:
+        match layer:
+            case Conv():
+                x = add(x, next(remaining), layer)
+            case Linear(features) | Readout(features):
+                x = add(x, next(remaining), Conv(features, kernel=1))
+            case Block(channels, stride):
+                block = next(remaining)
+                first, second, projection = (f"{block}.{suffix}" for suffix in names.in_block)
+                body = add(add(x, first, Conv(channels, stride=stride)), second, Conv(channels))
+                same_shape = stride == 1 and x.channels == channels
+                shortcut = x if same_shape else add(x, projection, Conv(channels, 1, stride))
+                x = _FeatureMap(channels, body.side, body.sources + shortcut.sources)
+            case _:
+                shape = output_shape([layer], x.channels, x.side)
+                x = _FeatureMap(*shape, x.sources, x.analog or isinstance(layer, GlobalPool))
+    readouts = x.sources if isinstance(layers[-1], Readout) else ()
+    return NetworkShape(name, geometries, values=frozenset(analog_layers), readouts=frozenset(readouts))
 
 
-def _resnet(name: str, blocks: Sequence[int], *, imagenet: bool, description: str) -> NetworkShape:
-    builder, at = _Builder(4, static=True), _At(3, 224 if imagenet else 32)
-    at = _pooled(builder.conv(at, "stem", 64, 7, 2)) if imagenet else builder.conv(at, "stem", 64)
-    for stage, count in enumerate(blocks):
-        for block in range(count):
-            stride = 2 if stage and not block else 1
-            at = builder.block(at, f"stage{stage + 1}.block{block + 1}", 64 * 2**stage, stride)
-    mean = _At(at.channels, 1, at.sources)
-    builder.linear(mean, "fc", 1000 if imagenet else 10)
-    return builder.shape(name, "batch", description, _RESNET)
+def _name_as_trained(layers: Sequence[Layer]) -> _LayerNames:
+    """The names of `neuro_engine.models.assemble`, so that the sparsity in a run's report fits."""
+    kinds = [type(layer).__name__.lower() for layer in layers if isinstance(layer, Conv | Block | Linear)]
+    names = [f"{kind}{kinds[: index + 1].count(kind)}" for index, kind in enumerate(kinds)]
+    return _LayerNames([*names, "readout"], ("body.conv1", "body.conv2", "shortcut.conv"))
 
 
-def _dvs_gesture() -> NetworkShape:
-    builder, at = _Builder(16, static=False), _At(2, 128)
-    for number in range(1, 6):
-        at = _pooled(builder.conv(at, f"conv{number}", 128))
-    builder.linear(builder.linear(at, "fc1", 512), "fc2", 110)
-    source = "quoted: Fang et al., ICCV 2021 (PLIF), DVS128 Gesture network, as in SpikingJelly's DVSGestureNet"
-    return builder.shape("dvs_gesture", "batch", "5 conv128 + 2 fc at 128x128, event frames, T=16", source)
-
-
-def _sr() -> NetworkShape:
-    builder, at = _Builder(4, static=True), _At(3, 48)
-    for number in range(1, 9):
-        at = builder.conv(at, f"conv{number}", 64)
-    shape = builder.shape(
-        "sr", "weight", "8 conv64 at 48x48, a super-resolution body, T=4", "chosen: a body of our own"
-    )
-    return replace(shape, readouts=frozenset())  # the last layer fires; the step from spikes to pixels is left out
-
-
-def _nmnist() -> NetworkShape:
-    builder = _Builder(16, static=False)
-    builder.linear(builder.linear(_At(2, 34), "fc1", 800), "fc2", 10)
-    source = "quoted: sizes of Wu et al., Frontiers in Neuroscience 2018 (STBP), N-MNIST; chosen: T=16"
-    return builder.shape("nmnist", "weight", "2312-800-10 fully connected, event frames, T=16", source)
-
-
-_SEW = "SEW-ResNet-{} at ImageNet shapes, 1000 classes, T=4"
-_NETWORKS: dict[str, Callable[[], NetworkShape]] = {
-    "vgg11": lambda: _vgg("vgg11", "A", _VGG11),
-    "vgg16": lambda: _vgg("vgg16", "D", _VGG16),
-    "resnet18": lambda: _resnet(
-        "resnet18", (2, 2, 2, 2), imagenet=False,
-        description="ResNet-18 at CIFAR shapes (3x3 stem without pooling), 10 classes, T=4",
-    ),
-    "sew_resnet18": lambda: _resnet("sew_resnet18", (2, 2, 2, 2), imagenet=True, description=_SEW.format(18)),
-    "sew_resnet34": lambda: _resnet("sew_resnet34", (3, 4, 6, 3), imagenet=True, description=_SEW.format(34)),
-    "dvs_gesture": _dvs_gesture,
-    "sr": _sr,
-    "nmnist": _nmnist,
-}  # fmt: skip
-
-
-def available() -> tuple[str, ...]:
-    """The names of all networks in the catalogue."""
-    return tuple(_NETWORKS)
-
-
-def network(name: str, *, norm: str | None = None) -> NetworkShape:
-    """Look up a network by its name.
-
-    Args:
-        name: one of `available()`.
-        norm: a norm that replaces the published one, see `neuro_engine.layers.norms`.
-
-    Raises:
-        ValueError: if the network or the norm is unknown.
-    """
-    if name not in _NETWORKS:
-        raise ValueError(f"there is no network {name!r}{nearest(name, _NETWORKS)}")
-    shape = _NETWORKS[name]()
-    return shape if norm is None else replace(shape, norm=norm)
+def _name_as_published(layers: Sequence[Layer]) -> _LayerNames:
+    """The names in the catalogue's cases: `conv1` or `stem`, `stage1.block1`, and `fc` or `fc1`."""
+    kinds, names = Counter(map(type, layers)), []
+    stage, block, linear = 1, 0, 0
+    for layer in layers:
+        match layer:
+            case Conv():
+                names.append("stem" if kinds[Block] else f"conv{len(names) + 1}")
+            case Block():
+                stage, block = (stage + 1, 1) if layer.stride > 1 else (stage, block + 1)
+                names.append(f"stage{stage}.block{block}")
+            case Linear() | Readout():
+                linear += 1
+                names.append(f"fc{linear}" if kinds[Linear] else "fc")
+    return _LayerNames(names, ("conv1", "conv2", "shortcut"))

@@ -56,7 +56,7 @@ class NetworkShape:
             raise ValueError(f"network {self.name!r}: expected one of the norms {known}, got {self.norm!r}")
         for name in (*self.values, *self.readouts, *self.windows):
             if name not in self.layers:
-                raise ValueError(f"network {self.name!r}: there is no layer {name!r}{nearest(name, self.layers)}")
+                raise ValueError(f"network {self.name!r}: there is no layer {name!r}{suggest_names(name, self.layers)}")
         before: set[str] = set()
         for name, geometry in self.layers.items():
             for source in geometry.sources:
@@ -105,6 +105,8 @@ class NetworkShape:
     def parameters(self, layer: str) -> int:
         """Number of trained parameters of a layer: weights and parameters of the norm, without a learned leak."""
         geometry = self.layers[layer]
+        if geometry.per_sample:  # a product of two outputs
+            return 0
         per_channel = PARAMETERS_PER_CHANNEL["none" if layer in self.readouts else self.norm]
         return geometry.weights + per_channel * geometry.out_channels
 
@@ -113,8 +115,8 @@ class NetworkShape:
         return inside_synapses(self.layers[layer], self.windows.get(layer))
 
 
-def nearest(name: str, names: Iterable[str]) -> str:
+def suggest_names(name: str, names: Iterable[str]) -> str:
     """End of an error message: suggest similar names, or list all names."""
     names = tuple(names)
     near = difflib.get_close_matches(name, names, n=3)
-    return f"; did you mean {' or '.join(map(repr, near))}?" if near else f"; expected one of {', '.join(names)}"
+    return f"; did you mean {' or '.join(map(repr, near))}?" if near else f"; choose one of {', '.join(names)}"

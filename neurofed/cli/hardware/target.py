@@ -76,7 +76,6 @@ def load_target(text: str, preset: str, steps: int | None = None, norm: str = ""
     Raises:
         ConfigError: if there is no such network, or the file cannot be read.
     """
-    from neuro_engine.cost.networks import network
     from neuro_engine.cost.sparsity import Sparsity
     from neuro_engine.studies.claims import NETWORKS
 
@@ -89,10 +88,7 @@ def load_target(text: str, preset: str, steps: int | None = None, norm: str = ""
     if text.lower().endswith(".nir"):
         shape = _nir(Path(text), steps or _NIR_STEPS)
     else:
-        try:
-            shape = network(text)
-        except ValueError as error:
-            raise UnknownNameError(f"{error}; or {WORKLOAD}NAME, or the path of a .nir file") from None
+        shape = _load_network(text)
         shape = _with_steps(shape, steps) if steps else shape
     try:
         shape = replace(shape, norm=norm) if norm else shape
@@ -131,6 +127,35 @@ def _given(sparsity: Sparsity, name: str, value: float) -> Sparsity:
 def _with_steps(shape: NetworkShape, steps: int) -> NetworkShape:
     layers = {name: replace(geometry, steps=steps) for name, geometry in shape.layers.items()}
     return replace(shape, layers=layers, description=f"{shape.description}, but T={steps}")
+
+
+def _load_network(name: str) -> NetworkShape:
+    from neuro_engine.cost.networks.catalogue import NeedsTraceError, network
+
+    try:
+        return network(name)
+    except NeedsTraceError:
+        with in_one_line(name):
+            return _trace_network(name)
+    except ValueError as error:
+        raise UnknownNameError(f"{error} (TARGET may also be {WORKLOAD}NAME or a .nir file)") from None
+
+
+def _trace_network(name: str) -> NetworkShape:
+    """Take the shape of a network that is not described as data from one forward pass."""
+    import torch
+
+    from neuro_engine.cost.networks import NetworkShape
+    from neuro_engine.cost.networks.catalogue import CLASSES, STEPS, describe_shape
+    from neuro_engine.models import build_classifier
+    from neuro_engine.trace import Trace
+
+    model, trace = build_classifier(name, CLASSES).eval(), Trace()
+    spec = model.backbone.spec
+    image = torch.zeros(1, spec.input.channels, spec.input.size, spec.input.size)
+    with torch.no_grad(), model.recording(trace):
+        model(image.expand(STEPS, *image.shape))
+    return describe_shape(NetworkShape.of_trace(trace, name, _norm(model)), spec)
 
 
 def _workload(name: str, preset: str) -> Target:

@@ -1,6 +1,7 @@
 """The networks that have names."""
 
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -10,8 +11,9 @@ from torch.nn.functional import cross_entropy
 from neuro_engine.calibration import calibrate
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
-from neuro_engine.cost.networks.catalogue import network
-from neuro_engine.models import MODELS, build
+from neuro_engine.cost.networks import NetworkShape, network
+from neuro_engine.models import MODELS, backbone_names, build, find_backbone
+from neuro_engine.trace import Trace
 
 PAGE = Path(__file__).parents[3] / "docs/reference/models.md"
 
@@ -20,13 +22,37 @@ def weights(model):
     return [layer.weight.numel() for _, layer in model.engine_layers() if hasattr(layer, "weight")]
 
 
-@pytest.mark.parametrize("name", MODELS)
+@pytest.mark.parametrize("name", backbone_names())
 def test_the_page_has_the_counted_layers_and_parameters(name):
     model = build(name, classes=10)
     row = re.search(rf"^\| `{name}` \|.*$", PAGE.read_text(), re.MULTILINE)
     assert row, f"no row for {name} in {PAGE.name}"
     cells = [cell.strip() for cell in row[0].split("|")]
     assert cells[4:6] == [str(len(weights(model))), f"{sum(p.numel() for p in model.parameters()):,}"]
+
+
+@pytest.mark.parametrize("name", ["conv3", "vgg9", "sew_resnet18_cifar", "nmnist_conv"])
+def test_the_shape_for_the_cost_model_is_that_of_the_network_that_trains(name):
+    model, spec, trace, shape = build(name, classes=10), find_backbone(name).input, Trace(), network(name)
+    first = next(iter(shape.layers.values()))
+    inputs = torch.zeros(1, spec.channels, spec.size, spec.size).expand(first.steps, -1, -1, -1, -1)
+    with torch.no_grad(), model.recording(trace):
+        model(inputs if first.static else inputs.contiguous())
+    traced = NetworkShape.of_trace(trace)
+    assert {key: replace(layer, sources=()) for key, layer in shape.layers.items()} == {
+        key: replace(layer, sources=()) for key, layer in traced.layers.items()
+    }
+    assert (shape.values, shape.readouts) == (traced.values, traced.readouts)
+
+
+@pytest.mark.parametrize(
+    ("short", "trained", "profiled"),
+    [("nmnist", "nmnist_conv", "nmnist_fc"), ("sew_resnet18", "sew_resnet18_cifar", "sew_resnet18_imagenet")],
+)
+def test_a_short_name_keeps_both_meanings(short, trained, profiled):
+    assert find_backbone(short).name == trained
+    assert network(short).layers == network(profiled).layers != network(trained).layers
+    assert f"({profiled}; workload.model={short} is {trained})" in network(short).description
 
 
 def test_vgg11_has_the_weights_that_the_cost_model_knows():
@@ -47,7 +73,7 @@ def test_each_network_trains_and_its_operations_are_counted(name, norm):
 
 
 def test_a_wrong_name_lists_the_right_ones():
-    with pytest.raises(ValueError, match=f"models {', '.join(MODELS)}, got 'vgg'"):
+    with pytest.raises(ValueError, match="no network named 'vgg'; choose one of conv3, vgg9, vgg11"):
         build("vgg", classes=10)
 
 

@@ -64,7 +64,7 @@ def test_a_residual_block_adds_to_all_that_came_before():
 
 
 def test_an_unknown_name_is_met_with_near_ones():
-    with pytest.raises(ValueError, match="no network 'vgg12'; did you mean 'vgg16' or 'vgg11'"):
+    with pytest.raises(ValueError, match="no network named 'vgg12'; did you mean 'vgg16' or 'vgg11'"):
         network("vgg12")
     with pytest.raises(ValueError, match=r"expected one of the norms .*'batch'"):
         network("vgg11", norm="layer")

@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from neuro_engine.cost.networks import available
+from neuro_engine.models import backbone_names
 from neurofed.cli.hardware.commands import claims, profile, sweep
 from neurofed.errors import ConfigError, UnknownChipError, UnknownNameError
 
@@ -47,8 +48,8 @@ def test_a_profile_writes_its_pictures(tmp_path):
     assert json.loads((tmp_path / "schedule.trace.json").read_text())["traceEvents"]
 
 
-@pytest.mark.parametrize("network", available())
-def test_every_network_of_the_catalogue_has_a_profile(network):
+@pytest.mark.parametrize("network", dict.fromkeys([*available(), *backbone_names()]))
+def test_every_named_network_has_a_profile(network):
     data = json.loads(invoke(network, "--batch", "1", "--json").output)
     assert data["energy_j"] > 0
     assert data["cycles"] > 0
