@@ -24,7 +24,7 @@ import torch
 from flwr.app import Array, ArrayRecord, MetricRecord, RecordDict
 from flwr.serverapp.strategy.strategy_utils import aggregate_arrayrecords
 
-from benchmarks.common import arguments, finish, must
+from benchmarks.support.common import arguments, finish, must
 from server.aggregation import BUILT_IN, native, rule
 from server.aggregation.base import Memory, Model, Rule, Update
 

@@ -12,8 +12,8 @@ from spikingjelly.activation_based import functional
 from spikingjelly.activation_based.model.spikformer import SpikformerBlock
 from torch import Tensor, nn
 
-from benchmarks import common
-from benchmarks.snn import timing
+from benchmarks.support import common
+from benchmarks.support.snn import timing
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.layers import SpikingTransformerBlock

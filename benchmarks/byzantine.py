@@ -5,21 +5,222 @@ equal, shuffled parts, and one local epoch per round. The test set has 360 image
 a real run, the aggregator also refuses updates that are far too large. This check is left out here, so a real
 aggregator is safer than this table shows. Rules that average as FedAvg does, or use its mean as FedAdam does, are left
 out.
+
+The attackers work together and know all honest updates of the round. An update is the difference to the global model,
+as a flat vector. The formulas are those of the papers: IPM (Xie et al. 2020), ALIE (Baruch et al. 2019), MinMax
+(Shejwalkar and Houmansadr 2021).
 """
 
 from __future__ import annotations
 
+import math
 import statistics
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from benchmarks.aggregation_attacks.attacks import ATTACKS
-from benchmarks.aggregation_attacks.digits import Federation
-from benchmarks.common import finish, must
-from benchmarks.ledger import in_parallel, parser
+import numpy as np
+import numpy.typing as npt
+import torch
+from sklearn.datasets import load_digits
+from torch import Tensor
+from torch.nn.functional import cross_entropy
+
+from benchmarks.support.common import finish, must
+from benchmarks.support.ledger import in_parallel, parser
+from neuro_engine.calibration import calibrate
+from neuro_engine.encoding import direct
+from neuro_engine.layers import Readout, SpikingLinear
+from neuro_engine.network import SpikingNetwork
+from neuro_engine.neuron import LIF
+from neuro_engine.surrogate import triangle
+from neurofed.errors import UpdateError
 from server.aggregation import rule
+from server.aggregation.base import Memory, Model, Rule, Update
+from workloads.parameters import load_state, state_arrays
+
+Vector = npt.NDArray[np.float64]
+
+_HALVINGS = 30
+_SCALE = 10.0
+_FLOOD = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class Sight:
+    """What the attackers know.
+
+    Attributes:
+        honest: updates of the honest workers, (workers, parameters).
+        own: honest updates that the attackers computed themselves, (attackers, parameters).
+        first: `own` of the first round.
+        rng: random generator.
+    """
+
+    honest: Vector
+    own: Vector
+    first: Vector
+    rng: np.random.Generator
+
+
+def alie_z(workers: int, attackers: int) -> float:
+    """Largest distance from the mean, in standard deviations, with which attackers can still form a majority."""
+    supporters = workers // 2 + 1 - attackers
+    honest = workers - attackers
+    return statistics.NormalDist().inv_cdf((honest - supporters) / honest)
+
+
+def _alie(sight: Sight) -> Vector:
+    z = alie_z(len(sight.honest) + len(sight.own), len(sight.own))
+    return _all_send(sight, sight.honest.mean(0) - z * sight.honest.std(0))
+
+
+def min_max(honest: Vector) -> Vector:
+    """The point farthest from the honest mean that is not farther from any honest update than these are apart."""
+    mean, direction = honest.mean(0), -honest.std(0)
+    apart = max(float(np.linalg.norm(honest - one, axis=1).max()) for one in honest)
+
+    def fits(gamma: float) -> bool:
+        return float(np.linalg.norm(honest - mean - gamma * direction, axis=1).max()) <= apart
+
+    low, high = 0.0, 1.0
+    while fits(high) and high < 1e6:
+        high *= 2
+    for _ in range(_HALVINGS):
+        middle = (low + high) / 2
+        low, high = (middle, high) if fits(middle) else (low, middle)
+    sent: Vector = mean + low * direction
+    return sent
+
+
+def _all_send(sight: Sight, vector: Vector) -> Vector:
+    sent: Vector = np.broadcast_to(vector, sight.own.shape)
+    return sent
+
+
+def _noise(sight: Sight) -> Vector:
+    size = float(np.linalg.norm(sight.honest, axis=1).mean()) / np.sqrt(sight.honest.shape[1])
+    sent: Vector = sight.rng.normal(0.0, _FLOOD * size, sight.own.shape)
+    return sent
+
+
+ATTACKS: Mapping[str, Callable[[Sight], Vector]] = {
+    "none": lambda sight: sight.own,
+    "sign-flip": lambda sight: -sight.own,
+    "label-flip": lambda sight: sight.own,  # the attackers' data have wrong labels, so their updates need no change
+    "noise": _noise,
+    "ipm": lambda sight: _all_send(sight, -sight.honest.mean(0)),
+    "ipm-10": lambda sight: _all_send(sight, -10.0 * sight.honest.mean(0)),
+    "alie": _alie,
+    "min-max": lambda sight: _all_send(sight, min_max(sight.honest)),
+    "scaling": lambda sight: -_SCALE * sight.own,
+    "nan": lambda sight: np.full(sight.own.shape, np.nan),
+    "replay": lambda sight: sight.first,
+}
+"""Functions that compute the attackers' updates, (attackers, parameters), by the name of the attack."""
+
+
+CLASSES = 10
+_STEPS = 3
+_HIDDEN = 32
+_TEST = 360
+_BATCH = 48
+_LR, _MOMENTUM = 1.0, 0.5
+_MAX = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """Examples (B, 64) with values from 0 to 1, and their classes (B,)."""
+
+    inputs: Tensor
+    targets: Tensor
+
+
+class Federation:
+    """Workers with equal, shuffled parts of the digits. The last workers are the attackers.
+
+    Args:
+        workers: number of workers.
+        attackers: number of attackers among them.
+        seed: seed of the shuffling, the initial network and the attackers' noise.
+    """
+
+    def __init__(self, workers: int, attackers: int, seed: int) -> None:
+        inputs, targets = load_digits(return_X_y=True)
+        order = np.random.default_rng(seed).permutation(len(targets))
+        x = torch.from_numpy(inputs[order] / 16).float()
+        y = torch.from_numpy(targets[order]).long()
+        self.test = Part(x[:_TEST], y[:_TEST])
+        self.parts = [Part(x[_TEST + i :: workers], y[_TEST + i :: workers]) for i in range(workers)]
+        self.attackers, self._seed = attackers, seed
+        torch.manual_seed(seed)
+        self._network = SpikingNetwork(
+            {
+                "hidden": SpikingLinear(64, _HIDDEN, neuron=LIF(leak=0.5), surrogate=triangle(), analog_input=True),
+                "readout": Readout(_HIDDEN, CLASSES),
+            }
+        )
+        calibrate(self._network, direct(self.test.inputs, _STEPS))
+        self._initial = state_arrays(self._network)
+
+    def run(self, strategy: Rule[Any], attack: str, rounds: int) -> float:
+        """Train and return the accuracy on the test examples. It is 0 if the model has infinite or NaN values."""
+        model: Model = self._initial
+        memory: Memory = {}
+        rng, first = np.random.default_rng(self._seed), None
+        honest = len(self.parts) - self.attackers
+        for number in range(rounds):
+            deltas = np.stack([self._train(model, i, number, attack) for i in range(len(self.parts))])
+            first = deltas[honest:] if first is None else first
+            sent = ATTACKS[attack](Sight(deltas[:honest], deltas[honest:], first, rng))
+            state = strategy.init(model, len(self.parts), memory)
+            for i, delta in enumerate([*deltas[:honest], *sent]):
+                try:
+                    state = strategy.add(state, Update(_plus(model, delta), len(self.parts[i].targets)))
+                except UpdateError:
+                    continue  # the worker is in quarantine, as in a real run
+            model, memory = strategy.finish(state), strategy.memory(state)
+        return self._accuracy(model)
+
+    def _train(self, model: Model, worker: int, number: int, attack: str) -> Vector:
+        """Train one epoch. Returns the change of the model as a flat vector."""
+        part, flipped = self.parts[worker], attack == "label-flip" and worker >= len(self.parts) - self.attackers
+        load_state(self._network, model)
+        optimizer = torch.optim.SGD(self._network.parameters(), lr=_LR, momentum=_MOMENTUM)
+        generator = torch.Generator().manual_seed(self._seed * 1_000_003 + number * 1009 + worker)
+        order = torch.randperm(len(part.targets), generator=generator)
+        for batch in order.split(math.ceil(len(order) / math.ceil(len(order) / _BATCH))):
+            targets = part.targets[batch]
+            optimizer.zero_grad()
+            output = self._network(direct(part.inputs[batch], _STEPS))
+            cross_entropy(output, CLASSES - 1 - targets if flipped else targets).backward()
+            optimizer.step()
+        return _flat(state_arrays(self._network)) - _flat(model)
+
+    @torch.no_grad()
+    def _accuracy(self, model: Model) -> float:
+        load_state(self._network, model)
+        output = self._network(direct(self.test.inputs, _STEPS))
+        if not bool(torch.isfinite(output).all()):
+            return 0.0
+        return float((output.argmax(1) == self.test.targets).float().mean())
+
+
+def _flat(model: Model) -> Vector:
+    return np.concatenate([array.reshape(-1) for array in model.values()]).astype(np.float64)
+
+
+def _plus(model: Model, delta: npt.NDArray[np.float64]) -> dict[str, npt.NDArray[np.float32]]:
+    """The model plus an update. Values that are too large are limited, because the aggregator would refuse them."""
+    result, start = {}, 0
+    for name, array in model.items():
+        piece = delta[start : start + array.size].reshape(array.shape)
+        result[name] = np.clip(array + piece, -_MAX, _MAX).astype(np.float32)
+        start += array.size
+    return result
+
 
 Row = dict[str, Any]
 

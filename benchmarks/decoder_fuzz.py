@@ -18,7 +18,7 @@ import ml_dtypes
 import numpy as np
 from google.protobuf.message import DecodeError
 
-from benchmarks.common import arguments, finish, must
+from benchmarks.support.common import arguments, finish, must
 from neurofed import flower
 from neurofed.errors import DataError
 from neurofed.transport import framing, tensors, transfer

@@ -18,8 +18,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from benchmarks.common import arguments, finish, must
-from benchmarks.drills import drill
+from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.drills import drill
 from neurofed.cluster import faults
 from neurofed.cluster.containers import connect, in_our_words
 from neurofed.cluster.federation import Federation

@@ -14,7 +14,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from benchmarks import cifar, common
+from benchmarks.support import common, datasets
 from neuro_engine.convert import from_ann
 from neuro_engine.encoding import direct
 
@@ -22,7 +22,7 @@ STEPS = {1: (1, 2, 4, 8, 16, 32, 64), 4: (1, 2, 4, 8)}
 """Time steps, by the most spikes in a step."""
 
 
-def trained(train: cifar.Images, seed: int) -> nn.Module:
+def trained(train: datasets.Images, seed: int) -> nn.Module:
     """The ReLU network."""
     torch.manual_seed(seed)
 
@@ -55,7 +55,7 @@ def main() -> None:
     """Train, convert and evaluate with each seed."""
     options = common.arguments(__doc__)
     torch.set_num_threads(1)
-    seeds, (data, train, test) = [0] if options.quick else [0, 1, 2], cifar.load(options.quick)
+    seeds, (data, train, test) = [0] if options.quick else [0, 1, 2], datasets.load_cifar10(options.quick)
     (x, labels), rows = test.batch(torch.arange(len(test.labels))[:2000]), []
     for seed in seeds:
         relu = trained(train, seed)

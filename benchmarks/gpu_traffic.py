@@ -26,7 +26,7 @@ from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
-from benchmarks.common import arguments, finish, must
+from benchmarks.support.common import arguments, finish, must
 from neuro_engine.cost.gpu import BAND, GPUS, gpu_bill
 from neuro_engine.cost.networks import NetworkShape, Window, network
 

@@ -14,9 +14,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from benchmarks.common import arguments, finish, must
-from benchmarks.fleet.processes import Fleet, stub_run
-from benchmarks.fleet.screen import browser_page, serve_page, terminal_monitor
+from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.fleet.processes import Fleet, stub_run
+from benchmarks.support.fleet.screen import browser_page, serve_page, terminal_monitor
 
 WORKERS, STEPS, STEP_S = 2, 40, 0.25
 Row = Mapping[str, Any]

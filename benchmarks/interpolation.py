@@ -12,7 +12,6 @@ from __future__ import annotations
 import argparse
 import importlib
 import importlib.util
-import os
 import resource
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -24,8 +23,8 @@ import numpy as np
 import torch
 from scipy import ndimage  # type: ignore[import-untyped]
 
-from benchmarks.common import finish, must
-from benchmarks.ledger import Ledger, Row, parser
+from benchmarks.support.common import data_folder, finish, must
+from benchmarks.support.ledger import Ledger, Row, parser
 from neuro_engine.chip import Chip
 from workloads.data.image_metrics import psnr, ssim
 from workloads.data.resampling import box, lanczos3, triangle
@@ -225,6 +224,6 @@ def main(options: argparse.Namespace) -> None:
 
 if __name__ == "__main__":
     command = parser(__doc__)
-    data = Path(os.environ.get("NEUROFED_DATA", "../shared/data"))
+    data = data_folder()
     command.add_argument("--images", type=Path, default=data / "sr" / "InterpClassic", help="folder of the images")
     main(command.parse_args())

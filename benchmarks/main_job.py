@@ -17,7 +17,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from benchmarks.common import arguments, finish, must
+from benchmarks.support.common import arguments, finish, must
 
 SEEDS = (0, 1, 2)
 

@@ -20,8 +20,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from benchmarks.common import finish, must, parser
-from benchmarks.drills import begin, end, models, submit, wait_for_all
+from benchmarks.support.common import finish, must, parser
+from benchmarks.support.drills import begin, end, models, submit, wait_for_all
 from neurofed.cluster.containers import connect, in_our_words
 from neurofed.cluster.federation import Federation
 from neurofed.cluster.layout import Plan

@@ -25,9 +25,9 @@ from typing import Any
 
 import torch
 
-from benchmarks.common import finish
-from benchmarks.ledger import Row, in_parallel, parser
-from benchmarks.recordings import nmnist
+from benchmarks.support.common import finish
+from benchmarks.support.datasets import nmnist
+from benchmarks.support.ledger import Row, in_parallel, parser
 from neuro_engine.network import SpikingNetwork
 from neurofed import metrics, spec
 from neurofed.transport.record_names import PROXIMAL_MU

@@ -15,22 +15,15 @@ from __future__ import annotations
 import json
 import os
 import statistics
-import subprocess
-import sys
-import tarfile
 import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import numpy as np
-from PIL import Image
-from sklearn.datasets import load_digits
-
-from benchmarks.common import arguments, cifar10_archive, finish, must
 from benchmarks.main_job import train
-from benchmarks.recordings import nmnist
+from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.datasets import cifar10_archive, digits, nmnist, photos, split
 from neurofed.client import AggregatorClient
 from neurofed.events.summary import is_over
 from neurofed.local_fleet import LocalData, LocalFleet
@@ -39,47 +32,11 @@ from neurofed.v1.control_pb2 import RunSpec
 from workloads.own_data import Layout, listed
 
 SEEDS = (0, 1, 2)
-WORKERS, EACH, TESTS, ROUNDS = 5, 1000, 100, 6
-"""Number of workers, of images for each, of test images per class, and of rounds."""
+WORKERS, EACH, ROUNDS = 5, 1000, 6
+"""Number of workers, of images for each, and of rounds."""
 _LISTED = 20_000
 _IMAGES = ("--workload", "image-classification")
 _MIB = 1 << 20
-
-
-def digits(folder: Path, classes: int = 10) -> Path:
-    """Write scikit-learn's scans of digits as files. The last fifth goes to `test`. Returns the folder."""
-    images, labels = load_digits(return_X_y=True)
-    for number, (pixels, label) in enumerate(zip(images, labels, strict=True)):
-        if label < classes:
-            path = folder / ("train" if number < len(labels) * 4 // 5 else "test") / str(label) / f"{number:04}.png"
-            path.parent.mkdir(parents=True, exist_ok=True)
-            Image.fromarray((pixels.reshape(8, 8) * 15.9375).astype(np.uint8)).save(path)
-    return folder
-
-
-def photos(archive: Path, folder: Path, each: int, tests: int = TESTS) -> Path:
-    """Write the first images of each class of CIFAR-10: `each` for training, `tests` for test. Returns the folder."""
-    limits = {"train": each, "test": tests}
-    taken: dict[Path, int] = {}
-    with tarfile.open(archive) as tar:
-        for member in tar:
-            path = Path(member.name)
-            split = path.parent.parent.name
-            if member.isfile() and taken.get(path.parent, 0) < limits.get(split, 0):
-                taken[path.parent] = taken.get(path.parent, 0) + 1
-                target = folder / split / path.parent.name / path.name
-                target.parent.mkdir(parents=True, exist_ok=True)
-                content = tar.extractfile(member)
-                assert content is not None
-                target.write_bytes(content.read())
-    return folder
-
-
-def split(folder: Path, target: Path, *options: str) -> Path:
-    """Run `neurofed data split`. Returns the target."""
-    command = [sys.executable, "-m", "neurofed", "data", "split", str(folder), str(target), *options]
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-    return target
 
 
 def accuracy_rows(folder: Path, images: Path, seeds: tuple[int, ...], *options: str) -> Iterator[dict[str, Any]]:

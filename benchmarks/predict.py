@@ -17,7 +17,7 @@ from pathlib import Path
 import numpy as np
 from PIL import Image
 
-from benchmarks.common import arguments, finish, must
+from benchmarks.support.common import arguments, finish, must
 
 _FRAMES, _ROWS, _COLUMNS, _RATE = 180, 240, 320, 25
 _WORKLOADS = {"picture": "image-classification", "clip": "tclsta"}

@@ -17,7 +17,7 @@ from typing import Any, ParamSpec, TypeVar
 import numpy as np
 
 from benchmarks.aggregation import random_model, random_updates
-from benchmarks.common import arguments, finish, must
+from benchmarks.support.common import arguments, finish, must
 from neurofed.secagg import fixed, messages
 from server.aggregation import rule
 from server.aggregation.base import Model, Rule, Update

@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from benchmarks import non_iid
-from benchmarks.common import finish
-from benchmarks.ledger import Row, in_parallel, parser
+from benchmarks.support.common import finish
+from benchmarks.support.ledger import Row, in_parallel, parser
 from server.aggregation import rule
 from server.privacy import accountant
 from server.privacy.central import Fixed, private

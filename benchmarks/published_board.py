@@ -10,9 +10,9 @@ from __future__ import annotations
 import tempfile
 from pathlib import Path
 
-from benchmarks.common import finish, must, parser
-from benchmarks.own_data import digits
 from benchmarks.published.training import FEDSNN, QUICK, Training, cifar10, worker
+from benchmarks.support.common import finish, must, parser
+from benchmarks.support.datasets import digits
 
 
 def main() -> None:

@@ -13,8 +13,8 @@ from html import escape
 from pathlib import Path
 from typing import Any, Final
 
-from benchmarks.common import short
-from benchmarks.tables import HIGHLIGHTS, TABLES, Table
+from benchmarks.support.common import short
+from benchmarks.support.tables import HIGHLIGHTS, TABLES, Table
 from neurofed.report import tables as html
 from neurofed.report.charts import bar_chart
 from neurofed.report.page import figure, page, section

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from benchmarks.common import arguments, finish, must
+from benchmarks.support.common import arguments, finish, must
 from neurofed.events.log import read_events
 from neurofed.v1.monitor_pb2 import Event
 

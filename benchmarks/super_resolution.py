@@ -10,7 +10,6 @@ python -m benchmarks.super_resolution [--quick] [--json FILE] [--keep FILE] [--t
 from __future__ import annotations
 
 import dataclasses
-import os
 import statistics
 import sys
 import time
@@ -23,10 +22,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from benchmarks.common import finish, must
-from benchmarks.energy import energy_ratios
-from benchmarks.ledger import Ledger, Row, gap, mean_of, parser, summary
-from benchmarks.rounds import federated_round
+from benchmarks.support.common import data_folder, finish, must
+from benchmarks.support.energy import energy_ratios
+from benchmarks.support.ledger import Ledger, Row, gap, mean_of, parser, summary
+from benchmarks.support.rounds import federated_round
 from neuro_engine.trace import Trace
 from neurofed import spec
 from neurofed.v1.control_pb2 import RunSpec
@@ -79,7 +78,7 @@ class Bench:
     @cached_property
     def originals(self) -> list[images.Image]:
         """The images of Set5. Empty if they are not there."""
-        folder = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "sr" / "Set5"
+        folder = data_folder() / "sr" / "Set5"
         if not folder.is_dir():
             print(f"there are no images in {folder}: set NEUROFED_DATA")
             return []

@@ -15,7 +15,7 @@ from typing import Any
 
 import torch
 
-from benchmarks import cifar, common
+from benchmarks.support import common, datasets
 from neuro_engine.calibration import calibrate
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
@@ -35,7 +35,7 @@ _NETWORKS: dict[str, Callable[..., SpikingNetwork]] = {
 }
 
 
-def _row(name: str, seed: int, train: cifar.Images, test: cifar.Images) -> dict[str, Any]:
+def _row(name: str, seed: int, train: datasets.Images, test: datasets.Images) -> dict[str, Any]:
     torch.manual_seed(seed)
     batches = torch.randperm(len(train.labels))[:IMAGES].split(BATCH)
     network = _NETWORKS[name](channels=3, side=32)
@@ -68,7 +68,7 @@ def main() -> None:
     """Train each network with each seed."""
     options = common.arguments(__doc__)
     torch.set_num_threads(1)
-    seeds, (data, train, test) = [0] if options.quick else [0, 1, 2], cifar.load(options.quick)
+    seeds, (data, train, test) = [0] if options.quick else [0, 1, 2], datasets.load_cifar10(options.quick)
     rows = [{"data": data, **_row(name, seed, train, test)} for name in _NETWORKS for seed in seeds]
     common.finish("transformer", options, seeds, rows, [])
 

@@ -23,7 +23,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from benchmarks.common import arguments, finish, must
+from benchmarks.support.common import arguments, finish, must
 from server.aggregation.base import Rule, Update
 from server.aggregation.fedavg import FEDAVG
 from server.aggregation.tree import PARTIAL, TREE

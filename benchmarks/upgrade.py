@@ -19,7 +19,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from benchmarks.common import finish, must, parser
+from benchmarks.support.common import finish, must, parser
 from neurofed.cluster.containers import connect
 from neurofed.errors import EngineError
 

@@ -11,20 +11,18 @@ import gzip
 import importlib
 import importlib.util
 import json
-import os
 import shutil
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 import torch
 
-from benchmarks.common import finish, must
-from benchmarks.ledger import Ledger, Row, gap, mean_of, parser, summary
-from benchmarks.rounds import ROUND, federated_round, round_wall
+from benchmarks.support.common import data_folder, finish, must
+from benchmarks.support.ledger import Ledger, Row, gap, mean_of, parser, summary
+from benchmarks.support.rounds import ROUND, federated_round, round_wall
 from neurofed import spec
 from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import Trainer
@@ -61,7 +59,7 @@ CHOICES: Mapping[str, Mapping[str, str]] = {
     "forward, links to the first region": {"link": "anchor"},
 }
 """Settings for choices that are not part of the method. Compare with the row "forward" of the first seed."""
-DATA = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "video"
+DATA = data_folder() / "video"
 PUBLISHED = {"bleu-4": 56.86, "cider": 90.24, "meteor-java": 36.35}
 """Scores that pycocoevalcap 1.2 computes for the captions that the paper's authors released."""
 

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import torch
 
-from benchmarks.common import finish, must
-from benchmarks.energy import energy_ratios
-from benchmarks.ledger import Ledger, Row, gap, mean_of, parser, summary
-from benchmarks.recordings import nmnist
-from benchmarks.rounds import ROUND, federated_round, quiet, round_wall
+from benchmarks.support.common import finish, must
+from benchmarks.support.datasets import nmnist
+from benchmarks.support.energy import energy_ratios
+from benchmarks.support.ledger import Ledger, Row, gap, mean_of, parser, summary
+from benchmarks.support.rounds import ROUND, federated_round, quiet, round_wall
 from neuro_engine.trace import Trace
 from neurofed import metrics, spec
 from neurofed.v1.control_pb2 import RunSpec

@@ -14,7 +14,7 @@ from typing import Any
 
 from benchmarks.chip_model import counts, figures, rtl
 from benchmarks.chip_model.golden import golden
-from benchmarks.common import finish, must, parser
+from benchmarks.support.common import finish, must, parser
 from neuro_engine.cost.gpu import Variant
 from neuro_engine.cost.networks.shape import BATCH_NORMS
 from neuro_engine.studies.claims import DRAM_BAND

@@ -9,8 +9,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from benchmarks.common import finish, parser, short
 from benchmarks.continual import change, delay, standing
+from benchmarks.support.common import finish, parser, short
 
 _PARTS = {"delay": delay.measure, "standing": standing.measure, "change": change.measure}
 

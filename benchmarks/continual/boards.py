@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from benchmarks.fleet.processes import Child, Fleet
+from benchmarks.support.fleet.processes import Child, Fleet
 
 
 def board(fleet: Fleet, number: int) -> Child:

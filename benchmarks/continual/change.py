@@ -14,7 +14,7 @@ from pathlib import Path
 from statistics import mean
 from typing import Any
 
-from benchmarks.common import must
+from benchmarks.support.common import must
 from neurofed.cli import cli
 
 Row = dict[str, Any]

@@ -17,10 +17,10 @@ from typing import Any
 
 import numpy as np
 
-from benchmarks.common import must
 from benchmarks.continual.boards import board
-from benchmarks.fleet.processes import Child, Fleet
-from benchmarks.own_data import digits
+from benchmarks.support.common import must
+from benchmarks.support.datasets import digits
+from benchmarks.support.fleet.processes import Child, Fleet
 from neurofed.api.options import run_spec
 from neurofed.client import AggregatorClient
 from neurofed.link import channels

@@ -13,11 +13,11 @@ from typing import Any
 
 import numpy as np
 
-from benchmarks.common import must
 from benchmarks.continual.boards import board
-from benchmarks.fleet import probe
-from benchmarks.fleet.processes import Fleet
-from benchmarks.own_data import digits, split
+from benchmarks.support.common import must
+from benchmarks.support.datasets import digits, split
+from benchmarks.support.fleet import probe
+from benchmarks.support.fleet.processes import Fleet
 from neurofed.api.options import run_spec
 
 Row = dict[str, Any]

@@ -23,10 +23,10 @@ from pathlib import Path
 
 import torch
 
-from benchmarks.common import finish, parser
 from benchmarks.gpu import checks, speed, steps
 from benchmarks.gpu.parts import Part
-from benchmarks.snn.peers import present
+from benchmarks.support.common import finish, parser
+from benchmarks.support.snn.peers import present
 from neuro_engine.device import DeviceError, choose, make_deterministic
 from neurofed.errors import UnfitError
 from neurofed.revision import commit

@@ -14,11 +14,11 @@ from pathlib import Path
 import torch
 import torch.nn.functional as F
 
-from benchmarks.common import must
 from benchmarks.gpu.parts import Part
-from benchmarks.snn import ours
-from benchmarks.snn.nets import NETS, batch
-from benchmarks.snn.trainers import sgd
+from benchmarks.support.common import must
+from benchmarks.support.snn import ours
+from benchmarks.support.snn.nets import NETS, batch
+from benchmarks.support.snn.trainers import sgd
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.device import choose, make_deterministic

@@ -6,8 +6,8 @@ from typing import Any
 
 import torch
 
-from benchmarks.common import must
 from benchmarks.gpu.parts import Part, seconds
+from benchmarks.support.common import must
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import atan

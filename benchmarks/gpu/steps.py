@@ -14,12 +14,12 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from benchmarks.common import must
 from benchmarks.gpu.parts import Part, seconds, wait
-from benchmarks.snn import peers, timing
-from benchmarks.snn.nets import NETS, Net, batch
-from benchmarks.snn.ours import OurTrainer, Variant
-from benchmarks.snn.trainers import Trainer
+from benchmarks.support.common import must
+from benchmarks.support.snn import peers, timing
+from benchmarks.support.snn.nets import NETS, Net, batch
+from benchmarks.support.snn.ours import OurTrainer, Variant
+from benchmarks.support.snn.trainers import Trainer
 
 OURS, WEIGHT, UNCOUNTED = Variant("batch", "fp16"), Variant("weight", "fp16"), Variant("batch", "fp16", counting=False)
 COMPILED = "compiled plain torch"

@@ -14,11 +14,11 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
-from benchmarks import common
 from benchmarks.interoperability import gradients, nir_graphs, snntorch_networks, spikingjelly_networks
 from benchmarks.interoperability.kind import Kind, compared
 from benchmarks.interoperability.snntorch_tutorials import TUTORIALS
 from benchmarks.interoperability.spikingjelly_examples import EXAMPLES, MODELS
+from benchmarks.support import common
 
 _LIMIT = 1e-5
 Row = dict[str, Any]

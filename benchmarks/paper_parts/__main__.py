@@ -12,9 +12,9 @@ from functools import partial
 
 import torch
 
-from benchmarks.common import finish, must
-from benchmarks.ledger import Ledger, parser, summary
 from benchmarks.paper_parts import captioning, classification, pictures
+from benchmarks.support.common import finish, must
+from benchmarks.support.ledger import Ledger, parser, summary
 
 SEEDS = (10, 11, 12)
 """The cases were built with the seed 0."""

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from benchmarks.ledger import Row
 from benchmarks.paper_parts.central import train
+from benchmarks.support.ledger import Row
 from workloads.data.synthetic.actions import Pose
 from workloads.video_captioning.clips.moving import MovingCaptions
 from workloads.video_captioning.datasets import Moving

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from benchmarks.ledger import Row
 from benchmarks.paper_parts.central import train
+from benchmarks.support.ledger import Row
 from workloads.data.events.frames import Floats, clips_to_inputs
 from workloads.data.synthetic.actions import draw, nines, pose
 from workloads.data.synthetic.moving_actions import MovingActions, Split

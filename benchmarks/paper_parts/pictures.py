@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 import torch
 
-from benchmarks.ledger import Row
+from benchmarks.support.ledger import Row
 from workloads.interpolation.api import interpolate
 from workloads.interpolation.options import Options
 from workloads.super_resolution.losses import Terms

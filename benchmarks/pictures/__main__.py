@@ -9,7 +9,6 @@ python -m benchmarks.pictures --photos FOLDER --train FOLDER [--quick] [--json F
 
 from __future__ import annotations
 
-import os
 import tempfile
 from collections.abc import Sequence
 from functools import partial
@@ -19,9 +18,9 @@ import numpy as np
 import torch
 from PIL import Image, ImageOps
 
-from benchmarks.common import finish, must
-from benchmarks.ledger import Ledger, Row, gap, mean_of, parser, summary
 from benchmarks.pictures import interpolating, upscaling
+from benchmarks.support.common import data_folder, finish, must
+from benchmarks.support.ledger import Ledger, Row, gap, mean_of, parser, summary
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.training.patch_dataset import Album
 
@@ -52,7 +51,7 @@ def main() -> None:
     torch.set_num_threads(1)
     ledger, size = Ledger.open(given.keep), (48, 48) if given.quick else (512, 512)
     sets = {"photos": [np.asarray(ImageOps.fit(Image.fromarray(p), size)) for p in images.all_below(given.photos)]}
-    set5 = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "sr" / "Set5"
+    set5 = data_folder() / "sr" / "Set5"
     if set5.is_dir() and not given.quick:
         sets["Set5"] = list(images.all_below(set5))
     for name, method in interpolating.METHODS.items():

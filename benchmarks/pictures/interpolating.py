@@ -12,8 +12,8 @@ import torch
 from PIL import Image as Pillow
 
 from benchmarks.interpolation import BORDER, decimated, spline
-from benchmarks.ledger import Row
 from benchmarks.pictures.nedi import nedi
+from benchmarks.support.ledger import Row
 from workloads.data.image_metrics import psnr
 from workloads.interpolation.api import classic, interpolate
 from workloads.interpolation.images import Image

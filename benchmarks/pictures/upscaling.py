@@ -13,8 +13,8 @@ import numpy as np
 import torch
 from safetensors import safe_open
 
-from benchmarks.ledger import Ledger, Row
 from benchmarks.super_resolution import layers
+from benchmarks.support.ledger import Ledger, Row
 from workloads.super_resolution.__main__ import means
 from workloads.super_resolution.inference import Enlarge
 from workloads.super_resolution.losses import Terms

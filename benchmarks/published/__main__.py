@@ -22,13 +22,12 @@ from pathlib import Path
 
 import numpy as np
 
-from benchmarks.common import finish, must
-from benchmarks.ledger import Row, gap, in_parallel, mean_of, parser, summary
-from benchmarks.own_data import digits
 from benchmarks.published import training
 from benchmarks.published.figure import CODECS, PARTITIONS, RULES, variant_of
 from benchmarks.published.training import FEDSNN, QUICK, Training
-from benchmarks.recordings import nmnist
+from benchmarks.support.common import finish, must
+from benchmarks.support.datasets import digits, nmnist
+from benchmarks.support.ledger import Row, gap, in_parallel, mean_of, parser, summary
 
 SEEDS = (0, 1, 2)
 _PROTOCOL = {"steps": 4, "rounds": 5, "lr_drops": "2,3,4"}

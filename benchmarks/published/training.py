@@ -15,10 +15,10 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from benchmarks.common import cifar10_archive
-from benchmarks.ledger import Row
-from benchmarks.own_data import photos, worker_usage
+from benchmarks.own_data import worker_usage
 from benchmarks.published import spikingjelly_loop
+from benchmarks.support.datasets import cifar10_archive, photos
+from benchmarks.support.ledger import Row
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.cli.simulate import simulate

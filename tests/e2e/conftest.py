@@ -18,7 +18,7 @@ import support_paced
 import support_processes
 from support_processes import Fork, fork
 
-from benchmarks.fleet.processes import free_port
+from benchmarks.support.fleet.processes import free_port
 from neurofed.client import AggregatorClient
 from neurofed.events.fold import fold_all
 from neurofed.events.log import read_events

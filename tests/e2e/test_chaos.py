@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 from support_processes import fork
 
-from benchmarks.fleet import cuts, kills, lies, processes
-from benchmarks.fleet.liar import REPLAYED
-from benchmarks.fleet.processes import Fleet
+from benchmarks.chaos import cuts, lies
+from benchmarks.chaos.liar import REPLAYED
+from benchmarks.support.fleet import kills, processes
+from benchmarks.support.fleet.processes import Fleet
 from neurofed.transport.transfer import WINDOW_BYTES
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]

@@ -12,7 +12,7 @@ import pytest
 import support_paced
 import torch
 
-from benchmarks.codecs_federation.federation import RUN_ID, WORKERS, Federation
+from benchmarks.codecs import RUN_ID, WORKERS, Federation
 from neurofed.v1.control_pb2 import RunSpec
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]

@@ -15,8 +15,8 @@ import pytest
 from support import need
 from support_pictures import pictures
 
-from benchmarks.fleet.processes import free_port
-from benchmarks.flower_engines import APP, stock
+from benchmarks.simulate.flower_engines import APP, stock
+from benchmarks.support.fleet.processes import free_port
 from neurofed import spec
 from neurofed.client import AggregatorClient
 from neurofed.errors import NeuroFedError
@@ -108,7 +108,7 @@ def test_the_simulation_engine_trains_the_same_bits(tmp_path: Path, digests: lis
         "FLWR_TELEMETRY_ENABLED": "0",
         "OMP_NUM_THREADS": "1",
     }
-    command = [sys.executable, "-m", "benchmarks.flower_ray", "2", json.dumps(CONFIG)]
+    command = [sys.executable, "-m", "benchmarks.simulate.flower_ray", "2", json.dumps(CONFIG)]
     root = Path(__file__).resolve().parents[2]
     done = subprocess.run(
         command, env=environment, cwd=root, capture_output=True, text=True, check=False, timeout=PATIENCE_S

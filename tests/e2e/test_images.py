@@ -18,7 +18,7 @@ import pytest
 from support import need_program
 from support_docker import ROOT, wait_until
 
-from benchmarks.fleet.processes import free_port
+from benchmarks.support.fleet.processes import free_port
 
 pytestmark = [
     pytest.mark.e2e,

@@ -17,7 +17,7 @@ from support import need
 from support_docker import ROOT, Compose, need_engine
 from support_pictures import pictures
 
-from benchmarks.fleet.processes import free_port
+from benchmarks.support.fleet.processes import free_port
 from neurofed.storage import state_file
 
 pytestmark = [pytest.mark.e2e]

@@ -11,7 +11,7 @@ import pytest
 from PIL import Image
 from support_pictures import pictures
 
-from benchmarks.fleet.link import Link
+from benchmarks.support.fleet.link import Link
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
 

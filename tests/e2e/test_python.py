@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import neurofed
-from benchmarks.fleet.processes import free_port
+from benchmarks.support.fleet.processes import free_port
 from neurofed.errors import UnreachableError
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]

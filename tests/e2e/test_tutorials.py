@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 from support import need
 
-from benchmarks.fleet.processes import free_port
+from benchmarks.support.fleet.processes import free_port
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 

@@ -4,8 +4,7 @@ import numpy as np
 import pytest
 
 from benchmarks import byzantine
-from benchmarks.aggregation_attacks.attacks import ATTACKS, Sight, alie_z, min_max
-from benchmarks.aggregation_attacks.digits import Federation
+from benchmarks.byzantine import ATTACKS, Federation, Sight, alie_z, min_max
 from server.aggregation import BUILT_IN, rule
 
 HONEST = np.random.default_rng(0).normal(0.3, 1.0, (16, 50))

@@ -1,6 +1,6 @@
 import pytest
 
-from benchmarks.energy import energy_ratios
+from benchmarks.support.energy import energy_ratios
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
 
 

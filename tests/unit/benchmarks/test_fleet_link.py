@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from benchmarks.fleet.link import Link
+from benchmarks.support.fleet.link import Link
 
 PATIENCE_S = 20.0
 

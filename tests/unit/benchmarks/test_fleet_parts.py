@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 import torch
 
-from benchmarks.fleet import probe, stub
-from benchmarks.fleet.journal import Journal
-from benchmarks.fleet.liar import KINDS
-from benchmarks.fleet.trend import slope
+from benchmarks.chaos.liar import KINDS
+from benchmarks.soak import slope
+from benchmarks.support.fleet import probe, stub
+from benchmarks.support.fleet.journal import Journal
 from workloads.parameters import state_arrays
 
 

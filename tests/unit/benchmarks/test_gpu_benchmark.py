@@ -13,7 +13,7 @@ import torch
 from benchmarks.gpu import __main__ as main
 from benchmarks.gpu import checks, speed, steps
 from benchmarks.gpu.parts import Part
-from benchmarks.snn.nets import DIGITS
+from benchmarks.support.snn.nets import DIGITS
 from neuro_engine.kernels import choice
 from neurofed.revision import commit
 

@@ -3,7 +3,7 @@ import time
 
 import pytest
 
-from benchmarks.ledger import Ledger, summary
+from benchmarks.support.ledger import Ledger, summary
 from neurofed.revision import commit
 
 

@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from benchmarks import report
-from benchmarks.tables import HIGHLIGHTS, TABLES, Table
+from benchmarks.support.tables import HIGHLIGHTS, TABLES, Table
 from neurofed.cli import bench, cli
 from neurofed.errors import MachineError, UnknownNameError
 

@@ -3,11 +3,12 @@
 import pytest
 import torch
 
-from benchmarks import train_step
-from benchmarks.common import must
-from benchmarks.snn import gradients, shipped, timing
-from benchmarks.snn.peers import LIBRARIES, PLAIN
-from benchmarks.snn.timing import Timing
+from benchmarks.support.common import must
+from benchmarks.support.snn import timing
+from benchmarks.support.snn.peers import LIBRARIES, PLAIN
+from benchmarks.support.snn.timing import Timing
+from benchmarks.train_step import __main__ as train_step
+from benchmarks.train_step import gradients, shipped
 from neuro_engine.layers import SpikingConv2d
 from neuro_engine.neuron import LIF
 

@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 import torch
 
-from benchmarks.snn import ours, peers
-from benchmarks.snn.nets import DIGITS, NETS, Linear, Readout, batch
-from benchmarks.snn.ours import VARIANTS, OurTrainer
-from benchmarks.snn.peers import ANN, LIBRARIES, PeerTrainer, present
+from benchmarks.support.snn import ours, peers
+from benchmarks.support.snn.nets import DIGITS, NETS, Linear, Readout, batch
+from benchmarks.support.snn.ours import VARIANTS, OurTrainer
+from benchmarks.support.snn.peers import ANN, LIBRARIES, PeerTrainer, present
 
 SMALL = [replace(net, batch=2, steps=2, side=net.side // 2) for net in NETS]
 IDS = [net.name for net in NETS]

@@ -5,7 +5,7 @@ from importlib.metadata import EntryPoint
 
 import pytest
 
-from benchmarks.fleet.stub import Stub, StubWorkload
+from benchmarks.support.fleet.stub import Stub, StubWorkload
 from neurofed import plugins, spec
 from neurofed.errors import ConfigError, RunNotFoundError
 from neurofed.report import report_data

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from support_fleet import PATIENCE_S, Aggregator, content_of, model_of
 
-from benchmarks.fleet.link import Link
+from benchmarks.support.fleet.link import Link
 from neurofed.transport import tensors
 from neurofed.transport.transfer import CHUNK_BYTES, WINDOW_BYTES
 from neurofed.v1 import monitor_pb2

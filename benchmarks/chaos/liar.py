@@ -1,0 +1,130 @@
+"""A malicious worker that lies in one of ten ways. It uses the client of honest workers, with changes."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import partial
+from types import MappingProxyType
+from typing import Any
+
+import numpy as np
+
+from neurofed.transport import tensors
+from neurofed.transport.buffers import Checksum
+from neurofed.v1 import fleet_pb2, records_pb2
+from worker.fleet_client import FleetClient, WorkerIdentity
+from worker.jobs import FinishedTask, RunningTask
+
+LATE_S = 6.0
+"""Delay of the worker that answers too late, in seconds."""
+
+Model = dict[str, tensors.Array]
+Answer = tuple[records_pb2.Content, bytes]
+_EXAMPLES = 3
+
+
+def _answer(arrays: Mapping[str, tensors.Array], examples: int = _EXAMPLES) -> Answer:
+    """Header and bytes that an honest worker would send with these arrays."""
+    content, blob = records_pb2.Content(array_order=["arrays"]), tensors.pack(arrays)
+    content.arrays["arrays"].CopyFrom(tensors.manifest_of(arrays))
+    content.metrics["metrics"].values["num-examples"].integer = examples
+    content.blob.size_bytes, content.blob.xxh3_128 = len(blob), Checksum(blob).digest()
+    return content, blob
+
+
+def _trained(model: Model, by: float = 1e-3) -> Model:
+    return {name: (array + by).astype(array.dtype) for name, array in model.items()}
+
+
+def _honest(model: Model) -> Answer:
+    return _answer(_trained(model))
+
+
+def _not_finite(model: Model) -> Answer:
+    arrays = _trained(model)
+    next(iter(arrays.values())).flat[0] = np.nan
+    return _answer(arrays)
+
+
+def _oversized(model: Model) -> Answer:
+    content, blob = _honest(model)
+    content.arrays["more"].tensors.add(name="more", dtype=records_pb2.ELEMENT_TYPE_UINT8, shape=[1 << 30])
+    content.array_order.append("more")
+    content.blob.size_bytes += 1 << 30
+    return content, blob
+
+
+def _damaged(model: Model) -> Answer:
+    content, blob = _honest(model)
+    return content, bytes([blob[0] ^ 1]) + blob[1:]
+
+
+def _late(model: Model) -> Answer:
+    time.sleep(LATE_S)
+    return _honest(model)
+
+
+HONEST, LATE, DUPLICATED, REPLAYED = "honest", "late", "duplicated", "replayed"
+_ANSWERS: Mapping[str, Callable[[Model], Answer]] = MappingProxyType(
+    {
+        HONEST: _honest,
+        "not finite": _not_finite,
+        "far away": lambda model: _answer(_trained(model, by=50.0)),
+        "impossible weight": lambda model: _answer(_trained(model), examples=1 << 40),
+        "another shape": lambda model: _answer({name: array.reshape(1, *array.shape) for name, array in model.items()}),
+        "tensor missing": lambda model: _answer(dict(list(_trained(model).items())[1:])),
+        "oversized": _oversized,
+        "damaged": _damaged,
+        REPLAYED: _honest,
+        DUPLICATED: _honest,
+        LATE: _late,
+    }
+)
+KINDS = tuple(kind for kind in _ANSWERS if kind != HONEST)
+"""The ten kinds of malicious workers."""
+
+
+class _LyingClient(FleetClient):
+    """A client that lies. A kind of lie that is not in an answer changes the frames before and after it."""
+
+    def __init__(self, address: str, name: str, kind: str) -> None:
+        self._kind, self._asked = kind, False
+        super().__init__(address, WorkerIdentity(name, "none", 1, ()), partial(_execute, _ANSWERS[kind]))
+
+    def _offer(self, finished: FinishedTask) -> None:
+        if self._kind == REPLAYED:
+            result = type(finished.result)()
+            result.CopyFrom(finished.result)
+            result.task_id = f"an-earlier-{result.task_id}"
+            finished = replace(finished, result=result)
+        super()._offer(finished)
+        if self._kind == DUPLICATED:
+            super()._offer(finished)
+
+    def _withdraw(self, stream: Any, task_id: str) -> None:
+        if self._kind != LATE:  # the late worker ignores that its task was withdrawn
+            super()._withdraw(stream, task_id)
+
+    def _accept_task(self, stream: Any, task: fleet_pb2.Task) -> None:
+        if self._kind != LATE or not self._asked:  # the late worker also ignores new tasks
+            super()._accept_task(stream, task)
+        self._asked = True
+
+
+def _execute(answer: Callable[[Model], Answer], running: RunningTask) -> Answer:
+    (manifest,) = running.task.content.arrays.values()
+    return answer(tensors.unpack(manifest, bytes(running.blob)))
+
+
+def main() -> None:
+    """Take part until killed: `python -m benchmarks.chaos.liar HOST:PORT NAME KIND`."""
+    address, name, kind = sys.argv[1:]
+    asyncio.run(_LyingClient(address, name, kind).serve())
+
+
+if __name__ == "__main__":
+    main()

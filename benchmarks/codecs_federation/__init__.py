@@ -1,1 +1,0 @@
-"""Federated training in one process with real codecs."""

@@ -1,1 +1,0 @@
-"""The cases and contestants of `benchmarks.kernels`."""

@@ -1,0 +1,1 @@
+"""The benchmark `monitor` and its parts."""

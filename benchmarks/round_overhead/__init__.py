@@ -1,0 +1,1 @@
+"""The benchmark `round_overhead` and its parts."""

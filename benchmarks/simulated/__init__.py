@@ -1,1 +1,0 @@
-"""Networks and data of `benchmarks.simulate`, and other packages that train the same."""

@@ -1,1 +1,0 @@
-"""One training step of a spiking network, in NeuroFed and in four other libraries. Measured by `train_step`."""

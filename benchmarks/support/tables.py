@@ -1,0 +1,357 @@
+"""The tables of the report: which rows of the results files are compared, and how. One entry for each table."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from benchmarks.support.common import short
+from neurofed import units
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """A table made from a benchmark's rows. Rows that lack one of its keys are left out.
+
+    Attributes:
+        title: heading with the unit.
+        source: measured, counted or modelled.
+        lines: keys whose values together name a line.
+        figures: headings of the columns, by key of the figure. With `across` there is one, and its heading is not used.
+        across: key whose values name the columns.
+        spread: keys of a lower and an upper bound, shown after the figure.
+        only: values that the rows must have.
+        show: function that formats a figure.
+        drawn: whether the page also has a picture for each column.
+    """
+
+    title: str
+    source: str
+    lines: tuple[str, ...]
+    figures: Mapping[str, str]
+    across: str = ""
+    spread: tuple[str, str] | None = None
+    only: Mapping[str, Any] = field(default_factory=dict)
+    show: Callable[[float], str] = short
+    drawn: bool = False
+
+    def cells(self, rows: Sequence[Mapping[str, Any]]) -> dict[str, dict[str, tuple[Any, str]]]:
+        """The figures by line and column, each as a value and as a text.
+
+        Raises:
+            ValueError: if two rows have the same line and column, because only one would be shown.
+        """
+        found: dict[str, dict[str, tuple[Any, str]]] = {}
+        for row in rows:
+            if any(row.get(key) != value for key, value in self.only.items()) or self.lines[0] not in row:
+                continue
+            line = ", ".join(_name(key, row[key]) for key in self.lines if key in row)
+            for key, heading in self.figures.items():
+                if row.get(key) is None or (self.across and self.across not in row):
+                    continue
+                column = _name(self.across, row[self.across]) if self.across else heading
+                if column in found.setdefault(line, {}):
+                    raise ValueError(f"{self.title}: expected one figure for {line!r}, {column!r}, got two")
+                found[line][column] = row[key], self._text(row, key)
+        return {line: cells for line, cells in found.items() if cells}
+
+    def _text(self, row: Mapping[str, Any], key: str) -> str:
+        value = row[key]
+        text = ", ".join(map(self.show, value)) if isinstance(value, list) else self.show(value)
+        return text if self.spread is None else f"{text} ({'–'.join(self.show(row[bound]) for bound in self.spread)})"
+
+
+def _name(key: str, value: object) -> str:
+    return value if isinstance(value, str) else f"{key.replace('_', ' ')}: {value}"
+
+
+def _whole(value: float) -> str:
+    return f"{value:.0f}"
+
+
+def _hundredths(value: float) -> str:
+    return f"{value:.2f}"
+
+
+TABLES: Final[Mapping[str, Sequence[Table]]] = {
+    "main_job": (
+        Table("Accuracy on the test clips", "measured", ("variant",), {"accuracy": ""}, "seed", show=units.percent),
+        Table(
+            "Energy of all workers' chips",
+            "modelled",
+            ("variant",),
+            {"energy_j_modelled": ""},
+            "seed",
+            show=units.energy,
+        ),
+    ),
+    "attention": (
+        Table("CPU time of a training step, ms", "measured", ("contestant",), {"cpu_ms": ""}, "channels", show=_whole),
+    ),
+    "transformer": (
+        Table("Accuracy on CIFAR-10 (JPEG)", "measured", ("network",), {"accuracy": ""}, "seed", show=units.percent),
+    ),
+    "from_ann": (
+        Table(
+            "Accuracy on CIFAR-10 (JPEG) by time steps",
+            "measured",
+            ("seed",),
+            {**{f"steps_{2**n}": str(2**n) for n in range(7)}, "relu": "ReLU"},
+            only={"max_spikes": 1},
+            show=units.percent,
+        ),
+    ),
+    "train_step": (
+        Table(
+            "Processor time of a training step, ms: median (quartiles)",
+            "measured",
+            ("contestant",),
+            {"cpu_ms": ""},
+            "net",
+            spread=("cpu_ms_lower_quartile", "cpu_ms_upper_quartile"),
+            show=_whole,
+            drawn=True,
+        ),
+        Table("Peak memory of a training step, MB", "measured", ("contestant",), {"peak_mb": ""}, "net", show=_whole),
+        Table("Accuracy, by seed", "measured", ("task", "contestant"), {"accuracies": "accuracy"}, show=units.percent),
+    ),
+    "aggregation": (
+        Table("FedAvg: GB of updates in a second", "measured", ("fedavg",), {"gb_per_s": ""}, "updates", drawn=True),
+        Table("FedAvg: peak extra memory, models", "measured", ("fedavg",), {"extra_models": ""}, "updates"),
+        Table("Different models over the orders of arrival", "counted", ("rule",), {"bit_patterns": ""}, "orders"),
+    ),
+    "byzantine": (
+        Table(
+            "Accuracy while a fifth of the workers lies",
+            "measured",
+            ("workers", "rule"),
+            {
+                name: name
+                for name in (
+                    "none",
+                    "sign-flip",
+                    "label-flip",
+                    "noise",
+                    "ipm",
+                    "ipm-10",
+                    "alie",
+                    "min-max",
+                    "scaling",
+                    "nan",
+                    "replay",
+                )
+            },
+            show=units.percent,
+        ),
+    ),
+    "codecs": (
+        Table(
+            "The video workload, means of three seeds",
+            "measured",
+            ("codec", "rounds"),
+            {
+                "accuracy": "accuracy",
+                "less_than_dense": "less than dense",
+                "times_less_up": "times fewer bytes up",
+                "times_less_down": "times fewer down",
+            },
+            only={"seeds": 3},
+        ),
+        Table(
+            "Processor time for a model of 24 MB, s",
+            "measured",
+            ("codec",),
+            {"encode_cpu_s": "to write", "decode_cpu_s": "to read"},
+        ),
+    ),
+    "non_iid": (
+        Table(
+            "Accuracy by how the data are divided, means of three seeds (least–most)",
+            "measured",
+            ("data", "variant"),
+            {"accuracy_measured": ""},
+            "partition",
+            spread=("least", "most"),
+            show=units.percent,
+        ),
+    ),
+    "private_accuracy": (
+        Table(
+            "Accuracy of the video workload after ten rounds, means of three seeds",
+            "measured",
+            ("workers", "variant", "noise"),
+            {"epsilon": "epsilon", "accuracy_measured": "accuracy"},
+        ),
+    ),
+    "round_overhead": (
+        Table(
+            "A round of 5 workers without training, 24 MB, s",
+            "measured",
+            ("block",),
+            {"round_s": "NeuroFed", "bare_round_s": "bare gRPC stream"},
+        ),
+        Table("The same with stock Flower, s", "measured", ("stock_flower_nodes",), {"round_s": "each round"}),
+    ),
+    "kernels": (
+        Table(
+            "Processor time by that of torch's dense operation: 64 channels, 32x32, 5 % active",
+            "measured",
+            ("operation",),
+            {"c x86-64-v4": "ours, AVX-512", "c x86-64-v3": "ours, AVX2"},
+            only={"channels": 64, "density": 0.05},
+        ),
+    ),
+    "privacy": (
+        Table(
+            "Processor time of a round, s",
+            "measured",
+            ("what", "workers", "gone"),
+            {"worker_cpu_s": "a worker", "aggregator_cpu_s": "aggregator", "fedavg_cpu_s": "aggregator, plain FedAvg"},
+        ),
+    ),
+    "chip_model": (
+        Table(
+            "Cycles of a dense layer, 32x32 array",
+            "modelled",
+            ("layer", "dataflow"),
+            {"scale_sim_measured": "SCALE-Sim", "ours_modelled": "NeuroFed"},
+            show=_whole,
+        ),
+        Table(
+            "DRAM bytes of a training step less than an A100's, by the GPU's kernels",
+            "modelled",
+            ("network", "norm"),
+            {"less": ""},
+            "gpu_kernels",
+            show=units.percent,
+        ),
+    ),
+    "interpolation": (
+        Table(
+            "PSNR of decimated images, dB, without a border of 5 pixels",
+            "measured",
+            ("image", "factor"),
+            {
+                "ours": "NeuroFed",
+                "bicubic": "bicubic",
+                "OpenCV cubic": "OpenCV cubic",
+                "OpenCV Lanczos 4": "OpenCV Lanczos",
+                "scikit-image": "scikit-image",
+                "SciPy spline": "SciPy spline",
+            },
+            show=_hundredths,
+        ),
+        Table("What a term of the model is worth, dB", "measured", ("term",), {"worth_db": "gain"}, show=_hundredths),
+    ),
+    "published": (
+        Table(
+            "Accuracy, mean over seeds",
+            "measured",
+            ("variant",),
+            {"accuracy": "NeuroFed", "peer_accuracy": "SpikingJelly"},
+            show=units.percent,
+        ),
+    ),
+    "simulate": (
+        Table(
+            "Processor time of a round over that of a loop written by hand",
+            "measured",
+            ("way",),
+            {"ratio_to_hand": ""},
+            "row",
+            drawn=True,
+        ),
+    ),
+    "video_classification": (
+        Table(
+            "Accuracy on the test clips, mean over seeds",
+            "measured",
+            ("variant",),
+            {"accuracy": "both streams", "static": "static stream", "motion": "motion stream"},
+            show=units.percent,
+        ),
+        Table("Energy over that of an ordinary network's", "modelled", ("variant",), {"energy_ratio": "backbones"}),
+    ),
+    "video_captioning": (
+        Table(
+            "MovingCaptions, test clips: means over seeds",
+            "measured",
+            ("variant",),
+            {
+                "bleu-4": "BLEU-4",
+                "cider": "CIDEr-D",
+                "detail/object": "object named",
+                "detail/action": "action named",
+                "detail/relation": "relation named",
+                "detail/compositional/cider": "CIDEr-D, unseen pairs",
+            },
+            show=_hundredths,
+        ),
+        Table(
+            "Links of real tubes that keep to the right person",
+            "measured",
+            ("variant",),
+            {
+                "boxes_forward": "boxes, forward",
+                "boxes_backward": "boxes, backward",
+                "appearance_forward": "with looks, forward",
+                "appearance_backward": "with looks, backward",
+            },
+            show=units.percent,
+        ),
+    ),
+    "pictures": (
+        Table("PSNR at x4, dB", "measured", ("variant",), {"Set5 psnr-db": "Set5", "photos psnr-db": "photos"}),
+        Table(
+            "Gain over bicubic interpolation at x2, dB",
+            "measured",
+            ("variant",),
+            {"mean_gain_db": "mean", "median_gain_db": "median", "least_gain_db": "worst photo"},
+        ),
+    ),
+    "paper_parts": (
+        Table("Accuracy, CIDEr-D or dB", "measured", ("variant",), {"with": "with the part", "without": "without"}),
+    ),
+    "super_resolution": (
+        Table(
+            "Set5, x4, clean bicubic protocol: means over images and seeds",
+            "measured",
+            ("variant",),
+            {"psnr-db": "PSNR, dB", "ssim": "SSIM", "gmsd": "GMSD (0 is best)", "hf-ratio": "high frequencies (1 is)"},
+        ),
+        Table("Energy over that of an ordinary network's", "modelled", ("variant",), {"energy_ratio": "student"}),
+    ),
+    "continual": tuple(
+        Table(title, source, ("change", "method"), {key: ""}, across="seed")
+        for title, source, key in (
+            ("Accuracy in the new world", "measured", "accuracy_new"),
+            ("Accuracy in the old world", "measured", "accuracy_old"),
+            ("Energy of a round, mJ", "modelled", "round_energy_mj_modelled"),
+        )
+    ),
+}
+"""Tables by name of the benchmark. The report shows only the targets of the other benchmarks."""
+
+HIGHLIGHTS: Final[Mapping[str, str]] = {
+    "accuracy, mean of seeds": "accuracy of `make run`, mean of three seeds",
+    "SIGKILLs of the aggregator: run ended with the very weights": (
+        "kills of the aggregator after which the run ended with the same weights"
+    ),
+    "round of 5 workers over one of stock Flower with 5": "time of a round without training, relative to Flower",
+    "round over one of a bare gRPC stream, CPU time, median of blocks": (
+        "CPU time of a round without training, relative to a bare gRPC stream"
+    ),
+    "FedAvg: times as fast as Flower's": "speed of `fedavg`, relative to Flower",
+    "video-classification: plain torch over NeuroFed": (
+        "speed of a training step of `make run`, relative to an uncompiled torch loop with batch norm"
+    ),
+    "video-classification: SpikingJelly over NeuroFed": "the same, relative to SpikingJelly",
+    "a: VGG-like 32x32: NeuroFed fp16 weight, times faster than the fastest library": (
+        "speed of a training step, relative to the fastest of four libraries: VGG-like"
+    ),
+    "c: SEW-ResNet-18: NeuroFed fp16 weight, times faster than the fastest library": (
+        "speed of a training step, relative to the fastest of four libraries: SEW-ResNet-18"
+    ),
+}
+"""The README's figures, in its order: the name of a target, and its text in the README. All are measured."""

@@ -1,0 +1,1 @@
+"""The benchmark `train_step` and its parts."""
