@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import re
+import pkgutil
 import subprocess
 import sys
 import tempfile
@@ -16,6 +16,7 @@ from neurofed.cli.options import json_option
 from neurofed.errors import MachineError, UnknownNameError, nearest
 
 _ROOT = Path(__file__).resolve().parents[2]
+_NOT_BENCHMARKS = {"report", "support"}
 
 
 @click.command()
@@ -31,21 +32,16 @@ def bench(names: tuple[str, ...], quick: bool, as_json: bool) -> None:
     folder = _ROOT / "benchmarks"
     if not (folder / "results").is_dir():
         raise MachineError(
-            f"expected a checkout of the source with its benchmarks, got the package installed in {_ROOT}: "
+            f"the package installed in {_ROOT} has no benchmarks; "
             "clone the repository, then run `make run` and `.venv/bin/neurofed bench` in it"
         )
-    files = [*folder.glob("*.py"), *folder.glob("*/__main__.py")]
-    known = {
-        file.parent.name if file.name == "__main__.py" else file.stem
-        for file in files
-        if re.search(r"^ +finish\(", file.read_text(), re.MULTILINE)  # every benchmark ends with this call
-    }
+    known = {module.name for module in pkgutil.iter_modules([str(folder)])} - _NOT_BENCHMARKS
     if unknown := next((name for name in names if name not in known), None):
         raise UnknownNameError(f"unknown benchmark {unknown!r}: {nearest(unknown, known)}")
     results: list[dict[str, Any]] = []
     failed = []
     for name in names or sorted(path.stem for path in (folder / "results").glob("*.json")):
-        result = _run(name, quick, say=not as_json)
+        result = _run_benchmark(name, quick, verbose=not as_json)
         if result is None:
             failed.append(name)
         else:
@@ -53,18 +49,18 @@ def bench(names: tuple[str, ...], quick: bool, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(results))
     if failed:
-        raise MachineError(f"expected every benchmark to run, but these failed: {', '.join(failed)}")
+        raise MachineError(f"these benchmarks failed: {', '.join(failed)}; run `python -m benchmarks.NAME` to see why")
 
 
-def _run(name: str, quick: bool, say: bool) -> dict[str, Any] | None:
+def _run_benchmark(name: str, quick: bool, verbose: bool) -> dict[str, Any] | None:
     """Run a benchmark and return its results. If it fails, print the reason and return None."""
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder) / "result.json"
         command = [sys.executable, "-m", f"benchmarks.{name}", "--json", str(file), *(["--quick"] if quick else [])]
-        if say:
+        if verbose:
             click.echo(f"{name}:")
         done = subprocess.run(command, cwd=_ROOT, capture_output=True, text=True, check=False)
-        if say:
+        if verbose:
             verdicts = (line for line in done.stdout.splitlines() if line.startswith(("met: ", "MISSED: ")))
             click.echo("".join(f"  {line}\n" for line in verdicts), nl=False)
         if done.returncode or not file.exists():

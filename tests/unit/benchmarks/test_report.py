@@ -81,3 +81,11 @@ def test_an_installed_package_says_where_the_benchmarks_are(tmp_path: Path, monk
     result = CliRunner().invoke(cli, ["bench", "--quick"])
     assert isinstance(result.exception, MachineError)
     assert "clone the repository" in str(result.exception)
+
+
+def test_bench_knows_every_benchmark_with_results_and_no_shared_part(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: {"name": name})
+    names = [result["name"] for result in report.results()]
+    result = CliRunner().invoke(cli, ["bench", "--json", *names])
+    assert json.loads(result.output) == [{"name": name} for name in names]
+    assert isinstance(CliRunner().invoke(cli, ["bench", "support"]).exception, UnknownNameError)
