@@ -27,10 +27,10 @@ DEFAULT_WORKERS = 5
 DEFAULT_PORT = 9050
 DEFAULT_JOIN_TIMEOUT_S = 120.0
 CODECS = ("dense", "fp16", "int8", "top-k", "low-rank")
-STRATEGIES = (
-    "fedavg", "fedprox", "fedavgm", "fedadam", "fedyogi", "fedadagrad", "scaffold", "norm-clipping",
-    "centred-clipping", "geometric-median", "median", "trimmed-mean", "krum", "multi-krum", "bulyan", "tree",
+_ROBUST = (
+    "norm-clipping", "centred-clipping", "geometric-median", "median", "trimmed-mean", "krum", "multi-krum", "bulyan",
 )  # fmt: skip
+STRATEGIES = ("fedavg", "fedprox", "fedavgm", "fedadam", "fedyogi", "fedadagrad", "scaffold", *_ROBUST, "tree")
 STRATEGY_GROUP = "neurofed.strategies"
 """Entry-point group of aggregation rules from other packages."""
 SELECTIONS = ("all", "uniform", "data-size", "energy", "utility")
@@ -319,6 +319,11 @@ def _enough(spec: RunSpec) -> int:
 def quorum(spec: RunSpec) -> int:
     """Fewest updates that a round needs: `min_workers`, or by default more than half of the workers."""
     return spec.min_workers or min(spec.workers // 2 + 1, _enough(spec))
+
+
+def has_equal_weights(spec: RunSpec) -> bool:
+    """Whether all updates have the same weight: by `--equal-weights`, a robust rule or differential privacy."""
+    return spec.equal_weights or spec.strategy in _ROBUST or spec.privacy in ("dp", "dp-adaptive")
 
 
 def require_run_id(run_id: str, option: str = "run id") -> str:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from neurofed import spec
 from neurofed.client import AggregatorClient
-from neurofed.errors import RunNotFoundError
+from neurofed.errors import ConfigError, RunNotFoundError
 from neurofed.events.log import fold_log
 from neurofed.local_fleet import LocalData, LocalFleet, folders_of, require_data_of
 from neurofed.storage.run_name import reserve_run_id
@@ -106,8 +106,28 @@ def prepare(
     if run_spec.initial and not resume:
         weights_of(out, run_spec.initial)
     data = folders_of(run_spec.data, data_folder, run_spec.workers) if data_folder else None
+    if data and not resume:
+        _require_examples(data, run_spec)
     name = resume or (spec.require_run_id(run_id) if run_id else reserve_run_id(out))
     return LocalRun(run_spec, tuple(chips), out, name, bool(resume), data)
+
+
+def _require_examples(data: LocalData, run_spec: RunSpec) -> None:
+    """Refuse a run for which too few workers have examples: the others would not join it, and it would time out."""
+    from server.own_data import Participants
+    from workloads.own_data import found_in
+
+    kinds, unusable = Participants.of(run_spec).kinds, []
+    for folder in (data.folder / f"worker-{index}" for index in range(run_spec.workers)):
+        try:
+            content = found_in(folder)
+        except OSError as error:
+            unusable.append(f"{folder} cannot be read ({error.strerror})")
+            continue
+        if not content.examples or content.kind not in kinds:
+            unusable.append(f"{folder} has no {' or '.join(kinds)}")
+    if run_spec.workers - len(unusable) < (run_spec.min_workers or run_spec.workers):
+        raise ConfigError(f"--data: {unusable[0]}: give each worker examples, for instance with `neurofed data split`")
 
 
 def _chips(snapshot: Snapshot) -> tuple[str, ...]:

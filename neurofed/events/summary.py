@@ -46,6 +46,8 @@ def samples_per_s(snapshot: Snapshot) -> dict[str, float]:
 
 
 def _samples_per_s(now: WorkerRound, done: WorkerRound) -> float | None:
+    if not done.examples:  # hidden by secure aggregation
+        return None
     pace = steps_per_s(now) if now.state == WorkerState.WORKER_STATE_TRAINING else None
     if pace is not None and done.steps:
         return pace * done.examples / done.steps

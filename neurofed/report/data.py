@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias
 
 from neurofed import metrics
 from neurofed.events.summary import combined, finite, is_finished, run_state_name, worker_state_name
-from neurofed.report.own_data import evaluated_by, own_data, standing_data
+from neurofed.report.own_data import evaluated_by, own_data, standing_data, trained_examples
 from neurofed.spec import CHOICES
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound
@@ -128,7 +128,7 @@ def worker_data(part: WorkerRound) -> Data:
         "reason": part.reason,
         "step": part.step,
         "steps": part.steps,
-        "examples": part.examples,
+        "examples": trained_examples(part),
         "loss": _number(part.metrics, metrics.LOSS),
         "spike_rate": _number(part.metrics, metrics.SPIKE_RATE),
         "bytes_up": part.bytes_up,
@@ -276,8 +276,9 @@ def straggler(parts: list[Data]) -> str | None:
 
 def _totals(rows: Sequence[Data], together: Callable[[list[float]], float]) -> Data:
     """Totals. `together` combines times: the maximum for workers, which run in parallel, and the sum for rounds."""
+    examples = [row["examples"] for row in rows]
     return {
-        "examples": sum(row["examples"] for row in rows),
+        "examples": None if None in examples else sum(examples),
         "bytes_up": sum(row["bytes_up"] for row in rows),
         "bytes_down": sum(row["bytes_down"] for row in rows),
         "energy_j": combined(sum, (row["energy_j"] for row in rows)),

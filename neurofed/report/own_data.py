@@ -8,6 +8,7 @@ from typing import Any
 
 from neurofed import metrics
 from neurofed.events.summary import is_finished
+from neurofed.spec import has_equal_weights
 from neurofed.standing import is_standing
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound, WorkerState
 
@@ -66,8 +67,8 @@ def own_data(snapshot: Snapshot) -> dict[str, Any] | None:
     agreed = snapshot.data
     view = next((view for view in reversed(snapshot.rounds) if is_finished(view)), RoundView())
     parts = {part.name: part for part in view.workers}
-    weights = {name: _weight(part, snapshot.spec.equal_weights) for name, part in parts.items()}
-    total = sum(weights.values())
+    weights = {name: _weight(part, has_equal_weights(snapshot.spec)) for name, part in parts.items()}
+    total = 0 if None in weights.values() else sum(weight or 0 for weight in weights.values())
     return {
         "name": agreed.name,
         "classes": list(agreed.classes),
@@ -76,7 +77,7 @@ def own_data(snapshot: Snapshot) -> dict[str, Any] | None:
         "workers": [
             {
                 "name": name,
-                "share": weights.get(name, 0) / total if total else None,
+                "share": (weights.get(name) or 0) / total if total else None,
                 **_contribution(parts.get(name, WorkerRound()), agreed.offers.get(name, 0)),
             }
             for name in sorted({*agreed.offers, *parts})
@@ -101,11 +102,16 @@ def standing_data(snapshot: Snapshot) -> dict[str, Any] | None:
     }
 
 
-def _weight(part: WorkerRound, equal: bool) -> int:
-    """The weight of a worker's update in the model."""
+def trained_examples(part: WorkerRound) -> int | None:
+    """The number of examples of a worker's update; None if it hides the number, as under secure aggregation."""
+    return None if part.state == WorkerState.WORKER_STATE_DONE and not part.examples else part.examples
+
+
+def _weight(part: WorkerRound, equal: bool) -> int | None:
+    """The weight of a worker's update in the model; None if it is hidden."""
     if part.state != WorkerState.WORKER_STATE_DONE:
         return 0
-    return 1 if equal else part.examples
+    return 1 if equal else trained_examples(part)
 
 
 def _contribution(part: WorkerRound, offered: int) -> dict[str, Any]:

@@ -19,7 +19,7 @@ def test_masked_updates_lead_to_the_same_model_and_show_no_numbers_of_examples(f
     seen = federation.train(*TINY, run_id="open", workers=3)
     assert [r["model_sha256"] for r in hidden["rounds"]] == [r["model_sha256"] for r in seen["rounds"]]
     for view in hidden["rounds"]:
-        assert [(part["state"], part["examples"]) for part in view["workers"]] == [("done", 0)] * 3
+        assert [(part["state"], part["examples"]) for part in view["workers"]] == [("done", None)] * 3
         assert all(part["energy_j"] > 0 for part in view["workers"])
 
 

@@ -8,6 +8,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
+import neurofed
+from neurofed.api.local_run import prepare
 from neurofed.cli.data.options import data_folders_option, split_data
 from neurofed.errors import ConfigError
 
@@ -34,3 +36,18 @@ def test_a_run_takes_one_folder_of_folders():
     assert split_data("") == ("", None)
     with pytest.raises(ConfigError, match="NAME=FOLDER"):
         split_data("camera")
+
+
+@pytest.mark.parametrize("file", [None, "cat/notes.txt", "cat/0.mp4"])
+def test_a_run_on_a_folder_without_examples_is_refused_at_once(tmp_path, file):
+    (tmp_path / "worker-0/cat").mkdir(parents=True)
+    (tmp_path / "worker-0/cat/0.png").write_text("a name is enough")
+    (tmp_path / "worker-1/cat").mkdir(parents=True)
+    if file:
+        (tmp_path / "worker-1" / file).write_text("a name is enough")
+    run = neurofed.run_spec("image-classification", preset="tiny", workers=2, data="pets")
+    with pytest.raises(ConfigError, match="worker-1 has no images"):
+        prepare(run, [run.chip], tmp_path / "runs", data_folder=tmp_path)
+    assert not (tmp_path / "runs").exists()
+    run.min_workers = 1
+    assert prepare(run, [run.chip], tmp_path / "runs", data_folder=tmp_path).data.folder == tmp_path

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
+from rich.console import Console
 from support_monitor import a_round, a_spec, numbered
 from support_own_data import MEAN, own_run
 
+from neurofed.cli.live.run_tables import final_table, render
 from neurofed.events.fold import fold_all
+from neurofed.events.summary import samples_per_s
 from neurofed.report import render_html, report_data
 from neurofed.report.comparison import comparison
 from neurofed.report.comparison_html import render_comparison
@@ -34,6 +38,31 @@ def test_what_each_worker_contributed() -> None:
 def test_equal_weights_are_equal_shares() -> None:
     data = report_data(fold_all(numbered(*own_run(equal_weights=True))))["data"]
     assert [worker["share"] for worker in data["workers"]] == [0.5, 0.5]
+
+
+@pytest.mark.parametrize(("option", "name"), [("privacy", "dp"), ("strategy", "median")])
+def test_rules_that_ignore_the_number_of_examples_give_equal_shares(option, name):
+    events = own_run()
+    setattr(events[0].spec, option, name)
+    assert [worker["share"] for worker in report_data(fold_all(numbered(*events)))["data"]["workers"]] == [0.5, 0.5]
+
+
+@pytest.mark.parametrize(("equal_weights", "share"), [(False, None), (True, 0.5)])
+def test_what_secure_aggregation_hides_is_unknown_and_not_zero(equal_weights, share):
+    events = own_run(equal_weights=equal_weights)
+    events[0].spec.privacy = "secure-aggregation"
+    for result in (event for event in events if isinstance(event, m.ResultReceived)):
+        result.CopyFrom(m.ResultReceived(worker=result.worker, round=1, bytes_up=10, metrics={"train-s": 1.0}))
+    snapshot = fold_all(numbered(*events))
+    report = report_data(snapshot)
+    assert [worker["share"] for worker in report["data"]["workers"]] == [share, share]
+    for row in (report["final"], *report["final"]["workers"], *report["rounds"], *report["rounds"][0]["workers"]):
+        assert [row[key] for key in ("examples", "energy_j", "cycles", "dram_bytes", "emulated_s")] == [None] * 5
+    assert samples_per_s(snapshot) == {}
+    console = Console(record=True, quiet=True)
+    console.print(render(snapshot), final_table(snapshot))
+    shown = console.export_text() + render_html(report) + render_comparison(comparison([report, report]))
+    assert not re.search(r"\b0 ?J\b", shown)
 
 
 def test_before_the_first_round_there_is_what_workers_offer() -> None:
