@@ -1,7 +1,7 @@
 """The description of a run: `RunSpec`, the table of its options, and its form as a Flower run configuration.
 
 A new option is a field of `RunSpec` in `proto/neurofed/v1/control.proto` and a row of `OPTIONS`. Then run
-`make protos`.
+`make protos`. If it does not work with every other option, add a row to `neurofed.compatibility.CONFLICTS`.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from enum import StrEnum
 from types import SimpleNamespace
 from typing import Any, cast
 
+from neurofed.compatibility import DEFAULT_MAX_STALENESS, require_compatible
 from neurofed.errors import ConfigError, UnknownNameError, nearest
 from neurofed.own_data import require_data_name
 from neurofed.plugins import installed
-from neurofed.standing import is_standing
 from neurofed.v1.control_pb2 import RunSpec
 
 DEFAULT_WORKLOAD = "video-classification"
@@ -34,8 +34,6 @@ STRATEGIES = ("fedavg", "fedprox", "fedavgm", "fedadam", "fedyogi", "fedadagrad"
 STRATEGY_GROUP = "neurofed.strategies"
 """Entry-point group of aggregation rules from other packages."""
 SELECTIONS = ("all", "uniform", "data-size", "energy", "utility")
-_BY_COST = ("energy", "utility")
-"""Selections that need the modelled cost of the chip."""
 PRIVACY = ("none", "dp", "dp-adaptive", "secure-aggregation")
 MAX_WORKERS = 10_000
 MAX_ROUNDS = 1_000_000
@@ -181,7 +179,7 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
     RunOption("buffer", 0, Section.ROUNDS,
               "Asynchronous training: end a round after this many updates; late ones count in a later round. "
               "Default: wait for all.", _AT_MOST_WORKERS),
-    RunOption("max_staleness", 20, Section.ROUNDS,
+    RunOption("max_staleness", DEFAULT_MAX_STALENESS, Section.ROUNDS,
               "With --buffer: discard updates that are more rounds late than this.", _COUNT),
     RunOption("join_timeout_s", DEFAULT_JOIN_TIMEOUT_S, Section.ROUNDS,
               "Longest wait for the workers to join, in seconds.", _TIMEOUT),
@@ -262,63 +260,16 @@ def validate(spec: RunSpec) -> None:
         require_run_id(spec.initial, "initial")
     if spec.data:
         require_data_name(spec.data)
-    _validate_rounds(spec)
-    _validate_data(spec)
-    _validate_continual(spec)
     for kind, choice in CHOICES.items():
         name = getattr(spec, kind)
         if name and choice.names and name not in choice.names and name not in (known := choice.known()):
             raise UnknownNameError(f"unknown {kind} {name!r}: {nearest(name, known)}")
-
-
-def _validate_rounds(spec: RunSpec) -> None:
-    """Check the options that decide when a round ends, and what happens to late updates."""
-    _require(
-        "buffer",
-        not (spec.buffer and spec.updates),
-        "0 with --updates, because only one of the two can end a round",
-        spec.buffer,
-    )
-    enough = _enough(spec)
-    _require(
-        "min-workers", spec.min_workers <= enough, f"0 to {enough}, the updates that end a round", spec.min_workers
-    )
-    everybody = spec.selection in ("", SELECTIONS[0])
-    _require(
-        "selection",
-        everybody or not spec.buffer,
-        "'all' with --buffer, which gives tasks to all free workers",
-        spec.selection,
-    )
-    _require("trace", spec.trace or spec.selection not in _BY_COST, f"true with --selection {spec.selection}", False)
-    _require("trace", spec.trace or not spec.scale_work, "true with --scale-work", False)
-
-
-def _validate_data(spec: RunSpec) -> None:
-    """Check the options about the workers' data."""
-    _require("new-examples", bool(spec.data) or not spec.new_examples, "0 without --data", spec.new_examples)
-    _require("max-drop", bool(spec.data) or not spec.max_drop, "0 without --data", spec.max_drop)
-    _require("max-drop", not (spec.max_drop and spec.buffer), "0 with --buffer", spec.max_drop)
-
-
-def _validate_continual(spec: RunSpec) -> None:
-    """Check the options of continual learning."""
-    _require("burst", is_standing(spec) or not spec.burst, "0 without --new-examples or --every-s", spec.burst)
-
-
-def _require(name: str, holds: bool, expected: str, got: object) -> None:
-    if not holds:
-        raise ConfigError(f"{name}: expected {expected}, got {got!r}")
-
-
-def _enough(spec: RunSpec) -> int:
-    """Number of updates that end a round: `updates` or `buffer`, else the number of workers."""
-    return spec.updates or spec.buffer or spec.workers
+    require_compatible(spec)
 
 
 def quorum(spec: RunSpec) -> int:
     """Fewest updates that a round needs: `min_workers`, or by default more than half of the workers."""
-    return spec.min_workers or min(spec.workers // 2 + 1, _enough(spec))
+    return spec.min_workers or min(spec.workers // 2 + 1, spec.updates or spec.buffer or spec.workers)
 
 
 def has_equal_weights(spec: RunSpec) -> bool:

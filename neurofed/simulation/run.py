@@ -13,6 +13,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from neurofed.compatibility import RunSetup, require_compatible
 from neurofed.errors import ConfigError, DataError, RunNotFoundError, StoppedError
 from neurofed.local_fleet import LocalData, require_data_of, sharers
 from neurofed.simulation.clock import Clock, Clocks
@@ -61,7 +62,7 @@ def check(wish: RunSpec, plan: Plan) -> None:
     Raises:
         ConfigError: if an option works only with real clients, or the population is wrong.
     """
-    _require_simulable(wish)
+    require_compatible(wish, RunSetup(engine="simulation"))
     _population(wish, plan)
 
 
@@ -222,22 +223,6 @@ def _population(wish: RunSpec, plan: Plan) -> Population:
 def _told(clock: Clock) -> dict[str, Any]:
     """The results on the clock, all modelled."""
     return {f"{key}_modelled" if key.endswith(("_s", "_j")) else key: value for key, value in asdict(clock).items()}
-
-
-def _require_simulable(wish: RunSpec) -> None:
-    if wish.new_examples:
-        raise ConfigError(
-            "new-examples: expected 0, because the folders of simulated clients do not change: use `neurofed run`"
-        )
-    if wish.every_s:
-        raise ConfigError("every-s: expected 0, because a simulation does not wait: use `neurofed run`")
-    if wish.buffer:
-        raise ConfigError("buffer: expected 0, because simulated rounds do not overlap: use `neurofed run`")
-    if wish.privacy == "secure-aggregation":
-        raise ConfigError(
-            "privacy: expected another one than secure aggregation, because simulated clients share one process: "
-            "use `neurofed run`"
-        )
 
 
 def _write(folder: Path, data: Mapping[str, Any]) -> None:

@@ -20,6 +20,7 @@ from flwr.app import Context
 from flwr.serverapp import Grid, ServerApp
 
 from neurofed import spec
+from neurofed.compatibility import RunSetup, require_compatible
 from neurofed.errors import ConfigError, NeuroFedError, RunFailedError
 from neurofed.revision import commit, version
 from neurofed.v1 import monitor_pb2
@@ -101,10 +102,7 @@ def _agree_on_data(run: Run) -> None:
         ConfigError: if the run needs such a description.
     """
     run_spec = run.snapshot.spec
-    if run_spec.new_examples:
-        raise ConfigError("new-examples: expected 0, as Flower's nodes do not tell what is new: `neurofed run` has it")
-    if run_spec.every_s:
-        raise ConfigError("every-s: expected 0, as a run on Flower's engines cannot wait: `neurofed run` has it")
+    require_compatible(run_spec, RunSetup(engine="flower"))
     if not run_spec.data:
         return
     if lacks_classes(run_spec):

@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Annotated, Any
 
 from neurofed import spec
-from neurofed.errors import ConfigError, UnknownNameError, UnknownSettingError, nearest
+from neurofed.errors import UnknownNameError, UnknownSettingError, nearest
 from neurofed.settings import Range, override
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import Rule
 from server.privacy import noise, secagg
-from server.privacy.central import MEANS, Adaptive, Fixed, calibrated, private
+from server.privacy.central import Adaptive, Fixed, calibrated, private
 
 
 @dataclass(frozen=True)
@@ -39,8 +39,6 @@ Protection = Fixed | Masked | None
 
 DEFAULTS: Mapping[str, Fixed | Masked] = {"dp": Fixed(), "dp-adaptive": Adaptive(), "secure-aggregation": Masked()}
 """Default settings of each protection."""
-_FAIR_SELECTIONS = ("all", "uniform")
-"""Selections that do not depend on the workers' data."""
 
 
 def protection(name: str, settings: Mapping[str, object]) -> Protection:
@@ -65,58 +63,19 @@ def protection(name: str, settings: Mapping[str, object]) -> Protection:
 
 
 def protection_of(run: RunSpec, rounds: int) -> Protection:
-    """The protection of a run, with its noise computed. Checks that the run's other options allow it.
+    """The protection of a run, with its noise or its threshold computed.
 
     Args:
         run: the run.
         rounds: number of rounds of the whole run.
 
     Raises:
-        ConfigError: if another option does not allow it.
+        ConfigError: if its settings do not fit the number of workers or rounds.
     """
     chosen = protection(run.privacy or "none", spec.settings_of(run, "privacy"))
-    if chosen is None:
-        return None
-    if run.buffer:
-        raise ConfigError(
-            f"privacy {run.privacy!r}: expected no --buffer, because with overlapping rounds a worker can be in one "
-            "sum twice"
-        )
     if isinstance(chosen, Masked):
-        _require_maskable(run, secagg.threshold_for(run.workers, chosen.threshold))
-        return chosen
-    if run.strategy not in MEANS:
-        raise ConfigError(
-            f"privacy {run.privacy!r}: expected one of the strategies {', '.join(MEANS)}, got {run.strategy!r}: the "
-            "others use single updates, which the noise of the mean does not protect"
-        )
-    if run.selection not in _FAIR_SELECTIONS:
-        raise ConfigError(
-            f"privacy {run.privacy!r}: expected one of the selections {', '.join(_FAIR_SELECTIONS)}, got "
-            f"{run.selection!r}: the others select workers by their metrics, which would reveal these"
-        )
-    return calibrated(chosen, rounds, run.workers)
-
-
-def _require_maskable(run: RunSpec, threshold: int) -> None:
-    if run.selection != "all":
-        raise ConfigError(f"privacy {run.privacy!r}: expected the selection all, got {run.selection!r}")
-    if run.updates and run.updates < threshold:
-        raise ConfigError(
-            f"privacy {run.privacy!r}: expected --updates of at least {threshold}, the threshold, got {run.updates}"
-        )
-    if run.strategy not in MEANS:
-        raise ConfigError(
-            f"privacy {run.privacy!r}: expected one of the strategies {', '.join(MEANS)}, got {run.strategy!r}: the "
-            "others, such as the robust ones, need single updates, which secure aggregation hides"
-        )
-    if run.codec != "dense":
-        raise ConfigError(
-            f"privacy {run.privacy!r}: expected the codec dense, got {run.codec!r}: masked numbers look random, so "
-            "they cannot be compressed"
-        )
-    if run.codec_settings:
-        raise ConfigError(f"privacy {run.privacy!r}: expected no codec settings, got {dict(run.codec_settings)}")
+        return Masked(secagg.threshold_for(run.workers, chosen.threshold))
+    return calibrated(chosen, rounds, run.workers) if chosen else None
 
 
 def protected(rule: Rule[Any], chosen: Protection, checkpoints: Path) -> Rule[Any]:

@@ -38,6 +38,7 @@ import numpy as np
 import numpy.typing as npt
 
 from neurofed import metrics
+from neurofed.compatibility import MEAN_RULES
 from neurofed.errors import ConfigError, UpdateError
 from neurofed.settings import Range
 from neurofed.transport.buffers import Buffer
@@ -49,8 +50,6 @@ from server.privacy.noise import Noise
 
 ROUNDS, CLIP = "privacy/rounds", "privacy/clip"
 """State besides the rule's own state."""
-MEANS = ("fedavg", "fedprox", "fedavgm", "fedadam", "fedyogi", "fedadagrad")
-"""Rules that use only the mean of the updates."""
 MAX_CLIP, MIN_CLIP = 64.0, 1e-6
 _TAIL = 10.0
 """Largest magnitude of a number of `Noise`."""
@@ -178,17 +177,17 @@ def private(rule: Rule[Any], settings: Fixed, key: bytes) -> Rule[Private]:
     """Add differential privacy to an aggregation rule.
 
     Args:
-        rule: one of `MEANS`.
+        rule: one of `MEAN_RULES`.
         settings: the result of `calibrated`.
         key: key of the noise, see `noise.run_key`.
 
     Raises:
         ConfigError: if the rule does not use only the mean.
     """
-    if rule.name not in MEANS:
+    if rule.name not in MEAN_RULES:
         raise ConfigError(
-            f"privacy: expected one of the strategies {', '.join(MEANS)}, got {rule.name!r}: the others use single "
-            "updates, which the noise of the mean does not protect"
+            f"differential privacy protects only the mean, but the strategy {rule.name!r} needs single updates: "
+            f"choose one of {', '.join(MEAN_RULES)}"
         )
     return Rule(
         rule.name,

@@ -15,6 +15,7 @@ from flwr.serverapp import Grid, ServerApp
 from google.protobuf.message import Message as Payload
 
 from neurofed import flower, spec
+from neurofed.compatibility import RunSetup, find_conflicts
 from neurofed.standing import ends_burst
 from neurofed.transport.record_names import BEGUN
 from neurofed.v1 import monitor_pb2
@@ -156,6 +157,8 @@ def _first_model(
     if checkpoint:
         strategy.restore(checkpoint.state, checkpoint.memory)
         return checkpoint.model, checkpoint.round_number + 1
+    for text in find_conflicts(run, RunSetup(), refused=False):
+        services.emit(monitor_pb2.RunNoted(text=text))
     task.calibrate(model)
     own = state_arrays(model)
     return (_pretrained(run, own, personal_names(task, model), strategy, services) if run.initial else own), 1

@@ -14,6 +14,7 @@ from pathlib import Path
 from types import MappingProxyType
 
 from neurofed import spec
+from neurofed.compatibility import RunSetup
 from neurofed.errors import ConfigError, DataError, NeuroFedError, RunNotFoundError, RunStateError, StoppedError
 from neurofed.events.log import read_events
 from neurofed.events.summary import is_over, one_line, run_state_name
@@ -87,12 +88,7 @@ class RunManager:
             StorageError: if the run cannot be written to the disk.
         """
         spec.validate(run_spec)
-        settings = validation.check(run_spec)
-        if run_spec.buffer and run_spec.data and run_spec.data not in self._test_folders:
-            raise ConfigError(
-                f"--buffer: expected test data on the aggregator, because workers have no time to evaluate, got none: "
-                f"start it with `neurofed server --data {run_spec.data}=FOLDER`"
-            )
+        settings = validation.check(run_spec, setup=RunSetup(test_data=run_spec.data in self._test_folders))
         if run_spec.initial:
             weights_of(self._folder, run_spec.initial)
         run_spec.rounds = run_spec.rounds or settings.rounds

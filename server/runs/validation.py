@@ -3,25 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 
 from neuro_engine.chip import Chip, ChipError, available
 from neurofed import spec
 from neurofed.codecs import choose
+from neurofed.compatibility import RunSetup, require_compatible
 from neurofed.errors import ConfigError, UnknownChipError, nearest
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import BUILT_IN, rule
-from server.privacy import protection, protection_of
+from server.privacy import Masked, protection, protection_of
 from server.rounds.selection import ALL, selection
 from workloads import registry
 from workloads.base import HasRounds
 
 
-def check(run: RunSpec, chips: Iterable[str] = ()) -> HasRounds:
+def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup()) -> HasRounds:  # noqa: B008 (frozen)
     """Check all names and settings of a run.
 
     Args:
         run: the run.
         chips: names and files of the workers' chips, if this process knows them.
+        setup: the engine, and whether it has test data.
 
     Returns:
         The workload's settings.
@@ -36,7 +39,10 @@ def check(run: RunSpec, chips: Iterable[str] = ()) -> HasRounds:
         except ConfigError as error:
             raise type(error)(f"{kind} {name!r}: {error}") from error
     settings: HasRounds = registry.settings_of(run)
-    protection_of(run, run.rounds or settings.rounds)
+    takes_turns = choose(run.codec or spec.CODECS[0], spec.settings_of(run, "codec"), run.workers).up.turns > 1
+    require_compatible(run, replace(setup, takes_turns=takes_turns))  # before the noise, which needs an extra
+    if isinstance(chosen := protection_of(run, run.rounds or settings.rounds), Masked):
+        require_compatible(run, replace(setup, threshold=chosen.threshold))
     if run.chip and not run.chip.lower().endswith(".toml") and run.chip not in available():
         raise UnknownChipError(f"unknown chip {run.chip!r}: {nearest(run.chip, available())}")
     for chip in dict.fromkeys(chips):
@@ -44,34 +50,8 @@ def check(run: RunSpec, chips: Iterable[str] = ()) -> HasRounds:
             Chip.load(chip)
         except ChipError as error:
             raise UnknownChipError(f"chip: {error}") from None
-    _require_mean(run)
-    _require_whole(run)
     _require_updates(run)
     return settings
-
-
-_PICKS = ("median", "trimmed-mean", "geometric-median", "krum", "multi-krum", "bulyan")
-"""Rules that compare updates and drop some. They need updates with the same elements."""
-
-
-def _require_mean(run: RunSpec) -> None:
-    """Check that workers take turns only with strategies that average their updates."""
-    if run.strategy in _PICKS and choose(run.codec, spec.settings_of(run, "codec"), run.workers).up.turns > 1:
-        raise ConfigError(
-            f"codec {run.codec!r}: expected a strategy that averages updates, because the workers take turns, got "
-            f"{run.strategy!r}: choose another --strategy, or --set codec.turns=false"
-        )
-
-
-def _require_whole(run: RunSpec) -> None:
-    """Check that no option of a tree needs single updates, because a tree sends sums."""
-    if run.strategy == "tree":
-        plain = {"codec": ("dense", run.codec), "buffer": (0, run.buffer)}
-        for name, (expected, got) in plain.items():
-            if got and got != expected:
-                raise ConfigError(
-                    f"{name}: expected {expected} with the strategy tree, because it sends sums, got {got}"
-                )
 
 
 def _require_updates(run: RunSpec) -> None:

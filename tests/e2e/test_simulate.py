@@ -116,7 +116,7 @@ def test_what_cannot_be_is_said_at_once(federation: Any, tmp_path: Path) -> None
         (("--resume", "nothing"), 32, "expected a simulated run"),
         (("--population", "no.toml"), 10, "no.toml"),
         ((*own, "--workers", "3"), 10, "worker-2, got none: each client needs a folder"),
-        ((*own, "--workers", "2", "--new-examples", "5"), 10, "new-examples: expected 0"),
+        ((*own, "--workers", "2", "--new-examples", "5"), 10, "--new-examples needs workers that report"),
     ):
         done = federation.command("simulate", *arguments, timeout=PATIENCE_S)
         assert (done.returncode, told in done.stderr) == (code, True), done.stderr

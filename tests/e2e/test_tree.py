@@ -105,4 +105,4 @@ def test_a_tree_is_not_asked_for_what_needs_each_update(federation: Any) -> None
     federation.start_server("--out", "runs")
     done = _submit(federation, "--strategy", "tree", "--codec", "top-k")
     assert done.returncode == 10
-    assert "codec: expected dense" in done.stderr
+    assert "cannot be used with --codec" in done.stderr

@@ -7,12 +7,13 @@ from hypothesis import strategies as st
 from hypothesis.extra import numpy as arrays
 from support_secagg import STEPS, Round
 
+from neurofed.compatibility import MEAN_RULES
 from neurofed.errors import NotEnoughWorkersError
 from neurofed.secagg import shamir
 from server.aggregation import rule
 from server.aggregation.base import Update
 from server.aggregation.exact import ExactSum
-from server.privacy.central import MEANS, Adaptive, Fixed, private
+from server.privacy.central import Adaptive, Fixed, private
 from server.privacy.secagg import mean_of, threshold_for
 
 # A busy machine is no failure.
@@ -68,7 +69,7 @@ def test_any_shares_as_many_as_the_threshold_give_the_secret(secret, data):
 updates = st.lists(st.builds(Update, models, st.integers(1, 1000)), min_size=1, max_size=6)
 
 
-@pytest.mark.parametrize("name", MEANS)
+@pytest.mark.parametrize("name", MEAN_RULES)
 @untimed
 @given(updates, st.randoms(use_true_random=False))
 def test_the_order_of_arrival_is_without_effect_on_a_private_rule(name, given_updates, shuffler):
@@ -99,7 +100,7 @@ def test_one_worker_moves_the_sum_by_no_more_than_the_bound(given_updates, other
 
 
 @untimed
-@given(st.lists(updates, min_size=2, max_size=3), st.sampled_from(MEANS))
+@given(st.lists(updates, min_size=2, max_size=3), st.sampled_from(MEAN_RULES))
 def test_a_resumed_run_has_the_same_bits(history, name):
     def run(restarts):
         dp = private(rule(name), Adaptive(clip=0.5, noise=0.1), bytes(32))

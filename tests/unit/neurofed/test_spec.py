@@ -140,7 +140,7 @@ def test_quorum(workers, least, expected):
 def test_a_round_needs_no_more_updates_than_complete_it(field):
     assert spec.quorum(RunSpec(workers=9, **{field: 2})) == 2
     assert spec.quorum(RunSpec(workers=9, **{field: 8})) == 5
-    with pytest.raises(ConfigError, match=r"^min-workers: expected 0 to 2, the updates that end a round, got 3"):
+    with pytest.raises(ConfigError, match=r"^--min-workers 3 is more than the updates that end a round"):
         spec.from_run_config({"min-workers": 3, field: 2})
 
 

@@ -18,7 +18,7 @@ def test_workers_take_turns_only_where_updates_are_averaged():
     validation.check(_run(codec="top-k", strategy="fedadam"))
     validation.check(_run(codec="int8", strategy="median"))
     validation.check(_run(codec="top-k", codec_settings={"turns": "false"}, strategy="median"))
-    with pytest.raises(ConfigError, match=r"averages.*'median'.*codec.turns=false"):
+    with pytest.raises(ConfigError, match=r"median.*averages.*codec.turns=false"):
         validation.check(_run(codec="top-k", strategy="median"))
 
 

@@ -6,10 +6,11 @@ import numpy as np
 import pytest
 
 from neurofed import metrics
+from neurofed.compatibility import MEAN_RULES
 from neurofed.errors import ConfigError, UpdateError
 from server.aggregation import rule
 from server.aggregation.base import Update
-from server.privacy.central import CLIP, MEANS, ROUNDS, Adaptive, Fixed, private, sum_noise
+from server.privacy.central import CLIP, ROUNDS, Adaptive, Fixed, private, sum_noise
 
 KEY = bytes(range(32))
 NOISELESS = 1e-9
@@ -86,7 +87,7 @@ def test_the_next_round_gets_other_noise_and_counts_on():
     assert first["w"].tobytes() != second["w"].tobytes()
 
 
-@pytest.mark.parametrize("name", MEANS)
+@pytest.mark.parametrize("name", MEAN_RULES)
 def test_with_hardly_any_noise_a_rule_does_what_it_does_with_equal_weights(name):
     updates = [update([1.25, 2.5]), update([0.5, 2.25]), update([1.125, 1.875])]
     dp, plain = private(rule(name), Fixed(clip=64.0, noise=NOISELESS), KEY), rule(name)

@@ -14,7 +14,7 @@ from neurofed.report.data import report_data
 from neurofed.report.html import render_html
 from neurofed.v1 import monitor_pb2
 from server.aggregation import rule
-from server.privacy import Masked, protected, protection, protection_of
+from server.privacy import Masked, protected, protection
 from server.privacy.central import Adaptive, Fixed
 from server.privacy.noise import KEY_FILE
 from server.rounds.checkpoint import CheckpointStore
@@ -111,9 +111,9 @@ def test_two_runs_have_other_noise(tmp_path):
 @pytest.mark.parametrize(
     ("change", "says"),
     [
-        ({"strategy": "krum"}, "expected one of the strategies fedavg.*got 'krum'"),
-        ({"buffer": 2}, "expected no --buffer"),
-        ({"selection": "utility"}, "expected one of the selections all, uniform, got 'utility'"),
+        ({"strategy": "krum"}, "--strategy krum needs single updates: choose one of fedavg"),
+        ({"buffer": 2}, "cannot be used with --buffer"),
+        ({"selection": "data-size"}, "--selection data-size would reveal"),
     ],
     ids=["robust rule", "overlapping rounds", "selection by what workers say"],
 )
@@ -122,18 +122,18 @@ def test_what_does_not_go_with_noise_is_refused_before_the_start(change, says):
     for field, value in change.items():
         setattr(run, field, value)
     with pytest.raises(ConfigError, match=says):
-        protection_of(run, 2)
+        validation.check(run)
 
 
 @pytest.mark.parametrize(
     ("change", "says"),
     [
-        ({"strategy": "median"}, "such as the robust ones"),
-        ({"codec": "top-k"}, "expected the codec dense, got 'top-k'"),
-        ({"buffer": 2}, "expected no --buffer"),
+        ({"strategy": "median"}, "--strategy median needs single updates"),
+        ({"codec": "top-k"}, "cannot be used with a codec"),
+        ({"buffer": 2}, "cannot be used with --buffer"),
         ({"workers": 2}, "at least 3 workers, got 2"),
-        ({"selection": "uniform"}, "expected the selection all, got 'uniform'"),
-        ({"updates": 2}, "--updates of at least 3, the threshold, got 2"),
+        ({"selection": "uniform"}, "cannot be used with --selection uniform"),
+        ({"updates": 2}, "--updates of at least 3, its threshold, not 2"),
     ],
     ids=["robust rule", "codec", "overlapping rounds", "two workers", "selection", "too few updates"],
 )
@@ -142,7 +142,7 @@ def test_what_does_not_go_with_masks_is_refused_before_the_start(change, says):
     for field, value in change.items():
         setattr(run, field, value)
     with pytest.raises(ConfigError, match=says):
-        protection_of(run, 2)
+        validation.check(run)
 
 
 def test_an_epsilon_out_of_reach_is_refused_with_the_choices():

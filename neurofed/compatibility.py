@@ -1,0 +1,184 @@
+"""Which options of a run work together. Any two do, unless `CONFLICTS` has a row for them.
+
+A row either refuses the run, or adds a note to it. A note is for options that give a right result, but not the one that
+their user is likely to expect. `tests/property/test_option_pairs.py` trains with all other pairs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final, Literal
+
+from neurofed.errors import ConfigError
+from neurofed.standing import is_standing
+from neurofed.v1.control_pb2 import RunSpec
+
+MEAN_RULES: Final = ("fedavg", "fedprox", "fedavgm", "fedadam", "fedyogi", "fedadagrad")
+"""Aggregation rules that use only the mean of the updates."""
+_COMPARING_RULES: Final = ("median", "trimmed-mean", "geometric-median", "krum", "multi-krum", "bulyan")
+_ADAPTIVE_RULES: Final = ("fedadam", "fedyogi", "fedadagrad")
+DEFAULT_MAX_STALENESS: Final = 20
+
+
+@dataclass(frozen=True, slots=True)
+class RunSetup:
+    """What decides on conflicts besides the options. The defaults cause none, for callers that do not know yet.
+
+    Attributes:
+        engine: what carries out the run: NeuroFed's aggregator, `neurofed simulate`, or one of Flower's engines.
+        test_data: whether the aggregator has test data for the run.
+        takes_turns: whether the codec lets each worker send other elements.
+        threshold: the fewest workers that secure aggregation needs.
+    """
+
+    engine: Literal["fleet", "simulation", "flower"] = "fleet"
+    test_data: bool = True
+    takes_turns: bool = False
+    threshold: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Conflict:
+    """Options that do not work together.
+
+    Attributes:
+        applies: whether a run has the conflict.
+        text: the message, as a format string with the fields `run` and `setup`.
+        refused: whether the run is refused. Otherwise the text is a note in the run.
+    """
+
+    applies: Callable[[RunSpec, RunSetup], object]
+    text: str
+    refused: bool = True
+
+
+def _is_private(run: RunSpec) -> bool:
+    return run.privacy not in ("", "none")
+
+
+def _is_masked(run: RunSpec) -> bool:
+    return run.privacy == "secure-aggregation"
+
+
+def _selects(run: RunSpec) -> bool:
+    return run.selection not in ("", "all")
+
+
+def _compresses(run: RunSpec) -> bool:
+    return run.codec not in ("", "dense")
+
+
+# fmt: off
+CONFLICTS: Final = (
+    # -- the end of a round
+    Conflict(lambda run, _: run.buffer and run.updates,
+             "--buffer and --updates both say when a round ends: use one of them"),
+    Conflict(lambda run, _: run.min_workers > (run.updates or run.buffer or run.workers),
+             "--min-workers {run.min_workers} is more than the updates that end a round: lower it, or raise --updates "
+             "or --buffer"),
+    Conflict(lambda run, _: run.buffer and _selects(run),
+             "--buffer gives tasks to all free workers, so it cannot be used with --selection {run.selection}"),
+    Conflict(lambda run, _: run.buffer and run.max_drop,
+             "--max-drop cannot be used with --buffer: the other workers train on while a model is judged"),
+    Conflict(lambda run, setup: run.buffer and run.data and not setup.test_data,
+             "--buffer needs test data on the aggregator, because workers have no time to evaluate: start it with "
+             "`neurofed server --data {run.data}=FOLDER`, or give the folder of `neurofed run` a folder `test`"),
+    Conflict(lambda run, _: not run.buffer and run.max_staleness not in (0, DEFAULT_MAX_STALENESS),
+             "--max-staleness has no effect without --buffer", refused=False),
+
+    # -- the modelled cost
+    Conflict(lambda run, _: run.selection in ("energy", "utility") and not run.trace,
+             "--selection {run.selection} needs the modelled cost: leave out --no-trace"),
+    Conflict(lambda run, _: run.scale_work and not run.trace,
+             "--scale-work needs the modelled cost: leave out --no-trace"),
+
+    # -- continual learning
+    Conflict(lambda run, _: run.new_examples and not run.data,
+             "--new-examples counts the workers' private examples: add --data"),
+    Conflict(lambda run, _: run.max_drop and not run.data,
+             "--max-drop guards a model that learns from private data: add --data"),
+    Conflict(lambda run, _: run.burst and not is_standing(run),
+             "--burst is the number of rounds between two waits: add --new-examples or --every-s"),
+    Conflict(lambda run, _: run.warm_up and not (run.late_layers or run.replay or is_standing(run)),
+             "--warm-up has no effect without --late-layers, --replay, --new-examples or --every-s", refused=False),
+    Conflict(lambda run, _: run.late_layers and not (run.initial or run.warm_up),
+             "--late-layers leaves the early layers at their random weights: add --initial or --warm-up",
+             refused=False),
+    Conflict(lambda run, _: run.late_layers and 0 < run.rounds <= run.warm_up,
+             "--late-layers has no effect, because all rounds belong to --warm-up", refused=False),
+    Conflict(lambda run, _: run.replay and 0 < run.rounds <= max(1, run.warm_up),
+             "--replay has no effect: it begins after the first round, and after --warm-up", refused=False),
+
+    # -- aggregation rules and codecs
+    Conflict(lambda run, setup: run.strategy in _COMPARING_RULES and setup.takes_turns,
+             "--strategy {run.strategy} compares updates, but with --codec {run.codec} each worker sends other "
+             "elements: choose a strategy that averages, or --set codec.turns=false"),
+    Conflict(lambda run, _: run.strategy == "tree" and _compresses(run),
+             "--strategy tree sends exact sums, so it cannot be used with --codec {run.codec}"),
+    Conflict(lambda run, _: run.strategy == "tree" and run.buffer,
+             "--strategy tree sends the sum of one round, so it cannot be used with --buffer"),
+
+    # -- privacy
+    Conflict(lambda run, _: _is_private(run) and run.buffer,
+             "--privacy {run.privacy} cannot be used with --buffer, because a worker could be in one sum twice"),
+    Conflict(lambda run, _: _is_private(run) and run.strategy not in ("", *MEAN_RULES),
+             "--privacy {run.privacy} protects only the mean, but --strategy {run.strategy} needs single updates: "
+             f"choose one of {', '.join(MEAN_RULES)}"),
+    Conflict(lambda run, _: _is_masked(run) and _selects(run),
+             "secure aggregation needs all workers in each round, so it cannot be used with --selection "
+             "{run.selection}"),
+    Conflict(lambda run, _: _is_private(run) and _selects(run) and run.selection != "uniform",
+             "--selection {run.selection} would reveal the workers' metrics: with --privacy {run.privacy}, choose all "
+             "or uniform"),
+    Conflict(lambda run, _: _is_masked(run) and (_compresses(run) or run.codec_settings),
+             "secure aggregation cannot be used with a codec, because masked numbers look random: leave out --codec "
+             "and its settings"),
+    Conflict(lambda run, setup: 0 < run.updates < setup.threshold,
+             "secure aggregation needs --updates of at least {setup.threshold}, its threshold, not {run.updates}"),
+    Conflict(lambda run, _: _is_masked(run) and run.data and run.scale_work,
+             "with --scale-work, workers report their exact time on the chip, which shows their number of examples",
+             refused=False),
+    Conflict(lambda run, _: _is_masked(run) and run.data and run.trace and run.local_steps and not run.scale_work,
+             "the run has no modelled cost, because it would show each worker's number of examples", refused=False),
+    Conflict(lambda run, _: _is_masked(run) and run.data and not run.local_steps,
+             "steps and cost allow an estimate of each worker's number of examples: --local-steps hides it",
+             refused=False),
+
+    # -- interpolation, whose model is a mean of statistics and not trained by gradient descent
+    Conflict(lambda run, _: run.workload == "interpolation" and run.strategy in _ADAPTIVE_RULES,
+             "--strategy {run.strategy} rescales each value, which destroys the statistics that interpolation "
+             "collects: use fedavg"),
+    Conflict(lambda run, _: run.workload == "interpolation" and run.initial and not run.max_drop,
+             "--initial has no effect: each round of interpolation collects its statistics anew", refused=False),
+    Conflict(lambda run, _: run.workload == "interpolation" and run.late_layers,
+             "--late-layers has no effect: the model of interpolation has one layer", refused=False),
+
+    # -- engines
+    Conflict(lambda run, setup: run.buffer and setup.engine != "fleet",
+             "--buffer needs NeuroFed's own aggregator, because other engines' rounds do not overlap: use "
+             "`neurofed run`"),
+    Conflict(lambda run, setup: run.new_examples and setup.engine != "fleet",
+             "--new-examples needs workers that report new files: use `neurofed run`"),
+    Conflict(lambda run, setup: run.every_s and setup.engine != "fleet",
+             "--every-s needs an aggregator that can wait: use `neurofed run`"),
+    Conflict(lambda run, setup: _is_masked(run) and setup.engine == "simulation",
+             "secure aggregation cannot be simulated, because the clients share one process: use `neurofed run`"),
+)
+# fmt: on
+
+
+def find_conflicts(run: RunSpec, setup: RunSetup, *, refused: bool) -> list[str]:
+    """The messages of the conflicts that refuse a run, or of those that only add a note to it."""
+    rows = (row for row in CONFLICTS if row.refused == refused and row.applies(run, setup))
+    return [row.text.format(run=run, setup=setup) for row in rows]
+
+
+def require_compatible(run: RunSpec, setup: RunSetup = RunSetup()) -> None:
+    """Check that the options of a run work together.
+
+    Raises:
+        ConfigError: for the first conflict.
+    """
+    if refusals := find_conflicts(run, setup, refused=True):
+        raise ConfigError(refusals[0])
