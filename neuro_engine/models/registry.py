@@ -118,7 +118,10 @@ class BackboneSpec:
 
 def _stack_convs(*stages: tuple[int, ...]) -> tuple[Layer, ...]:
     """Stages of convolutions with these channels. A pool ends each stage."""
-    return tuple(layer for stage in stages for layer in (*map(Conv, stage), Pool()))
+    layers: list[Layer] = []
+    for stage in stages:
+        layers += [*map(Conv, stage), Pool()]
+    return tuple(layers)
 
 
 def _stack_blocks(*depths: int) -> tuple[Layer, ...]:

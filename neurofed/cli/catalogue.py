@@ -54,7 +54,7 @@ def show(name: str, as_json: bool) -> None:
     """Show every parameter of a chip and its source. NAME is a shipped chip or a TOML file."""
     from neurofed.cli.hardware.target import load_chip
 
-    chip = load_chip(name, what="NAME")
+    chip = load_chip(name, option="NAME")
     if as_json:
         click.echo(json.dumps({key: {"value": v, "source": chip.sources[key]} for key, v in chip.values.items()}))
         return
@@ -70,5 +70,5 @@ def validate(file: Path) -> None:
     """Check a chip's TOML file."""
     from neurofed.cli.hardware.target import load_chip
 
-    chip = load_chip(str(file), what="FILE")
+    chip = load_chip(str(file), option="FILE")
     click.echo(f"{file}: {chip.name} is valid")

@@ -164,7 +164,8 @@ def _name_as_trained(layers: Sequence[Layer]) -> _LayerNames:
 
 def _name_as_published(layers: Sequence[Layer]) -> _LayerNames:
     """The names in the catalogue's cases: `conv1` or `stem`, `stage1.block1`, and `fc` or `fc1`."""
-    kinds, names = Counter(map(type, layers)), []
+    kinds = Counter(map(type, layers))
+    names: list[str] = []
     stage, block, linear = 1, 0, 0
     for layer in layers:
         match layer:

@@ -30,20 +30,20 @@ def read_nir(path: Path) -> NirFile:
     h5py: Any = importlib.import_module("h5py")
     with h5py.File(path, "r") as file:
         graph = file["node"]
-        nodes = {name: _node(group) for name, group in graph["nodes"].items()}
+        nodes = {name: _read_node(group) for name, group in graph["nodes"].items()}
         return NirFile(nodes, [(source.decode(), target.decode()) for source, target in graph["edges"][()]])
 
 
-def _node(group: Any) -> Any:
+def _read_node(group: Any) -> Any:
     """A node as an object whose class has the name of the node's type."""
-    fields = {name: _value(item) for name, item in group.items()}
+    fields = {name: _read_value(item) for name, item in group.items()}
     if "shape" in fields:
         fields["input_type"] = {"input": fields["shape"]}
     return type(fields.pop("type"), (SimpleNamespace,), {})(**fields)
 
 
-def _value(item: Any) -> Any:
+def _read_value(item: Any) -> Any:
     if hasattr(item, "items"):
-        return {name: _value(inner) for name, inner in item.items()}
+        return {name: _read_value(inner) for name, inner in item.items()}
     value = item[()]
     return value.decode() if isinstance(value, bytes) else value

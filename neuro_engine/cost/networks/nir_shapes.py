@@ -7,8 +7,9 @@ graph. It accepts the same graphs as `neuro_engine.interop.nir_import.from_nir`.
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from neuro_engine.cost.networks.shape import NetworkShape
@@ -17,11 +18,11 @@ from neuro_engine.geometry import Geometry
 from neuro_engine.interop.nir_wiring import Wiring, inlined, wiring
 from neuro_engine.named import named
 
-_FIRING, _SILENT = ("LIF", "IF", "CubaLIF"), ("LI", "I")
-_METADATA = "neurofed"
+_FIRING_KINDS, _INTEGRATING_KINDS = ("LIF", "IF", "CubaLIF"), ("LI", "I")
+_METADATA_KEY = "neurofed"
 
 
-class _Flow(NamedTuple):
+class _NodeOutput(NamedTuple):
     """The output of a node."""
 
     shape: tuple[int, ...]
@@ -46,7 +47,7 @@ def shape_from_nir(
         ValueError: if there is no layer for a node or its connections; the message names the node.
     """
     nodes, edges = inlined(graph.nodes, graph.edges)
-    reader = _Reader(nodes, wiring(nodes, edges), steps, analog_input, static)
+    reader = _GraphReader(nodes, wiring(nodes, edges), steps, analog_input, static)
     for node in reader.wiring.order:
         with named(node):
             reader.visit(node)
@@ -57,7 +58,7 @@ def shape_from_nir(
 
 
 @dataclass
-class _Reader:
+class _GraphReader:
     """Visits the nodes in an order in which they can run."""
 
     nodes: Mapping[str, Any]
@@ -69,7 +70,7 @@ class _Reader:
     windows: dict[str, Window] = field(default_factory=dict)
     values: set[str] = field(default_factory=set)
     readouts: set[str] = field(default_factory=set)
-    _flows: dict[str, _Flow] = field(default_factory=dict)
+    _outputs: dict[str, _NodeOutput] = field(default_factory=dict)
 
     def kind(self, name: str) -> str:
         return type(self.nodes[name]).__name__
@@ -78,43 +79,40 @@ class _Reader:
         """Store the output of a node. Its sources must have been visited before."""
         node, kind = self.nodes[name], self.kind(name)
         if kind == "Input":
-            self._flows[name] = _Flow(_integers(node.input_type["input"]), (), self.analog_input)
+            self._outputs[name] = _NodeOutput(_to_integers(node.input_type["input"]), (), self.analog_input)
             return
-        flow = self._arriving(name)
+        flow = self._sum_inputs(name)
         if kind in ("Linear", "Affine"):
-            outputs, inputs = _integers(node.weight.shape)
+            outputs, inputs = _to_integers(node.weight.shape)
             if flow.shape[-1:] != (inputs,):
                 raise ValueError(f"expected an input of {inputs} features, got the shape {flow.shape}")
-            flow = self._layer(name, flow, (outputs,), Geometry(inputs, outputs), Window())
+            flow = self._add_layer(name, flow, (outputs,), Geometry(inputs, outputs), Window())
         elif kind == "Conv2d":
-            flow = self._convolution(name, node, flow)
+            flow = self._add_convolution(name, node, flow)
         elif kind in ("AvgPool2d", "SumPool2d"):
-            windows = zip(flow.shape[1:], _pair(node.kernel_size), _pair(node.stride), strict=True)
+            windows = zip(flow.shape[1:], _to_pair(node.kernel_size), _to_pair(node.stride), strict=True)
             sides = tuple((side - kernel) // stride + 1 for side, kernel, stride in windows)
-            flow = _Flow((flow.shape[0], *sides), flow.sources, values=True)
+            flow = _NodeOutput((flow.shape[0], *sides), flow.sources, values=True)
         elif kind == "Flatten":
-            size = 1
-            for side in flow.shape:
-                size *= side
-            flow = flow._replace(shape=(size,))
-        elif kind not in (*_FIRING, *_SILENT, "Output"):
+            flow = flow._replace(shape=(math.prod(flow.shape),))
+        elif kind not in (*_FIRING_KINDS, *_INTEGRATING_KINDS, "Output"):
             raise ValueError(f"there is no layer for a node of type {kind}")
-        self._flows[name] = flow
+        self._outputs[name] = flow
 
-    def _arriving(self, name: str) -> _Flow:
+    def _sum_inputs(self, name: str) -> _NodeOutput:
         """The sum of the outputs of a node's sources."""
-        flows = [self._flows[source] for source in self.wiring.before[name]]
+        flows = [self._outputs[source] for source in self.wiring.before[name]]
         if not flows or len({flow.shape for flow in flows}) > 1:
             raise ValueError(
                 f"expected all inputs of a node to have the same shape, got {[flow.shape for flow in flows]}"
             )
         sources = tuple(source for flow in flows for source in flow.sources)
-        return _Flow(flows[0].shape, sources, len(flows) > 1 or flows[0].values)
+        return _NodeOutput(flows[0].shape, sources, len(flows) > 1 or flows[0].values)
 
-    def _convolution(self, name: str, node: Any, flow: _Flow) -> _Flow:
-        outputs, inputs, *kernel = _integers(node.weight.shape)
-        groups, (stride, *strides), dilation = int(node.groups), _pair(node.stride), _pair(node.dilation)
-        padding = _padding(node.padding, kernel)
+    def _add_convolution(self, name: str, node: Any, flow: _NodeOutput) -> _NodeOutput:
+        outputs, inputs, *kernel = _to_integers(node.weight.shape)
+        groups, (stride, *strides), dilation = int(node.groups), _to_pair(node.stride), _to_pair(node.dilation)
+        padding = _read_padding(node.padding, kernel)
         if set(strides) != {stride} or set(dilation) != {1}:
             raise ValueError(
                 f"expected the same stride for both axes and a dilation of 1, got stride {node.stride} and dilation "
@@ -124,58 +122,57 @@ class _Reader:
         if channels != inputs * groups or len(sides) != len(kernel):
             raise ValueError(f"expected an input of {inputs * groups} channels, got the shape {flow.shape}")
         out = tuple((side + 2 * padding - k) // stride + 1 for side, k in zip(sides, kernel, strict=True))
-        geometry = Geometry(channels, outputs, _both(sides), _both(out), _both(kernel), groups)
-        return self._layer(name, flow, (outputs, *out), geometry, Window(stride, padding))
+        geometry = Geometry(channels, outputs, _to_size(sides), _to_size(out), _to_size(kernel), groups)
+        return self._add_layer(name, flow, (outputs, *out), geometry, Window(stride, padding))
 
-    def _layer(self, name: str, flow: _Flow, shape: tuple[int, ...], g: Geometry, window: Window) -> _Flow:
+    def _add_layer(
+        self, name: str, flow: _NodeOutput, shape: tuple[int, ...], geometry: Geometry, window: Window
+    ) -> _NodeOutput:
         """Add a synapse together with its neurons."""
         key = name.replace(".", "_")  # as `from_nir` names its layers
         if key in self.layers:
             raise ValueError(f"two nodes are named {key!r} after dots are replaced by _: rename one of them")
         static = self.static and not flow.sources
-        self.layers[key] = Geometry(
-            g.in_channels, g.out_channels, g.in_size, g.out_size, g.kernel, g.groups, self.steps,
-            static=static, sources=flow.sources,
-        )  # fmt: skip
+        self.layers[key] = replace(geometry, steps=self.steps, static=static, sources=flow.sources)
         self.windows[key] = window
         following = self.wiring.after[name]
-        if len(following) != 1 or self.kind(following[0]) not in (*_FIRING, *_SILENT, "Output"):
+        if len(following) != 1 or self.kind(following[0]) not in (*_FIRING_KINDS, *_INTEGRATING_KINDS, "Output"):
             raise ValueError(f"expected only neurons after this node, got {following}")
-        if flow.values or _carried_values(self.nodes[following[0]]):
+        if flow.values or _has_analog_input(self.nodes[following[0]]):
             self.values.add(key)
-        fires = self.kind(following[0]) in _FIRING
+        fires = self.kind(following[0]) in _FIRING_KINDS
         if not fires:
             self.readouts.add(key)
-        return _Flow(shape, (key,), values=not fires)
+        return _NodeOutput(shape, (key,), values=not fires)
 
 
-def _carried_values(node: Any) -> bool:
+def _has_analog_input(node: Any) -> bool:
     """Whether the metadata that `to_nir` wrote say that the neurons' synapse takes analog values."""
-    text = getattr(node, "metadata", {}).get(_METADATA)
+    text = getattr(node, "metadata", {}).get(_METADATA_KEY)
     return text is not None and bool(json.loads(text)["analog_input"])
 
 
-def _integers(values: Any) -> tuple[int, ...]:
+def _to_integers(values: Any) -> tuple[int, ...]:
     return tuple(int(value) for value in values)
 
 
-def _both(sides: Any) -> tuple[int, int]:
-    rows, columns = _integers(sides)
+def _to_size(sides: Any) -> tuple[int, int]:
+    rows, columns = _to_integers(sides)
     return rows, columns
 
 
-def _pair(value: Any) -> tuple[int, int]:
-    return (int(value),) * 2 if getattr(value, "ndim", 0) == 0 and not isinstance(value, tuple) else _both(value)
+def _to_pair(value: Any) -> tuple[int, int]:
+    return (int(value),) * 2 if getattr(value, "ndim", 0) == 0 and not isinstance(value, tuple) else _to_size(value)
 
 
-def _padding(padding: Any, kernel: list[int]) -> int:
-    said = padding.decode() if isinstance(padding, bytes) else padding
-    same = isinstance(said, str)
-    if same and said == "valid":
+def _read_padding(padding: Any, kernel: list[int]) -> int:
+    given = padding.decode() if isinstance(padding, bytes) else padding
+    same = isinstance(given, str)
+    if same and given == "valid":
         return 0
-    sides = tuple(side // 2 for side in kernel) if same else _pair(said)
+    sides = tuple(side // 2 for side in kernel) if same else _to_pair(given)
     if len(set(sides)) != 1 or (same and kernel[0] % 2 == 0):
         raise ValueError(
-            f"expected the same padding for both axes, got {said!r} for the kernel {kernel}: 'same' needs an odd size"
+            f"expected the same padding for both axes, got {given!r} for the kernel {kernel}: 'same' needs an odd size"
         )
     return sides[0]

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
 
-from neuro_engine.cost.networks.window import Window, inside_synapses
+from neuro_engine.cost.networks.window import Window, count_unpadded_synapses
 from neuro_engine.geometry import Geometry
 from neuro_engine.trace import Engine, TensorClass, Trace
 
@@ -50,21 +50,21 @@ class NetworkShape:
 
     def __post_init__(self) -> None:
         if not self.layers:
-            raise ValueError(f"network {self.name!r}: expected at least one layer, got none")
+            raise ValueError(f"network {self.name!r} has no layers; add at least one layer")
         if self.norm not in PARAMETERS_PER_CHANNEL:
             known = sorted(PARAMETERS_PER_CHANNEL)
-            raise ValueError(f"network {self.name!r}: expected one of the norms {known}, got {self.norm!r}")
+            raise ValueError(f"network {self.name!r}: no norm named {self.norm!r}; choose one of {known}")
         for name in (*self.values, *self.readouts, *self.windows):
             if name not in self.layers:
-                raise ValueError(f"network {self.name!r}: there is no layer {name!r}{suggest_names(name, self.layers)}")
-        before: set[str] = set()
+                raise ValueError(f"network {self.name!r}: no layer named {name!r}{suggest_names(name, self.layers)}")
+        earlier: set[str] = set()
         for name, geometry in self.layers.items():
             for source in geometry.sources:
-                if source not in before:
+                if source not in earlier:
                     raise ValueError(
                         f"network {self.name!r}: layer {name!r} reads {source!r}, which must come before it"
                     )
-            before.add(name)
+            earlier.add(name)
 
     @classmethod
     def of_trace(cls, trace: Trace, name: str = "traced", norm: str = "weight") -> NetworkShape:
@@ -94,8 +94,8 @@ class NetworkShape:
         if self.layers[layer].sources:
             return self.layers[layer].sources
         names = tuple(self.layers)
-        place = names.index(layer)
-        return names[place - 1 : place] if place else ()
+        index = names.index(layer)
+        return names[index - 1 : index] if index else ()
 
     @property
     def weights(self) -> int:
@@ -112,11 +112,11 @@ class NetworkShape:
 
     def inside(self, layer: str) -> int:
         """Synaptic operations of one sample in one time step, without padding."""
-        return inside_synapses(self.layers[layer], self.windows.get(layer))
+        return count_unpadded_synapses(self.layers[layer], self.windows.get(layer))
 
 
 def suggest_names(name: str, names: Iterable[str]) -> str:
     """End of an error message: suggest similar names, or list all names."""
     names = tuple(names)
-    near = difflib.get_close_matches(name, names, n=3)
-    return f"; did you mean {' or '.join(map(repr, near))}?" if near else f"; choose one of {', '.join(names)}"
+    similar = difflib.get_close_matches(name, names, n=3)
+    return f"; did you mean {' or '.join(map(repr, similar))}?" if similar else f"; choose one of {', '.join(names)}"

@@ -30,7 +30,7 @@ class Window(NamedTuple):
         Raises:
             ValueError: if no stride and padding fit.
         """
-        axes = _axes(geometry)
+        axes = _get_axes(geometry)
         kernel = max(geometry.kernel)
         for padding in ((kernel - 1) // 2, *range(kernel)):
             for stride in range(1, max(map(max, axes)) + kernel + 1):
@@ -42,14 +42,14 @@ class Window(NamedTuple):
         )
 
 
-def inside_synapses(geometry: Geometry, window: Window | None = None) -> int:
+def count_unpadded_synapses(geometry: Geometry, window: Window | None = None) -> int:
     """Synaptic operations of one sample in one time step, without padding."""
     stride, padding = window or Window.of(geometry)
-    rows, columns = (_pairs(i, o, k, stride, padding) for i, o, k in _axes(geometry))
+    rows, columns = (_count_pairs(i, o, k, stride, padding) for i, o, k in _get_axes(geometry))
     return rows * columns * (geometry.weights // geometry.taps)
 
 
-def _axes(geometry: Geometry) -> tuple[tuple[int, int, int], ...]:
+def _get_axes(geometry: Geometry) -> tuple[tuple[int, int, int], ...]:
     """For rows, then columns: inputs, outputs and kernel size of the convolution, or of the one that is transposed."""
     wide, narrow = geometry.in_size, geometry.out_size
     if geometry.transposed:
@@ -58,5 +58,5 @@ def _axes(geometry: Geometry) -> tuple[tuple[int, int, int], ...]:
 
 
 @lru_cache(maxsize=1024)
-def _pairs(inputs: int, outputs: int, kernel: int, stride: int, padding: int) -> int:
+def _count_pairs(inputs: int, outputs: int, kernel: int, stride: int, padding: int) -> int:
     return sum(0 <= o * stride + tap - padding < inputs for o in range(outputs) for tap in range(kernel))

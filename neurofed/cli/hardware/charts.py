@@ -20,7 +20,7 @@ _LEGEND_ROW: Final = 18
 
 
 @dataclass(frozen=True, slots=True)
-class Axis:
+class LogAxis:
     """A logarithmic axis: its lowest and highest value, and their positions in pixels."""
 
     low: float
@@ -30,11 +30,11 @@ class Axis:
     unit: str
 
     @classmethod
-    def over(cls, values: Sequence[float], start: float, end: float, unit: str) -> Axis:
+    def covering(cls, values: Sequence[float], start: float, end: float, unit: str) -> LogAxis:
         """An axis with a margin around the values, which must be above 0."""
         low, high = math.log10(min(values)), math.log10(max(values))
-        room = max(0.06 * (high - low), 0.05)
-        return cls(10 ** (low - room), 10 ** (high + room), start, end, unit)
+        margin = max(0.06 * (high - low), 0.05)
+        return cls(10 ** (low - margin), 10 ** (high + margin), start, end, unit)
 
     def __call__(self, value: float) -> float:
         """The position of a value in pixels."""
@@ -47,12 +47,12 @@ class Axis:
         first, last = math.floor(math.log10(self.low)), math.ceil(math.log10(self.high))
         between = (1.0, 2.0, 5.0) if decades > 1 else (1.0, 1.5, 2.0, 3.0, 4.0, 5.0, 7.0)
         steps = (1.0,) if decades > 3 else between
-        every = max(1, (last - first) // 8)
-        values = (step * 10.0**power for power in range(first, last + 1, every) for step in steps)
+        decade_step = max(1, (last - first) // 8)
+        values = (step * 10.0**power for power in range(first, last + 1, decade_step) for step in steps)
         return (value for value in values if self.low <= value <= self.high)
 
 
-def roofline_svg(data: Mapping[str, Any]) -> str:
+def draw_roofline(data: Mapping[str, Any]) -> str:
     """Speed of each layer and engine, and the limits of the arrays and the DRAM.
 
     Args:
@@ -61,15 +61,15 @@ def roofline_svg(data: Mapping[str, Any]) -> str:
     peak, bandwidth, points = data["peak_flop_per_s"], data["dram_bytes_per_s"], data["points"]
     groups: dict[str, list[tuple[float, float, str]]] = {}
     for row in points:
-        place = row["flop_per_byte"], row["flop_per_s"], row["layer"]
-        groups.setdefault(row["engine"].upper(), []).append(place)
+        dot = row["flop_per_byte"], row["flop_per_s"], row["layer"]
+        groups.setdefault(row["engine"].upper(), []).append(dot)
     ridge = peak / bandwidth
-    across = [ridge, *(point["flop_per_byte"] for point in points)]
-    roof = [(min(across) / 2, bandwidth * min(across) / 2), (ridge, peak), (max(across) * 2, peak)]
-    return scatter_svg(groups, "FLOP/B", "FLOP/s", "Roofline: executed operations", line=roof)
+    intensities = [ridge, *(point["flop_per_byte"] for point in points)]
+    roof = [(min(intensities) / 2, bandwidth * min(intensities) / 2), (ridge, peak), (max(intensities) * 2, peak)]
+    return draw_scatter(groups, "FLOP/B", "FLOP/s", "Roofline: executed operations", line=roof)
 
 
-def pareto_svg(points: Sequence[Mapping[str, Any]], front: Sequence[Mapping[str, Any]], keys: Sequence[str]) -> str:
+def draw_pareto(points: Sequence[Mapping[str, Any]], front: Sequence[Mapping[str, Any]], keys: Sequence[str]) -> str:
     """Energy and time per sample: all points, and the Pareto front as a line.
 
     Args:
@@ -78,29 +78,29 @@ def pareto_svg(points: Sequence[Mapping[str, Any]], front: Sequence[Mapping[str,
         keys: the keys that varied.
     """
 
-    def places(rows: Sequence[Mapping[str, Any]]) -> list[tuple[float, float, str]]:
+    def locate(rows: Sequence[Mapping[str, Any]]) -> list[tuple[float, float, str]]:
         return [
             (row["seconds_per_sample"], row["energy_j_per_sample"], ", ".join(f"{key}={row[key]}" for key in keys))
             for row in rows
         ]
 
-    chosen = places(front)
-    groups = {"all": places(points), "Pareto front": chosen}
-    return scatter_svg(groups, "s a sample", "J a sample", "Energy and time", line=[(x, y) for x, y, _ in chosen])
+    chosen = locate(front)
+    groups = {"all": locate(points), "Pareto front": chosen}
+    return draw_scatter(groups, "s a sample", "J a sample", "Energy and time", line=[(x, y) for x, y, _ in chosen])
 
 
-def energy_svg(by_engine: Mapping[str, Mapping[str, float]]) -> str:
+def draw_energy(by_engine: Mapping[str, Mapping[str, float]]) -> str:
     """Energy of a step by engine and component, in joules. Multiplications and additions share one of the 8 colours."""
-    rows = {engine.upper(): _arithmetic_first(parts) for engine, parts in by_engine.items()}
-    return _standalone(bar_chart(rows, "Energy of a training step", units.energy), segments(rows))
+    rows = {engine.upper(): _merge_arithmetic(parts) for engine, parts in by_engine.items()}
+    return _make_standalone(bar_chart(rows, "Energy of a training step", units.energy), segments(rows))
 
 
-def _arithmetic_first(parts: Mapping[str, float]) -> dict[str, float]:
+def _merge_arithmetic(parts: Mapping[str, float]) -> dict[str, float]:
     rest = {name: value for name, value in parts.items() if name not in ("multiply", "add")}
     return {"arithmetic": parts.get("multiply", 0.0) + parts.get("add", 0.0), **rest}
 
 
-def scatter_svg(
+def draw_scatter(
     groups: Mapping[str, Sequence[tuple[float, float, str]]],
     x_unit: str,
     y_unit: str,
@@ -117,42 +117,42 @@ def scatter_svg(
         label: title of the chart.
         line: points to join by a line.
     """
-    places = [(x, y) for group in groups.values() for x, y, _ in group] + list(line)
-    across = Axis.over([x for x, _ in places], _LEFT, _WIDTH - _RIGHT, x_unit)
-    up = Axis.over([y for _, y in places], _HEIGHT - _BOTTOM, _TOP, y_unit)
-    joined = " ".join(f"{across(x):.1f},{up(y):.1f}" for x, y in line)
+    coordinates = [(x, y) for group in groups.values() for x, y, _ in group] + list(line)
+    x_axis = LogAxis.covering([x for x, _ in coordinates], _LEFT, _WIDTH - _RIGHT, x_unit)
+    y_axis = LogAxis.covering([y for _, y in coordinates], _HEIGHT - _BOTTOM, _TOP, y_unit)
+    joined = " ".join(f"{x_axis(x):.1f},{y_axis(y):.1f}" for x, y in line)
     dots = "".join(
-        point(across(x), up(y), index, 3.5, f"{name}: {units.si(x)} {x_unit}, {units.si(y)} {y_unit}")
+        point(x_axis(x), y_axis(y), index, 3.5, f"{name}: {units.si(x)} {x_unit}, {units.si(y)} {y_unit}")
         for index, group in enumerate(groups.values())
         for x, y, name in group
     )
-    body = f'{_axes(across, up)}<polyline class="c7" points="{joined}"/>{dots}'
-    return _standalone(frame(_WIDTH, _HEIGHT, label, body), list(groups))
+    body = f'{_draw_axes(x_axis, y_axis)}<polyline class="c7" points="{joined}"/>{dots}'
+    return _make_standalone(frame(_WIDTH, _HEIGHT, label, body), list(groups))
 
 
-def _axes(across: Axis, up: Axis) -> str:
-    upright = "".join(
-        f'<line class="grid" y1="{_TOP}" y2="{_HEIGHT - _BOTTOM}" x1="{across(x):.1f}" x2="{across(x):.1f}"/>'
-        f'<text x="{across(x):.1f}" y="{_HEIGHT - _BOTTOM + 16}" text-anchor="middle">{units.si(x)}</text>'
-        for x in across.ticks()
+def _draw_axes(x_axis: LogAxis, y_axis: LogAxis) -> str:
+    vertical_lines = "".join(
+        f'<line class="grid" y1="{_TOP}" y2="{_HEIGHT - _BOTTOM}" x1="{x_axis(x):.1f}" x2="{x_axis(x):.1f}"/>'
+        f'<text x="{x_axis(x):.1f}" y="{_HEIGHT - _BOTTOM + 16}" text-anchor="middle">{units.si(x)}</text>'
+        for x in x_axis.ticks()
     )
     names = (
-        f'<text x="{_WIDTH - _RIGHT}" y="{_HEIGHT - 8}" text-anchor="end">{escape(across.unit)}</text>'
-        f'<text transform="translate(14 {_TOP}) rotate(-90)" text-anchor="end">{escape(up.unit)}</text>'
+        f'<text x="{_WIDTH - _RIGHT}" y="{_HEIGHT - 8}" text-anchor="end">{escape(x_axis.unit)}</text>'
+        f'<text transform="translate(14 {_TOP}) rotate(-90)" text-anchor="end">{escape(y_axis.unit)}</text>'
     )
-    return levels(up.ticks(), up, units.si, _LEFT, _WIDTH - _RIGHT) + upright + names
+    return levels(y_axis.ticks(), y_axis, units.si, _LEFT, _WIDTH - _RIGHT) + vertical_lines + names
 
 
-def _standalone(svg: str, names: Sequence[str]) -> str:
+def _make_standalone(svg: str, names: Sequence[str]) -> str:
     """Turn a chart of a page into a complete SVG file with colours and a legend."""
     size = re.match(r'<svg class="\w+" viewBox="0 0 (\d+) (\d+)"', svg)
     width, height = (int(size[1]), int(size[2])) if size else (_WIDTH, _HEIGHT)
-    each = 8 + 7 * max(map(len, names), default=1) + 16
-    columns = max(1, (width - 20) // each)
+    entry_width = 8 + 7 * max(map(len, names), default=1) + 16
+    columns = max(1, (width - 20) // entry_width)
     marks = "".join(
-        f'<rect class="c{index % PALETTE_SIZE}" x="{10 + each * (index % columns)}"'
+        f'<rect class="c{index % PALETTE_SIZE}" x="{10 + entry_width * (index % columns)}"'
         f' y="{height + 6 + _LEGEND_ROW * (index // columns)}" width="10" height="10"/>'
-        f'<text x="{25 + each * (index % columns)}" y="{height + 15 + _LEGEND_ROW * (index // columns)}">'
+        f'<text x="{25 + entry_width * (index % columns)}" y="{height + 15 + _LEGEND_ROW * (index // columns)}">'
         f"{escape(name)}</text>"
         for index, name in enumerate(names)
     )
@@ -160,11 +160,11 @@ def _standalone(svg: str, names: Sequence[str]) -> str:
     inner = svg.replace('<svg class="chart"', f'<svg width="{width}" height="{height}"', 1)
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {total}" font-family="sans-serif">'
-        f"<style>{_style()}</style>{inner}{marks}</svg>\n"
+        f"<style>{_read_style()}</style>{inner}{marks}</svg>\n"
     )
 
 
-def _style() -> str:
+def _read_style() -> str:
     """The palette and the chart rules of the reports' style sheet."""
     sheet = files("neurofed.report").joinpath("report.css").read_text(encoding="utf-8")
     palette, _, rest = sheet.partition("* {")

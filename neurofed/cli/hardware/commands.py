@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -17,9 +17,9 @@ from neurofed.errors import ConfigError
 if TYPE_CHECKING:
     from neuro_engine.studies.profile import Profile
 
-_CHIP = "core20_28nm"
-_TARGET = click.argument("target")
-_PRESET = click.option("--preset", default="small", show_default=True, help="Named group of workload settings.")
+_DEFAULT_CHIP = "core20_28nm"
+_TARGET_ARGUMENT = click.argument("target")
+_PRESET_OPTION = click.option("--preset", default="small", show_default=True, help="Named group of workload settings.")
 _STEP_OPTIONS = (
     click.option("--batch", type=int, help="Samples per training step. Default: a usual value for the network."),
     click.option("--norm", default="", help="Normalization, such as weight or batch. Default: the network's."),
@@ -42,9 +42,9 @@ _STEP_OPTIONS = (
 )
 
 
-def _out(what: str) -> Callable[[F], F]:
+def _out_option(contents: str) -> Callable[[F], F]:
     folder = click.Path(file_okay=False, path_type=Path)
-    return click.option("--out", type=folder, default=None, help=f"Folder for {what}.")
+    return click.option("--out", type=folder, default=None, help=f"Folder for {contents}.")
 
 
 def _step_options(function: F) -> F:
@@ -54,35 +54,37 @@ def _step_options(function: F) -> F:
 
 
 @click.command()
-@_TARGET
-@click.option("--chip", default=_CHIP, show_default=True, help="Chip or its TOML file, or a list A,B,... of several.")
-@_PRESET
+@_TARGET_ARGUMENT
+@click.option(
+    "--chip", default=_DEFAULT_CHIP, show_default=True, help="Chip or its TOML file, or a list A,B,... of several."
+)
+@_PRESET_OPTION
 @_step_options
-@_out("profile.json, the charts and the schedule")
+@_out_option("profile.json, the charts and the schedule")
 @json_option
 def profile(target: str, chip: str, out: Path | None, as_json: bool, **options: Any) -> None:
     """Model the time, energy and DRAM traffic of one training step of TARGET on a chip.
 
     TARGET is the name of a network, workload:NAME, or a .nir file.
     """
-    from neurofed.cli.hardware.data import profile_data
-    from neurofed.cli.hardware.tables import console, show_profile
+    from neurofed.cli.hardware.data import serialize_profile
+    from neurofed.cli.hardware.tables import make_console, show_profile
 
-    profiles = _profiles(target, split_chips(chip), **options)
-    found = [profile_data(one) for one in profiles]
-    for one, data in zip(profiles, found, strict=True):
+    profiles = _compute_profiles(target, split_chips(chip), **options)
+    reports = [serialize_profile(each) for each in profiles]
+    for each, data in zip(profiles, reports, strict=True):
         if out is not None:
-            _write_profile(out if len(found) == 1 else out / one.chip.name, one, data)
+            _write_profile(out if len(reports) == 1 else out / each.chip.name, each, data)
     if as_json:
-        click.echo(_json(found[0] if len(found) == 1 else found))
+        click.echo(_format_json(reports[0] if len(reports) == 1 else reports))
         return
-    to = console()
-    for data in found:
-        show_profile(data, to)
+    console = make_console()
+    for data in reports:
+        show_profile(data, console)
 
 
 @click.command()
-@_TARGET
+@_TARGET_ARGUMENT
 @click.option(
     "--vary",
     multiple=True,
@@ -97,63 +99,63 @@ def profile(target: str, chip: str, out: Path | None, as_json: bool, **options: 
     help="Number of random points to take from the grid. Default: all points.",
 )
 @click.option("--seed", type=int, default=0, show_default=True, help="Random seed of --random.")
-@click.option("--chip", default=_CHIP, show_default=True, help="Chip to vary, or its TOML file.")
-@_PRESET
+@click.option("--chip", default=_DEFAULT_CHIP, show_default=True, help="Chip to vary, or its TOML file.")
+@_PRESET_OPTION
 @_step_options
-@_out("sweep.json, sweep.csv and pareto.svg")
+@_out_option("sweep.json, sweep.csv and pareto.svg")
 @json_option
 def sweep(
     target: str, vary: tuple[str, ...], points: int | None, seed: int, out: Path | None, as_json: bool, **options: Any
 ) -> None:
     """Vary a chip's parameters. Shows energy and time per sample of TARGET, and the Pareto front."""
-    from neurofed.cli.hardware.data import sweep_data
-    from neurofed.cli.hardware.tables import console, show_sweep
+    from neurofed.cli.hardware.data import serialize_sweep
+    from neurofed.cli.hardware.tables import make_console, show_sweep
 
-    data = sweep_data(*_sweep(target, vary, points, seed, **options))
+    data = serialize_sweep(*_compute_sweep(target, vary, points, seed, **options))
     if out is not None:
         _write_sweep(out, data)
     if as_json:
-        click.echo(_json(data))
+        click.echo(_format_json(data))
         return
-    show_sweep(data, console())
+    show_sweep(data, make_console())
 
 
 @click.command()
-@click.option("--chip", default=_CHIP, show_default=True, help="Chip or its TOML file.")
+@click.option("--chip", default=_DEFAULT_CHIP, show_default=True, help="Chip or its TOML file.")
 @click.option(
     "--networks",
     default="",
     metavar="A,B,...",
     help="Networks, as TARGET of `neurofed profile`. Default: six networks and those of the workloads.",
 )
-@_PRESET
-@_out("claims.json")
+@_PRESET_OPTION
+@_out_option("claims.json")
 @json_option
 def claims(chip: str, networks: str, preset: str, out: Path | None, as_json: bool) -> None:
-    """Compare modelled figures with each claim of arXiv:2412.05302, with definitions and reasons for differences."""
+    """Compare modelled values with each claim of arXiv:2412.05302, with definitions and reasons for differences."""
     from neuro_engine.studies.claims import NETWORKS, Case
     from neuro_engine.studies.claims import claims as compute
-    from neurofed.cli.hardware.data import claims_data
-    from neurofed.cli.hardware.tables import console, show_claims
-    from neurofed.cli.hardware.target import WORKLOAD, in_one_line, load_chip, load_target
+    from neurofed.cli.hardware.data import serialize_claims
+    from neurofed.cli.hardware.tables import make_console, show_claims
+    from neurofed.cli.hardware.target import WORKLOAD_PREFIX, load_chip, load_target, translate_errors
     from workloads import registry
 
-    found = load_chip(chip)
-    names = [*NETWORKS, *(f"{WORKLOAD}{name}" for name in registry.available())]
+    loaded_chip = load_chip(chip)
+    names = [*NETWORKS, *(f"{WORKLOAD_PREFIX}{name}" for name in registry.available())]
     if networks:
         names = [name.strip() for name in networks.split(",")]
     targets = [load_target(name, preset, None) for name in dict.fromkeys(names)]
-    with in_one_line("claims"):
-        data = claims_data(compute(found, [Case(one.shape, one.batch, one.sparsity) for one in targets]))
+    with translate_errors("claims"):
+        data = serialize_claims(compute(loaded_chip, [Case(each.shape, each.batch, each.sparsity) for each in targets]))
     if out is not None:
-        _write(out / "claims.json", _json(data))
+        _write_text(out / "claims.json", _format_json(data))
     if as_json:
-        click.echo(_json(data))
+        click.echo(_format_json(data))
         return
-    show_claims(data, console())
+    show_claims(data, make_console())
 
 
-def _profiles(
+def _compute_profiles(
     target: str,
     chips: Sequence[str],
     preset: str,
@@ -161,20 +163,20 @@ def _profiles(
     norm: str,
     steps: int | None,
     settings: tuple[str, ...],
-    **sparsity: Any,
+    **sparsity_options: Any,
 ) -> list[Profile]:
     from neuro_engine.studies.profile import profile as compute
-    from neurofed.cli.hardware.target import in_one_line, load_chip, load_sparsity, load_target
+    from neurofed.cli.hardware.target import load_chip, load_sparsity, load_target, translate_errors
 
-    loaded = [load_chip(name, settings) for name in chips]
+    loaded_chips = [load_chip(name, settings) for name in chips]
     _check_batch(batch)
-    found = load_target(target, preset, steps, norm)
-    known = load_sparsity(found, *_in_order(sparsity))
-    with in_one_line(target):
-        return [compute(found.shape, chip, batch or found.batch, known) for chip in loaded]
+    network = load_target(target, preset, steps, norm)
+    sparsity = load_sparsity(network, **sparsity_options)
+    with translate_errors(target):
+        return [compute(network.shape, chip, batch or network.batch, sparsity) for chip in loaded_chips]
 
 
-def _sweep(
+def _compute_sweep(
     target: str,
     vary: tuple[str, ...],
     points: int | None,
@@ -185,29 +187,25 @@ def _sweep(
     norm: str,
     steps: int | None,
     settings: tuple[str, ...],
-    **sparsity: Any,
+    **sparsity_options: Any,
 ) -> tuple[Any, Any, Any]:
     """Axes, points and Pareto front."""
     from neuro_engine.cost.synthetic import synthetic_trace
     from neuro_engine.studies import sweep as engine
     from neuro_engine.studies.profile import needed_fractions
-    from neurofed.cli.hardware.target import in_one_line, load_chip, load_sparsity, load_target
+    from neurofed.cli.hardware.target import load_chip, load_sparsity, load_target, translate_errors
 
     base = load_chip(chip, settings)
-    with in_one_line("--vary"):
+    with translate_errors("--vary"):
         axes = tuple(engine.axis(base, text) for text in vary)
         combinations = engine.grid(axes, points, seed)
     _check_batch(batch)
-    found = load_target(target, preset, steps, norm)
-    known = load_sparsity(found, *_in_order(sparsity))
-    trace = synthetic_trace(found.shape, known, batch or found.batch)
-    with in_one_line("--vary"):
-        swept = engine.sweep(trace, base, combinations, needed_fractions(found.shape, known))
+    network = load_target(target, preset, steps, norm)
+    sparsity = load_sparsity(network, **sparsity_options)
+    trace = synthetic_trace(network.shape, sparsity, batch or network.batch)
+    with translate_errors("--vary"):
+        swept = engine.sweep(trace, base, combinations, needed_fractions(network.shape, sparsity))
     return axes, swept, engine.pareto(swept)
-
-
-def _in_order(sparsity: Mapping[str, Any]) -> tuple[Any, Any, Any]:
-    return sparsity["sparsity_file"], sparsity["spike_rate"], sparsity["gradient_density"]
 
 
 def _check_batch(batch: int | None) -> None:
@@ -217,33 +215,33 @@ def _check_batch(batch: int | None) -> None:
 
 def _write_profile(folder: Path, profile: Profile, data: dict[str, Any]) -> None:
     from neuro_engine.schedule import chrome_trace, gantt_svg
-    from neurofed.cli.hardware.charts import energy_svg, roofline_svg
+    from neurofed.cli.hardware.charts import draw_energy, draw_roofline
 
     trace = chrome_trace(profile.schedule, profile.chip.clock.frequency_hz / 1e6)
-    _write(folder / "profile.json", _json(data))
-    _write(folder / "schedule.trace.json", json.dumps(trace))
-    _write(folder / "gantt.svg", gantt_svg(profile.schedule))
-    _write(folder / "roofline.svg", roofline_svg(data["roofline"]))
-    _write(folder / "energy.svg", energy_svg(data["energy_by_engine_and_component_j"]))
+    _write_text(folder / "profile.json", _format_json(data))
+    _write_text(folder / "schedule.trace.json", json.dumps(trace))
+    _write_text(folder / "gantt.svg", gantt_svg(profile.schedule))
+    _write_text(folder / "roofline.svg", draw_roofline(data["roofline"]))
+    _write_text(folder / "energy.svg", draw_energy(data["energy_by_engine_and_component_j"]))
 
 
 def _write_sweep(folder: Path, data: dict[str, Any]) -> None:
-    from neurofed.cli.hardware.charts import pareto_svg
+    from neurofed.cli.hardware.charts import draw_pareto
 
     table = io.StringIO()
     writer = csv.DictWriter(table, list(data["points"][0]), lineterminator="\n")
     writer.writeheader()
     writer.writerows(data["points"])
-    _write(folder / "sweep.csv", table.getvalue())
-    _write(folder / "sweep.json", _json(data))
-    _write(folder / "pareto.svg", pareto_svg(data["points"], data["pareto"], list(data["axes"])))
+    _write_text(folder / "sweep.csv", table.getvalue())
+    _write_text(folder / "sweep.json", _format_json(data))
+    _write_text(folder / "pareto.svg", draw_pareto(data["points"], data["pareto"], list(data["axes"])))
 
 
-def _write(path: Path, text: str) -> None:
+def _write_text(path: Path, text: str) -> None:
     from neurofed.storage.files import write_atomically
 
     write_atomically(path, text.encode())
 
 
-def _json(data: Any) -> str:
+def _format_json(data: Any) -> str:
     return json.dumps(data, indent=1)

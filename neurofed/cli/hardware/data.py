@@ -13,15 +13,15 @@ if TYPE_CHECKING:
     from neuro_engine.studies.profile import Profile
     from neuro_engine.studies.sweep import Axis, Point
 
-Data = dict[str, Any]
+JsonObject = dict[str, Any]
 
 
-def profile_data(profile: Profile) -> Data:
-    """One training step on one chip: seconds, joules and bytes of the whole step. All figures are modelled."""
+def serialize_profile(profile: Profile) -> JsonObject:
+    """One training step on one chip: seconds, joules and bytes of the whole step. All values are modelled."""
     from neuro_engine.studies.comparison import compare, reference
 
-    bill, shape = profile.bill, profile.shape
-    efficiencies = bill.efficiencies(profile.chip)
+    step_cost, shape = profile.bill, profile.shape
+    efficiencies = step_cost.efficiencies(profile.chip)
     return {
         "network": shape.name,
         "description": shape.description,
@@ -29,33 +29,38 @@ def profile_data(profile: Profile) -> Data:
         "norm": shape.norm,
         "parameters": sum(map(shape.parameters, shape.layers)),
         "chip": profile.chip.name,
-        "chip_fitted_or_given": fitted_or_given(profile.chip),
+        "chip_fitted_or_given": _list_fitted_or_given(profile.chip),
         "batch": profile.batch,
         "sparsity": {**profile.sparsity.table(), "origin": profile.sparsity.origin},
         "provenance": "modelled",
-        "layers": [_layer(name, engine.value, part) for (name, engine), part in bill.layers.items()],
-        "energy_j": bill.energy_j,
-        "energy_by_component_j": {part.value: joules for part, joules in bill.energy_by_component_j.items() if joules},
-        "energy_by_engine_and_component_j": _by_engine(profile),
-        "dram_bytes": bill.dram_total_bytes,
-        "dram_by_class": {tensor.value: size for tensor, size in sorted(bill.dram_bytes.items())},
+        "layers": [_serialize_layer(name, engine.value, part) for (name, engine), part in step_cost.layers.items()],
+        "energy_j": step_cost.energy_j,
+        "energy_by_component_j": {
+            part.value: joules for part, joules in step_cost.energy_by_component_j.items() if joules
+        },
+        "energy_by_engine_and_component_j": _group_energy_by_engine(profile),
+        "dram_bytes": step_cost.dram_total_bytes,
+        "dram_by_class": {tensor.value: size for tensor, size in sorted(step_cost.dram_bytes.items())},
         "cycles": profile.schedule.cycles,
         "seconds": profile.seconds,
         "efficiencies_tflops_per_w": asdict(efficiencies),
         "definitions": dict(efficiencies.DEFINITIONS),
-        "schedule": _schedule(profile),
-        "roofline": roofline_data(profile),
-        "gpu": [_comparison(one) for one in compare(reference(shape, profile.batch), bill.dram_total_bytes)],
+        "schedule": _serialize_schedule(profile),
+        "roofline": _serialize_roofline(profile),
+        "gpu": [
+            _serialize_comparison(comparison)
+            for comparison in compare(reference(shape, profile.batch), step_cost.dram_total_bytes)
+        ],
     }
 
 
-def fitted_or_given(chip: Chip) -> Data:
+def _list_fitted_or_given(chip: Chip) -> JsonObject:
     """Parameters of a chip that were fitted to a claim or changed with --set."""
-    own = {key: source for key, source in chip.sources.items() if source.startswith(("fitted", "given"))}
-    return {key: {"value": chip.values[key], "source": source} for key, source in own.items()}
+    sources = {key: source for key, source in chip.sources.items() if source.startswith(("fitted", "given"))}
+    return {key: {"value": chip.values[key], "source": source} for key, source in sources.items()}
 
 
-def roofline_data(profile: Profile) -> Data:
+def _serialize_roofline(profile: Profile) -> JsonObject:
     """Speed of each layer and engine, and the limits of chip and DRAM, if all cores worked on that layer."""
     from neuro_engine.trace import Engine
 
@@ -80,7 +85,7 @@ def roofline_data(profile: Profile) -> Data:
     return {"peak_flop_per_s": 2 * rows * columns * cores_hz, "dram_bytes_per_s": bandwidth, "points": points}
 
 
-def sweep_data(axes: tuple[Axis, ...], points: tuple[Point, ...], front: tuple[Point, ...]) -> Data:
+def serialize_sweep(axes: tuple[Axis, ...], points: tuple[Point, ...], front: tuple[Point, ...]) -> JsonObject:
     """All points, and the Pareto front."""
     return {
         "axes": {axis.key: list(axis.values) for axis in axes},
@@ -90,15 +95,15 @@ def sweep_data(axes: tuple[Axis, ...], points: tuple[Point, ...], front: tuple[P
     }
 
 
-def claims_data(claims: Claims) -> Data:
-    """The table of claims, and the figures behind it."""
+def serialize_claims(claims: Claims) -> JsonObject:
+    """The table of claims, and the values behind it."""
     from neuro_engine.cost import Efficiencies
     from neuro_engine.studies.claim_table import rows
     from neuro_engine.studies.claims import DRAM_BAND, TFLOPS_PER_W
 
     return {
         "chip": claims.chip.name,
-        "chip_fitted_or_given": fitted_or_given(claims.chip),
+        "chip_fitted_or_given": _list_fitted_or_given(claims.chip),
         "claimed": {
             "tflops_per_w": TFLOPS_PER_W,
             "dram_less": DRAM_BAND,
@@ -107,7 +112,7 @@ def claims_data(claims: Claims) -> Data:
         "rows": [asdict(row) for row in rows(claims)],
         "efficiencies": [asdict(point) for point in claims.efficiencies],
         "definitions": dict(Efficiencies.DEFINITIONS),
-        "dram": [_dram_point(point) for point in claims.dram],
+        "dram": [_serialize_dram_point(point) for point in claims.dram],
         "scaling": [asdict(point) for point in claims.scaling],
         "federation": [
             {**asdict(p), "bytes_a_round_fp32": p.bytes_fp32, "bytes_a_round_fp16": p.bytes_fp16}
@@ -117,7 +122,7 @@ def claims_data(claims: Claims) -> Data:
     }
 
 
-def _dram_point(point: DramPoint) -> Data:
+def _serialize_dram_point(point: DramPoint) -> JsonObject:
     return {
         "network": point.network,
         "norm": point.norm,
@@ -127,24 +132,24 @@ def _dram_point(point: DramPoint) -> Data:
         "inside": point.inside,
         "inside_with_error": point.inside_with_error,
         "chip_bytes": point.comparison.chip_bytes,
-        **_comparison(point.comparison),
+        **_serialize_comparison(point.comparison),
     }
 
 
-def _comparison(one: Comparison) -> Data:
+def _serialize_comparison(comparison: Comparison) -> JsonObject:
     return {
-        "gpu": one.gpu.gpu.name,
-        "variant": one.gpu.variant.value,
-        "time_folded": one.gpu.folded,
-        "dram_bytes": one.gpu.bytes,
-        "dram_bytes_band": one.gpu.band_bytes,
-        "seconds": one.gpu.seconds,
-        "chip_saves": one.less,
-        "chip_saves_band": one.less_band,
+        "gpu": comparison.gpu.gpu.name,
+        "variant": comparison.gpu.variant.value,
+        "time_folded": comparison.gpu.folded,
+        "dram_bytes": comparison.gpu.bytes,
+        "dram_bytes_band": comparison.gpu.band_bytes,
+        "seconds": comparison.gpu.seconds,
+        "chip_saves": comparison.less,
+        "chip_saves_band": comparison.less_band,
     }
 
 
-def _layer(name: str, engine: str, part: LayerCost) -> Data:
+def _serialize_layer(name: str, engine: str, part: LayerCost) -> JsonObject:
     return {
         "layer": name,
         "engine": engine,
@@ -158,22 +163,22 @@ def _layer(name: str, engine: str, part: LayerCost) -> Data:
     }
 
 
-def _by_engine(profile: Profile) -> dict[str, dict[str, float]]:
+def _group_energy_by_engine(profile: Profile) -> dict[str, dict[str, float]]:
     table: dict[str, dict[str, float]] = {}
     for (engine, component), pj in profile.bill.energy_pj.items():
         table.setdefault(engine.value, {})[component.value] = pj * 1e-12
     return table
 
 
-def _schedule(profile: Profile) -> Data:
-    run = profile.schedule
+def _serialize_schedule(profile: Profile) -> JsonObject:
+    schedule = profile.schedule
     return {
         "micro_batch_samples": profile.samples,
-        "bubble": run.bubble,
-        "balance": run.balance,
-        "stall_engine_cycles": {cause.value: cycles for cause, cycles in run.stalls.items()},
-        "dram_bytes": run.dram_bytes,
-        "dram_busy": run.dram_busy / run.cycles if run.cycles else 0.0,
+        "bubble": schedule.bubble,
+        "balance": schedule.balance,
+        "stall_engine_cycles": {cause.value: cycles for cause, cycles in schedule.stalls.items()},
+        "dram_bytes": schedule.dram_bytes,
+        "dram_busy": schedule.dram_busy / schedule.cycles if schedule.cycles else 0.0,
         "stages": [
             {"layers": list(stage.layers), "cores": stage.cores, "replicas": stage.replicas}
             for stage in profile.mapping.stages

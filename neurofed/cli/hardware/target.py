@@ -16,13 +16,13 @@ if TYPE_CHECKING:
     from neuro_engine.cost.networks import NetworkShape
     from neuro_engine.cost.sparsity import Sparsity
 
-WORKLOAD: Final = "workload:"
-_BATCH: Final = 16
+WORKLOAD_PREFIX: Final = "workload:"
+_DEFAULT_BATCH: Final = 16
 _NIR_STEPS: Final = 4
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class ProfileTarget:
     """A network to profile.
 
     Attributes:
@@ -37,20 +37,20 @@ class Target:
 
 
 @contextmanager
-def in_one_line(what: str) -> Iterator[None]:
-    """Turn errors of `neuro_engine` into a `NeuroFedError` whose message begins with `what`, the text that was read."""
+def translate_errors(context: str) -> Iterator[None]:
+    """Turn errors of `neuro_engine` into a `NeuroFedError` whose message begins with `context`, such as an option."""
     from neuro_engine.chip import ChipError
 
     try:
         yield
     except ChipError as error:
-        raise UnknownChipError(f"{what}: {error}") from None
+        raise UnknownChipError(f"{context}: {error}") from None
     except ValueError as error:
-        raise ConfigError(f"{what}: {error}") from None
+        raise ConfigError(f"{context}: {error}") from None
 
 
-def load_chip(name: str, settings: tuple[str, ...] = (), what: str = "--chip") -> Chip:
-    """Load a chip by name or file, and apply the values of `--set KEY=VALUE`. `what` is the option for errors.
+def load_chip(name: str, settings: tuple[str, ...] = (), option: str = "--chip") -> Chip:
+    """Load a chip by name or file, and apply the values of `--set KEY=VALUE`. Errors name `option`.
 
     Raises:
         UnknownChipError: if the chip, the parameter or the value does not exist.
@@ -58,13 +58,13 @@ def load_chip(name: str, settings: tuple[str, ...] = (), what: str = "--chip") -
     from neuro_engine.chip import Chip
     from neuro_engine.studies.sweep import setting
 
-    with in_one_line(what):
+    with translate_errors(option):
         chip = Chip.load(name)
-    with in_one_line("--set"):
+    with translate_errors("--set"):
         return chip.override(dict(setting(chip, text) for text in settings), "given: --set") if settings else chip
 
 
-def load_target(text: str, preset: str, steps: int | None = None, norm: str = "") -> Target:
+def load_target(text: str, preset: str, steps: int | None = None, norm: str = "") -> ProfileTarget:
     """Load the network that TARGET names.
 
     Args:
@@ -79,25 +79,26 @@ def load_target(text: str, preset: str, steps: int | None = None, norm: str = ""
     from neuro_engine.cost.sparsity import Sparsity
     from neuro_engine.studies.claims import NETWORKS
 
-    if text.startswith(WORKLOAD):
+    if text.startswith(WORKLOAD_PREFIX):
         if steps is not None or norm:
-            raise ConfigError(
-                f"--steps, --norm: expected neither for {WORKLOAD}NAME, got {steps or norm!r}: leave the option out"
-            )
-        return _workload(text.removeprefix(WORKLOAD), preset)
+            option = "--norm" if steps is None else "--steps"
+            raise ConfigError(f"{option} cannot change {text!r}, whose sparsity is measured; leave the option out")
+        return _measure_workload(text.removeprefix(WORKLOAD_PREFIX), preset)
     if text.lower().endswith(".nir"):
-        shape = _nir(Path(text), steps or _NIR_STEPS)
+        shape = _load_nir(Path(text), steps or _NIR_STEPS)
     else:
         shape = _load_network(text)
-        shape = _with_steps(shape, steps) if steps else shape
+        shape = _set_steps(shape, steps) if steps else shape
     try:
         shape = replace(shape, norm=norm) if norm else shape
     except ValueError as error:
         raise UnknownNameError(f"--norm: {error}") from None
-    return Target(shape, NETWORKS.get(text, _BATCH), Sparsity.assumed(shape))
+    return ProfileTarget(shape, NETWORKS.get(text, _DEFAULT_BATCH), Sparsity.assumed(shape))
 
 
-def load_sparsity(target: Target, file: Path | None, rate: float | None, density: float | None) -> Sparsity:
+def load_sparsity(
+    target: ProfileTarget, sparsity_file: Path | None, spike_rate: float | None, gradient_density: float | None
+) -> Sparsity:
     """The sparsity of a network: from the options, else from the file, else its own.
 
     Raises:
@@ -105,26 +106,26 @@ def load_sparsity(target: Target, file: Path | None, rate: float | None, density
     """
     from neuro_engine.cost.synthetic import synthetic_trace
 
-    sparsity = target.sparsity if file is None else _read(file, target.shape)
-    with in_one_line("--sparsity" if file else "sparsity"):
+    sparsity = target.sparsity if sparsity_file is None else _read_sparsity(sparsity_file, target.shape)
+    with translate_errors("--sparsity" if sparsity_file else "sparsity"):
         synthetic_trace(target.shape, sparsity)  # raises an error if a layer is not in the network
-    given = {"spike_rate": rate, "gradient_density": density}
+    given = {"spike_rate": spike_rate, "gradient_density": gradient_density}
     for name, value in given.items():
         if value is not None:
-            with in_one_line(f"--{name.replace('_', '-')}"):
-                sparsity = _given(sparsity, name, value)
+            with translate_errors(f"--{name.replace('_', '-')}"):
+                sparsity = _override_sparsity(sparsity, name, value)
     return sparsity
 
 
-def _given(sparsity: Sparsity, name: str, value: float) -> Sparsity:
+def _override_sparsity(sparsity: Sparsity, name: str, value: float) -> Sparsity:
     """Set one number for all layers."""
-    forget = {name: None, "input_density": None} if name == "spike_rate" else {name: None}
-    layers = {layer: replace(known, **forget) for layer, known in sparsity.layers.items()}
+    cleared = {name: None, "input_density": None} if name == "spike_rate" else {name: None}
+    layers = {layer: replace(layer_sparsity, **cleared) for layer, layer_sparsity in sparsity.layers.items()}
     origin = f"given: {name} {value:g}; {sparsity.origin}"
     return replace(sparsity, **{name: value}, layers=layers, origin=origin)
 
 
-def _with_steps(shape: NetworkShape, steps: int) -> NetworkShape:
+def _set_steps(shape: NetworkShape, steps: int) -> NetworkShape:
     layers = {name: replace(geometry, steps=steps) for name, geometry in shape.layers.items()}
     return replace(shape, layers=layers, description=f"{shape.description}, but T={steps}")
 
@@ -135,10 +136,10 @@ def _load_network(name: str) -> NetworkShape:
     try:
         return network(name)
     except NeedsTraceError:
-        with in_one_line(name):
+        with translate_errors(name):
             return _trace_network(name)
     except ValueError as error:
-        raise UnknownNameError(f"{error} (TARGET may also be {WORKLOAD}NAME or a .nir file)") from None
+        raise UnknownNameError(f"{error} (TARGET may also be {WORKLOAD_PREFIX}NAME or a .nir file)") from None
 
 
 def _trace_network(name: str) -> NetworkShape:
@@ -155,10 +156,10 @@ def _trace_network(name: str) -> NetworkShape:
     image = torch.zeros(1, spec.input.channels, spec.input.size, spec.input.size)
     with torch.no_grad(), model.recording(trace):
         model(image.expand(STEPS, *image.shape))
-    return describe_shape(NetworkShape.of_trace(trace, name, _norm(model)), spec)
+    return describe_shape(NetworkShape.of_trace(trace, name, _find_norm(model)), spec)
 
 
-def _workload(name: str, preset: str) -> Target:
+def _measure_workload(name: str, preset: str) -> ProfileTarget:
     """A workload's network, and its sparsity in one training step of a fresh model on its own data."""
     from neuro_engine.chip import Chip
     from neuro_engine.cost.networks import NetworkShape
@@ -177,16 +178,15 @@ def _workload(name: str, preset: str) -> Target:
     trace = group.train_step(batch.inputs, batch.targets, task.loss, task.optimizer(model)).trace
     if trace is None:
         raise ConfigError(
-            f"workload {name!r}: expected a model that counts its operations, got one that does not: "
-            "build it with the layers of neuro_engine"
+            f"workload {name!r}: its model does not count operations; build it with the layers of neuro_engine"
         )
-    shape = NetworkShape.of_trace(trace, f"{WORKLOAD}{name}", _norm(model))
+    shape = NetworkShape.of_trace(trace, f"{WORKLOAD_PREFIX}{name}", _find_norm(model))
     shape = replace(shape, description=f"preset {preset}: {workload.summary}")
     measured = replace(Sparsity.measured(trace), origin="measured: one training step of a fresh model")
-    return Target(shape, batch.size, measured)
+    return ProfileTarget(shape, batch.size, measured)
 
 
-def _norm(model: Any) -> str:
+def _find_norm(model: Any) -> str:
     """The normalization: batch if any layer uses it, because it makes all gradients dense."""
     from neuro_engine.layers import BatchNorm
 
@@ -196,38 +196,39 @@ def _norm(model: Any) -> str:
     return "weight" if any(norm.has_gain for norm in norms) else "none"
 
 
-def _nir(path: Path, steps: int) -> NetworkShape:
+def _load_nir(path: Path, steps: int) -> NetworkShape:
     from neuro_engine.cost.networks import read_nir, shape_from_nir
 
     if not path.is_file():
-        raise ConfigError(f"{path}: expected a NIR file, but the file does not exist")
+        raise ConfigError(f"{path}: no such NIR file; check the path")
     try:
         graph = read_nir(path)
     except ImportError:
         raise ConfigError(f"{path}: NIR files need the package h5py: pip install 'neurofed[interop]'") from None
     except Exception as error:  # HDF5 raises many types
-        raise ConfigError(f"{path}: expected a NIR file, got an error: {_first_line(error)}") from None
-    with in_one_line(str(path)):
+        reason = (str(error) or type(error).__name__).splitlines()[0]
+        raise ConfigError(f"{path}: not a readable NIR file: {reason}") from None
+    with translate_errors(str(path)):
         return shape_from_nir(graph, steps, name=path.stem)
 
 
-def _read(path: Path, shape: NetworkShape) -> Sparsity:
-    """Read a file of `Sparsity.load`, or a run's report with measured figures for each layer."""
+def _read_sparsity(path: Path, shape: NetworkShape) -> Sparsity:
+    """Read a file of `Sparsity.load`, or a run's report with measured values for each layer."""
     from neuro_engine.cost.sparsity import LayerSparsity, Sparsity
 
-    final = _final(path)
+    final = _read_final_round(path)
     if final is None:
-        with in_one_line("--sparsity"):
+        with translate_errors("--sparsity"):
             return Sparsity.load(path)
-    rates, densities = (_by_layer(path, final, name) for name in ("spike_rates", "gradient_densities"))
+    rates, densities = (_get_layer_values(path, final, name) for name in ("spike_rates", "gradient_densities"))
     layers = {}
     for name in {**rates, **densities}:
-        with in_one_line(f"--sparsity: {path}: layer {name!r}"):
+        with translate_errors(f"--sparsity: {path}: layer {name!r}"):
             layers[name] = LayerSparsity(spike_rate=rates.get(name), gradient_density=densities.get(name))
     return replace(Sparsity.assumed(shape), layers=layers, origin="measured: the last round of a run")
 
 
-def _final(path: Path) -> Mapping[str, Any] | None:
+def _read_final_round(path: Path) -> Mapping[str, Any] | None:
     """The part of a run's report with the sparsity; None for any other file."""
     if path.suffix.lower() != ".json":
         return None
@@ -239,12 +240,8 @@ def _final(path: Path) -> Mapping[str, Any] | None:
     return final if isinstance(final, dict) else None
 
 
-def _by_layer(path: Path, final: Mapping[str, Any], name: str) -> Mapping[str, float]:
-    found = final.get(name)
-    if not isinstance(found, dict) or not found:
-        raise ConfigError(f"--sparsity: {path}: final.{name}: expected a number for each layer, got {found!r}")
-    return found
-
-
-def _first_line(error: Exception) -> str:
-    return (str(error) or type(error).__name__).splitlines()[0]
+def _get_layer_values(path: Path, final: Mapping[str, Any], name: str) -> Mapping[str, float]:
+    values = final.get(name)
+    if not isinstance(values, dict) or not values:
+        raise ConfigError(f"--sparsity: {path}: final.{name}: expected a number for each layer, got {values!r}")
+    return values

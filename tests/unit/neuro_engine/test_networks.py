@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from support import need
 
 from neuro_engine.cost.networks import NetworkShape, Window, available, network, read_nir, shape_from_nir
-from neuro_engine.cost.networks.window import inside_synapses
+from neuro_engine.cost.networks.window import count_unpadded_synapses
 from neuro_engine.geometry import Geometry
 from neuro_engine.layers import AvgPool2d, Flatten, Readout, Residual, SpikingConv2d, SpikingLinear
 from neuro_engine.network import SpikingNetwork
@@ -66,7 +66,7 @@ def test_a_residual_block_adds_to_all_that_came_before():
 def test_an_unknown_name_is_met_with_near_ones():
     with pytest.raises(ValueError, match="no network named 'vgg12'; did you mean 'vgg16' or 'vgg11'"):
         network("vgg12")
-    with pytest.raises(ValueError, match=r"expected one of the norms .*'batch'"):
+    with pytest.raises(ValueError, match=r"no norm named 'layer'; choose one of .*'batch'"):
         network("vgg11", norm="layer")
     assert network("vgg11", norm="weight").norm == "weight"
 
@@ -75,7 +75,7 @@ def test_an_unknown_name_is_met_with_near_ones():
     ("change", "message"),
     [
         ({"layers": {}}, "at least one layer"),
-        ({"values": frozenset({"fcc"})}, "no layer 'fcc'; did you mean 'fc'"),
+        ({"values": frozenset({"fcc"})}, "no layer named 'fcc'; did you mean 'fc'"),
         (
             {"layers": {"fc": Geometry(2, 2, sources=("later",)), "later": Geometry(2, 2)}},
             "'later', which must come before it",
@@ -102,7 +102,7 @@ def test_operations_inside_the_map(rows, columns, stride, kernel, padding, group
     x, weight = torch.Size((1, 2 * groups, rows, columns)), torch.Size((3 * groups, 2, kernel, kernel))
     out = synapse.output_shape(x, weight)
     g = Geometry(2 * groups, 3 * groups, (rows, columns), tuple(out[2:]), (kernel, kernel), groups)
-    inside = inside_synapses(g, Window(stride, padding))
+    inside = count_unpadded_synapses(g, Window(stride, padding))
     assert g.synapses == synapse.dense_ops(x, weight)
     # What the engines count where nothing is zero.
     assert inside == synapse.forward_ops(torch.full((1, groups, rows, columns), 2), weight).item()
@@ -122,7 +122,7 @@ def test_operations_inside_the_map_of_a_transposed_convolution(side, stride, ker
     g = Geometry(2, 3, (side, side), out, (kernel, kernel), transposed=True)
     assert g.synapses == synapse.dense_ops(x, weight)
     counted = synapse.forward_ops(torch.full((1, 1, side, side), 2), weight).item()
-    assert inside_synapses(g, Window(stride, padding)) == counted
+    assert count_unpadded_synapses(g, Window(stride, padding)) == counted
 
 
 def test_sizes_that_no_window_connects():

@@ -38,7 +38,7 @@ def test_the_parts_of_a_profile_add_up():
     assert data["provenance"] == "modelled"
 
 
-def test_a_profile_writes_its_pictures(tmp_path):
+def test_a_profile_writes_its_charts(tmp_path):
     result = invoke("nmnist", "--batch", "2", "--out", str(tmp_path))
     assert result.exit_code == 0, result.output
     assert "TFLOPS/W" in result.output
@@ -81,7 +81,7 @@ def test_batch_normalisation_costs_more_memory_traffic():
         (["workload:video-classification", "--preset", "huge"], UnknownNameError, "tiny"),
         (["workload:video-classification", "--steps", "3"], ConfigError, "--steps"),
         (["none.nir"], ConfigError, "none.nir"),
-        (["NONE.NIR"], ConfigError, "expected a NIR file"),
+        (["NONE.NIR"], ConfigError, "no such NIR file"),
         (["vgg11", "--norm", "layer"], UnknownNameError, "'weight'"),
         (["vgg11", "--sparsity", "none.toml"], ConfigError, "none.toml"),
     ],
