@@ -16,7 +16,7 @@ from torch import Tensor, nn
 from neuro_engine.engines.storage import widened
 from neuro_engine.layers import Chain, MaxPool2d, SpikingConv2d, follow
 from neuro_engine.models import MODELS, assemble
-from neuro_engine.models.topology import Block, Conv, Pool, scaled
+from neuro_engine.models.topology import Block, Conv, Pool, scale_width
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import triangle
@@ -73,7 +73,7 @@ def backbone(inputs: int, channels: int, leak: float, *, analog: bool, neuron: N
 def published_backbone(settings: Settings, leak: float, inputs: int, analog: bool) -> Chain:
     """The layers of `settings.model` whose output is a map."""
     maps = takewhile(lambda layer: isinstance(layer, Conv | Block | Pool), MODELS[settings.model].layers)
-    layers = [scaled(layer, settings.width) for layer in maps]
+    layers = scale_width(list(maps), settings.width)
     return assemble(
         layers, channels=inputs, side=settings.size, norm=settings.norm, leak=leak, analog_input=analog
     ).layers
