@@ -84,7 +84,10 @@ def main(options: WorkerOptions) -> None:
     credentials = options.security.credentials(split_address(options.address)[0])
     import torch
 
+    from workloads.optimizers import spare_compiler
+
     torch.set_num_threads(options.threads)
+    spare_compiler()
     logging.getLogger("flwr").setLevel(logging.WARNING)
     device_name = device.use(options.device, options.device_sharers)
     if options.memory_limit_mib is not None:

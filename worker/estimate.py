@@ -22,13 +22,13 @@ from neurofed.codecs.base import Context, Model
 from neurofed.errors import ConfigError, NeuroFedError
 from neurofed.transport.tensors import Array
 from neurofed.v1.control_pb2 import RunSpec
-from worker.trainer import load_chip, steps_and_batches, trace_numbers
+from worker.trainer import load_chip, trace_numbers
 from worker.update_codec import Sender, activity
 from workloads import registry
-from workloads.base import FederatedTask
 from workloads.optimizers import spare_compiler
 from workloads.parameters import state_arrays
 from workloads.personal import personal_names
+from workloads.task import AnyTask, as_task
 
 _ENVELOPE_BYTES = 2000
 """Size of a message besides the model or update: configuration and metrics. Measured."""
@@ -64,17 +64,16 @@ def estimate(run: RunSpec) -> Estimate:
     if run.data:
         raise ConfigError("--data: expected a run on the workload's data, because private data are only on the workers")
     settings = registry.settings_of(run)
-    task: FederatedTask = registry.load(run.workload).prepare(settings, run.seed)
+    task = as_task(registry.load(run.workload).prepare(settings, run.seed))
     network = task.build_model()
     if not isinstance(network, SpikingNetwork):
         raise ConfigError(f"workload {run.workload!r}: expected a SpikingNetwork, got {type(network).__name__}")
     task.calibrate(network)
     group = CoreGroup(network, load_chip(run.chip or spec.DEFAULT_CHIP), precision=task.precision)
     before = _shared_arrays(task, network)
-    steps, batches = steps_and_batches(task, (0, run.workers, 1), 1.0, run.local_steps)
-    batch = next(iter(batches))
-    spare_compiler()
-    trace = group.train_step(batch.inputs, batch.targets, task.loss, task.optimizer(network)).trace
+    training = task.start_round(network, 0, run.workers, 1, local_steps=run.local_steps)
+    steps, batch = training.steps, next(iter(training.batches))
+    trace = group.train_step(batch.inputs, batch.targets, training.loss, training.optimizer).trace
     if trace is None:
         raise ConfigError(f"workload {run.workload!r}: expected a model that counts its operations, got another one")
     cost = group.bill(trace)
@@ -102,7 +101,7 @@ class _EmptyCodecState:
         pass
 
 
-def _shared_arrays(task: FederatedTask, network: SpikingNetwork) -> Model:
+def _shared_arrays(task: AnyTask, network: SpikingNetwork) -> Model:
     personal = personal_names(task, network)
     return {name: array for name, array in state_arrays(network).items() if name not in personal}
 
@@ -124,6 +123,7 @@ def _sent_bytes(run: RunSpec, before: Model, after: Model, rates: Mapping[str, f
 def main() -> None:
     """Read a run's configuration, and write the estimate or an error."""
     os.nice(5)
+    spare_compiler()
     with contextlib.suppress(OSError):  # if memory runs out, Linux ends this process, and not the aggregator
         Path("/proc/self/oom_score_adj").write_text("1000")
     try:

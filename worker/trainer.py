@@ -6,11 +6,9 @@ arguments of `Trainer.train`. The optimizer is new in each round, and the traine
 
 from __future__ import annotations
 
-import itertools
 import json
-import math
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any
@@ -30,12 +28,11 @@ from worker.continual.replay import Replay
 from worker.cores import core_busy
 from worker.memory import trim_heap
 from workloads import device, registry
-from workloads.base import Batch, CountsBatches, FederatedTask
-from workloads.optimizers import spare_compiler
-from workloads.own_data import Layout, OwnData, TakesOwnData
+from workloads.own_data import Layout, OwnData
 from workloads.parameters import load_state, state_arrays
 from workloads.personal import personal_names
 from workloads.prediction.chip_cost import without_membranes
+from workloads.task import as_task
 
 Report = Callable[[int, int, Mapping[str, float]], None]
 """Called after each step with the number of finished steps, the number of all steps, and the current metrics. It may
@@ -83,7 +80,7 @@ class Trainer:
     def __init__(self, config: Mapping[str, Any], chip_name: str) -> None:
         run = spec.from_run_config(config)
         settings = registry.settings_of(run)
-        self.task: FederatedTask = registry.load(run.workload).prepare(settings, run.seed)
+        self.task = as_task(registry.load(run.workload).prepare(settings, run.seed))
         self.run = run
         # Generated data are the same on all workers. Folders can differ, so the worker reports the size of its own
         self._reports_size = not run.data and bool(getattr(settings, "folder", ""))
@@ -98,7 +95,7 @@ class Trainer:
         device.place(network)
         self.chip = load_chip(run.chip or chip_name)
         self._group = CoreGroup(network, self.chip, tracing=run.trace, precision=self.task.precision)
-        self._group.micro_batch = getattr(self.task, "micro_batch", 0)
+        self._group.micro_batch = self.task.micro_batch
 
     def use(self, own: OwnData) -> None:
         """Use this worker's private data for all further training and evaluation.
@@ -106,8 +103,6 @@ class Trainer:
         Raises:
             ConfigError: if the workload does not support private data.
         """
-        if not isinstance(self.task, TakesOwnData):
-            raise ConfigError(f"expected a task with `use_own_data`, got {type(self.task).__name__}")
         self.task.use_own_data(own)
 
     def evaluate(self, arrays: Arrays, personal: Mapping[str, npt.NDArray[Any]] = MappingProxyType({})) -> Scores:
@@ -157,17 +152,15 @@ class Trainer:
         load_state(network, {**self.initial, **personal, **arrays})
         network.train()
         self._group.reset()
-        spare_compiler()
-        optimizer = task.optimizer(network)
-        prepare(network, optimizer)
-        steps, batches = steps_and_batches(task, (part, parts, round_number), work, self.run.local_steps)
+        training = task.start_round(network, part, parts, round_number, local_steps=self.run.local_steps, work=work)
+        prepare(network, training.optimizer)
         tally = _Tally()
         with only_late(network, self.run.late_layers if round_number > self.run.warm_up else 0) as frozen:
-            for fresh in (batch for batch in batches if batch.size):
+            for fresh in (batch for batch in training.batches if batch.size):
                 batch = replay.mixed(fresh) if replay else fresh
-                step = self._group.train_step(batch.inputs, batch.targets, task.loss, optimizer)
+                step = self._group.train_step(batch.inputs, batch.targets, training.loss, training.optimizer)
                 tally.add(step.loss, fresh.size, step.trace)
-                report(tally.steps, steps, tally.current())
+                report(tally.steps, training.steps, tally.current())
         if not tally.steps:
             raise ConfigError(f"expected training examples in part {part} (of {parts}, from 0), got none")
         sizes = task.partition_sizes(parts)
@@ -197,45 +190,6 @@ class Received:
     config: Mapping[str, Any]
     trainer: Trainer
     weights: Mapping[str, npt.NDArray[Any]]
-
-
-def steps_and_batches(
-    task: FederatedTask, where: tuple[int, int, int], work: float, local_steps: int
-) -> tuple[int, Iterable[Batch]]:
-    """The number of training steps in this round, and a batch for each.
-
-    If the task can count its batches in advance, each batch is created when it is needed. Otherwise all of them are
-    created first.
-
-    Args:
-        task: the task.
-        where: the part, the number of parts, and the round.
-        work: fraction of the steps to do.
-        local_steps: number of steps of a whole round; 0: as many as the task's epochs have.
-    """
-    counts = isinstance(task, CountsBatches)
-    each = task.batches_in_pass(*where[:2]) if isinstance(task, CountsBatches) else 1
-    epochs = math.ceil(local_steps / max(1, each)) if local_steps else task.epochs
-    passes = (iter(task.train_batches(*where, epoch)) for epoch in range(epochs))
-    if counts:
-        steps = max(1, math.ceil(work * (local_steps or each * epochs)))
-        return steps, itertools.islice(_chained(list(passes)), steps)
-    batches = list(itertools.islice(itertools.chain.from_iterable(passes), local_steps or None))
-    del batches[max(1, math.ceil(work * len(batches))) :]
-    return len(batches), batches
-
-
-def _chained(passes: Iterable[Iterator[Batch]]) -> Iterator[Batch]:
-    """Start all passes, then return their batches one after the other.
-
-    A task may seed the random numbers of its loss at the start of a pass. So all passes have to start before the first
-    training step, as they do if all batches are created in advance. Both ways then give the same weights.
-    """
-    firsts = [(next(one, None), one) for one in passes]
-    for first, rest in firsts:
-        if first is not None:
-            yield first
-            yield from rest
 
 
 class _Tally:

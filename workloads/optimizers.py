@@ -3,14 +3,32 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Literal
 
 import torch
 from torch import nn
 from torch.optim import SGD, Adam, Optimizer
 
+from workloads.settings import TrainSettings
+
 _MOMENTUM = 0.9
+
+
+def create_optimizer(
+    parameters: Iterable[nn.Parameter] | Iterable[dict[str, Any]],
+    settings: TrainSettings,
+    lr: float,
+    *,
+    fused: bool = False,
+) -> Optimizer:
+    """Create the optimizer of the settings for parameters, or for groups of them. Fused Adam rounds differently."""
+    if settings.optimizer == "sgd":
+        return SGD(parameters, lr, settings.momentum, weight_decay=settings.weight_decay)
+    # `foreach` is faster than a loop for many small tensors, with the same bits.
+    return Adam(
+        parameters, lr, weight_decay=settings.weight_decay, decoupled_weight_decay=True, foreach=not fused, fused=fused
+    )
 
 
 def adam_or_sgd(
@@ -47,7 +65,8 @@ def spare_compiler() -> None:
     """Make torch's optimizers work without torch's compiler in this process.
 
     They import it at their first step, which takes 2 s of CPU time and 75 MiB, though nothing here is compiled. Call
-    this before the first optimizer is made. If another version of torch is built differently, the import just happens.
+    this before the first optimizer is made, and only in a process that NeuroFed starts: it patches torch's classes. If
+    another version of torch is built differently, the import just happens.
     """
     for method in (Optimizer.add_param_group, Optimizer.load_state_dict, Optimizer.state_dict, Optimizer.zero_grad):
         if plain := getattr(method, "__wrapped__", None):

@@ -6,10 +6,13 @@ worker can compute its own part from the seed.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Literal, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
+
+from neurofed.settings import require
 
 Indices = NDArray[np.int64]
 Scheme: TypeAlias = Literal["iid", "dirichlet", "classes"]
@@ -103,6 +106,34 @@ def by_class(labels: Indices, parts: int, classes: int, rng: np.random.Generator
         owner[shard] = dealt % parts
     _fill_empty(owner, parts, rng)
     return [np.flatnonzero(owner == part) for part in range(parts)]
+
+
+def by_group(groups: Sequence[str], parts: int, rng: np.random.Generator) -> list[Indices]:
+    """Keep each group in one part. Takes the groups in random order, and adds each to the smallest part.
+
+    Args:
+        groups: the group of each example.
+        parts: number of parts.
+        rng: random generator.
+
+    Returns:
+        For each part, the sorted indices of its examples.
+
+    Raises:
+        ConfigError: if there are fewer groups than parts.
+    """
+    members: dict[str, list[int]] = {name: [] for name in sorted(set(groups))}
+    require(
+        parts <= len(members),
+        f"setting 'partition': 'group' allows at most {len(members)} workers, one for each group, got {parts}",
+    )
+    for index, group in enumerate(groups):
+        members[group].append(index)
+    grouped = list(members.values())
+    partitions: list[list[int]] = [[] for _ in range(parts)]
+    for position in rng.permutation(len(grouped)):
+        min(partitions, key=len).extend(grouped[position])
+    return [np.array(sorted(indices), dtype=np.int64) for indices in partitions]
 
 
 def _fill_empty(owner: Indices, parts: int, rng: np.random.Generator) -> None:

@@ -12,6 +12,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from neurofed.errors import ConfigError, nearest
+from workloads.task import as_task
 
 if TYPE_CHECKING:
     import torch
@@ -31,11 +32,9 @@ def personal_names(task: Any, model: torch.nn.Module) -> frozenset[str]:
     Raises:
         ConfigError: if a name is not in the model, or the whole model is personal.
     """
-    if not isinstance(task, HasPersonalParts):
-        return frozenset()
-    names, all_names = frozenset(task.personal(model)), set(model.state_dict())
+    names, all_names = frozenset(as_task(task).personal(model)), set(model.state_dict())
     if unknown := sorted(names - all_names):
         raise ConfigError(f"personal part {unknown[0]!r}: {nearest(unknown[0], all_names)}")
-    if names == all_names:
+    if names and names == all_names:
         raise ConfigError("all parts of the model are personal: leave at least one part to be shared")
     return names

@@ -1,13 +1,111 @@
-"""Helpers for the settings of workloads: the parser of all settings, and the folder with a workload's data."""
+"""The training settings that workloads share, the parser of all settings, and the folder with a workload's data."""
 
 from __future__ import annotations
 
+import math
+from dataclasses import dataclass
 from pathlib import Path
+from typing import Annotated, Literal, TypeAlias
 
+from neurofed.errors import ConfigError
 from neurofed.settings import P, Range, S, from_preset, override, parse, require
 from neurofed.storage.folders import expanded
 
-__all__ = ["P", "Range", "S", "data_folder", "from_preset", "override", "parse", "require"]
+__all__ = [
+    "ClassificationSettings",
+    "Count",
+    "DatasetSettings",
+    "NonNegative",
+    "P",
+    "Range",
+    "S",
+    "TrainSettings",
+    "data_folder",
+    "from_preset",
+    "override",
+    "parse",
+    "require",
+]
+
+Count: TypeAlias = Annotated[int, Range(1)]
+NonNegative: TypeAlias = Annotated[float, Range(0.0)]
+_DROP_FACTOR = 5
+_COSINE_FLOOR = 0.1
+
+
+@dataclass(frozen=True, kw_only=True)
+class TrainSettings:
+    """How workers train. A workload's settings derive from this class, and may give fields other defaults."""
+
+    rounds: Count = 10
+    """Number of federated rounds, unless the run sets another."""
+    local_epochs: Count = 1
+    """Number of epochs that a worker trains in each round."""
+    batch_size: Count = 20
+    """Number of examples in a training batch."""
+    optimizer: Literal["adam", "sgd"] = "adam"
+    """Adam, or stochastic gradient descent with momentum. It is new in each round."""
+    momentum: Annotated[float, Range(0.0, 1.0)] = 0.9
+    """Momentum of the optimizer `sgd`."""
+    weight_decay: NonNegative = 0.0
+    """Weight decay of all trained parameters: decoupled for `adam` (AdamW), an L2 term in the gradient for `sgd`."""
+    lr: NonNegative = 1e-3
+    """Learning rate in the first round."""
+    lr_schedule: Literal["constant", "cosine"] = "constant"
+    """With `cosine`, the learning rate falls to a tenth in the run's last round."""
+    lr_drops: str = ""
+    """Rounds after which the learning rate is divided by 5, separated by commas, such as `40,60`."""
+    lr_half_rounds: Annotated[int, Range(0)] = 0
+    """Half-life of the learning rate in rounds; 0 means no decay."""
+    precision: Literal["fp16", "fp16-stochastic", "fp32", "bf16"] = "fp16"
+    """Number format of the chip's engines. `fp16` is that of the published chip. The host always uses fp32."""
+    clients: Annotated[int, Range(0)] = 0
+    """Number of clients in `neurofed simulate`, unless the command sets another. 0 is that of `--workers`."""
+    per_round: Annotated[int, Range(0)] = 0
+    """Number of these clients that are selected in each round. 0 means all."""
+
+    def __post_init__(self) -> None:
+        self._drop_rounds()
+
+    def lr_in_round(self, round_number: int) -> float:
+        """The learning rate of a round, from 1. The three schedules multiply."""
+        lr: float = self.lr / _DROP_FACTOR ** sum(round_number > drop for drop in self._drop_rounds())
+        if self.lr_half_rounds:
+            lr *= 0.5 ** ((round_number - 1) / self.lr_half_rounds)
+        if self.lr_schedule == "cosine":
+            progress = min(1.0, (round_number - 1) / max(1, self.rounds - 1))
+            lr *= _COSINE_FLOOR + (1 - _COSINE_FLOOR) / 2 * (1 + math.cos(math.pi * progress))
+        return lr
+
+    def _drop_rounds(self) -> list[int]:
+        try:
+            return [int(text) for text in self.lr_drops.split(",")] if self.lr_drops else []
+        except ValueError:
+            raise ConfigError(f"setting 'lr_drops': expected rounds such as 40,60, got {self.lr_drops!r}") from None
+
+
+@dataclass(frozen=True, kw_only=True)
+class DatasetSettings(TrainSettings):
+    """The settings of a `workloads.dataset_task.DatasetTask`."""
+
+    augment: bool = True
+    """Whether each epoch varies the examples at random."""
+    partition: str = "iid"
+    """How generated or shared data are divided among the workers. A subclass lists the choices."""
+    alpha: Annotated[float, Range(1e-3)] = 0.3
+    """Concentration of the partition `dirichlet`. With a small value, each worker has few classes."""
+    classes_per_worker: Count = 2
+    """Approximate number of classes of each worker in the partition `classes`."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ClassificationSettings(DatasetSettings):
+    """The settings of a `workloads.dataset_task.ClassificationTask`."""
+
+    partition: Literal["iid", "dirichlet", "classes", "group"] = "iid"
+    """How generated or shared data are divided among the workers. `group` keeps a camera, scene or session together."""
+    micro_batch: Annotated[int, Range(0)] = 0
+    """Number of examples of a batch that are in memory at once; 0 means all. Batch norms see only these."""
 
 
 def data_folder(folder: str, data: str, *, used: bool = True) -> Path:

@@ -190,8 +190,11 @@ def _serve(
     """Read tasks and write results until the connection is closed."""
     import torch
 
+    from workloads.optimizers import spare_compiler
+
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches all processes, and the first one ends the others
     torch.set_num_threads(1)
+    spare_compiler()
     device.use(*where)
     logging.getLogger("flwr").setLevel(logging.WARNING)
     host, digest, blob = Host(folder, data=data), b"", b""

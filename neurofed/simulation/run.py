@@ -143,7 +143,10 @@ def train(
     """
     import torch
 
+    from workloads.optimizers import spare_compiler
+
     torch.set_num_threads(1)
+    spare_compiler()
     on_first = sharers(devices, processes)[devices[0]] if processes > 1 else 1
     used = device.use(devices[0], on_first)
     _compare_devices(run, used)

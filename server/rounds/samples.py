@@ -16,7 +16,8 @@ from google.protobuf.message import Message as Payload
 from neurofed.events.summary import one_line
 from neurofed.storage.files import make_folder, write_atomically
 from neurofed.v1 import monitor_pb2
-from workloads.samples import MAX_CAPTION_CHARS, MAX_PICTURE_BYTES, MAX_SAMPLES, Sample, ShowsSamples, encoded
+from workloads.samples import MAX_CAPTION_CHARS, MAX_PICTURE_BYTES, MAX_SAMPLES, Sample, encoded
+from workloads.task import AnyTask
 
 if TYPE_CHECKING:
     from torch import nn
@@ -30,7 +31,7 @@ KEPT_ROUNDS: Final = 8
 
 
 def publish_samples(
-    task: object, model: nn.Module, round_number: int, folder: Path, emit: Callable[[Payload], object]
+    task: AnyTask, model: nn.Module, round_number: int, folder: Path, emit: Callable[[Payload], object]
 ) -> None:
     """Publish a round's samples, if the workload has any. They replace those of the previous round.
 
@@ -41,10 +42,10 @@ def publish_samples(
         folder: the run's folder.
         emit: writes an event to the run's log.
     """
-    if not isinstance(task, ShowsSamples):
-        return
     try:
-        samples = _write(task.samples(model)[:MAX_SAMPLES], round_number, folder)
+        if (shown := task.samples(model)) is None:
+            return
+        samples = _write(shown[:MAX_SAMPLES], round_number, folder)
     except Exception:
         _LOG.exception("cannot write the samples of round %d", round_number)
         return

@@ -37,9 +37,9 @@ from server.rounds.selection import Selector, selection
 from server.rounds.strategy import AfterRound, RuleStrategy
 from server.standing.trials import Trials
 from workloads import device, registry
-from workloads.own_data import TakesOwnData
 from workloads.parameters import on_loan, release, state_arrays
 from workloads.personal import personal_names
+from workloads.task import as_task
 
 if TYPE_CHECKING:
     from neuro_engine.network import SpikingNetwork
@@ -97,8 +97,8 @@ def run_app(services: Services, grid: Grid, run: RunSpec, run_number: int) -> No
 
 def _run(grid: Grid, run: RunSpec, services: Services) -> None:
     settings = registry.settings_of(run)
-    task = registry.load(run.workload).prepare(settings, run.seed)
-    if run.data and services.tests and isinstance(task, TakesOwnData):
+    task = as_task(registry.load(run.workload).prepare(settings, run.seed))
+    if run.data and services.tests and task.takes_own_data:
         task.use_own_data(tests_in(services.tests, run))
     tests_here = not run.data or services.tests is not None
     rounds = run.rounds or settings.rounds

@@ -19,6 +19,7 @@ from neurofed.cli import cli
 from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import Trainer
 from workloads.parameters import state_arrays
+from workloads.task import as_task
 
 GOLDEN = Path(__file__).with_name("weights.json")
 REWRITE = "PYTHONPATH=tests python tests/golden/test_weights.py"
@@ -66,7 +67,7 @@ def digest(case, wrap=lambda task: task):
     run = spec.default_spec()
     run.MergeFrom(RunSpec(workload=workload, preset="tiny", seed=5, rounds=2, settings=settings))
     trainer = Trainer(spec.to_run_config(run), "core20_28nm")
-    task = trainer.task = wrap(trainer.task)
+    task = trainer.task = as_task(wrap(trainer.task))
     model = task.build_model()
     task.calibrate(model)
     trained = trainer.train(state_arrays(model), 0, 1, number, lambda *_: None).arrays

@@ -7,15 +7,16 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Annotated, Literal
 
-from workloads.settings import Range
+from workloads.settings import ClassificationSettings, Count, NonNegative, Range
 
 
-@dataclass(frozen=True, slots=True)
-class Settings:
+@dataclass(frozen=True, kw_only=True)
+class Settings(ClassificationSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
-    rounds: Annotated[int, Range(1)] = 15
-    """Number of federated rounds, unless the run sets another."""
+    rounds: Count = 15
+    lr: NonNegative = 2e-3
+    augment: bool = False
     change: Literal["camera", "light", "classes"] = "camera"
     """`camera`: tilted and farther away. `light`: dim, noisy, and with glare from one side. `classes`: the last three
     tenths of the classes take the place of the others."""
@@ -27,16 +28,10 @@ class Settings:
     """A folder CLASS/FILE that exists on every machine. Empty means scikit-learn's handwritten digits."""
     size: Annotated[int, Range(8)] = 16
     """Rows and columns to which images are scaled, in pixels."""
-    steps: Annotated[int, Range(1)] = 4
+    steps: Count = 4
     """Number of time steps for which the network sees an image."""
-    channels: Annotated[int, Range(1)] = 16
+    channels: Count = 16
     """Channels of the first convolution. The second has twice as many, the third three times."""
-    lr: Annotated[float, Range(0.0)] = 2e-3
-    """Learning rate of Adam."""
-    batch_size: Annotated[int, Range(1)] = 20
-    """Number of images in a training batch."""
-    local_epochs: Annotated[int, Range(1)] = 1
-    """Number of passes over its images that a worker makes in each round."""
 
 
 PRESETS: Mapping[str, Settings] = MappingProxyType(

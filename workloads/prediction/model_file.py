@@ -19,8 +19,9 @@ from neurofed.transport.tensors import Array
 from neurofed.version import __version__
 from workloads import registry
 from workloads.base import FederatedTask
-from workloads.prediction import AnswersFiles, ClassifiesFiles, FileAnswer, FileInput
+from workloads.prediction import FileAnswer, FileInput
 from workloads.prediction.predictor import Predictor
+from workloads.task import as_task
 
 FORMAT: Final = 1
 """Version of model files. A reader refuses later ones."""
@@ -91,12 +92,12 @@ class TrainedModel:
         Raises:
             ConfigError: if it reads none.
         """
-        if not isinstance(task, ClassifiesFiles | AnswersFiles):
+        task = as_task(task)
+        reading = task.file_input() or task.file_answer(self.scores)
+        if reading is None:
             raise ConfigError(
-                f"expected a model that reads files, got one of {self.workload!r}: "
-                "give its task the method `file_input` or `file_answer`"
+                f"a model of {self.workload!r} cannot read files; its task needs `file_input` or `file_answer`"
             )
-        reading = task.file_input() if isinstance(task, ClassifiesFiles) else task.file_answer(self.scores)
         return dataclasses.replace(reading, endings=self.endings or reading.endings)
 
     def alone(self, reading: FileInput | FileAnswer) -> TrainedModel:

@@ -11,9 +11,9 @@ from neurofed.errors import ConfigError
 from neurofed.storage.files import write_atomically
 from workloads import registry
 from workloads.parameters import load_state
-from workloads.prediction import ClassifiesFiles
 from workloads.prediction.model_file import TrainedModel
 from workloads.prediction.written import written
+from workloads.task import as_task
 
 _ADVICE = "export it as FILE.safetensors"
 
@@ -25,7 +25,7 @@ def write_nir(model: TrainedModel, path: Path) -> None:
         ConfigError: if NIR cannot describe the network, or the package `nir` is missing.
         StorageError: if the file cannot be written.
     """
-    task = registry.load(model.workload).prepare(model.settings, model.seed)
+    task = as_task(registry.load(model.workload).prepare(model.settings, model.seed))
     network = task.build_model()
     shapes: list[tuple[int, ...]] = []
     if type(network).forward is SpikingNetwork.forward:
@@ -41,6 +41,6 @@ def write_nir(model: TrainedModel, path: Path) -> None:
         raise ConfigError(f"NIR: {error}; or {_ADVICE}") from None
     import nir
 
-    classes = task.file_input().classes if isinstance(task, ClassifiesFiles) else ()
+    classes = task.classes
     graph.metadata |= {"run": model.run, "round": model.round_number, "steps": steps, "classes": json.dumps(classes)}
     write_atomically(path, written(lambda file: nir.write(file, graph), ".nir"))

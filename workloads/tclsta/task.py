@@ -29,7 +29,6 @@ from workloads.tclsta.model import Backbones, TwoStreams, build, published_backb
 from workloads.tclsta.plots import attention_picture, confusion, fusion, show
 from workloads.tclsta.settings import Settings
 from workloads.tclsta.stages import Clock, Stage, stage_of
-from workloads.tclsta.videos import by_group
 
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.
 _PARTITION, _ORDER, _NOISE = 101, 102, 103
@@ -235,7 +234,7 @@ class Tclsta:
         )
         rng = np.random.default_rng([self._seed, _PARTITION, partitions])
         if s.partition == "group":
-            return by_group(self.source.groups("train"), partitions, rng)
+            return partition.by_group(self.source.groups("train"), partitions, rng)
         return partition.divide(s.partition, classes, partitions, rng, alpha=s.alpha, classes=s.classes_per_worker)
 
 

@@ -23,9 +23,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-import numpy as np
-from numpy.typing import NDArray
-
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.text_files import read_lines
 from workloads.data.private.folders import files_in, some_of
@@ -140,34 +137,6 @@ def ucf_group(stem: str) -> str:
 def hmdb_group(stem: str) -> str:
     """Group of a clip named FILM_CLASS_f_cm_np1_ba_med_0: FILM_CLASS. A clip with another name is its own group."""
     return _HMDB.sub("", stem)
-
-
-def by_group(groups: list[str], parts: int, rng: np.random.Generator) -> list[NDArray[np.int64]]:
-    """Divide examples so that each group is in one part. Takes groups in random order and fills the smallest part.
-
-    Args:
-        groups: the group of each example.
-        parts: number of parts.
-        rng: random generator.
-
-    Returns:
-        For each part, the indices of its examples in ascending order.
-
-    Raises:
-        ConfigError: if there are fewer groups than parts.
-    """
-    names = sorted(set(groups))
-    require(
-        parts <= len(names),
-        f"setting 'partition': 'group' expects at most {len(names)} workers, one for each group, got {parts}",
-    )
-    members: dict[str, list[int]] = {}
-    for index, group in enumerate(groups):
-        members.setdefault(group, []).append(index)
-    held: list[list[int]] = [[] for _ in range(parts)]
-    for number in rng.permutation(len(names)):
-        min(held, key=len).extend(members[names[number]])
-    return [np.array(sorted(part), dtype=np.int64) for part in held]
 
 
 def _base(folder: Path, name: str) -> Path:

@@ -16,7 +16,6 @@ from neurofed.cli.options import out_option
 from neurofed.errors import ConfigError, DataError
 
 if TYPE_CHECKING:
-    from neurofed.v1.control_pb2 import RunSpec
     from workloads.super_resolution.inference import Progress
     from workloads.super_resolution.model import Student
 
@@ -134,28 +133,19 @@ def _of_run(run_id: str, out: Path) -> _Model:
     from workloads import registry
     from workloads.super_resolution.inference import upscale_file
     from workloads.super_resolution.task import SuperResolution
+    from workloads.task import as_task
 
     events = events_of(out, run_id)
     run = fold_log(events).spec
-    task, arrays = _upscaler(run), trained(events.parent).model
-    if type(task) is not SuperResolution:  # a plug-in promises no more than this method
-        return _Model(lambda source, target, _progress: task.upscale(arrays, source, target))
-    student = task.trained(arrays)
+    task: Any = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)
+    if type(task) is not SuperResolution:  # a plug-in promises no more than the method `upscale`
+        upscale = as_task(task).upscaler()
+        if upscale is None:
+            raise ConfigError(f"--run: expected a run of a workload that enlarges images, got one of {run.workload!r}")
+        arrays = trained(events.parent).model
+        return _Model(lambda source, target, _progress: upscale(arrays, source, target))
+    student = task.trained(trained(events.parent).model)
     return _Model(
         lambda source, target, progress: upscale_file(task.enlarger(student, progress), source, target),
         student if registry.settings_of(run).upsampler == "bicubic" else None,
     )
-
-
-def _upscaler(run: RunSpec) -> Any:
-    """The task of a run's workload.
-
-    Raises:
-        ConfigError: if the workload enlarges no images.
-    """
-    from workloads import registry
-
-    task = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)
-    if not hasattr(task, "upscale"):
-        raise ConfigError(f"--run: expected a run of a workload that enlarges images, got one of {run.workload!r}")
-    return task

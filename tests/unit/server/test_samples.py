@@ -11,6 +11,7 @@ import pytest
 from neurofed.v1 import monitor_pb2 as m
 from server.rounds.samples import KEPT_ROUNDS, publish_samples
 from workloads.samples import MAX_CAPTION_CHARS, MAX_SAMPLES, Sample
+from workloads.task import as_task
 
 PICTURE = np.full((2, 3), 7, np.uint8)
 
@@ -29,7 +30,7 @@ class Task:
 
 def published(task: object, folder: Path, round_number: int = 1) -> list[m.SamplesPublished]:
     events: list[Any] = []
-    publish_samples(task, None, round_number, folder, events.append)  # type: ignore[arg-type]
+    publish_samples(as_task(task), None, round_number, folder, events.append)  # type: ignore[arg-type]
     return events
 
 

@@ -151,11 +151,11 @@ def test_more_files_at_once_than_allowed_are_refused(board, monkeypatch):
 
 
 def test_a_model_that_reads_no_files_is_trained_all_the_same(tmp_path, monkeypatch):
-    monkeypatch.setattr("workloads.prediction.model_file.ClassifiesFiles", type("OfNoTask", (), {}))
+    monkeypatch.setattr("workloads.image_classification.task.ImageClassification.file_input", lambda _: None)
     model = ModelAtWork()
     assert train(build_app(take=model.take), run_of(settings={}), 2, {"state-dir": str(tmp_path)})
     assert model.in_use is None
-    assert "expected a model that reads files, got one of 'image-classification'" in model.missing
+    assert "a model of 'image-classification' cannot read files" in model.missing
 
 
 def test_grpc_has_the_same_answer_and_reasons(board, tmp_path):

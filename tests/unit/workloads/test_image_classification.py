@@ -20,7 +20,7 @@ from workloads.data import transforms
 from workloads.data.images import read_image
 from workloads.data.transforms import CenterCrop, augment, center_crop, encode
 from workloads.image_classification import WORKLOAD
-from workloads.image_classification.datasets import digits
+from workloads.image_classification.datasets import load_digits
 from workloads.image_classification.settings import Settings
 from workloads.own_data import OwnData, TakesOwnData, listed
 from workloads.samples import ShowsSamples
@@ -86,16 +86,16 @@ def test_digits_are_dealt_out_and_the_last_writers_held_out():
         task.batches_in_pass(p, 5) for p in range(5)
     ]
     assert sum(b.size for b in task.test_batches()) == 360
-    with pytest.raises(ConfigError, match="from 1 to 1437 workers, got 1438"):
+    with pytest.raises(ConfigError, match=r"from 1 to 1437 workers, .* got 1438"):
         task.partition_sizes(1438)
 
 
 def test_a_digit_keeps_its_shape_when_it_is_enlarged():
-    train, _ = digits(32)
-    small, _ = digits(8)
-    assert train.pixels.shape == (1437, 32, 32, 3)
-    means = train.pixels.reshape(-1, 8, 4, 8, 4, 3).mean((2, 4))
-    assert np.corrcoef(means.ravel(), small.pixels.ravel())[0, 1] > 0.95
+    train = load_digits(32).train
+    small = load_digits(8).train
+    assert train.arrays.shape == (1437, 32, 32, 3)
+    means = train.arrays.reshape(-1, 8, 4, 8, 4, 3).mean((2, 4))
+    assert np.corrcoef(means.ravel(), small.arrays.ravel())[0, 1] > 0.95
 
 
 def test_a_worker_trains_on_all_of_its_own_images(tmp_path):
@@ -213,8 +213,8 @@ def test_a_common_folder_is_divided_like_digits(tmp_path):
 @pytest.mark.parametrize(
     ("overrides", "message"),
     [
-        ({"data": "own"}, "at least two classes, got none"),
-        ({"data": "own", "classes": "cat"}, "at least two classes, got cat"),
+        ({"data": "own"}, "at least two classes, found none"),
+        ({"data": "own", "classes": "cat"}, "at least two classes, found cat"),
         ({"data": "own", "classes": '["cat"'}, "setting 'classes'"),
         ({"data": "digits", "classes": "0,1"}, "digits have fixed classes"),
         ({"data": "folder"}, "setting 'folder'"),

@@ -16,6 +16,7 @@ from workloads import registry
 from workloads.base import CountsBatches
 from workloads.parameters import state_arrays
 from workloads.settings import override
+from workloads.task import as_task
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.settings import PRESETS, Settings
 from workloads.tclsta.stages import Stage, stage_of
@@ -240,7 +241,7 @@ def test_batches_drawn_as_needed_give_the_same_weights_in_every_stage():
     """Dropout draws from noise that each pass seeds, so two passes show a wrong order."""
     given = {"local_epochs": "2", "train_clips": "48"}
     streamed, at_once = trainer(given), trainer(given)
-    at_once.task = AtOnce(at_once.task)
+    at_once.task = as_task(AtOnce(at_once.task))
     assert isinstance(streamed.task, CountsBatches)
     assert not isinstance(at_once.task, CountsBatches)
     arrays = streamed.shared()

@@ -14,9 +14,10 @@ from support import need
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.errors import ConfigError, DataError
+from workloads.partition import by_group
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.datasets import Videos
-from workloads.tclsta.videos import by_group, hmdb_group, listed, ucf_group
+from workloads.tclsta.videos import hmdb_group, listed, ucf_group
 
 CLIPS = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "video" / "ucf101_clips"
 

@@ -1,0 +1,184 @@
+"""Tasks that train on a `Dataset`: they get partitions, batches, the optimizer and private data from here."""
+
+from __future__ import annotations
+
+import itertools
+import math
+from abc import abstractmethod
+from collections.abc import Iterator, Sequence
+from typing import Generic, NamedTuple, TypeVar, cast
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from neurofed.errors import ConfigError
+from workloads import partition
+from workloads.base import Batch, evaluate_classifier
+from workloads.data.dataset import Dataset, Indices, Labelled, Splits
+from workloads.optimizers import create_optimizer
+from workloads.own_data import Array, OwnData, names_of
+from workloads.samples import describe_prediction
+from workloads.settings import ClassificationSettings, DatasetSettings, require
+from workloads.task import BaseTask, Loss, M, RoundContext, evaluation_mode
+
+S = TypeVar("S", bound=DatasetSettings)
+C = TypeVar("C", bound=ClassificationSettings)
+E = TypeVar("E")
+
+
+class RandomStreams(NamedTuple):
+    """The numbers of a task's random streams. A task's other streams need other numbers.
+
+    Attributes:
+        partition: divides the training set.
+        order: shuffles an epoch.
+        collate: what `collate` draws from. With None it continues `order`.
+    """
+
+    partition: int = 101
+    order: int = 102
+    collate: int | None = None
+
+
+class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
+    """A task whose examples have the type `E`.
+
+    Attributes:
+        data: what `datasets` returned last.
+    """
+
+    streams = RandomStreams()
+    test_batch_size = 120
+
+    def __init__(self, settings: S, seed: int) -> None:
+        super().__init__(settings, seed)
+        self.epochs, self.precision = settings.local_epochs, settings.precision
+        self.data = self.datasets(None)
+
+    @abstractmethod
+    def datasets(self, own: OwnData | None) -> Splits[E]:
+        """The examples of a worker's private folder, or else those that the settings name.
+
+        In a run on private data, the aggregator has no folder: the splits are then empty.
+        """
+
+    @abstractmethod
+    def collate(self, examples: Sequence[E], rng: np.random.Generator | None = None) -> Batch:
+        """Make a batch of at least one example. Only training batches get a random generator."""
+
+    def use_own_data(self, own: OwnData) -> None:
+        """See `BaseTask`."""
+        self.data = self.datasets(own)
+
+    @property
+    def classes(self) -> tuple[str, ...]:
+        """See `BaseTask`."""
+        return self.data.classes
+
+    def partition_indices(self, partitions: int) -> list[Indices]:
+        """The indices of the training examples of each partition. Raises `ConfigError` if there are too few."""
+        s, train = self.settings, self.data.train
+        if not self.data.partitioned:
+            return [np.arange(len(train))] * partitions
+        require(
+            1 <= partitions <= len(train),
+            f"expected from 1 to {len(train)} workers, because each needs a training example, got {partitions}",
+        )
+        rng = np.random.default_rng([self.seed, self.streams.partition, partitions])
+        if s.partition != "group":
+            return partition.divide(
+                cast(partition.Scheme, s.partition),
+                train.labels,
+                partitions,
+                rng,
+                alpha=s.alpha,
+                classes=s.classes_per_worker,
+            )
+        if train.groups is None:
+            raise ConfigError("setting 'partition': these examples have no groups; set workload.partition=iid")
+        return partition.by_group(train.groups, partitions, rng)
+
+    def partition_sizes(self, partitions: int) -> list[int]:
+        """See `BaseTask`."""
+        return [len(indices) for indices in self.partition_indices(partitions)]
+
+    def batches_in_pass(self, partition: int, partitions: int) -> int | None:
+        """See `BaseTask`."""
+        return math.ceil(self.partition_sizes(partitions)[partition] / self.settings.batch_size)
+
+    def epoch_batches(self, context: RoundContext, epoch: int) -> Iterator[Batch]:
+        """The partition in random order. With the setting `augment`, each epoch reads another variation."""
+        s, rng = self.settings, context.rng(self.streams.order, epoch)
+        order = rng.permutation(self.partition_indices(context.partitions)[context.partition]).tolist()
+        if self.streams.collate is not None:
+            rng = context.rng(self.streams.collate, epoch)
+        variation = context.round_number * s.local_epochs + epoch if s.augment else 0
+        for start in range(0, len(order), s.batch_size):
+            if examples := self.data.train.read(order[start : start + s.batch_size], variation):
+                yield self.collate(examples, rng)
+
+    def test_batches(self, dataset: Dataset[E] | None = None) -> Iterator[Batch]:
+        """The examples of the test set, or of another data set, in order."""
+        dataset = self.data.test if dataset is None else dataset
+        indices = range(len(dataset))
+        for start in indices[:: self.test_batch_size]:
+            if examples := dataset.read(indices[start : start + self.test_batch_size]):
+                yield self.collate(examples)
+
+    def create_optimizer(self, model: M, context: RoundContext) -> torch.optim.Optimizer:
+        """The optimizer of the settings, for all parameters."""
+        return create_optimizer(model.parameters(), self.settings, self.settings.lr_in_round(context.round_number))
+
+
+class ClassificationTask(DatasetTask[C, M, Labelled]):
+    """A classifier. It must define `datasets`, `encode`, `create_model` and `calibrate`."""
+
+    def __init__(self, settings: C, seed: int) -> None:
+        super().__init__(settings, seed)
+        self.micro_batch = settings.micro_batch
+        require(
+            len(self.classes) > 1,
+            f"a classifier needs at least two classes, found {', '.join(self.classes) or 'none'}; "
+            "put each class into its own folder, or name the classes in workload.classes",
+        )
+
+    @abstractmethod
+    def encode(self, arrays: Array, rng: np.random.Generator | None = None) -> Tensor:
+        """Turn examples (B, ...) into the network's input (T, B, ...). Training batches get `rng`, for augmentation."""
+
+    def collate(self, examples: Sequence[Labelled], rng: np.random.Generator | None = None) -> Batch:
+        """See `DatasetTask`."""
+        arrays, labels = zip(*examples, strict=True)
+        return Batch(self.encode(np.stack(arrays), rng), torch.tensor(labels))
+
+    def loss(self, outputs: Tensor, targets: Tensor) -> Tensor:
+        """Mean cross-entropy in nats, from logits (B, classes) and class indices (B,)."""
+        return nn.functional.cross_entropy(outputs, targets)
+
+    def create_loss(self, model: M, context: RoundContext) -> Loss:
+        """`loss`, in every round."""
+        return self.loss
+
+    def evaluate(self, model: M) -> dict[str, float]:
+        """Accuracy and loss on the test set. Empty if it has no examples."""
+        batches = self.test_batches()
+        first = next(batches, None)
+        return {} if first is None else evaluate_classifier(model, itertools.chain([first], batches), self.loss)
+
+    def describe_predictions(self, model: M, examples: Sequence[Labelled]) -> list[str]:
+        """For each example, the caption of a sample: the predicted class, its confidence and the true class."""
+        if not examples:
+            return []
+        with evaluation_mode(model):
+            confidences, predicted = model(self.collate(examples).inputs).softmax(dim=1).max(dim=1)
+        rows = zip(examples, predicted.tolist(), confidences.tolist(), strict=True)
+        return [describe_prediction(self.classes[label], self.classes[guess], p) for (_, label), guess, p in rows]
+
+
+def parse_classes(setting: str) -> tuple[str, ...]:
+    """The names in the setting `classes`. Raises `ConfigError` if they are malformed."""
+    try:
+        return names_of(setting)
+    except ValueError as error:
+        raise ConfigError(f"setting 'classes': {error}") from None

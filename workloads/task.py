@@ -1,0 +1,383 @@
+"""The base class of tasks, and the adapter for tasks that only have the methods of `workloads.base.FederatedTask`.
+
+Workers and the aggregator call `as_task` on what a workload prepares, and then use only `BaseTask`. A task on a
+`Dataset` derives from a class of `workloads.dataset_task`, which leaves less to write.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import math
+import weakref
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar, cast
+
+import numpy as np
+
+from neurofed.errors import ConfigError
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from torch import Tensor, nn
+    from torch.optim import Optimizer
+
+    from neuro_engine.network import SpikingNetwork
+    from workloads.base import Batch, FederatedTask
+    from workloads.own_data import OwnData
+    from workloads.prediction import FileAnswer, FileInput
+    from workloads.samples import Sample
+
+S = TypeVar("S")
+M = TypeVar("M", bound="SpikingNetwork")
+Loss: TypeAlias = "Callable[[Tensor, Tensor], Tensor]"
+"""The mean loss of a batch, from the model's outputs and the targets."""
+Upscaler: TypeAlias = "Callable[[Mapping[str, Any], Path, Path], tuple[int, int]]"
+"""Enlarges an image file with trained weights, writes the result to a second file, and returns its size."""
+
+
+@dataclass(frozen=True, slots=True)
+class RoundContext:
+    """One worker's training in one round.
+
+    Attributes:
+        seed: seed of the run.
+        partition: the worker's partition, from 0.
+        partitions: number of partitions of the training set.
+        round_number: the round, from 1.
+        epochs: number of epochs that the worker begins in this round.
+    """
+
+    seed: int
+    partition: int = 0
+    partitions: int = 1
+    round_number: int = 1
+    epochs: int = 1
+
+    def rng(self, stream: int, epoch: int) -> np.random.Generator:
+        """A random generator for one epoch. Each purpose has its own number `stream`."""
+        return np.random.default_rng([self.seed, stream, self.partition, self.round_number, epoch])
+
+    def torch_seed(self, stream: int) -> int:
+        """A seed for a generator that serves the whole round, such as that of dropout."""
+        key = [self.seed, stream, self.partition, self.round_number, self.epochs - 1]
+        return int(np.random.SeedSequence(key).generate_state(1)[0])
+
+
+@dataclass(frozen=True, slots=True)
+class LocalTraining:
+    """What a worker trains with in one round. There are `steps` batches, or fewer if examples cannot be read."""
+
+    optimizer: Optimizer
+    loss: Loss
+    steps: int
+    batches: Iterable[Batch]
+
+
+class BaseTask(ABC, Generic[S, M]):
+    """What a run trains: a workload with settings of the type `S`, a seed, and a model of the type `M`.
+
+    Every machine makes its own task, so results may depend only on the settings, the seed, the arguments, and a
+    worker's private data. The round is an argument: a task remembers nothing of it.
+    """
+
+    epochs: int = 1
+    """Number of epochs that a worker trains in each round."""
+    precision: str = "fp16"
+    """Number format in which workers train, see `neuro_engine.precision`."""
+    micro_batch: int = 0
+    """Most examples of a batch that are in memory at once, see `CoreGroup`; 0 means all."""
+
+    def __init__(self, settings: S, seed: int) -> None:
+        self.settings, self.seed = settings, seed
+        self._manual_loop = _ManualLoop()
+
+    # What a task must define
+
+    @abstractmethod
+    def create_model(self) -> M:
+        """Create the network. `build_model` has seeded torch's random generator."""
+
+    @abstractmethod
+    def calibrate(self, model: M) -> None:
+        """Set the gains of the initial model in place, on data that every machine can generate."""
+
+    @abstractmethod
+    def partition_sizes(self, partitions: int) -> list[int]:
+        """Number of training examples in each partition. Raises `ConfigError` if there are too few examples."""
+
+    @abstractmethod
+    def epoch_batches(self, context: RoundContext, epoch: int) -> Iterator[Batch]:
+        """The batches of one epoch, counted from 0 in each round."""
+
+    @abstractmethod
+    def create_loss(self, model: M, context: RoundContext) -> Loss:
+        """Create the loss function of a round."""
+
+    @abstractmethod
+    def create_optimizer(self, model: M, context: RoundContext) -> Optimizer:
+        """Create the optimizer of a round, with the round's learning rate."""
+
+    @abstractmethod
+    def evaluate(self, model: M) -> dict[str, float]:
+        """Scores on the test set, with names from `neurofed.metrics`. Empty if there are no test examples."""
+
+    # What a task may define
+
+    def begin_round(self, model: M, context: RoundContext) -> None:
+        """Prepare the model for a round, for example by choosing the parts that are trained."""
+
+    def batches_in_pass(self, partition: int, partitions: int) -> int | None:
+        """Most batches of an epoch. With None, a worker creates all batches of a round first, to count them."""
+        return None
+
+    def use_own_data(self, own: OwnData) -> None:
+        """Train and evaluate on a worker's private examples. Every partition then has all of them."""
+        raise ConfigError("--data: this workload cannot use private data; give its task the method `use_own_data`")
+
+    @property
+    def takes_own_data(self) -> bool:
+        """Whether the task defines `use_own_data`."""
+        return type(self).use_own_data is not BaseTask.use_own_data
+
+    @property
+    def classes(self) -> tuple[str, ...]:
+        """Names of the classes, in the order of the model's outputs. Empty if the model is not a classifier."""
+        return ()
+
+    def head_names(self, model: M) -> list[str]:
+        """The `state_dict` names of the tensors whose axis 0 is the classes. By default, those of a final `Readout`."""
+        from neuro_engine.layers import Readout
+
+        layers = list(model.engine_layers())
+        if not layers or not isinstance(layers[-1][1], Readout):
+            return []
+        name, readout = layers[-1]
+        return [f"layers.{name}.{tensor}" for tensor in readout.state_dict()]
+
+    def personal(self, model: M) -> Collection[str]:
+        """The `state_dict` names of the tensors that stay on their worker, see `workloads.personal`."""
+        return ()
+
+    def samples(self, model: M) -> Sequence[Sample] | None:
+        """Images of test examples for the web page, see `workloads.samples`. None if the task never shows any."""
+        return None
+
+    def file_input(self) -> FileInput | None:
+        """How a classifier reads files, see `workloads.prediction`."""
+        return None
+
+    def file_answer(self, scores: Mapping[str, float]) -> FileAnswer | None:
+        """How a model makes a caption or an image of a file. `scores` are those of its evaluation, or empty."""
+        return None
+
+    def upscaler(self) -> Upscaler | None:
+        """What `neurofed upscale --run` calls."""
+        return None
+
+    # What workers and the aggregator call
+
+    def build_model(self) -> M:
+        """Build the initial model, the same at every call. Torch's random generator does not change."""
+        import torch
+
+        with torch.random.fork_rng(devices=[]):
+            torch.manual_seed(self.seed)
+            model = self.create_model()
+        self._manual_loop.add_model(self, model)
+        return model
+
+    def start_round(
+        self, model: M, partition: int, partitions: int, round_number: int, *, local_steps: int = 0, work: float = 1.0
+    ) -> LocalTraining:
+        """Prepare the model for a round, and return what it is trained with.
+
+        Args:
+            model: has the weights of the global model.
+            partition: the worker's partition, from 0.
+            partitions: number of partitions.
+            round_number: the round, from 1.
+            local_steps: number of steps of a whole round; 0 means those of `epochs` epochs.
+            work: fraction of the steps to do, in (0, 1]. The number of steps is rounded up.
+        """
+        per_epoch = self.batches_in_pass(partition, partitions)
+        epochs = math.ceil(local_steps / (per_epoch or 1)) if local_steps else self.epochs
+        context = RoundContext(self.seed, partition, partitions, round_number, epochs)
+        self.begin_round(model, context)
+        optimizer, loss = self.create_optimizer(model, context), self.create_loss(model, context)
+        batches: Iterable[Batch] = self._round_batches(context)
+        if per_epoch is None:
+            batches = list(itertools.islice(batches, local_steps or None))
+            all_steps = len(batches)
+        else:
+            all_steps = local_steps or per_epoch * epochs
+        steps = max(1, math.ceil(work * all_steps))
+        return LocalTraining(optimizer, loss, steps, itertools.islice(batches, steps))
+
+    def _round_batches(self, context: RoundContext) -> Iterator[Batch]:
+        for epoch in range(context.epochs):
+            yield from self.epoch_batches(context, epoch)
+
+    # The rest of `FederatedTask`, for programs with a training loop of their own
+
+    def train_batches(self, partition: int, partitions: int, round_number: int, epoch: int) -> Iterator[Batch]:
+        """One epoch of a partition. The models of `build_model`, `optimizer` and `loss` follow its round."""
+        context = RoundContext(self.seed, partition, partitions, round_number, epoch + 1)
+        self._manual_loop.enter(self, context)
+        yield from self.epoch_batches(context, epoch)
+
+    def optimizer(self, model: nn.Module) -> Optimizer:
+        """A new optimizer, whose learning rate is that of the round of the latest `train_batches`."""
+        return self._manual_loop.add_optimizer(self, model)
+
+    def loss(self, outputs: Tensor, targets: Tensor) -> Tensor:
+        """The mean loss of a batch, for the model of the latest `optimizer`, or else of the latest `build_model`."""
+        return self._manual_loop.loss_function(self)(outputs, targets)
+
+
+AnyTask: TypeAlias = BaseTask[Any, Any]
+
+
+class _ManualLoop:
+    """The round of a program that trains through `FederatedTask`, where only `train_batches` is told the round.
+
+    It keeps no model or optimizer alive. `start_round` does not use it.
+    """
+
+    def __init__(self) -> None:
+        self._context: RoundContext | None = None
+        self._models: weakref.WeakKeyDictionary[nn.Module, None] = weakref.WeakKeyDictionary()
+        self._optimizers: weakref.WeakKeyDictionary[Optimizer, nn.Module] = weakref.WeakKeyDictionary()
+        self._losses: weakref.WeakKeyDictionary[Optimizer, Loss] = weakref.WeakKeyDictionary()
+
+    def __reduce__(self) -> tuple[type[_ManualLoop], tuple[()]]:
+        return _ManualLoop, ()  # the copy of a task has built nothing
+
+    def enter(self, task: AnyTask, context: RoundContext) -> None:
+        self._context = context
+        self._losses.clear()
+        for model in list(self._models):
+            task.begin_round(model, context)
+        for optimizer, model in list(self._optimizers.items()):
+            fresh = task.create_optimizer(model, context)
+            for group, fresh_group in zip(optimizer.param_groups, fresh.param_groups, strict=False):
+                group["lr"] = fresh_group["lr"]
+
+    def add_model(self, task: AnyTask, model: nn.Module) -> None:
+        self._models[model] = None
+        if self._context:
+            task.begin_round(model, self._context)
+
+    def add_optimizer(self, task: AnyTask, model: nn.Module) -> Optimizer:
+        optimizer = task.create_optimizer(model, self._context or RoundContext(task.seed))
+        self._optimizers[optimizer] = model
+        return optimizer
+
+    def loss_function(self, task: AnyTask) -> Loss:
+        context = self._context or RoundContext(task.seed)
+        if not self._optimizers:
+            *_, model = list(self._models) or [task.build_model()]
+            return task.create_loss(model, context)
+        *_, optimizer = self._optimizers
+        if optimizer not in self._losses:  # one function for all steps, because it may draw random numbers
+            self._losses[optimizer] = task.create_loss(self._optimizers[optimizer], context)
+        return self._losses[optimizer]
+
+
+_FORWARDED = (
+    *("build_model", "train_batches", "optimizer", "loss"),
+    *("batches_in_pass", "use_own_data", "head_names", "personal", "samples", "file_input", "file_answer"),
+)
+"""Methods of a plug-in that replace those of `BaseTask`, if it has them."""
+
+
+class _PluginTask(BaseTask[None, "SpikingNetwork"]):
+    """Adapts a task that has the methods of `FederatedTask`, and any of the optional ones."""
+
+    def __init__(self, plugin: FederatedTask) -> None:
+        super().__init__(None, 0)
+        self.plugin = plugin
+        for name in _FORWARDED:
+            if method := getattr(plugin, name, None):
+                setattr(self, name, method)
+        self._read_attributes()
+
+    def _read_attributes(self) -> None:
+        for name in ("epochs", "precision", "micro_batch"):
+            setattr(self, name, getattr(self.plugin, name, getattr(BaseTask, name)))
+
+    @property
+    def takes_own_data(self) -> bool:
+        return hasattr(self.plugin, "use_own_data")
+
+    @property
+    def classes(self) -> tuple[str, ...]:
+        reading = self.file_input()
+        return reading.classes if reading else ()
+
+    def upscaler(self) -> Upscaler | None:
+        return getattr(self.plugin, "upscale", None)
+
+    def create_model(self) -> SpikingNetwork:
+        return self.plugin.build_model()
+
+    def calibrate(self, model: SpikingNetwork) -> None:
+        self.plugin.calibrate(model)
+
+    def partition_sizes(self, partitions: int) -> list[int]:
+        return self.plugin.partition_sizes(partitions)
+
+    def epoch_batches(self, context: RoundContext, epoch: int) -> Iterator[Batch]:
+        return iter(self.plugin.train_batches(context.partition, context.partitions, context.round_number, epoch))
+
+    def create_loss(self, model: SpikingNetwork, context: RoundContext) -> Loss:
+        return self.plugin.loss
+
+    def create_optimizer(self, model: SpikingNetwork, context: RoundContext) -> Optimizer:
+        return self.plugin.optimizer(model)
+
+    def evaluate(self, model: SpikingNetwork) -> dict[str, float]:
+        return self.plugin.evaluate(model)
+
+    def start_round(self, *arguments: Any, **options: Any) -> LocalTraining:
+        self._read_attributes()  # they may depend on the private data
+        return super().start_round(*arguments, **options)
+
+    def _round_batches(self, context: RoundContext) -> Iterator[Batch]:
+        """Start all epochs before the first step, as they do if all batches are created first.
+
+        A plug-in may seed the random numbers of its loss at the start of an epoch. Both ways give the same weights.
+        """
+        if self.batches_in_pass(context.partition, context.partitions) is None:
+            return super()._round_batches(context)
+        epochs = [self.epoch_batches(context, epoch) for epoch in range(context.epochs)]
+        started = [itertools.chain(list(itertools.islice(batches, 1)), batches) for batches in epochs]
+        return itertools.chain.from_iterable(started)
+
+
+def as_task(task: FederatedTask | AnyTask) -> AnyTask:
+    """The task itself if it is a `BaseTask`, and else an adapter. No other code asks which methods a task has."""
+    kind = type(task)
+    # `start_round` would bypass these two methods, so a subclass that replaces them is adapted too.
+    native = issubclass(kind, BaseTask) and (kind.train_batches, kind.optimizer) == (
+        BaseTask.train_batches,
+        BaseTask.optimizer,
+    )
+    return cast(AnyTask, task) if native else _PluginTask(task)
+
+
+@contextlib.contextmanager
+def evaluation_mode(model: nn.Module) -> Iterator[None]:
+    """Context manager: evaluation mode without gradients. On exit the model is in the same mode as before."""
+    import torch
+
+    training = model.training
+    model.eval()
+    try:
+        with torch.no_grad():
+            yield
+    finally:
+        model.train(training)
