@@ -205,7 +205,7 @@ def test_promtool_finds_nothing_to_complain_of(text: str) -> None:
 def test_the_reference_lists_what_is_served(text: str) -> None:
     reference = (Path(__file__).resolve().parents[3] / "docs" / "reference" / "monitoring.md").read_text()
     served = {family.name for family in text_string_to_metric_families(text) if family.name.startswith("neurofed")}
-    section = reference.partition("## Numbers of the aggregator")[2].partition("\n## ")[0]
+    section = reference.partition("## Metrics of the aggregator")[2].partition("\n## ")[0]
     listed = {name.removesuffix("_total") for name in re.findall(r"^\| `(neurofed_\w+)", section, re.MULTILINE)}
     boards = {name for name in listed if name.startswith("neurofed_worker_")}  # no worker is connected here
     assert served <= listed
