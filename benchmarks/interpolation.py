@@ -28,11 +28,11 @@ from benchmarks.support.ledger import Ledger, Row, parser
 from neuro_engine.chip import Chip
 from workloads.data.image_metrics import psnr, ssim
 from workloads.data.resampling import box, lanczos3, triangle
-from workloads.interpolation.api import classic, interpolate
-from workloads.interpolation.images import Image, as_type
+from workloads.interpolation.api import interpolate, interpolate_with_kernel
+from workloads.interpolation.images import Image, convert_like
 from workloads.interpolation.lca import LcaCoder
 from workloads.interpolation.options import Options
-from workloads.interpolation.prior import CLASSES, Coder, Prior, closed_form, moments
+from workloads.interpolation.prior import CLASSES, Coder, Prior, encode_closed_form, sum_moments
 from workloads.settings import override
 
 BORDER = 5
@@ -73,7 +73,7 @@ def decimated(image: Image, factor: int) -> tuple[Image, Image]:
 def spline(image: Image, factor: int) -> Image:
     """SciPy's cubic spline on the same grid."""
     at = np.indices([factor * side for side in image.shape]) / factor
-    return as_type(ndimage.map_coordinates(image / 255.0, at, order=3, mode="nearest"), image)
+    return convert_like(ndimage.map_coordinates(image / 255.0, at, order=3, mode="nearest"), image)
 
 
 def opencv(image: Image, factor: int, name: str) -> Image:
@@ -92,14 +92,14 @@ def skimage(image: Image, factor: int) -> Image:
 
     shape = tuple(factor * side for side in image.shape)
     smaller = transform.AffineTransform(scale=1 / factor)
-    return as_type(transform.warp(image / 255.0, smaller, output_shape=shape, order=3, mode="edge"), image)
+    return convert_like(transform.warp(image / 255.0, smaller, output_shape=shape, order=3, mode="edge"), image)
 
 
 PEERS: Mapping[str, Callable[[Image, int], Image]] = {
-    "nearest": lambda image, factor: classic(image, factor, box),
-    "bilinear": lambda image, factor: classic(image, factor, triangle),
-    "bicubic": classic,
-    "Lanczos 3": lambda image, factor: classic(image, factor, lanczos3),
+    "nearest": lambda image, factor: interpolate_with_kernel(image, factor, box),
+    "bilinear": lambda image, factor: interpolate_with_kernel(image, factor, triangle),
+    "bicubic": interpolate_with_kernel,
+    "Lanczos 3": lambda image, factor: interpolate_with_kernel(image, factor, lanczos3),
     "SciPy spline": spline,
 }
 OTHERS: Mapping[str, tuple[str, Callable[[Image, int], Image]]] = {
@@ -122,7 +122,7 @@ def compare(image: Image, factor: int) -> Row:
     row["ours_cpu_s"] = time.process_time() - began_s
     row["without_self_test"] = psnr(interpolate(known, factor, Options(self_test=False)), original, BORDER)
     row |= {"ours": psnr(ours, original, BORDER), "ours_ssim": ssim(ours, original, BORDER)}
-    row["bicubic_ssim"] = ssim(classic(known, factor), original, BORDER)
+    row["bicubic_ssim"] = ssim(interpolate_with_kernel(known, factor), original, BORDER)
     row["known_pixels_kept"] = bool((ours[::factor, ::factor] == known).all())
     return {**row, "process_gib": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20}
 
@@ -151,17 +151,17 @@ def lca(ledger: Ledger, image: Image, train: Iterable[Image], chip: Chip) -> Non
     total = torch.zeros(CLASSES, 37, 37)
     for other in train:
         pixels = torch.from_numpy(other.astype(np.float32))[None, None]
-        total += moments(torch.nn.functional.unfold(pixels, 6, stride=2)[0].T)
+        total += sum_moments(torch.nn.functional.unfold(pixels, 6, stride=2)[0].T)
     original, known = decimated(image, 2)
 
     def coded(coder: Coder) -> Row:
-        prior = Prior.of_moments(total, coder, everywhere=True)
+        prior = Prior.from_moments(total, coder, everywhere=True)
         value = psnr(interpolate(known, 2, prior=prior), original, BORDER)
-        energy = coder.bill(chip).energy_j / coder.patches if isinstance(coder, LcaCoder) else None
+        energy = coder.model_cost(chip).energy_j / coder.patches if isinstance(coder, LcaCoder) else None
         return {"psnr": value, "modelled_j_per_patch": energy, "chip": chip.name}
 
     coders: dict[str, Coder] = {
-        "closed form": closed_form,
+        "closed form": encode_closed_form,
         "analogue LCA": LcaCoder("analogue"),
         "spiking LCA": LcaCoder("spiking"),
     }

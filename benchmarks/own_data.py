@@ -29,7 +29,7 @@ from neurofed.events.summary import is_over
 from neurofed.local_fleet import LocalData, LocalFleet
 from neurofed.spec import default_spec
 from neurofed.v1.control_pb2 import RunSpec
-from workloads.own_data import Layout, listed
+from workloads.own_data import Layout, list_examples
 
 SEEDS = (0, 1, 2)
 WORKERS, EACH, ROUNDS = 5, 1000, 6
@@ -139,7 +139,7 @@ def listing_cpu_s(folder: Path) -> float:
     times = []
     for _ in range(3):
         began_s = time.process_time()
-        assert len(listed(folder / "many", Layout(("images",)))) == _LISTED
+        assert len(list_examples(folder / "many", Layout(("images",)))) == _LISTED
         times.append(time.process_time() - began_s)
     return min(times)
 

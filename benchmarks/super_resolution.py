@@ -33,30 +33,36 @@ from worker.trainer import Trainer
 from workloads.parameters import load_state, state_arrays
 from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.__main__ import main as command
-from workloads.super_resolution.__main__ import means
-from workloads.super_resolution.diffusion import Process, sample
+from workloads.super_resolution.__main__ import score_method
+from workloads.super_resolution.diffusion import DiffusionProcess, sample
 from workloads.super_resolution.inference import MARGIN, TILE, enlarge_image
-from workloads.super_resolution.losses import Example, Terms
+from workloads.super_resolution.losses import DistillationTargets, LossWeights
 from workloads.super_resolution.model import Student, student_input
 from workloads.super_resolution.networks.denoiser import Teacher
-from workloads.super_resolution.networks.upsampling import UPSAMPLERS, Method
+from workloads.super_resolution.networks.upsampling import UPSAMPLERS, UpsamplerName
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.photos.patches import clean
+from workloads.super_resolution.photos.patches import downsample_bicubic
 from workloads.super_resolution.task import SuperResolution
 from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.training.distillation import Schedule, distil, examples, student_of, teacher_of
-from workloads.super_resolution.training.small_teacher import Recipe, pool
+from workloads.super_resolution.training.distillation import (
+    DistillationSettings,
+    distil,
+    make_targets,
+    multi_step_enlarger,
+    one_step_enlarger,
+)
+from workloads.super_resolution.training.small_teacher import SmallTeacherRecipe, make_patch_pool
 
 SEEDS = (0, 1, 2)
 WORKERS = 5
 FULL = "full: + HSD + adversarial with t"
-ABLATION: Mapping[str, Terms] = {
-    "reg": Terms(distillation=0.0, adversarial=0.0),
-    "reg + HSD": Terms(adversarial=0.0),
-    "reg + HSD + adversarial without t": Terms(time_aware=False),
-    FULL: Terms(),
-    "reg + SDS + adversarial with t": Terms(reference="student"),
-    "full + SinSR": Terms(inverse=1.0, consistency=1.0),
+ABLATION: Mapping[str, LossWeights] = {
+    "reg": LossWeights(distillation=0.0, adversarial=0.0),
+    "reg + HSD": LossWeights(adversarial=0.0),
+    "reg + HSD + adversarial without t": LossWeights(time_aware=False),
+    FULL: LossWeights(),
+    "reg + SDS + adversarial with t": LossWeights(reference="student"),
+    "full + SinSR": LossWeights(inverse=1.0, consistency=1.0),
 }
 """Students with the teacher's architecture, by the terms of the loss in their training."""
 ANEW = "teacher 15, trained anew"
@@ -82,26 +88,28 @@ class Bench:
         if not folder.is_dir():
             print(f"there are no images in {folder}: set NEUROFED_DATA")
             return []
-        found = [image for _, image in images.folder(folder)]
+        found = [image for _, image in images.iter_folder(folder)]
         return [image[96:160, 96:160] for image in found[:2]] if self.quick else found
 
     @cached_property
-    def learned_from(self) -> Example:
+    def learned_from(self) -> DistillationTargets:
         """Patches of the training photos with the teacher's results."""
-        recipe = Recipe(patches=8 if self.quick else 128, leaves=0, seed=11)
-        return examples(self.teacher, *pool(recipe, images.photos("train")), seed=0)
+        recipe = SmallTeacherRecipe(patches=8 if self.quick else 128, leaves=0, seed=11)
+        return make_targets(self.teacher, *make_patch_pool(recipe, images.iter_package_photos("train")), seed=0)
 
-    def measured(self, network: Callable[[Tensor, Tensor], Tensor] | None, method: Method = "bicubic") -> Row:
+    def measured(self, network: Callable[[Tensor, Tensor], Tensor] | None, method: UpsamplerName = "bicubic") -> Row:
         """Mean scores on Set5."""
-        return means(network, self.originals, UPSAMPLERS[method]) if self.originals else {}
+        return score_method(network, self.originals, UPSAMPLERS[method]) if self.originals else {}
 
-    def student(self, terms: Terms, seed: int) -> Teacher:
+    def student(self, terms: LossWeights, seed: int) -> Teacher:
         """Train a student with the teacher's architecture."""
-        return distil(self.teacher, self.learned_from, terms, Schedule(steps=4 if self.quick else 800, seed=seed))
+        return distil(
+            self.teacher, self.learned_from, terms, DistillationSettings(steps=4 if self.quick else 800, seed=seed)
+        )
 
-    def distilled(self, terms: Terms, seed: int) -> Row:
+    def distilled(self, terms: LossWeights, seed: int) -> Row:
         """Scores of such a student."""
-        return self.measured(student_of(self.student(terms, seed)))
+        return self.measured(one_step_enlarger(self.student(terms, seed)))
 
 
 def train(folder: Path, quick: bool) -> Row:
@@ -117,29 +125,29 @@ def trained_anew(bench: Bench, ledger: Ledger, folder: Path) -> None:
     ledger.once({"variant": "training of the teacher", "seed": 0}, lambda: train(folder, bench.quick), needed=True)
     ledger.once(
         {"variant": ANEW, "seed": 0},
-        lambda: bench.measured(teacher_of(load_teacher(folder / "teacher.safetensors"))),
+        lambda: bench.measured(multi_step_enlarger(load_teacher(folder / "teacher.safetensors"))),
     )
 
 
 def teachers(bench: Bench, ledger: Ledger) -> None:
     """Scores of bicubic interpolation and of the teacher with its samplers."""
     teacher, process = bench.teacher, bench.teacher.process
-    four = Process(4, process.kappa, 0.2, process.temperature)
+    four = DiffusionProcess(4, process.kappa, 0.2, process.temperature)
     hot = dataclasses.replace(process, temperature=1.0)
 
     def stochastic(noise: Tensor, y: Tensor) -> Tensor:
         return sample(teacher, hot, y, noise, torch.Generator().manual_seed(0))
 
-    def by(other: Process) -> Callable[[Tensor, Tensor], Tensor]:
+    def by(other: DiffusionProcess) -> Callable[[Tensor, Tensor], Tensor]:
         return lambda noise, y: sample(lambda x, y, t: teacher(x, y, t, other), other, y, noise)
 
     methods: dict[str, Callable[[Tensor, Tensor], Tensor] | None] = {
         "bicubic": None,
-        "teacher 15": teacher_of(teacher),
+        "teacher 15": multi_step_enlarger(teacher),
         "teacher 4": by(four),
         "teacher 15, temperature 1": by(hot),
         "teacher 15, stochastic": stochastic,
-        "teacher, one naive step": student_of(teacher),
+        "teacher, one naive step": one_step_enlarger(teacher),
     }
     for name, network in methods.items():
         ledger.once({"variant": name, "seed": 0}, partial(bench.measured, network))
@@ -149,10 +157,10 @@ def teachers(bench: Bench, ledger: Ledger) -> None:
 def speed(bench: Bench) -> Row:
     """Times of the teacher's steps and of a student's one step, from 128 x 128 to 512 x 512 pixels, in turn."""
     low = np.zeros((32, 32, 3) if bench.quick else (128, 128, 3), np.uint8)
-    student = bench.student(Terms(distillation=0.0, adversarial=0.0), 0) if bench.quick else bench.teacher
+    student = bench.student(LossWeights(distillation=0.0, adversarial=0.0), 0) if bench.quick else bench.teacher
     calls = {"student": 0, "teacher": 0}
     walls: dict[str, list[float]] = {"student": [], "teacher": []}
-    methods = {"student": student_of(student), "teacher": teacher_of(bench.teacher)}
+    methods = {"student": one_step_enlarger(student), "teacher": multi_step_enlarger(bench.teacher)}
     for _ in range(2 if bench.quick else 5):
         for name, network in methods.items():
             handle = student.register_forward_hook(lambda *_, name=name: calls.update({name: calls[name] + 1}))
@@ -180,7 +188,7 @@ def largest_tile() -> float:
     return max(given) / (TILE + 2 * MARGIN) ** 2
 
 
-def spiking(bench: Bench, seed: int, workers: int, steps: int, method: Method = "bicubic") -> Row:
+def spiking(bench: Bench, seed: int, workers: int, steps: int, method: UpsamplerName = "bicubic") -> Row:
     """A spiking student, trained in the rounds of a federation without a network. One worker is central training."""
     settings = {**SPIKING, "steps": str(steps), "upsampler": method}
     if bench.quick:
@@ -206,9 +214,9 @@ def spiking(bench: Bench, seed: int, workers: int, steps: int, method: Method = 
 def layers(model: Student, steps: int) -> Row:
     """Firing rate of each layer, and its modelled energy relative to a layer with real values, in one time step."""
     trace = Trace()
-    y = images.leaves(0, 1, 64)
+    y = images.generate_leaves(0, 1, 64)
     with model.recording(trace), torch.no_grad():
-        enlarge_image(lambda noise, y: model(student_input(noise, y, steps)), clean(y))
+        enlarge_image(lambda noise, y: model(student_input(noise, y, steps)), downsample_bicubic(y))
     return energy_ratios(trace, steps)
 
 

@@ -53,6 +53,7 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "workloads.own_data.listing": "workloads.data.private.listing",
         "workloads.own_data.photos": "workloads.data.private.photos",
         "workloads.own_data.split": "workloads.data.private.split",
+        "workloads.prediction.written": "workloads.prediction.capture",
         "workloads.super_resolution.degradation": "workloads.super_resolution.photos.degradation",
         "workloads.super_resolution.discriminator": "workloads.super_resolution.networks.discriminator",
         "workloads.super_resolution.distilling": "workloads.super_resolution.training.distillation",

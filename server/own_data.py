@@ -15,7 +15,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
 from neurofed.v1.monitor_pb2 import DataAgreed
 from workloads import registry
-from workloads.own_data import Layout, OwnData, alike, listed, names_of, text_of
+from workloads.own_data import Layout, OwnData, find_similar_names, format_class_names, list_examples, parse_class_names
 
 CLASSES = "classes"
 """The workload's setting for the classes."""
@@ -98,7 +98,7 @@ def agree(run: RunSpec, workers: Iterable[Offering]) -> DataAgreed:
     workers = list(workers)
     agreed = DataAgreed(name=run.data, offers=Participants(run.data).examples(workers))
     if not lacks_classes(run):
-        agreed.classes.extend(names_of(run.settings.get(CLASSES, "")))
+        agreed.classes.extend(parse_class_names(run.settings.get(CLASSES, "")))
         return agreed
     owners: dict[str, list[str]] = defaultdict(list)
     for worker in workers:
@@ -112,12 +112,12 @@ def agree(run: RunSpec, workers: Iterable[Offering]) -> DataAgreed:
             "with --set workload.classes=A,B"
         )
     agreed.classes.extend(sorted(owners))
-    agreed.settings[CLASSES] = text_of(sorted(owners))
+    agreed.settings[CLASSES] = format_class_names(sorted(owners))
     return agreed
 
 
 def _require_distinct(owners: Mapping[str, list[str]]) -> None:
-    for names in alike(owners):
+    for names in find_similar_names(owners):
         whose = " and ".join(f"{name!r} of {', '.join(owners[name][:5])}" for name in names)
         raise ConfigError(
             f"classes: expected names that differ not only in case and spaces, got {whose}: rename a folder"
@@ -141,7 +141,7 @@ def tests_in(folder: Path, run: RunSpec) -> OwnData:
         ConfigError: if there are no examples.
     """
     try:
-        examples = listed(folder, _layout(run))
+        examples = list_examples(folder, _layout(run))
     except OSError as error:
         raise ConfigError(f"--data: expected a folder of test data, got {folder}: {error.strerror}") from None
     held = [example for example in examples if example.held_out]

@@ -50,7 +50,7 @@ from worker.secagg_app import Masking
 from worker.task import Asked, Kept
 from worker.trainer import Arrays, LocalResult, Received, Report, Trainer, run_key
 from worker.update_codec import Holder, Sender, activity
-from workloads.own_data import Decoded, OwnData
+from workloads.own_data import DecodeCache, OwnData
 
 Take = Callable[[Received], object]
 
@@ -185,7 +185,7 @@ class _Trainers:
         self._chip_name = chip_name
         self._trainers: dict[tuple[str, str], Trainer] = {}
         self._folders: dict[tuple[str, str], OwnFolder] = {}
-        self._decoded = Decoded()  # one cache for all folders: a simulation can have hundreds of them
+        self._decoded = DecodeCache()  # one cache for all folders: a simulation can have hundreds of them
 
     def of(self, config: Mapping[str, Any], context: Context) -> Trainer:
         """The trainer for a task. The first task of a run deletes the trainers and the data of the previous run."""
@@ -194,7 +194,7 @@ class _Trainers:
             if all(run != key[0] for run, _ in self._trainers):
                 self._trainers.clear()
                 self._folders.clear()
-                self._decoded = Decoded()
+                self._decoded = DecodeCache()
             self._trainers[key] = Trainer(config, key[1])
         return self._trainers[key]
 

@@ -15,8 +15,8 @@ from typing import Final, Literal
 from neurofed.own_data import bounded, is_class_name
 from neurofed.v1.fleet_pb2 import DataOffer
 from worker.continual.turnover import Turnover
-from workloads.data.private.listing import scanned
-from workloads.own_data import Found
+from workloads.data.private.listing import scan_folder
+from workloads.own_data import FolderSummary
 
 Disclosure = Literal["classes", "size", "name"]
 """What the aggregator learns: everything (`classes`), all but the classes (`size`), or only the name (`name`)."""
@@ -67,7 +67,7 @@ class FolderWatch:
 
     def _scan_folder(self, name: str, folder: Path) -> DataOffer | None:
         try:
-            found, files = scanned(folder)
+            found, files = scan_folder(folder)
         except OSError as error:
             self._log(name, f"data {name}: {folder} cannot be read ({error.strerror}), so it is not offered")
             return None
@@ -77,7 +77,7 @@ class FolderWatch:
         self._log(name, f"data {name}: {found.examples} {found.kind}, {len(found.classes)} classes in {folder}")
         return self._make_offer(name, found, self._turnover[name].deleted(files))
 
-    def _make_offer(self, name: str, found: Found, deleted: int) -> DataOffer:
+    def _make_offer(self, name: str, found: FolderSummary, deleted: int) -> DataOffer:
         if self._disclosure == "name":
             return DataOffer(name=name)
         offer = DataOffer(name=name, kind=found.kind, examples=found.examples, deleted=deleted)

@@ -26,7 +26,7 @@ from neurofed.storage.files import write_atomically
 from worker.jobs import TaskCancelled
 from worker.memory import is_shortage
 from worker.state import State, StateStore
-from workloads.own_data import Decoded, Example, Layout, OwnData, listed
+from workloads.own_data import DecodeCache, Example, Layout, OwnData, list_examples
 
 FOLDER: Final = "data-"
 """Prefix in a node's configuration: the value of `data-NAME` is the folder of the data `NAME`."""
@@ -47,14 +47,14 @@ class OwnFolder:
         PrivateError: if this worker has no data with this name.
     """
 
-    def __init__(self, name: str, node: Mapping[str, Any], decoded: Decoded | None = None) -> None:
+    def __init__(self, name: str, node: Mapping[str, Any], decoded: DecodeCache | None = None) -> None:
         folder = node.get(f"{FOLDER}{name}")
         if not isinstance(folder, str) or not folder:
             raise PrivateError(
                 f"expected data {name!r} on this worker, got none: start it with --data {name}=FOLDER, "
                 f"or a SuperNode with --node-config '{FOLDER}{name}=\"FOLDER\"'"
             )
-        self._name, self._folder, self._decoded = name, Path(folder), decoded or Decoded()
+        self._name, self._folder, self._decoded = name, Path(folder), decoded or DecodeCache()
 
     def of_round(self, layout: Layout, store: StateStore, run_id: str, round_number: int) -> OwnData:
         """The examples of a round.
@@ -63,7 +63,7 @@ class OwnFolder:
         that are not in the list are left out.
         """
         try:
-            examples = listed(self._folder, layout)
+            examples = list_examples(self._folder, layout)
         except OSError as error:
             raise PrivateError(f"data {self._name!r} cannot be read now: see this worker's log") from error
         state = store.load(run_id, f"{FOLDER}{self._name}", round_number + 1)

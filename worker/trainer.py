@@ -31,7 +31,7 @@ from workloads import device, registry
 from workloads.own_data import Layout, OwnData
 from workloads.parameters import load_state, state_arrays
 from workloads.personal import personal_names
-from workloads.prediction.chip_cost import without_membranes
+from workloads.prediction.chip_cost import drop_membrane_writes
 from workloads.task import as_task
 
 Report = Callable[[int, int, Mapping[str, float]], None]
@@ -222,7 +222,7 @@ class _Tally:
         numbers[metrics.STEPS] = self.steps
         if self._trace is not None:
             numbers.update(trace_numbers(self._trace))
-            billed = without_membranes(self._trace, frozen) if frozen else self._trace
+            billed = drop_membrane_writes(self._trace, frozen) if frozen else self._trace
             numbers.update(cost_numbers(group.bill(billed), group.chip))
         return numbers
 

@@ -17,7 +17,7 @@ from workloads import partition
 from workloads.base import Batch, evaluate_classifier
 from workloads.data.dataset import Dataset, Indices, Labelled, Splits
 from workloads.optimizers import create_optimizer
-from workloads.own_data import Array, OwnData, names_of
+from workloads.own_data import Array, OwnData, parse_class_names
 from workloads.samples import describe_prediction
 from workloads.settings import ClassificationSettings, DatasetSettings, require
 from workloads.task import BaseTask, Loss, M, RoundContext, evaluation_mode
@@ -179,6 +179,6 @@ class ClassificationTask(DatasetTask[C, M, Labelled]):
 def parse_classes(setting: str) -> tuple[str, ...]:
     """The names in the setting `classes`. Raises `ConfigError` if they are malformed."""
     try:
-        return names_of(setting)
+        return parse_class_names(setting)
     except ValueError as error:
         raise ConfigError(f"setting 'classes': {error}") from None

@@ -9,7 +9,7 @@ import numpy as np
 from benchmarks.paper_parts.central import train
 from benchmarks.support.ledger import Row
 from workloads.data.events.frames import Floats, clips_to_inputs
-from workloads.data.synthetic.actions import draw, nines, pose
+from workloads.data.synthetic.actions import draw_digit, load_nines, trace_motion
 from workloads.data.synthetic.moving_actions import MovingActions, Split
 from workloads.tclsta.datasets import Clips, Indices
 from workloads.tclsta.model import TwoStreams
@@ -51,8 +51,8 @@ class Mosaic(Clips):
 
 
 def _nine(rng: np.random.Generator) -> Floats:
-    path = pose(int(rng.integers(4)), rng.uniform(0.33, 0.5), (0.0, 0.0), 0.0, _ACTION_FRAMES)
-    clip = draw(rng.choice(nines()), path, _ACTION_SIZE) * rng.uniform(0.6, 1.0)
+    path = trace_motion(int(rng.integers(4)), rng.uniform(0.33, 0.5), (0.0, 0.0), 0.0, _ACTION_FRAMES)
+    clip = draw_digit(rng.choice(load_nines()), path, _ACTION_SIZE) * rng.uniform(0.6, 1.0)
     noisy: Floats = np.clip(clip + rng.normal(0, 0.04, clip.shape) + rng.normal(0, 0.04, clip.shape[1:]), 0, 1)
     return noisy.astype(np.float32)
 

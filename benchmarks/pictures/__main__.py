@@ -22,7 +22,7 @@ from benchmarks.pictures import interpolating, upscaling
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, gap, mean_of, parser, summary
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.training.patch_dataset import Album
+from workloads.super_resolution.training.patch_dataset import PatchDataset
 
 
 def promises(rows: Sequence[Row]) -> list[Row]:
@@ -50,14 +50,18 @@ def main() -> None:
     given = options.parse_args()
     torch.set_num_threads(1)
     ledger, size = Ledger.open(given.keep), (48, 48) if given.quick else (512, 512)
-    sets = {"photos": [np.asarray(ImageOps.fit(Image.fromarray(p), size)) for p in images.all_below(given.photos)]}
+    sets = {
+        "photos": [
+            np.asarray(ImageOps.fit(Image.fromarray(p), size)) for p in images.iter_folder_recursively(given.photos)
+        ]
+    }
     set5 = data_folder() / "sr" / "Set5"
     if set5.is_dir() and not given.quick:
-        sets["Set5"] = list(images.all_below(set5))
+        sets["Set5"] = list(images.iter_folder_recursively(set5))
     for name, method in interpolating.METHODS.items():
         ledger.once({"variant": f"x2, {name}", "seed": 0}, partial(interpolating.gains, method, sets["photos"]))
     with tempfile.TemporaryDirectory() as folder:
-        album = Album(images.all_below(given.train), 32 if given.quick else 96, Path(folder))
+        album = PatchDataset(images.iter_folder_recursively(given.train), 32 if given.quick else 96, Path(folder))
         upscaling.measure(ledger, sets, album, given.quick)
     large = partial(interpolating.large, sets["photos"], 2 if given.quick else 8)
     ledger.once({"variant": "x2 of a large picture", "seed": 0}, large, alone=True)

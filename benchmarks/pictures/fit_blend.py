@@ -16,7 +16,7 @@ import torch.nn.functional as F
 from PIL import Image
 from torch import Tensor
 
-from workloads.data.resampling import gaussian
+from workloads.data.resampling import gaussian_blur
 from workloads.interpolation import blend
 from workloads.interpolation.options import Options
 from workloads.interpolation.solver import solve
@@ -30,7 +30,7 @@ _LOSS_COUNTS = 8.0
 def _crops(folder: Path) -> Iterator[Tensor]:
     """Of each photo and every tenth drawing: six crops at several scales, and one with stripes."""
     rng = np.random.default_rng(0)
-    for number, (name, picture) in enumerate(images.folder(folder)):
+    for number, (name, picture) in enumerate(images.iter_folder(folder)):
         grey = Image.fromarray(picture).convert("L")
         if min(grey.size) < _SIDE or (name.startswith("openclipart") and number % 10):
             continue
@@ -50,7 +50,7 @@ def _striped(crop: Tensor, rng: np.random.Generator) -> Tensor:
     at, angle = torch.arange(_SIDE), rng.uniform(0, np.pi)
     across = at * float(np.cos(angle)) + at[:, None] * float(np.sin(angle)) + 3 * folds
     stripes = rng.uniform(10, 50) * torch.sin(2 * torch.pi * across / rng.uniform(2.5, 4.5))
-    return torch.where(cloth > 0, gaussian(crop, 3.0) + stripes, crop).clamp(0, 255).round().float()
+    return torch.where(cloth > 0, gaussian_blur(crop, 3.0) + stripes, crop).clamp(0, 255).round().float()
 
 
 def _model(known: Tensor) -> Tensor:
@@ -60,10 +60,12 @@ def _model(known: Tensor) -> Tensor:
 def _cells(original: Tensor) -> tuple[Tensor, Tensor]:
     """For the inner cells: the clues (n, 21), and the mean products of the candidates' errors (n, 4, 4)."""
     known = original[::2, ::2].contiguous()
-    candidates = blend.candidates(known, _model(known))
+    candidates = blend.make_candidates(known, _model(known))
     errors = candidates.float().clamp(0, 255) - original
     products = F.avg_pool2d(errors[:, None] * errors, blend.FACTOR * blend.CELL).permute(2, 3, 0, 1)
-    return blend.clues(known, candidates, _model)[1:-1, 1:-1].flatten(0, 1), products[1:-1, 1:-1].flatten(0, 1)
+    return blend.extract_features(known, candidates, _model)[1:-1, 1:-1].flatten(0, 1), products[1:-1, 1:-1].flatten(
+        0, 1
+    )
 
 
 def fit(folder: Path) -> Tensor:

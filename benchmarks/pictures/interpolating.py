@@ -15,7 +15,7 @@ from benchmarks.interpolation import BORDER, decimated, spline
 from benchmarks.pictures.nedi import nedi
 from benchmarks.support.ledger import Row
 from workloads.data.image_metrics import psnr
-from workloads.interpolation.api import classic, interpolate
+from workloads.interpolation.api import interpolate, interpolate_with_kernel
 from workloads.interpolation.images import Image
 from workloads.interpolation.options import Options
 
@@ -37,7 +37,7 @@ def gains(method: Callable[[Image], Image], photos: Sequence[Image]) -> Row:
         began_s = time.process_time()
         result = method(known)
         spent.append(time.process_time() - began_s)
-        found.append(psnr(result, original, BORDER) - psnr(classic(known, 2), original, BORDER))
+        found.append(psnr(result, original, BORDER) - psnr(interpolate_with_kernel(known, 2), original, BORDER))
     return {
         "photos": len(found),
         "mean_gain_db": float(np.mean(found)),

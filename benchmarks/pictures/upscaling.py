@@ -15,17 +15,23 @@ from safetensors import safe_open
 
 from benchmarks.super_resolution import layers
 from benchmarks.support.ledger import Ledger, Row
-from workloads.super_resolution.__main__ import means
+from workloads.super_resolution.__main__ import score_method
 from workloads.super_resolution.inference import Enlarge
-from workloads.super_resolution.losses import Terms
+from workloads.super_resolution.losses import LossWeights
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.photos.patches import pairs
-from workloads.super_resolution.pretrained import PHOTOS, path_of
+from workloads.super_resolution.photos.patches import make_latent_pairs
+from workloads.super_resolution.pretrained import PHOTOS, resolve_path
 from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.training.distillation import Schedule, distil, examples, student_of, teacher_of
+from workloads.super_resolution.training.distillation import (
+    DistillationSettings,
+    distil,
+    make_targets,
+    multi_step_enlarger,
+    one_step_enlarger,
+)
 from workloads.super_resolution.training.objectives import train_teacher
-from workloads.super_resolution.training.patch_dataset import Album
+from workloads.super_resolution.training.patch_dataset import PatchDataset
 from workloads.super_resolution.training.recipe import PhotoRecipe
 
 SEEDS = (0, 1, 2)
@@ -39,27 +45,33 @@ DESIGNS = {
 """Short trainings with about the same CPU time."""
 
 
-def measure(ledger: Ledger, sets: Mapping[str, list[images.Image]], album: Album, quick: bool) -> None:
+def measure(ledger: Ledger, sets: Mapping[str, list[images.Image]], album: PatchDataset, quick: bool) -> None:
     """Add all rows."""
-    teacher = load_teacher(path_of(PHOTOS, "teacher"))
+    teacher = load_teacher(resolve_path(PHOTOS, "teacher"))
 
     def scored(network: Enlarge | None) -> Row:
-        return {f"{name} {key}": n for name, its in sets.items() for key, n in means(network, its).items()}
+        return {f"{name} {key}": n for name, its in sets.items() for key, n in score_method(network, its).items()}
 
     def one_step(seed: int) -> Row:
-        taught = examples(teacher, *pairs(album.draw(2 if quick else 256, np.random.default_rng(seed))), seed)
-        schedule = Schedule(steps=1 if quick else 100, batch=8, lr=2e-5, seed=seed)
-        return scored(student_of(distil(teacher, taught, Terms(adversarial=0.0), schedule)))
+        taught = make_targets(
+            teacher, *make_latent_pairs(album.draw(2 if quick else 256, np.random.default_rng(seed))), seed
+        )
+        schedule = DistillationSettings(steps=1 if quick else 100, batch=8, lr=2e-5, seed=seed)
+        return scored(one_step_enlarger(distil(teacher, taught, LossWeights(adversarial=0.0), schedule)))
 
-    networks = {"x4, bicubic": None, "x4, small teacher": teacher_of(load_teacher()), TEACHER: teacher_of(teacher)}
-    for name, network in {**networks, "x4, teacher's first prediction": student_of(teacher)}.items():
+    networks = {
+        "x4, bicubic": None,
+        "x4, small teacher": multi_step_enlarger(load_teacher()),
+        TEACHER: multi_step_enlarger(teacher),
+    }
+    for name, network in {**networks, "x4, teacher's first prediction": one_step_enlarger(teacher)}.items():
         ledger.once({"variant": name, "seed": 0}, partial(scored, network))
     for seed in SEEDS:
         ledger.once({"variant": ONE_STEP, "seed": seed}, partial(one_step, seed))
     for name, recipe in DESIGNS.items():
         chosen = replace(recipe, steps=1) if quick else recipe
         ledger.once({"variant": f"design: {name}", "seed": 0}, partial(_design, chosen, album))
-    student = load_student(path_of(PHOTOS, "student"))
+    student = load_student(resolve_path(PHOTOS, "student"))
     ledger.once({"variant": SPIKING, "seed": 0}, partial(scored, student.enlarge))
     ledger.once({"variant": "training", "seed": 0}, _training)
     ledger.once(
@@ -71,13 +83,17 @@ def _training() -> Row:
     """CPU time of the trainings, which the command has measured and stored in the shipped files."""
     row = {}
     for kind in ("teacher", "student"):
-        with safe_open(path_of(PHOTOS, kind), framework="pt") as file:
+        with safe_open(resolve_path(PHOTOS, kind), framework="pt") as file:
             row[f"{kind}_cpu_min"] = json.loads(file.metadata()["about"])["cpu_s"] / 60
     return row
 
 
-def _design(recipe: PhotoRecipe, album: Album) -> Row:
+def _design(recipe: PhotoRecipe, album: PatchDataset) -> Row:
     """PSNR of the first prediction on the workload's three test photos."""
     with tempfile.TemporaryDirectory() as folder:
         teacher = train_teacher(recipe, album, Path(folder), torch.device("cpu"), lambda _done, _loss: None)
-    return {"psnr-db": means(student_of(teacher), [photo for _, photo in images.photos("test")])["psnr-db"]}
+    return {
+        "psnr-db": score_method(one_step_enlarger(teacher), [photo for _, photo in images.iter_package_photos("test")])[
+            "psnr-db"
+        ]
+    }

@@ -115,12 +115,12 @@ def prepare(
 def _require_examples(data: LocalData, run_spec: RunSpec) -> None:
     """Refuse a run for which too few workers have examples: the others would not join it, and it would time out."""
     from server.own_data import Participants
-    from workloads.own_data import found_in
+    from workloads.own_data import summarize_folder
 
     kinds, unusable = Participants.of(run_spec).kinds, []
     for folder in (data.folder / f"worker-{index}" for index in range(run_spec.workers)):
         try:
-            content = found_in(folder)
+            content = summarize_folder(folder)
         except OSError as error:
             unusable.append(f"{folder} cannot be read ({error.strerror})")
             continue

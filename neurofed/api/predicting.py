@@ -61,7 +61,7 @@ def found(paths: Iterable[Path], endings: Collection[str]) -> Iterator[Path]:
 
     A folder without such files is returned itself. Its prediction has the reason. The log names the other files.
     """
-    from workloads.data.private.folders import some_of
+    from workloads.data.private.folders import format_file_names
     from workloads.notices import warn_once
 
     for path in paths:
@@ -70,7 +70,7 @@ def found(paths: Iterable[Path], endings: Collection[str]) -> Iterator[Path]:
             continue
         every, files = in_folder(path), in_folder(path, endings)
         if others := sorted({*every} - {*files}) if files else []:
-            warn_once(f"{path}: left out {len(others)} of {len(every)} files: {some_of(others)}")
+            warn_once(f"{path}: left out {len(others)} of {len(every)} files: {format_file_names(others)}")
         yield from files or [path]
 
 

@@ -71,7 +71,7 @@ def write(model: TrainedModel, path: Path) -> None:
 
         write_nir(model, path)
     else:
-        model_file.write(model.alone(model.predictor().reading), path)
+        model_file.write(model.make_standalone(model.predictor().reading), path)
 
 
 def read(path: Path) -> TrainedModel:

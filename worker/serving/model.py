@@ -104,7 +104,7 @@ class ModelAtWork:
                 raise ConfigError(self.missing)
             predictor, model = self._next
             if model is not self._loaded:
-                predictor.use(model.weights)
+                predictor.load_weights(model.weights)
                 self._loaded = model
             return predictor.predict(file), InUse(predictor, model.run, model.round_number)
 
@@ -125,7 +125,7 @@ class ModelAtWork:
         try:
             described = (run.workload, registry.settings_of(run), run.preset, run.seed, trainer.chip.name)
             trained = TrainedModel(*described, model.weights, model.run, model.round_number)
-            trained = trained.alone(trained.reading(trainer.task))
+            trained = trained.make_standalone(trained.reading(trainer.task))
             predictor = trained.predictor()
         except Exception as error:  # must not fail the training
             self.missing = f"the model of run {model.run} cannot answer here: {error}"

@@ -13,20 +13,20 @@ from PIL import Image as Pillow
 
 from neurofed.errors import ConfigError
 from neurofed.storage.files import write_atomically
-from workloads.data.images import Pixels, decoded, opened
+from workloads.data.images import DecodedImage, decode_image, open_image
 
 Image = npt.NDArray[Any]
 Enlarge = Callable[[Image], Image]
-SMALLEST = 4
+MIN_SIDE = 4
 """Least number of rows and columns of an image."""
-MOST_PIXELS = 2**24
+MAX_PIXELS = 2**24
 """Most pixels of an image. The result has up to sixteen times as many and must fit into memory."""
 _LOSSLESS = ("PNG", "TIFF", "BMP", "PPM", "TGA")
 _OPAQUE = ("BMP", "DIB", "JPEG", "PPM")
 """Formats without transparency."""
-_OPTIONS: dict[str, dict[str, int]] = {"JPEG": {"quality": 95}, "WEBP": {"quality": 95}}
+_SAVE_OPTIONS: dict[str, dict[str, int]] = {"JPEG": {"quality": 95}, "WEBP": {"quality": 95}}
 """Pillow's default quality would lose the detail that enlarging has won."""
-_OTHER_INKS = ("CMYK", "LAB")
+_NON_RGB_MODES = ("CMYK", "LAB")
 """Colour modes whose colour profile does not fit the RGB image that they are converted to."""
 
 
@@ -53,16 +53,16 @@ def enlarge_file(
     """
     if target.exists() and target.samefile(source):
         raise ConfigError(f"{target} is the original image, which is not overwritten: choose another name")
-    image, profile = read(source, deep=deep)
-    form = _format_of(target, exact=exact)
+    image, profile = read_with_profile(source, deep=deep)
+    file_format = _choose_format(target, exact=exact)
     transparent = image.ndim == 3 and image.shape[2] in (2, 4)
-    if transparent and form in _OPAQUE:
+    if transparent and file_format in _OPAQUE:
         if image[..., -1].min() < 255:
-            raise ConfigError(f"{target}: {form} cannot store transparency: use .png")
-        image, transparent = _without_alpha(image), False
+            raise ConfigError(f"{target}: {file_format} cannot store transparency: use .png")
+        image, transparent = _drop_alpha(image), False
     if transparent:
         alpha = np.ascontiguousarray(image[..., -1])
-        colour = _spread(image[..., :-1], alpha)
+        colour = _fill_invisible(image[..., :-1], alpha)
         large = enlarge(colour[..., 0] if colour.shape[2] == 1 else colour)
         result = np.concatenate([np.atleast_3d(large), enlarge_alpha(alpha)[..., None]], axis=2)
         if exact:
@@ -72,36 +72,36 @@ def enlarge_file(
         result = enlarge(image)
     stream = io.BytesIO()
     try:
-        Pillow.fromarray(result).save(stream, form, icc_profile=profile, **_OPTIONS.get(form, {}))
+        Pillow.fromarray(result).save(stream, file_format, icc_profile=profile, **_SAVE_OPTIONS.get(file_format, {}))
     except (OSError, ValueError) as error:
         raise ConfigError(f"{target}: this format cannot store the image ({error}): use .png") from None
     write_atomically(target, stream.getvalue())
     return result
 
 
-def read(path: Path, *, deep: bool = False) -> tuple[Image, bytes]:
+def read_with_profile(path: Path, *, deep: bool = False) -> tuple[Image, bytes]:
     """Read an image, upright, and its colour profile. Arguments, shape and errors are as in `enlarge_file`."""
-    with opened(path) as image:
-        if min(image.size) < SMALLEST:
+    with open_image(path) as image:
+        if min(image.size) < MIN_SIDE:
             size = f"{image.height}x{image.width}"
-            raise ConfigError(f"{path}: expected at least {SMALLEST}x{SMALLEST} pixels, got {size}")
-        if image.width * image.height > MOST_PIXELS:
+            raise ConfigError(f"{path}: expected at least {MIN_SIDE}x{MIN_SIDE} pixels, got {size}")
+        if image.width * image.height > MAX_PIXELS:
             size = str(image.width * image.height)
-            raise ConfigError(f"{path}: expected at most {MOST_PIXELS} pixels, got {size}: cut the image into parts")
-        pixels = decoded(image)
-        _check(path, pixels, image.mode, deep=deep)
-        profile = b"" if image.mode in _OTHER_INKS else image.info.get("icc_profile") or b""
+            raise ConfigError(f"{path}: expected at most {MAX_PIXELS} pixels, got {size}: cut the image into parts")
+        pixels = decode_image(image)
+        _check_depth(path, pixels, image.mode, deep=deep)
+        profile = b"" if image.mode in _NON_RGB_MODES else image.info.get("icc_profile") or b""
         colour, alpha, _ = pixels
         if image.mode == "P" and alpha is None:  # a palette may have transparent colours, so the result needs alpha
             alpha = np.full(colour.shape[:2], 255, np.uint8)
     return colour if alpha is None else np.dstack([colour, alpha]), profile
 
 
-def _without_alpha(image: Image) -> Image:
+def _drop_alpha(image: Image) -> Image:
     return np.ascontiguousarray(image[..., 0] if image.shape[2] == 2 else image[..., :3])
 
 
-def _spread(colour: Image, alpha: Image) -> Image:
+def _fill_invisible(colour: Image, alpha: Image) -> Image:
     """Give invisible pixels the colour of the nearest visible one, so that they do not tint the outline."""
     from scipy.ndimage import distance_transform_edt  # type: ignore[import-untyped]
 
@@ -111,20 +111,20 @@ def _spread(colour: Image, alpha: Image) -> Image:
     return np.ascontiguousarray(colour[rows, columns])
 
 
-def _check(path: Path, pixels: Pixels, mode: str, *, deep: bool) -> None:
+def _check_depth(path: Path, pixels: DecodedImage, mode: str, *, deep: bool) -> None:
     kind = pixels.colour.dtype
-    if not pixels.cut and (kind == np.uint8 or (deep and kind == np.uint16 and pixels.alpha is None)):
+    if not pixels.depth_reduced and (kind == np.uint8 or (deep and kind == np.uint16 and pixels.alpha is None)):
         return
     known = f"grey of {'8 or 16' if deep else '8'} bits, colour of 8 bits or a palette, with or without alpha"
-    got = f"{mode} of 16 bits" if pixels.cut else mode
+    got = f"{mode} of 16 bits" if pixels.depth_reduced else mode
     hint = " with a transparent colour" if deep and kind == np.uint16 else ""
     raise ConfigError(f"{path}: expected {known}, got mode {got}{hint}: convert the image")
 
 
-def _format_of(target: Path, *, exact: bool) -> str:
-    found: str | None = Pillow.registered_extensions().get(target.suffix.lower())
-    if found is None or found not in Pillow.SAVE:
+def _choose_format(target: Path, *, exact: bool) -> str:
+    file_format: str | None = Pillow.registered_extensions().get(target.suffix.lower())
+    if file_format is None or file_format not in Pillow.SAVE:
         raise ConfigError(f"expected a file name that ends in .png, .tif or another image format, got {target}")
-    if exact and found not in _LOSSLESS:
-        raise ConfigError(f"{target}: expected a lossless format ({', '.join(_LOSSLESS)}), got {found}: use .png")
-    return found
+    if exact and file_format not in _LOSSLESS:
+        raise ConfigError(f"{target}: expected a lossless format ({', '.join(_LOSSLESS)}), got {file_format}: use .png")
+    return file_format

@@ -29,7 +29,7 @@ def mean_squared_error(image: Image, reference: Image, border: int = 0) -> float
     Raises:
         ValueError: if the shapes differ, or the border leaves no pixels.
     """
-    a, b = _inner(image, reference, border)
+    a, b = _crop_border(image, reference, border)
     return float(np.mean((a - b) ** 2))
 
 
@@ -38,10 +38,10 @@ def psnr(image: Image, reference: Image, border: int = 0, peak: float = 255.0) -
 
     Arguments and errors are as in `mean_squared_error`. `peak` is the value of white.
     """
-    return psnr_of(mean_squared_error(image, reference, border), peak)
+    return mse_to_psnr(mean_squared_error(image, reference, border), peak)
 
 
-def psnr_of(error: float, peak: float = 255.0) -> float:
+def mse_to_psnr(error: float, peak: float = 255.0) -> float:
     """PSNR in dB for a mean squared error."""
     return math.inf if error == 0.0 else 10.0 * math.log10(peak**2 / error)
 
@@ -60,15 +60,15 @@ def ssim(image: Image, reference: Image, border: int = 0, peak: float = 255.0) -
     Raises:
         ValueError: if the shapes differ, or the image without its border is smaller than the window.
     """
-    a, b = _inner(image, reference, border)
+    a, b = _crop_border(image, reference, border)
     if min(a.shape[:2]) < _WINDOW:
         raise ValueError(f"SSIM: expected images of at least {_WINDOW}x{_WINDOW} pixels, got {a.shape[:2]}")
     c1, c2 = (0.01 * peak) ** 2, (0.03 * peak) ** 2
-    mean_a, mean_b = _blurred(a), _blurred(b)
-    var_a, var_b = _blurred(a * a) - mean_a**2, _blurred(b * b) - mean_b**2
-    covariance = _blurred(a * b) - mean_a * mean_b
-    likeness = (2 * mean_a * mean_b + c1) * (2 * covariance + c2)
-    return float(np.mean(likeness / ((mean_a**2 + mean_b**2 + c1) * (var_a + var_b + c2))))
+    mean_a, mean_b = _blur(a), _blur(b)
+    var_a, var_b = _blur(a * a) - mean_a**2, _blur(b * b) - mean_b**2
+    covariance = _blur(a * b) - mean_a * mean_b
+    numerator = (2 * mean_a * mean_b + c1) * (2 * covariance + c2)
+    return float(np.mean(numerator / ((mean_a**2 + mean_b**2 + c1) * (var_a + var_b + c2))))
 
 
 def luma(image: Image) -> _Float:
@@ -86,7 +86,7 @@ def luma(image: Image) -> _Float:
     return y
 
 
-def _inner(image: Image, reference: Image, border: int) -> tuple[_Float, _Float]:
+def _crop_border(image: Image, reference: Image, border: int) -> tuple[_Float, _Float]:
     if image.shape != reference.shape or image.ndim not in (2, 3):
         raise ValueError(f"expected two images of the same shape, got {image.shape} and {reference.shape}")
     if border < 0 or min(image.shape[:2]) <= 2 * border:
@@ -95,7 +95,7 @@ def _inner(image: Image, reference: Image, border: int) -> tuple[_Float, _Float]
     return image[rows, columns].astype(np.float64), reference[rows, columns].astype(np.float64)
 
 
-def _blurred(image: _Float) -> _Float:
+def _blur(image: _Float) -> _Float:
     """Gaussian means over all windows inside the image."""
     offsets = np.arange(_WINDOW) - _WINDOW // 2
     weights = np.exp(-(offsets**2) / (2 * _SIGMA**2))

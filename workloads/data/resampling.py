@@ -11,7 +11,7 @@ Kernel = Callable[[Tensor], Tensor]
 """A function from distances, in low-resolution pixels, to weights."""
 
 
-def keys(x: Tensor) -> Tensor:
+def keys_cubic(x: Tensor) -> Tensor:
     """Keys' cubic convolution with a = -1/2. It is exact for polynomials of degree two and reaches over two pixels."""
     x = x.abs()
     near = (1.5 * x - 2.5) * x * x + 1
@@ -34,7 +34,7 @@ def lanczos3(x: Tensor) -> Tensor:
     return torch.where(x.abs() < 3, torch.sinc(x) * torch.sinc(x / 3), torch.zeros_like(x))
 
 
-def enlarge(image: Tensor, factor: int, kernel: Kernel = keys) -> Tensor:
+def enlarge(image: Tensor, factor: int, kernel: Kernel = keys_cubic) -> Tensor:
     """Interpolate the last two axes. Pixels at the border are repeated beyond it.
 
     Args:
@@ -45,12 +45,12 @@ def enlarge(image: Tensor, factor: int, kernel: Kernel = keys) -> Tensor:
     Returns:
         (..., s H, s W). Every s-th pixel, from the first, is that of the image, up to rounding.
     """
-    rows = _weights(image.shape[-2], factor, kernel).to(image.dtype)
-    columns = _weights(image.shape[-1], factor, kernel).to(image.dtype)
+    rows = _build_matrix(image.shape[-2], factor, kernel).to(image.dtype)
+    columns = _build_matrix(image.shape[-1], factor, kernel).to(image.dtype)
     return rows @ image @ columns.T
 
 
-def _weights(length: int, factor: int, kernel: Kernel) -> Tensor:
+def _build_matrix(length: int, factor: int, kernel: Kernel) -> Tensor:
     """The interpolation matrix (s n, n) of one axis."""
     reach = 3
     at = torch.arange(length * factor, dtype=torch.float64) / factor
@@ -61,7 +61,7 @@ def _weights(length: int, factor: int, kernel: Kernel) -> Tensor:
     return matrix.scatter_add_(1, taps.clamp(0, length - 1), weights)
 
 
-def gaussian(image: Tensor, sigma: float) -> Tensor:
+def gaussian_blur(image: Tensor, sigma: float) -> Tensor:
     """Blur an image (H, W) with a Gaussian, cut off at four pixels. Pixels at the border are repeated beyond it."""
     reach = 4
     offsets = torch.arange(-reach, reach + 1, dtype=image.dtype)

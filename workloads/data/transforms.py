@@ -14,9 +14,9 @@ from workloads.data.images import read_image
 
 Pixels = NDArray[np.uint8]
 """Images (N, S, S, 3)."""
-_SHIFT = 1 / 8
+_MAX_SHIFT = 1 / 8
 """Largest shift of an image, as a fraction of its side."""
-_LEAST_SPREAD = 8.0
+_MIN_STD = 8.0
 """Smallest spread by which an image is divided, in grey levels, so that a plain image stays plain."""
 
 
@@ -34,21 +34,21 @@ class CenterCrop:
         return center_crop(read_image(path, at_least=self.size), self.size)
 
 
-def center_crop(picture: Pixels, size: int) -> Pixels:
+def center_crop(image: Pixels, size: int) -> Pixels:
     """Scale the middle of a picture (H, W, 3) to (S, S, 3): the mean of the pixels inside, or interpolated."""
-    height, width = picture.shape[:2]
+    height, width = image.shape[:2]
     side = min(height, width)
     left, top = (width - side) / 2, (height - side) / 2
-    filtered = Pillow.Resampling.BOX if side >= size else Pillow.Resampling.BILINEAR
+    resampling = Pillow.Resampling.BOX if side >= size else Pillow.Resampling.BILINEAR
     box = (left, top, left + side, top + side)
-    return np.asarray(Pillow.fromarray(picture).resize((size, size), filtered, box=box))
+    return np.asarray(Pillow.fromarray(image).resize((size, size), resampling, box=box))
 
 
 def augment(pixels: Pixels, rng: np.random.Generator, *, mirror: bool) -> Pixels:
     """Shift each image by up to an eighth of its side. With `mirror`, also mirror half of them at random."""
     count, size = pixels.shape[:2]
-    reach = round(size * _SHIFT)
-    down, right = rng.integers(-reach, reach + 1, (2, count, 1))
+    max_shift = round(size * _MAX_SHIFT)
+    down, right = rng.integers(-max_shift, max_shift + 1, (2, count, 1))
     rows, columns = (np.clip(np.arange(size) + shift, 0, size - 1) for shift in (down, right))
     if mirror:
         columns = np.where(rng.random((count, 1)) < 0.5, columns[:, ::-1], columns)
@@ -64,5 +64,5 @@ def encode(pixels: Pixels, steps: int) -> torch.Tensor:
     """
     values = torch.from_numpy(np.ascontiguousarray(pixels.transpose(0, 3, 1, 2))).float()
     values -= values.mean((1, 2, 3), keepdim=True)
-    values /= values.std((1, 2, 3), keepdim=True).clamp_min(_LEAST_SPREAD)
+    values /= values.std((1, 2, 3), keepdim=True).clamp_min(_MIN_STD)
     return values.expand(steps, *values.shape)

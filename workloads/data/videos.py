@@ -33,11 +33,11 @@ class Video(NamedTuple):
     times_s: NDArray[np.float64]
     """(N,): the time at which each frame is shown."""
 
-    def numbers(self, count: int) -> NDArray[np.int64]:
-        """The numbers of the frames that `evenly(count)` returns, from 0."""
-        return _evenly(self.times_s, count)
+    def select_indices(self, count: int) -> NDArray[np.int64]:
+        """The numbers of the frames that `sample_frames(count)` returns, from 0."""
+        return _select_evenly(self.times_s, count)
 
-    def evenly(self, count: int, following: int = 0) -> Bytes:
+    def sample_frames(self, count: int, following: int = 0) -> Bytes:
         """The frames at evenly spaced times, from the first frame to the last. A short film repeats some frames.
 
         Args:
@@ -47,8 +47,8 @@ class Video(NamedTuple):
         Returns:
             (T, side, side), or with `following` (T, 1 + following, side, side).
         """
-        chosen = _evenly(self.times_s[: len(self.times_s) - following], count)
-        return self.frames[chosen[:, None] + np.arange(1 + following)] if following else self.frames[chosen]
+        indices = _select_evenly(self.times_s[: len(self.times_s) - following], count)
+        return self.frames[indices[:, None] + np.arange(1 + following)] if following else self.frames[indices]
 
 
 def find_video(folder: Path, name: str) -> Path | None:
@@ -87,10 +87,10 @@ def check_video(path: Path) -> None:
 
 def frame_size(path: Path) -> tuple[int, int]:
     """Columns and rows of the first frame, upright. Errors are as in `check_video`."""
-    with _decoded(path) as frames:
+    with _open_frames(path) as frames:
         if (frame := next(frames, None)) is None:
             raise DataError(f"{path.name}: expected a video, got a file without frames")
-        rows, columns = _upright(frame, np.empty((frame.height, frame.width), np.uint8)).shape
+        rows, columns = _apply_orientation(frame, np.empty((frame.height, frame.width), np.uint8)).shape
     return columns, rows
 
 
@@ -101,41 +101,46 @@ def read_video(path: Path, side: int) -> Video:
         ConfigError: if PyAV is not installed.
         DataError: if no frame can be decoded.
     """
-    kept: list[Bytes] = []
+    scaled_frames: list[Bytes] = []
     times_s: list[float | None] = []
-    reformatter = _av().video.reformatter.VideoReformatter()  # one for all frames: its tables take longest
+    reformatter = _import_av().video.reformatter.VideoReformatter()  # one for all frames: its tables take longest
     try:
-        with _decoded(path) as frames:
+        with _open_frames(path) as frames:
             for frame in frames:
-                if len(kept) >= _MAX_FRAMES:
+                if len(scaled_frames) >= _MAX_FRAMES:
                     warn_once(f"{path}: only the first {_MAX_FRAMES} frames are used")
                     break
                 small = reformatter.reformat(frame, width=side, height=side, format="gray")
-                kept.append(_upright(frame, small.to_ndarray()))
+                scaled_frames.append(_apply_orientation(frame, small.to_ndarray()))
                 times_s.append(frame.time)
     except DataError as error:
-        if not kept:
+        if not scaled_frames:
             raise
-        warn_once(f"{path}: only the first {len(kept)} frames are used, the rest cannot be read: {error}")
-    if not kept:
+        warn_once(f"{path}: only the first {len(scaled_frames)} frames are used, the rest cannot be read: {error}")
+    if not scaled_frames:
         raise DataError(f"{path.name}: expected a video, got a file without frames")
-    known = [time for time in times_s if time is not None]
+    known_times_s = [time for time in times_s if time is not None]
     # Frames come in the order in which they are shown, but old AVI files have times in the order of decoding.
-    return Video(np.stack(kept), np.sort(known) if len(known) == len(kept) else np.arange(len(kept), dtype=np.float64))
+    return Video(
+        np.stack(scaled_frames),
+        np.sort(known_times_s)
+        if len(known_times_s) == len(scaled_frames)
+        else np.arange(len(scaled_frames), dtype=np.float64),
+    )
 
 
-def _evenly(times_s: NDArray[np.float64], count: int) -> NDArray[np.int64]:
+def _select_evenly(times_s: NDArray[np.float64], count: int) -> NDArray[np.int64]:
     """Numbers of the frames that are shown at evenly spaced times."""
-    first, last, number = times_s[0], times_s[-1], len(times_s)
+    first, last, frame_count = times_s[0], times_s[-1], len(times_s)
     gaps = np.diff(times_s)
-    if np.abs(times_s - np.linspace(first, last, number)).max() <= gaps.sum() / number / 4:
-        return np.linspace(0, number - 1, count).round().astype(np.int64)  # a constant rate, with rounded times
+    if np.abs(times_s - np.linspace(first, last, frame_count)).max() <= gaps.sum() / frame_count / 4:
+        return np.linspace(0, frame_count - 1, count).round().astype(np.int64)  # a constant rate, with rounded times
     half = gaps[gaps > 0].min() / 2  # take the frame in the middle of its time, not at its start
-    chosen: NDArray[np.int64] = np.searchsorted(times_s, np.linspace(first, last, count) + half, side="right") - 1
-    return chosen
+    indices: NDArray[np.int64] = np.searchsorted(times_s, np.linspace(first, last, count) + half, side="right") - 1
+    return indices
 
 
-def _upright(frame: Any, picture: Bytes) -> Bytes:
+def _apply_orientation(frame: Any, pixels: Bytes) -> Bytes:
     """A frame's picture, turned and mirrored as the file says."""
     for data in frame.side_data:
         if data.type.name != "DISPLAYMATRIX":
@@ -143,43 +148,43 @@ def _upright(frame: Any, picture: Bytes) -> Bytes:
         # A pixel at (column, row) is shown at column a column + c row, and row b column + d row.
         a, b, _, c, d = np.frombuffer(bytes(data), np.int32)[:5].tolist()
         if abs(b) > abs(a):
-            picture, a, d = picture.T, c, b
-        return np.ascontiguousarray(picture[:: -1 if d < 0 else 1, :: -1 if a < 0 else 1])
-    return picture
+            pixels, a, d = pixels.T, c, b
+        return np.ascontiguousarray(pixels[:: -1 if d < 0 else 1, :: -1 if a < 0 else 1])
+    return pixels
 
 
 @contextmanager
-def _decoded(path: Path) -> Iterator[Iterator[Any]]:
+def _open_frames(path: Path) -> Iterator[Iterator[Any]]:
     """Context manager: the frames of a file. Every error becomes a `DataError` that names the file."""
-    av = _av()
+    av = _import_av()
     try:
         with av.open(str(path)) as container:
-            films = [stream for stream in container.streams.video if not _is_cover(stream)]
-            if not films:
+            streams = [stream for stream in container.streams.video if not _is_cover(stream)]
+            if not streams:
                 got = "only sound" if container.streams.audio else "a file without pictures"
                 raise DataError(f"{path.name}: expected a video, got {got}")
-            yield _frames(path, container.demux(films[0]), av.error.FFmpegError)
+            yield _decode_packets(path, container.demux(streams[0]), av.error.FFmpegError)
     except (av.error.FFmpegError, OSError, ValueError, IndexError) as error:
         reason = getattr(error, "strerror", None) or str(error)
         raise DataError(f"{path.name}: expected a video, got: {reason}") from None
 
 
-def _frames(path: Path, packets: Iterator[Any], broken: type[Exception]) -> Iterator[Any]:
+def _decode_packets(path: Path, packets: Iterator[Any], damage_error: type[Exception]) -> Iterator[Any]:
     """The frames in the packets of a film. Damaged frames are left out."""
-    damage, seen = None, False
+    damage, has_frames = None, False
     for packet in packets:
         try:
             frames = packet.decode()
-        except broken as error:
+        except damage_error as error:
             damage = damage or error
             continue
         for frame in frames:
             if frame.width * frame.height > _MAX_PIXELS:
                 size = f"{frame.width}x{frame.height}"
                 raise DataError(f"{path.name}: expected at most {_MAX_PIXELS} pixels per frame, got {size}")
-            seen = True
+            has_frames = True
             yield frame
-    if damage and not seen:
+    if damage and not has_frames:
         raise damage
     if damage:
         warn_once(f"{path}: damaged frames are left out")
@@ -190,7 +195,7 @@ def _is_cover(stream: Any) -> bool:
     return "attached_pic" in str(getattr(getattr(stream, "disposition", None), "name", ""))
 
 
-def _av() -> Any:
+def _import_av() -> Any:
     try:
         import av.video.reformatter
     except ImportError:

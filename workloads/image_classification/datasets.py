@@ -8,7 +8,7 @@ import numpy as np
 
 from workloads.data.dataset import ArrayDataset, Labelled, Splits
 from workloads.data.synthetic.leaves import dead_leaves
-from workloads.data.synthetic.moving_actions import scans
+from workloads.data.synthetic.moving_actions import load_digit_scans
 from workloads.data.transforms import Pixels, center_crop
 
 DIGITS = tuple("0123456789")
@@ -20,7 +20,7 @@ _CALIBRATION_IMAGES = 16
 
 def load_digits(size: int) -> Splits[Labelled]:
     """scikit-learn's handwritten digits for training and for testing. Other people wrote those of the test set."""
-    grey, labels = scans()
+    grey, labels = load_digit_scans()
     colour = np.rint(grey * 255).astype(np.uint8)[..., None].repeat(3, axis=3)
     pixels = np.stack([center_crop(scan, size) for scan in colour])
     split = len(labels) - _DIGITS_HELD_OUT

@@ -18,7 +18,7 @@ from workloads.dataset_task import ClassificationTask, parse_classes
 from workloads.image_classification.datasets import generate_calibration_images, load_digits
 from workloads.image_classification.model import build
 from workloads.image_classification.settings import Settings
-from workloads.own_data import KINDS, OwnData, listed, text_of
+from workloads.own_data import KINDS, OwnData, format_class_names, list_examples
 from workloads.prediction import FileInput
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
@@ -48,7 +48,7 @@ class ImageClassification(ClassificationTask[Settings, SpikingNetwork]):
             return load_digits(s.size)
         if s.data == "own":
             return file_splits(None, classes, crop)
-        shared = OwnData(folder, listed(folder, s.takes))
+        shared = OwnData(folder, list_examples(folder, s.takes))
         classes = classes or tuple(sorted({example.label for example in shared.train}))
         return file_splits(shared, classes, crop, partitioned=True)
 
@@ -86,5 +86,5 @@ class ImageClassification(ClassificationTask[Settings, SpikingNetwork]):
     def file_input(self) -> FileInput:
         """See `BaseTask`."""
         crop = CenterCrop(self.settings.size)
-        standalone = replace(self.settings, data="own", folder="", classes=text_of(self.classes))
+        standalone = replace(self.settings, data="own", folder="", classes=format_class_names(self.classes))
         return FileInput(self.classes, KINDS["images"], lambda path: self.encode(crop(path)[None]), standalone)

@@ -14,13 +14,13 @@ from __future__ import annotations
 import torch
 from torch import Tensor
 
-from workloads.interpolation.regression import cauchy, likeness
+from workloads.interpolation.regression import cauchy_weights, similarity_weights
 
-_DEVIATION = 0.3
+_DEVIATION_OFFSET = 0.3
 """Added to the deviation of a code, so that codes that never vary do not get an infinite threshold."""
 
 
-def axes(group: Tensor) -> tuple[Tensor, Tensor]:
+def principal_axes(group: Tensor) -> tuple[Tensor, Tensor]:
     """Principal axes of groups of patches.
 
     Args:
@@ -38,35 +38,35 @@ def axes(group: Tensor) -> tuple[Tensor, Tensor]:
     return scale[..., None] * (vectors.transpose(1, 2) @ centred), deviations
 
 
-def soft(codes: Tensor, thresholds: Tensor) -> Tensor:
+def soft_threshold(codes: Tensor, thresholds: Tensor) -> Tensor:
     """Soft thresholding: each code moves towards zero by its threshold, but not past zero."""
     return codes.sign() * (codes.abs() - thresholds).clamp(min=0)
 
 
-def thresholds(deviations: Tensor, threshold: float) -> Tensor:
+def code_thresholds(deviations: Tensor, threshold: float) -> Tensor:
     """The threshold of each code. It is higher for codes that vary less in the group."""
-    return threshold / (deviations + _DEVIATION)
+    return threshold / (deviations + _DEVIATION_OFFSET)
 
 
-def centre(group: Tensor, distance: Tensor, *, nonlocal_mean: bool) -> Tensor:
+def group_mean(group: Tensor, distance: Tensor, *, nonlocal_mean: bool) -> Tensor:
     """The mean (C, P P) of groups (C, n, P P), weighted by the similarity of the patches or plain."""
     if not nonlocal_mean:
         return group.mean(1)
-    return (likeness(distance)[:, None] @ group)[:, 0]
+    return (similarity_weights(distance)[:, None] @ group)[:, 0]
 
 
-def denoise(patch: Tensor, group: Tensor, middle: Tensor, threshold: float, *, reweight: bool) -> Tensor:
-    """Encode patches (C, P P) around `middle` (C, P P) in the dictionaries of their groups (C, n, P P), and decode."""
-    rows, deviations = axes(group)
-    limits = thresholds(deviations, threshold)
-    difference = patch - middle
-    decoded = _decode(rows, soft(_encode(rows, difference), limits))
+def denoise(patch: Tensor, group: Tensor, mean: Tensor, threshold: float, *, reweight: bool) -> Tensor:
+    """Encode patches (C, P P) around `mean` (C, P P) in the dictionaries of their groups (C, n, P P), and decode."""
+    rows, deviations = principal_axes(group)
+    limits = code_thresholds(deviations, threshold)
+    difference = patch - mean
+    decoded = _decode(rows, soft_threshold(_encode(rows, difference), limits))
     if reweight:
         # A step of proximal gradient descent from the first code. Pixels that fit badly get less weight.
         residual = difference - decoded
-        believed = decoded + residual * cauchy(residual, torch.ones_like(residual[0]))
-        decoded = _decode(rows, soft(_encode(rows, believed), limits))
-    return middle + decoded
+        reweighted = decoded + residual * cauchy_weights(residual, torch.ones_like(residual[0]))
+        decoded = _decode(rows, soft_threshold(_encode(rows, reweighted), limits))
+    return mean + decoded
 
 
 def _encode(rows: Tensor, patch: Tensor) -> Tensor:

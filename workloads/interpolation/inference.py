@@ -6,13 +6,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from workloads.data.image_files import enlarge_file
-from workloads.interpolation.api import classic, interpolate
+from workloads.interpolation.api import interpolate, interpolate_with_kernel
 from workloads.interpolation.options import Options
 from workloads.interpolation.prior import Prior
 from workloads.interpolation.solver import Progress
 
 
-class Sizes(NamedTuple):
+class ImageShape(NamedTuple):
     """Rows, columns, channels and bits per value of the result."""
 
     height: int
@@ -23,7 +23,7 @@ class Sizes(NamedTuple):
 
 def interpolate_file(
     source: Path, target: Path, factor: int, options: Options, progress: Progress, prior: Prior | None = None
-) -> Sizes:
+) -> ImageShape:
     """Enlarge an image file. All its pixels are in the result, unchanged. Alpha is enlarged bicubically.
 
     Args:
@@ -41,9 +41,9 @@ def interpolate_file(
         source,
         target,
         lambda image: interpolate(image, factor, options, prior=prior, progress=progress),
-        lambda alpha: classic(alpha, factor),
+        lambda alpha: interpolate_with_kernel(alpha, factor),
         deep=True,
         exact=True,
     )
     channels = 1 if result.ndim == 2 else result.shape[2]
-    return Sizes(result.shape[0], result.shape[1], channels, 8 * result.dtype.itemsize)
+    return ImageShape(result.shape[0], result.shape[1], channels, 8 * result.dtype.itemsize)

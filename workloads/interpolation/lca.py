@@ -31,12 +31,12 @@ from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.synapse import LinearSynapse
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
-from workloads.interpolation.dictionaries import soft
+from workloads.interpolation.dictionaries import soft_threshold
 
 Form = Literal["analogue", "spiking"]
-_REACH = 4.0
+_MAX_CODE_DEVIATIONS = 4.0
 """Largest spiking code, in deviations."""
-_ORTHONORMAL = 1e-3
+_ORTHONORMAL_TOLERANCE = 1e-3
 """Entries of G - 1 up to this size count as rounding errors."""
 
 
@@ -45,15 +45,15 @@ class AnalogueLca(EngineLayer):
 
     Args:
         rows: the dictionary (m, d).
-        limits: thresholds (m,).
+        thresholds: thresholds (m,).
         steps: number of time steps.
         rate: eta, the fraction of its distance that a membrane moves in one step.
     """
 
-    def __init__(self, rows: Tensor, limits: Tensor, steps: int, rate: float = 0.2) -> None:
+    def __init__(self, rows: Tensor, thresholds: Tensor, steps: int, rate: float = 0.2) -> None:
         super().__init__(LinearSynapse(), LIF(leak=1.0 - rate, reset="none"), None, analog_input=True)
         self.weight = nn.Parameter(rows.clone())
-        self._limits, self._lateral = limits, _lateral(rows)
+        self._thresholds, self._lateral = thresholds, _lateral_weights(rows)
         self._steps, self._rate = steps, rate
 
     def forward(self, x: Tensor) -> Tensor:
@@ -61,14 +61,19 @@ class AnalogueLca(EngineLayer):
         spec = self.spec
         drive = run_synapse(x, self.weight, None, spec)[0]
         competing = bool(self._lateral.any())
-        beside = replace(spec, name=f"{self.name}.lateral")
+        lateral_spec = replace(spec, name=f"{self.name}.lateral")
         membrane = torch.zeros_like(drive)
         for _ in range(self._steps):
             current = drive - membrane
             if competing:
-                current = current + run_synapse(soft(membrane, self._limits)[None], self._lateral, None, beside)[0]
+                current = (
+                    current
+                    + run_synapse(soft_threshold(membrane, self._thresholds)[None], self._lateral, None, lateral_spec)[
+                        0
+                    ]
+                )
             membrane = membrane + self._rate * current
-        codes = soft(membrane, self._limits)
+        codes = soft_threshold(membrane, self._thresholds)
         if spec.trace is not None:
             written = TensorCount.sparse(codes.numel(), int(codes.count_nonzero()))
             updates = self._steps * membrane.numel()
@@ -77,24 +82,24 @@ class AnalogueLca(EngineLayer):
         return codes
 
 
-def spiking_lca(rows: Tensor, limits: Tensor, scale: Tensor, steps: int) -> SpikingNetwork:
-    """Build a network from the output of `presented` to spikes (T, B, 2 m). Those of positive codes come first.
+def build_spiking_lca(rows: Tensor, thresholds: Tensor, scale: Tensor, steps: int) -> SpikingNetwork:
+    """Build a network from the output of `encode_over_time` to spikes (T, B, 2 m). Those of positive codes come first.
 
     Args:
         rows: the dictionary (m, d).
-        limits: thresholds (m,).
+        thresholds: thresholds (m,).
         scale: the code (m,) for which a neuron fires at each time step.
         steps: number of time steps, T. Half a spike is added over all of them, so that codes are rounded, not cut off.
     """
     signed, unit = torch.cat([rows, -rows]), torch.cat([scale, scale])[:, None]
-    lateral = _lateral(signed) * unit.T / unit
+    lateral = _lateral_weights(signed) * unit.T / unit
     at = torch.arange(len(rows))
     lateral[at, at + len(rows)] = lateral[at + len(rows), at] = 0.0  # only one of the two can reach its threshold
     competing = bool(lateral.any())
     neuron = LIF(leak=1.0, reset="soft", synapse_leak=0.0 if competing else 1.0)
-    make = SpikingRecurrent if competing else SpikingLinear
-    layer = make(rows.shape[1] + 1, 2 * len(rows), norm="none", neuron=neuron, analog_input=True)
-    constant = 0.5 / steps - torch.cat([limits, limits])[:, None] / unit
+    layer_class = SpikingRecurrent if competing else SpikingLinear
+    layer = layer_class(rows.shape[1] + 1, 2 * len(rows), norm="none", neuron=neuron, analog_input=True)
+    constant = 0.5 / steps - torch.cat([thresholds, thresholds])[:, None] / unit
     with torch.no_grad():
         layer.weight.copy_(torch.cat([signed / unit, constant], dim=1))
         if isinstance(layer, SpikingRecurrent):
@@ -102,7 +107,7 @@ def spiking_lca(rows: Tensor, limits: Tensor, scale: Tensor, steps: int) -> Spik
     return SpikingNetwork({"lca": layer})
 
 
-def presented(patches: Tensor, steps: int, *, once: bool) -> Tensor:
+def encode_over_time(patches: Tensor, steps: int, *, once: bool) -> Tensor:
     """Patches (B, d) and a constant 1 over time (T, B, d + 1): at each step, or only at the first (`once`)."""
     inputs = torch.cat([patches, torch.ones(len(patches), 1)], dim=1)
     if not once:
@@ -130,31 +135,31 @@ class LcaCoder:
         self.trace = Trace()
         self.patches = 0
 
-    def __call__(self, rows: Tensor, patches: Tensor, limits: Tensor, deviations: Tensor) -> Tensor:
+    def __call__(self, rows: Tensor, patches: Tensor, thresholds: Tensor, deviations: Tensor) -> Tensor:
         """Compute the codes (B, m) of patches (B, d)."""
         if self.form == "analogue":
-            network = SpikingNetwork({"lca": AnalogueLca(rows, limits, self.steps)})
+            network = SpikingNetwork({"lca": AnalogueLca(rows, thresholds, self.steps)})
             codes = self._run(network, patches[None])
         else:
-            scale = _REACH * (deviations + 1.0)
-            network = spiking_lca(rows, limits, scale, self.steps)
+            scale = _MAX_CODE_DEVIATIONS * (deviations + 1.0)
+            network = build_spiking_lca(rows, thresholds, scale, self.steps)
             held = not any(isinstance(layer, SpikingRecurrent) for _, layer in network.engine_layers())
-            spikes = self._run(network, presented(patches, self.steps, once=held))
+            spikes = self._run(network, encode_over_time(patches, self.steps, once=held))
             positive, negative = spikes.float().mean(0).chunk(2, dim=1)
             codes = (positive - negative) * scale
         self.patches += len(patches)
         return codes
 
-    def bill(self, chip: Chip) -> Cost:
+    def model_cost(self, chip: Chip) -> Cost:
         """The modelled cost of all coding so far on a chip.
 
         The engines count as in training. But coding alone stores no membranes for a backward pass, and reads no input
         at time steps without one. This method therefore leaves both out.
         """
-        billed = Trace()
-        billed.steps, billed.samples = self.trace.steps, self.trace.samples
+        trace = Trace()
+        trace.steps, trace.samples = self.trace.steps, self.trace.samples
         for layer, shape in self.trace.geometry.items():
-            billed.describe(layer, shape)
+            trace.describe(layer, shape)
         for layer, engine, count in self.trace:
             reads, writes = dict(count.reads), dict(count.writes)
             if self.form == "spiking":
@@ -162,8 +167,8 @@ class LcaCoder:
             if TensorClass.INPUT in reads:
                 presented = reads[TensorClass.INPUT].nonzeros
                 reads[TensorClass.INPUT] = TensorCount.values(presented, presented)
-            billed.record(layer, engine, replace(count, reads=reads, writes=writes))
-        return cost(billed, chip)
+            trace.record(layer, engine, replace(count, reads=reads, writes=writes))
+        return cost(trace, chip)
 
     def _run(self, network: SpikingNetwork, inputs: Tensor) -> Tensor:
         network.set_precision(self.precision)
@@ -173,7 +178,7 @@ class LcaCoder:
             return network(inputs)  # type: ignore[no-any-return]
 
 
-def _lateral(rows: Tensor) -> Tensor:
+def _lateral_weights(rows: Tensor) -> Tensor:
     """The connections between the neurons of a dictionary, 1 - G. Rounding errors are set to zero."""
     lateral = torch.eye(len(rows)) - rows @ rows.T
-    return torch.where(lateral.abs() > _ORTHONORMAL, lateral, 0.0)
+    return torch.where(lateral.abs() > _ORTHONORMAL_TOLERANCE, lateral, 0.0)

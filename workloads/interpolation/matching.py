@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional
 
-_OUTSIDE = 1e5
+_PADDING_LEVEL = 1e5
 """Grey level outside the image. It is so far from all others that no patch is chosen there."""
 _NO_MATCH = 1e7
 """Distances above this belong to patches that reach outside the image."""
@@ -46,12 +46,14 @@ class Band:
         columns = torch.arange(0, self.patches_across, self.step)
         return (rows[:, None] * self.patches_across + columns).flatten()
 
-    def table(self, image: Tensor) -> Tensor:
+    def extract_patches(self, image: Tensor) -> Tensor:
         """All patches (N, P P) of an image with the shape of this band, by number."""
         return functional.unfold(image[None, None], self.size)[0].T.contiguous()
 
 
-def bands(shape: tuple[int, int], size: int, step: int, radius: int, references: int) -> list[tuple[slice, int, int]]:
+def split_into_bands(
+    shape: tuple[int, int], size: int, step: int, radius: int, references: int
+) -> list[tuple[slice, int, int]]:
     """Cut an image into bands of at most `references` patches each. A band has at least one row of patches.
 
     Returns:
@@ -60,24 +62,26 @@ def bands(shape: tuple[int, int], size: int, step: int, radius: int, references:
     height, width = shape
     total = (height - size) // step + 1
     across = (width - size) // step + 1
-    each = max(1, references // across)
-    cut = []
-    for begin in range(0, total, each):
-        rows = min(each, total - begin)
+    rows_per_band = max(1, references // across)
+    bands = []
+    for begin in range(0, total, rows_per_band):
+        rows = min(rows_per_band, total - begin)
         top = max(0, begin * step - radius)
         bottom = min(height, (begin + rows - 1) * step + size + radius)
-        cut.append((slice(top, bottom), begin * step - top, rows))
-    return cut
+        bands.append((slice(top, bottom), begin * step - top, rows))
+    return bands
 
 
-def shifts(radius: int, step: int, phase: tuple[int, int]) -> list[tuple[int, int]]:
+def list_shifts(radius: int, step: int, phase: tuple[int, int]) -> list[tuple[int, int]]:
     """Shifts up to `radius` that equal `phase` modulo `step`, without (0, 0), the nearest first."""
     reach = range(-radius, radius + 1)
-    found = [(y, x) for y in reach for x in reach if (y % step, x % step) == phase and (y, x) != (0, 0)]
-    return sorted(found, key=lambda s: (s[0] ** 2 + s[1] ** 2, s))
+    shifts = [(y, x) for y in reach for x in reach if (y % step, x % step) == phase and (y, x) != (0, 0)]
+    return sorted(shifts, key=lambda s: (s[0] ** 2 + s[1] ** 2, s))
 
 
-def find(band: Band, radius: int, count: int, phases: list[tuple[int, int]], chosen: Tensor) -> tuple[Tensor, Tensor]:
+def find_matches(
+    band: Band, radius: int, count: int, phases: list[tuple[int, int]], selected: Tensor
+) -> tuple[Tensor, Tensor]:
     """Find the most similar patches. Of equally similar ones, the nearest is chosen.
 
     Args:
@@ -85,26 +89,26 @@ def find(band: Band, radius: int, count: int, phases: list[tuple[int, int]], cho
         radius: largest distance of a match, in rows and in columns.
         count: number of matches for each patch, K, without the patch itself.
         phases: allowed shifts, modulo the step.
-        chosen: (C,) numbers of the band's reference patches for which to find matches.
+        selected: (C,) numbers of the band's reference patches for which to find matches.
 
     Returns:
         Numbers of the patches (C, K), the best first, and their mean squared differences (C, K). If there are fewer
         than K patches, the patch itself fills the rest, with a distance above all others.
     """
-    allowed = [shift for phase in phases for shift in shifts(radius, band.step, phase)]
-    place = {shift: number for number, shift in enumerate(allowed)}
-    distances = torch.empty(len(allowed) + 1, len(chosen))  # the last row takes shift (0, 0), which is not allowed
-    for dy, across, apart in _distances(band, radius, phases):
-        distances[[place.get((dy, dx), -1) for dx in across]] = apart[:, chosen]
+    allowed = [shift for phase in phases for shift in list_shifts(radius, band.step, phase)]
+    row_of_shift = {shift: row for row, shift in enumerate(allowed)}
+    distances = torch.empty(len(allowed) + 1, len(selected))  # the last row takes shift (0, 0), which is not allowed
+    for dy, across, shift_distances in _iter_distances(band, radius, phases):
+        distances[[row_of_shift.get((dy, dx), -1) for dx in across]] = shift_distances[:, selected]
     distances = distances[:-1]
     best, which = torch.topk(distances.T.contiguous(), min(count, len(allowed)), dim=1, largest=False)
     offsets = torch.tensor([dy * band.patches_across + dx for dy, dx in allowed])
-    own = band.references[chosen][:, None]
-    none = best > _NO_MATCH
-    return torch.where(none, own, own + offsets[which]), torch.where(none, _NO_MATCH, best)
+    itself = band.references[selected][:, None]
+    unmatched = best > _NO_MATCH
+    return torch.where(unmatched, itself, itself + offsets[which]), torch.where(unmatched, _NO_MATCH, best)
 
 
-def _distances(band: Band, radius: int, phases: list[tuple[int, int]]) -> Iterator[tuple[int, list[int], Tensor]]:
+def _iter_distances(band: Band, radius: int, phases: list[tuple[int, int]]) -> Iterator[tuple[int, list[int], Tensor]]:
     """Mean squared differences between the reference patches and shifted ones: one row of shifts at a time.
 
     A patch consists of whole cells of step x step pixels. The image is split into one image for each pixel of a cell.
@@ -115,8 +119,10 @@ def _distances(band: Band, radius: int, phases: list[tuple[int, int]]) -> Iterat
     """
     step, cells = band.step, band.size // band.step
     height, width = band.rows + cells - 1, (band.image.shape[1] - band.size) // step + cells
-    here = _split(band.image[band.first :], step)
-    there = _split(functional.pad(band.image[None, None], (radius,) * 4, value=_OUTSIDE)[0, 0], step)
+    reference_phases = _split_phases(band.image[band.first :], step)
+    padded_phases = _split_phases(
+        functional.pad(band.image[None, None], (radius,) * 4, value=_PADDING_LEVEL)[0, 0], step
+    )
     reach = range(-radius, radius + 1)
     for y, x in phases:
         across = [dx for dx in reach if dx % step == x]
@@ -125,19 +131,19 @@ def _distances(band: Band, radius: int, phases: list[tuple[int, int]]) -> Iterat
             for a, b in product(range(step), repeat=2):
                 top, row = divmod(radius + band.first + a + dy, step)
                 left, column = divmod(radius + b + across[0], step)
-                shifted = there[row, column][top : top + height, left:].unfold(1, width, 1)[:, : len(across)]
-                difference = shifted.transpose(0, 1) - here[a, b][:height, :width]
+                shifted = padded_phases[row, column][top : top + height, left:].unfold(1, width, 1)[:, : len(across)]
+                difference = shifted.transpose(0, 1) - reference_phases[a, b][:height, :width]
                 squares.addcmul_(difference, difference)
-            sums = _sums(_sums(squares, 1, cells), 2, cells)
+            sums = _window_sums(_window_sums(squares, 1, cells), 2, cells)
             yield dy, across, sums.flatten(1) / band.size**2
 
 
-def _split(image: Tensor, step: int) -> dict[tuple[int, int], Tensor]:
+def _split_phases(image: Tensor, step: int) -> dict[tuple[int, int], Tensor]:
     """For each pixel (y, x) of a cell, the image of these pixels."""
     return {(y, x): image[y::step, x::step].contiguous() for y, x in product(range(step), repeat=2)}
 
 
-def _sums(values: Tensor, axis: int, count: int) -> Tensor:
+def _window_sums(values: Tensor, axis: int, count: int) -> Tensor:
     """Sums of `count` neighbours along an axis."""
     length = values.shape[axis] - count + 1
     total = values.narrow(axis, 0, length).clone()

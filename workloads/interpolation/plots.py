@@ -9,13 +9,13 @@ from workloads.data.image_metrics import psnr
 from workloads.samples import Sample
 
 _GAP, _WHITE = 4, 255
-_AMPLIFIED = 4
+_ERROR_GAIN = 4
 """Factor on the error in the error map."""
-_LARGEST = 128
+_MAX_PANEL_SIDE = 128
 """Most rows and columns of a panel. Of a larger image, the middle is shown."""
 
 
-def side_by_side(
+def plot_comparison(
     original: NDArray[np.uint8], known: NDArray[np.uint8], bicubic: NDArray[np.uint8], ours: NDArray[np.uint8]
 ) -> Sample:
     """Five panels: original, decimated, bicubic, ours, and the error of ours, amplified.
@@ -28,17 +28,17 @@ def side_by_side(
     """
     factor = original.shape[0] // known.shape[0]
     blocks = known.repeat(factor, axis=0).repeat(factor, axis=1)
-    error = np.abs(ours.astype(np.int64) - original) * _AMPLIFIED
+    error = np.abs(ours.astype(np.int64) - original) * _ERROR_GAIN
     panels = [original, blocks, bicubic, ours, error.clip(0, _WHITE).astype(np.uint8)]
-    framed = [np.pad(_middle(panel), ((0, 0), (0, _GAP)), constant_values=_WHITE) for panel in panels]
-    gained = psnr(ours, original) - psnr(bicubic, original)
+    framed = [np.pad(_crop_centre(panel), ((0, 0), (0, _GAP)), constant_values=_WHITE) for panel in panels]
+    gain_db = psnr(ours, original) - psnr(bicubic, original)
     return Sample(
         f"original, decimated x{factor}, bicubic {psnr(bicubic, original):.2f} dB, "
-        f"ours {psnr(ours, original):.2f} dB ({gained:+.2f} dB, measured), error of ours times {_AMPLIFIED}",
+        f"ours {psnr(ours, original):.2f} dB ({gain_db:+.2f} dB, measured), error of ours times {_ERROR_GAIN}",
         np.hstack(framed)[:, :-_GAP],
     )
 
 
-def _middle(panel: NDArray[np.uint8]) -> NDArray[np.uint8]:
-    rows, columns = (slice(max(0, (side - _LARGEST) // 2), None) for side in panel.shape)
-    return panel[rows, columns][:_LARGEST, :_LARGEST]
+def _crop_centre(panel: NDArray[np.uint8]) -> NDArray[np.uint8]:
+    rows, columns = (slice(max(0, (side - _MAX_PANEL_SIDE) // 2), None) for side in panel.shape)
+    return panel[rows, columns][:_MAX_PANEL_SIDE, :_MAX_PANEL_SIDE]

@@ -19,11 +19,11 @@ from workloads.interpolation import dictionaries
 DIRECTIONS = 8
 """Number of classes by direction of the gradient, from 0 to 180 degrees. One more class has no clear direction."""
 CLASSES = DIRECTIONS + 1
-_CLEAR = 0.25
+_MIN_COHERENCE = 0.25
 """A direction is clear from this coherence (l1 - l2) / (l1 + l2) of the structure tensor."""
-_UNLIKE = 400.0
+_MAX_SIMILAR_DISTANCE = 400.0
 """From this mean squared difference on, a match does not count as similar."""
-_ENOUGH = 4
+_MIN_MATCHES = 4
 """Least number of similar matches. With fewer, a patch uses the prior."""
 
 Coder = Callable[[Tensor, Tensor, Tensor, Tensor], Tensor]
@@ -31,9 +31,9 @@ Coder = Callable[[Tensor, Tensor, Tensor, Tensor], Tensor]
 d), and the thresholds (m,) and deviations (m,) of the codes."""
 
 
-def closed_form(rows: Tensor, patches: Tensor, limits: Tensor, _deviations: Tensor) -> Tensor:
+def encode_closed_form(rows: Tensor, patches: Tensor, thresholds: Tensor, _deviations: Tensor) -> Tensor:
     """Codes in an orthonormal dictionary: soft thresholding."""
-    return dictionaries.soft(patches @ rows.T, limits)
+    return dictionaries.soft_threshold(patches @ rows.T, thresholds)
 
 
 def classify(patches: Tensor) -> Tensor:
@@ -46,7 +46,7 @@ def classify(patches: Tensor) -> Tensor:
     coherence = torch.hypot(xx - yy, 2 * xy) / (xx + yy).clamp(min=1e-6)
     angle = torch.atan2(2 * xy, xx - yy) / 2 % math.pi
     direction = (angle * (DIRECTIONS / math.pi)).round().long() % DIRECTIONS
-    return torch.where(coherence >= _CLEAR, direction, DIRECTIONS)
+    return torch.where(coherence >= _MIN_COHERENCE, direction, DIRECTIONS)
 
 
 @dataclass(frozen=True)
@@ -62,19 +62,19 @@ class Prior:
 
     rows: Tensor
     deviations: Tensor
-    coder: Coder = closed_form
+    coder: Coder = encode_closed_form
     everywhere: bool = False
 
     @classmethod
-    def of_moments(cls, moments: Tensor, coder: Coder = closed_form, *, everywhere: bool = False) -> Prior:
+    def from_moments(cls, moments: Tensor, coder: Coder = encode_closed_form, *, everywhere: bool = False) -> Prior:
         """Make a prior from statistics (CLASSES, P P + 1, P P + 1), which are sums or means of z z^T.
 
         A class with fewer than 1/1000 of all patches gets the dictionary of all classes together.
         """
         moments = (moments + moments.transpose(1, 2)) / 2
         total = moments.sum(0)
-        few = moments[:, -1, -1] < 1e-3 * total[-1, -1].clamp(min=1e-12)
-        moments = torch.where(few[:, None, None], total, moments)
+        rare = moments[:, -1, -1] < 1e-3 * total[-1, -1].clamp(min=1e-12)
+        moments = torch.where(rare[:, None, None], total, moments)
         count = moments[:, -1, -1].clamp(min=1e-12)
         mean = moments[:, :-1, -1] / count[:, None]
         covariance = moments[:, :-1, :-1] / count[:, None, None] - mean[:, :, None] * mean[:, None]
@@ -86,30 +86,32 @@ class Prior:
         """Side of the patches."""
         return math.isqrt(self.rows.shape[1])
 
-    def alone(self, distance: Tensor) -> Tensor:
+    def applies_to(self, distance: Tensor) -> Tensor:
         """For which patches (C,) to use this prior, from the distances of their matches (C, n)."""
-        return self.everywhere | ((distance < _UNLIKE).sum(1) < _ENOUGH)
+        return self.everywhere | ((distance < _MAX_SIMILAR_DISTANCE).sum(1) < _MIN_MATCHES)
 
     def denoise(self, patches: Tensor, threshold: float) -> Tensor:
         """Encode patches (B, P P) around their means in the dictionaries of their classes, and decode."""
         means = patches.mean(1, keepdim=True)
-        kinds = classify(patches)
+        classes = classify(patches)
         decoded = torch.zeros_like(patches)
-        for kind in kinds.unique().tolist():
-            members = (kinds == kind).nonzero()[:, 0]
-            limits = dictionaries.thresholds(self.deviations[kind], threshold)
-            codes = self.coder(self.rows[kind], (patches - means)[members], limits, self.deviations[kind])
-            decoded[members] = codes @ self.rows[kind]
+        for patch_class in classes.unique().tolist():
+            members = (classes == patch_class).nonzero()[:, 0]
+            thresholds = dictionaries.code_thresholds(self.deviations[patch_class], threshold)
+            codes = self.coder(
+                self.rows[patch_class], (patches - means)[members], thresholds, self.deviations[patch_class]
+            )
+            decoded[members] = codes @ self.rows[patch_class]
         return decoded + means
 
 
-def moments(patches: Tensor) -> Tensor:
+def sum_moments(patches: Tensor) -> Tensor:
     """Sums of z z^T (CLASSES, P P + 1, P P + 1) over patches (B, P P)."""
-    z, kinds = augmented(patches), classify(patches)
-    return torch.stack([z[kinds == kind].T @ z[kinds == kind] for kind in range(CLASSES)])
+    z, classes = augment_patches(patches), classify(patches)
+    return torch.stack([z[classes == patch_class].T @ z[classes == patch_class] for patch_class in range(CLASSES)])
 
 
-def augmented(patches: Tensor) -> Tensor:
+def augment_patches(patches: Tensor) -> Tensor:
     """The vectors z (B, P P + 1) of patches (B, P P)."""
     centred = patches - patches.mean(1, keepdim=True)
     return torch.cat([centred, torch.ones(len(patches), 1)], dim=1)

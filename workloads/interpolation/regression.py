@@ -21,16 +21,16 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-from workloads.interpolation.matching import Band, find
+from workloads.interpolation.matching import Band, find_matches
 
-CAUCHY = 2.5
+CAUCHY_SCALE = 2.5
 """A residual of this many times the scale has half the weight."""
-_LIKENESS = 75.0
+_SIMILARITY_SCALE = 75.0
 """A patch whose mean squared difference is larger by this value has 1/e of the weight in the nonlocal mean."""
 
 
 @dataclass(frozen=True, slots=True)
-class Fit:
+class RegressionOptions:
     """Options of the regression in one pass. `workloads.interpolation.options` explains the names."""
 
     radius: int
@@ -41,48 +41,53 @@ class Fit:
     reweight: bool
 
 
-def pixels(size: int, step: int, phase: tuple[int, int]) -> Tensor:
+def known_pixel_mask(size: int, step: int, phase: tuple[int, int]) -> Tensor:
     """Which pixels (P P,) are known in a patch that is shifted by `phase`."""
     rows, columns = ((torch.arange(size) + p) % step == 0 for p in phase)
     return (rows[:, None] & columns).flatten()
 
 
 def predict(
-    band: Band, seen: Tensor, shown: Tensor, phase: tuple[int, int], chosen: Tensor, fit: Fit
+    band: Band,
+    search_patches: Tensor,
+    source_patches: Tensor,
+    phase: tuple[int, int],
+    selected: Tensor,
+    options: RegressionOptions,
 ) -> tuple[Tensor, Tensor, Tensor]:
     """Predict the missing pixels of one phase.
 
     Args:
         band: the image in which to search and fit.
-        seen: (N, P P) all patches of that image.
-        shown: (N, P P) all patches of the image that predicts. It differs only if the band's image is blurred.
+        search_patches: (N, P P) all patches of that image.
+        source_patches: (N, P P) all patches of the image that predicts. It differs only if the band's image is blurred.
         phase: shift of the matches modulo the step, not (0, 0).
-        chosen: (C,) numbers of the band's reference patches.
-        fit: options of the regression.
+        selected: (C,) numbers of the band's reference patches.
+        options: options of the regression.
 
     Returns:
         Numbers of the predicted pixels (M,), the predictions (C, M), and their mean squared errors (C, 1).
     """
-    index, distance = find(band, fit.radius, fit.matches, [phase], chosen)
-    known = pixels(band.size, band.step, (0, 0))
-    wanted = pixels(band.size, band.step, phase).nonzero()[:, 0]
-    reference = seen[band.references[chosen]]
+    index, distance = find_matches(band, options.radius, options.matches, [phase], selected)
+    known = known_pixel_mask(band.size, band.step, (0, 0))
+    missing = known_pixel_mask(band.size, band.step, phase).nonzero()[:, 0]
+    reference = search_patches[band.references[selected]]
     mean = reference[:, known].mean(1, keepdim=True)
-    ridge = fit.ridge * band.size**2 * (distance + 1) / (distance[:, :1] + 1)
-    trust = torch.where(known, 1.0, fit.trust)
-    if not fit.trust:
+    ridge = options.ridge * band.size**2 * (distance + 1) / (distance[:, :1] + 1)
+    trust = torch.where(known, 1.0, options.trust)
+    if not options.trust:
         # Pixels without weight have no part in the fit.
-        seen, reference, trust = seen[:, known], reference[:, known], trust[known]
-    start = likeness(distance) if fit.nonlocal_mean else torch.zeros_like(distance)
-    group, target = seen[index] - mean[:, None], reference - mean
-    coefficients, error = regress(group, target, start, trust, ridge, reweight=fit.reweight)
-    values = shown[:, wanted][index] - mean[:, None]
-    return wanted, _combined(coefficients, values) + mean, error
+        search_patches, reference, trust = search_patches[:, known], reference[:, known], trust[known]
+    start = similarity_weights(distance) if options.nonlocal_mean else torch.zeros_like(distance)
+    group, target = search_patches[index] - mean[:, None], reference - mean
+    coefficients, error = regress(group, target, start, trust, ridge, reweight=options.reweight)
+    values = source_patches[:, missing][index] - mean[:, None]
+    return missing, _combine(coefficients, values) + mean, error
 
 
-def likeness(distance: Tensor) -> Tensor:
+def similarity_weights(distance: Tensor) -> Tensor:
     """Weights (C, K) of the nonlocal mean, from mean squared differences (C, K). They add up to 1."""
-    return torch.softmax(-distance / _LIKENESS, dim=1)
+    return torch.softmax(-distance / _SIMILARITY_SCALE, dim=1)
 
 
 def regress(
@@ -101,18 +106,18 @@ def regress(
     Returns:
         The coefficients (C, K), and the mean squared residuals with the weights `trust` (C, 1).
     """
-    rest = target - _combined(start, group)
+    rest = target - _combine(start, group)
     change = _fit(group, rest, trust.expand_as(rest), ridge)
     if reweight:
-        change = _fit(group, rest, trust * cauchy(_combined(change, group) - rest, trust), ridge)
-    residual = _combined(change, group) - rest
+        change = _fit(group, rest, trust * cauchy_weights(_combine(change, group) - rest, trust), ridge)
+    residual = _combine(change, group) - rest
     return start + change, (residual * residual * trust).sum(1, keepdim=True) / trust.sum()
 
 
-def cauchy(residual: Tensor, trust: Tensor) -> Tensor:
+def cauchy_weights(residual: Tensor, trust: Tensor) -> Tensor:
     """Weights 1 / (1 + (e / c s)^2) of residuals e (C, P P). The scale s is their mean size under `trust`, plus 1."""
     scale = (residual.abs() * trust).sum(1, keepdim=True) / trust.sum() + 1.0
-    return 1.0 / (1.0 + (residual / (CAUCHY * scale)) ** 2)
+    return 1.0 / (1.0 + (residual / (CAUCHY_SCALE * scale)) ** 2)
 
 
 def _fit(group: Tensor, target: Tensor, weights: Tensor, ridge: Tensor) -> Tensor:
@@ -122,24 +127,24 @@ def _fit(group: Tensor, target: Tensor, weights: Tensor, ridge: Tensor) -> Tenso
     return solve(normal, (weighted @ target[..., None])[..., 0])
 
 
-def _combined(coefficients: Tensor, group: Tensor) -> Tensor:
+def _combine(coefficients: Tensor, group: Tensor) -> Tensor:
     return (coefficients[:, None] @ group)[:, 0]
 
 
-def solve(matrices: Tensor, sides: Tensor) -> Tensor:
+def solve(matrices: Tensor, right_sides: Tensor) -> Tensor:
     """Solve A x = b for many small, symmetric positive definite matrices A, by elimination without pivoting.
 
     Libraries factorise one small matrix after the other. Here one elimination runs over all systems together.
 
     Args:
         matrices: (R, n, n).
-        sides: (R, n).
+        right_sides: (R, n).
 
     Returns:
         x, (R, n).
     """
     a = matrices.permute(1, 2, 0).contiguous()
-    b = sides.T.contiguous()
+    b = right_sides.T.contiguous()
     n = len(b)
     for k in range(n):
         pivot = a[k, k].clone()

@@ -19,8 +19,8 @@ import torch
 from torch import Tensor
 from torch.nn import functional
 
-from workloads.data.resampling import enlarge, gaussian
-from workloads.interpolation.images import SMALLEST
+from workloads.data.resampling import enlarge, gaussian_blur
+from workloads.interpolation.images import MIN_SIDE
 
 STEP = 2
 """Factor of the test, for every factor of the interpolation. Structure that is too fine for the model shows at 2."""
@@ -28,11 +28,11 @@ _CELL = 8
 """Known pixels in a row of a cell. The sums are computed for cells, which is faster than for pixels."""
 _SIGMA = 2.0
 """Of the Gaussian weight, in cells."""
-_WHOLE = 0.1
+_GLOBAL_WEIGHT = 0.1
 """Weight of the mean over the whole image in each sum. It decides where model and bicubic interpolation agree."""
 
 
-def shares(known: Tensor, model: Callable[[Tensor], Tensor], *, regions: bool = True) -> Tensor:
+def estimate_model_weights(known: Tensor, model: Callable[[Tensor], Tensor], *, regions: bool = True) -> Tensor:
     """The weights, from 0.0 to 1.0, of the model's difference from the bicubic image.
 
     Args:
@@ -45,26 +45,26 @@ def shares(known: Tensor, model: Callable[[Tensor], Tensor], *, regions: bool = 
         the test, or if model and bicubic agree.
     """
     height, width = (side - side % STEP for side in known.shape)
-    if min(height, width) < STEP * SMALLEST:
+    if min(height, width) < STEP * MIN_SIDE:
         return torch.ones(1, 1, dtype=torch.float64)
     target = known[:height, :width].double()
-    fewer = target[::STEP, ::STEP].contiguous()
-    bicubic = enlarge(fewer, STEP)
-    change = model(fewer.to(known.dtype)).double() - bicubic
+    decimated = target[::STEP, ::STEP].contiguous()
+    bicubic = enlarge(decimated, STEP)
+    change = model(decimated.to(known.dtype)).double() - bicubic
     power = change.square()
     if float(power.mean()) <= torch.finfo(torch.float32).eps:
         return torch.ones(1, 1, dtype=torch.float64)
     agreement = change * (target - bicubic)
-    best = _around(agreement) / _around(power) if regions else (agreement.sum() / power.sum()).view(1, 1)
+    best = _local_mean(agreement) / _local_mean(power) if regions else (agreement.sum() / power.sum()).view(1, 1)
     return (2.0 * best).clamp(0.0, 1.0)
 
 
-def stretched(weights: Tensor, shape: torch.Size) -> Tensor:
+def resize_weights(weights: Tensor, shape: torch.Size) -> Tensor:
     """The weights for an image of this shape, interpolated linearly."""
     return functional.interpolate(weights[None, None], tuple(shape), mode="bilinear")[0, 0]
 
 
-def _around(values: Tensor) -> Tensor:
+def _local_mean(values: Tensor) -> Tensor:
     """Means over the surroundings of each cell, and a little of the mean over the whole image."""
     cells = functional.avg_pool2d(values[None, None], _CELL, ceil_mode=True)[0, 0]
-    return gaussian(cells, _SIGMA) + _WHOLE * values.mean()
+    return gaussian_blur(cells, _SIGMA) + _GLOBAL_WEIGHT * values.mean()

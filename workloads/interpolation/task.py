@@ -29,23 +29,23 @@ from neuro_engine.layers import Readout
 from neuro_engine.network import SpikingNetwork
 from neurofed import metrics
 from workloads.base import Batch
-from workloads.data.image_metrics import mean_squared_error, psnr_of
+from workloads.data.image_metrics import mean_squared_error, mse_to_psnr
 from workloads.data.images import Bytes
-from workloads.data.private.examples import held_out, one_by_one
-from workloads.data.private.photos import Photo
+from workloads.data.private.examples import iter_examples, iter_held_out
+from workloads.data.private.photos import PhotoReader
 from workloads.data.synthetic.leaves import dead_leaves
 from workloads.interpolation import prior, solver
-from workloads.interpolation.api import classic, interpolate
+from workloads.interpolation.api import interpolate, interpolate_with_kernel
 from workloads.interpolation.images import Image
 from workloads.interpolation.inference import interpolate_file
 from workloads.interpolation.options import Options
-from workloads.interpolation.plots import side_by_side
+from workloads.interpolation.plots import plot_comparison
 from workloads.interpolation.prior import CLASSES, Prior
 from workloads.interpolation.settings import Settings
 from workloads.optimizers import follow
 from workloads.own_data import KINDS, OwnData
 from workloads.prediction import FileAnswer
-from workloads.prediction.written import written
+from workloads.prediction.capture import capture_file
 from workloads.samples import Sample
 from workloads.settings import require
 
@@ -53,14 +53,14 @@ PSNR, BICUBIC = "psnr-db", "psnr-db/bicubic"
 """Scores on the test images: our interpolation with the global dictionaries, and bicubic interpolation."""
 PRIVATE, PRIVATE_BICUBIC = "psnr-db/private", "psnr-db/private-bicubic"
 """The same for all private images together, without dictionaries."""
-_TRAIN, _TEST, _ORDER = 201, 202, 203
+_TRAIN_STREAM, _TEST_STREAM, _ORDER_STREAM = 201, 202, 203
 _WHITE = 255.0
-_METHODS = 2
-_SAMPLES = 2
+_ERROR_COLUMNS = 2
+_MAX_SAMPLES = 2
 
 
 @dataclass(frozen=True, slots=True)
-class Middle:
+class GreyCropReader:
     """Reads the middle of a photo in grey. Every photo gives the same number of pixels, so all have the same weight.
 
     Attributes:
@@ -70,8 +70,8 @@ class Middle:
     side: int
 
     def __call__(self, path: Path) -> Bytes:
-        """(side, side). Errors are as in `Photo`."""
-        photo = Photo(self.side)(path)
+        """(side, side). Errors are as in `PhotoReader`."""
+        photo = PhotoReader(self.side)(path)
         top, left = ((length - self.side) // 2 for length in photo.shape[:2])
         middle = photo[top : top + self.side, left : left + self.side]
         grey: Bytes = np.rint(middle.mean(axis=2)).astype(np.uint8)
@@ -89,11 +89,11 @@ class Interpolation:
         self._settings, self._seed = settings, seed
         # The statistics hold the errors of this method, and those of all workers and runs must be comparable.
         self._options = Options(passes=settings.passes, matches=12, thorough=True, regions=False)
-        self._patch = solver.sizes(settings.factor)[1]
-        self._inputs = self._patch**2 + 1
+        self._patch_side = solver.patch_sides(settings.factor)[1]
+        self._input_size = self._patch_side**2 + 1
         self._side = settings.size - settings.size % settings.factor
         self._own = OwnData(Path(), ()) if settings.data == "own" else None
-        self._read = Middle(self._side)
+        self._reader = GreyCropReader(self._side)
         self._size = 0
         require(
             settings.dp_noise == 0.0 or settings.rounds == 1,
@@ -116,7 +116,7 @@ class Interpolation:
 
     def build_model(self) -> SpikingNetwork:
         """Build the initial model, which holds the statistics of no patches."""
-        layer = Readout(self._inputs, CLASSES * self._inputs + _METHODS, leak=0.0, analog_input=True)
+        layer = Readout(self._input_size, CLASSES * self._input_size + _ERROR_COLUMNS, leak=0.0, analog_input=True)
         nn.init.zeros_(layer.weight)
         layer.bias.requires_grad_(False)  # the last column of W has the same sums, so the noise could be removed
         return SpikingNetwork({"moments": layer})
@@ -130,15 +130,15 @@ class Interpolation:
         Raises:
             ConfigError: if there are fewer images than partitions.
         """
-        noise = self._inputs if self._settings.dp_noise else 0
+        noise = self._input_size if self._settings.dp_noise else 0
         if self._own is not None:
-            return [len(self._own.train) * self._patches + noise] * partitions
+            return [len(self._own.train) * self._patches_per_image + noise] * partitions
         images = self._settings.images
         require(
             1 <= partitions <= images,
             f"expected from 1 to {images} workers, because each needs an image, got {partitions}",
         )
-        return [len(range(part, images, partitions)) * self._patches + noise for part in range(partitions)]
+        return [len(range(part, images, partitions)) * self._patches_per_image + noise for part in range(partitions)]
 
     def batches_in_pass(self, partition: int, partitions: int) -> int:
         """Number of batches that `train_batches` returns. It returns fewer if photos cannot be read."""
@@ -147,15 +147,19 @@ class Interpolation:
     def train_batches(self, partition: int, partitions: int, round_number: int, epoch: int) -> Iterator[Batch]:
         """One batch with all patches of a partition. With a worker's own photos, one batch per photo."""
         self.partition_sizes(partitions)
-        noise = [self._noise()] if self._settings.dp_noise else []
+        noise = [self._draw_noise_rows()] if self._settings.dp_noise else []
         if self._own is None:
-            images = (self._image(_TRAIN, i) for i in range(partition, self._settings.images, partitions))
-            yield _batch([*map(self._rows, images), *noise])
+            images = (
+                self._generate_image(_TRAIN_STREAM, i) for i in range(partition, self._settings.images, partitions)
+            )
+            yield _to_batch([*map(self._extract_rows, images), *noise])
             return
-        order = np.random.default_rng([self._seed, _ORDER, partition, round_number]).permutation(len(self._own.train))
-        photos = one_by_one(self._own, (self._own.train[n] for n in order), self._read)
-        for rows in chain(noise, (self._rows(photo) for _, photo in photos)):
-            yield _batch([rows])
+        order = np.random.default_rng([self._seed, _ORDER_STREAM, partition, round_number]).permutation(
+            len(self._own.train)
+        )
+        photos = iter_examples(self._own, (self._own.train[n] for n in order), self._reader)
+        for rows in chain(noise, (self._extract_rows(photo) for _, photo in photos)):
+            yield _to_batch([rows])
 
     def loss(self, outputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
         """Minus the mean product. Its gradient is minus the mean outer product of targets and inputs."""
@@ -181,94 +185,105 @@ class Interpolation:
         """
         statistics = next(model.parameters()).detach().cpu()
         dictionaries = self.prior(statistics)
-        each = [self._errors(image, dictionaries) for image in self._tests()]
-        if not each:
+        image_errors = [self._measure_errors(image, dictionaries) for image in self._iter_test_images()]
+        if not image_errors:
             return {}
-        errors = np.mean(each, 0)
-        scores = {metrics.LOSS: float(errors[1]) / _WHITE**2, BICUBIC: psnr_of(errors[0]), PSNR: psnr_of(errors[1])}
-        private = statistics[-_METHODS:, -1].clamp(min=0)
+        errors = np.mean(image_errors, 0)
+        scores = {
+            metrics.LOSS: float(errors[1]) / _WHITE**2,
+            BICUBIC: mse_to_psnr(errors[0]),
+            PSNR: mse_to_psnr(errors[1]),
+        }
+        private = statistics[-_ERROR_COLUMNS:, -1].clamp(min=0)
         if dictionaries is not None and self._settings.private_scores:
-            scores |= {PRIVATE_BICUBIC: psnr_of(float(private[0]), 1.0), PRIVATE: psnr_of(float(private[1]), 1.0)}
+            scores |= {
+                PRIVATE_BICUBIC: mse_to_psnr(float(private[0]), 1.0),
+                PRIVATE: mse_to_psnr(float(private[1]), 1.0),
+            }
         return scores
 
     def samples(self, model: nn.Module) -> list[Sample]:
         """The first test images: original, decimated, bicubic, ours with the model's dictionaries, and our error."""
-        dictionaries, shown = self.prior(next(model.parameters()).detach().cpu()), []
-        for original in islice(self._tests(), _SAMPLES):
-            known = self._decimated(original)
+        dictionaries, samples = self.prior(next(model.parameters()).detach().cpu()), []
+        for original in islice(self._iter_test_images(), _MAX_SAMPLES):
+            known = self._decimate(original)
             ours = interpolate(known, self._settings.factor, self._options, prior=dictionaries)
-            shown.append(side_by_side(original, known, classic(known, self._settings.factor), ours))
-        return shown
+            samples.append(
+                plot_comparison(original, known, interpolate_with_kernel(known, self._settings.factor), ours)
+            )
+        return samples
 
     def file_answer(self, _scores: Mapping[str, float]) -> FileAnswer:
         """See `workloads.prediction.AnswersFiles`. The host interpolates with the model's dictionaries."""
 
-        def enlarged(model: nn.Module, source: Path) -> bytes:
+        def enlarge(model: nn.Module, source: Path) -> bytes:
             s, known = self._settings, self.prior(next(model.parameters()).detach())
             options = Options(passes=s.passes)
-            return written(lambda to: interpolate_file(source, to, s.factor, options, lambda *_: None, known), ".png")
+            return capture_file(
+                lambda to: interpolate_file(source, to, s.factor, options, lambda *_: None, known), ".png"
+            )
 
-        return FileAnswer(KINDS["images"], enlarged)
+        return FileAnswer(KINDS["images"], enlarge)
 
     def prior(self, statistics: torch.Tensor) -> Prior | None:
         """The dictionaries in a model's weights; None if the model contains no patches."""
-        moments = statistics[:-_METHODS].view(CLASSES, self._inputs, self._inputs)
+        moments = statistics[:-_ERROR_COLUMNS].view(CLASSES, self._input_size, self._input_size)
         if not moments[:, -1, -1].sum() > 0:
             return None
-        unit = torch.full((self._inputs,), _WHITE)
+        unit = torch.full((self._input_size,), _WHITE)
         unit[-1] = 1.0
-        return Prior.of_moments(moments * unit * unit[:, None])
+        return Prior.from_moments(moments * unit * unit[:, None])
 
     @property
-    def _patches(self) -> int:
+    def _patches_per_image(self) -> int:
         """Number of patches in one image."""
-        return ((self._side - self._patch) // self._settings.factor + 1) ** 2
+        return ((self._side - self._patch_side) // self._settings.factor + 1) ** 2
 
-    def _tests(self) -> Iterator[Image]:
+    def _iter_test_images(self) -> Iterator[Image]:
         count = self._settings.test_images
         if self._own is not None:
-            return (photo for _, photo in held_out(self._own, self._read, count))
-        return (self._image(_TEST, number) for number in range(count))
+            return (photo for _, photo in iter_held_out(self._own, self._reader, count))
+        return (self._generate_image(_TEST_STREAM, index) for index in range(count))
 
-    def _image(self, stream: int, number: int) -> Image:
-        return dead_leaves(np.random.default_rng([self._seed, stream, number]), self._side)
+    def _generate_image(self, stream: int, index: int) -> Image:
+        return dead_leaves(np.random.default_rng([self._seed, stream, index]), self._side)
 
-    def _decimated(self, image: Image) -> Image:
+    def _decimate(self, image: Image) -> Image:
         return np.ascontiguousarray(image[:: self._settings.factor, :: self._settings.factor])
 
-    def _errors(self, image: Image, dictionaries: Prior | None) -> tuple[float, float]:
+    def _measure_errors(self, image: Image, dictionaries: Prior | None) -> tuple[float, float]:
         """Mean squared errors of the bicubic and of our interpolation, for an image that is decimated first."""
-        known, factor = self._decimated(image), self._settings.factor
+        known, factor = self._decimate(image), self._settings.factor
         ours = interpolate(known, factor, self._options, prior=dictionaries)
-        return mean_squared_error(classic(known, factor), image), mean_squared_error(ours, image)
+        return mean_squared_error(interpolate_with_kernel(known, factor), image), mean_squared_error(ours, image)
 
-    def _rows(self, image: Image) -> tuple[torch.Tensor, torch.Tensor]:
+    def _extract_rows(self, image: Image) -> tuple[torch.Tensor, torch.Tensor]:
         """The vectors z and v of all patches of an image. The errors in v are the mean over the image."""
         pixels = torch.from_numpy(image.astype(np.float32))
-        found = nn.functional.unfold(pixels[None, None], self._patch, stride=self._settings.factor)[0].T
-        z = prior.augmented(found)
+        patches = nn.functional.unfold(pixels[None, None], self._patch_side, stride=self._settings.factor)[0].T
+        z = prior.augment_patches(patches)
         z[:, :-1] /= _WHITE
-        errors = torch.zeros(_METHODS)
+        errors = torch.zeros(_ERROR_COLUMNS)
         if self._settings.private_scores:
-            errors = torch.tensor(self._errors(image, None)) / _WHITE**2
+            errors = torch.tensor(self._measure_errors(image, None)) / _WHITE**2
         if self._settings.dp_noise:
             z[:, :-1] /= z[:, :-1].norm(dim=1, keepdim=True).clamp(min=1.0)
             errors = errors.clamp(max=1.0)
-        blocks = nn.functional.one_hot(prior.classify(found), CLASSES).float()[:, :, None] * z[:, None]
+        blocks = nn.functional.one_hot(prior.classify(patches), CLASSES).float()[:, :, None] * z[:, None]
         return z, torch.cat([blocks.flatten(1), errors.expand(len(z), -1)], dim=1)
 
-    def _noise(self) -> tuple[torch.Tensor, torch.Tensor]:
+    def _draw_noise_rows(self) -> tuple[torch.Tensor, torch.Tensor]:
         """Rows whose outer products are a matrix of Gaussian noise, scaled by the largest effect of one image.
 
         |v z^T| <= 2 sqrt 2, because |z|^2 <= 2 and each error is at most 1. The random numbers come from the operating
         system, not from the run's seed, which the aggregator knows.
         """
         generator = torch.Generator().manual_seed(secrets.randbits(63))
-        deviation = self._settings.dp_noise * 2.0 * 2.0**0.5 * self._patches
-        outputs = CLASSES * self._inputs + _METHODS
-        return torch.eye(self._inputs), deviation * torch.randn(self._inputs, outputs, generator=generator)
+        deviation = self._settings.dp_noise * 2.0 * 2.0**0.5 * self._patches_per_image
+        outputs = CLASSES * self._input_size + _ERROR_COLUMNS
+        return torch.eye(self._input_size), deviation * torch.randn(self._input_size, outputs, generator=generator)
 
 
-def _batch(rows: Sequence[tuple[torch.Tensor, torch.Tensor]]) -> Batch:
+def _to_batch(rows: Sequence[tuple[torch.Tensor, torch.Tensor]]) -> Batch:
     inputs, targets = (torch.cat(parts) for parts in zip(*rows, strict=True))
     return Batch(inputs[None], targets)

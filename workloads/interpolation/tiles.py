@@ -17,7 +17,9 @@ LARGE_PIXELS = 2 * TILE**2
 """Images with more known pixels are cut into tiles."""
 
 
-def tiled(enlarge: Callable[[Image], Image], image: Image, factor: int, progress: Progress, tile: int = TILE) -> Image:
+def enlarge_in_tiles(
+    enlarge: Callable[[Image], Image], image: Image, factor: int, progress: Progress, tile: int = TILE
+) -> Image:
     """Apply `enlarge` to all tiles, with as many threads as torch has. `progress` is called after each tile."""
     height, width = image.shape[:2]
     result = np.empty((factor * height, factor * width, *image.shape[2:]), image.dtype)

@@ -111,9 +111,11 @@ class Prediction:
         """
         if self.error:
             return {"error": self.error}
-        found: dict[str, Any] = {"png": base64.b64encode(self.png).decode()} if self.png else {"caption": self.caption}
+        fields: dict[str, Any] = {"png": base64.b64encode(self.png).decode()} if self.png else {"caption": self.caption}
         if self.scores:
-            found = {"classes": [{"class": label, "confidence": sure} for label, sure in self.scores[:top]]}
+            fields = {
+                "classes": [{"class": label, "confidence": confidence} for label, confidence in self.scores[:top]]
+            }
         if self.warning:
-            found["warning"] = self.warning
-        return {**found, "modelled": {"chip": chip, "time_s": self.chip_s, "energy_j": self.energy_j}}
+            fields["warning"] = self.warning
+        return {**fields, "modelled": {"chip": chip, "time_s": self.chip_s, "energy_j": self.energy_j}}

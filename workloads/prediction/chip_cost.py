@@ -19,10 +19,10 @@ def prediction_cost(trace: Trace, chip: Chip) -> Cost:
         chip: the chip.
     """
     policy = replace(chip.policy, membrane=MembranePolicy.STORE16)  # with `recompute`, FP would run twice
-    return cost(without_membranes(trace, trace.layers), replace(chip, policy=policy))
+    return cost(drop_membrane_writes(trace, trace.layers), replace(chip, policy=policy))
 
 
-def without_membranes(trace: Trace, layers: Container[str]) -> Trace:
+def drop_membrane_writes(trace: Trace, layers: Container[str]) -> Trace:
     """A trace in which these layers do not store their membranes, because no BP will read them."""
     changed = Trace()
     changed.steps, changed.samples = trace.steps, trace.samples

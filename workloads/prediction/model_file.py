@@ -25,8 +25,8 @@ from workloads.task import as_task
 
 FORMAT: Final = 1
 """Version of model files. A reader refuses later ones."""
-_KEY: Final = "neurofed_model"
-_FILE: Final = "file/"
+_VERSION_KEY: Final = "neurofed_model"
+_FILE_PREFIX: Final = "file/"
 """Prefix of the tensors that hold `TrainedModel.files`."""
 
 
@@ -79,7 +79,7 @@ class TrainedModel:
                 raise UnknownChipError(str(error)) from None
             emulated = Chip.load(spec.DEFAULT_CHIP)  # the run had a file that is not on this machine
         with tempfile.TemporaryDirectory(prefix="neurofed-") as folder:
-            paths = {name: str(Path(folder, str(number))) for number, name in enumerate(self.files)}
+            paths = {name: str(Path(folder, str(index))) for index, name in enumerate(self.files)}
             for name, path in paths.items():
                 Path(path).write_bytes(self.files[name])
             settings = dataclasses.replace(self.settings, **paths) if paths else self.settings
@@ -100,7 +100,7 @@ class TrainedModel:
             )
         return dataclasses.replace(reading, endings=self.endings or reading.endings)
 
-    def alone(self, reading: FileInput | FileAnswer) -> TrainedModel:
+    def make_standalone(self, reading: FileInput | FileAnswer) -> TrainedModel:
         """The same model with settings that need no training data."""
         return dataclasses.replace(
             self,
@@ -112,18 +112,20 @@ class TrainedModel:
 
 
 def write(model: TrainedModel, path: Path) -> None:
-    """Write the result of `TrainedModel.alone` as a model file.
+    """Write the result of `TrainedModel.make_standalone` as a model file.
 
     Raises:
         StorageError: if the file cannot be written.
     """
     settings = model.settings
-    facts = {
-        _KEY: FORMAT,
+    metadata = {
+        _VERSION_KEY: FORMAT,
         "neurofed": __version__,
         "workload": model.workload,
         "preset": model.preset,
-        "settings": {field.name: _text(getattr(settings, field.name)) for field in dataclasses.fields(settings)},
+        "settings": {
+            field.name: _format_setting(getattr(settings, field.name)) for field in dataclasses.fields(settings)
+        },
         "seed": model.seed,
         "classes": list(model.classes),
         "endings": list(model.endings),
@@ -132,11 +134,11 @@ def write(model: TrainedModel, path: Path) -> None:
         "run": model.run,
         "round": model.round_number,
     }
-    files = {_FILE + name: np.frombuffer(content, np.uint8) for name, content in model.files.items()}
-    state_file.write(path, {**model.weights, **files}, facts)
+    files = {_FILE_PREFIX + name: np.frombuffer(content, np.uint8) for name, content in model.files.items()}
+    state_file.write(path, {**model.weights, **files}, metadata)
 
 
-def _text(value: object) -> str:
+def _format_setting(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
@@ -147,28 +149,32 @@ def read(path: Path) -> TrainedModel:
         DataError: if it is damaged, no model file, or of a later version.
         ConfigError: if its workload is not installed, or refuses its settings.
     """
-    arrays, facts = state_file.read(path)
-    weights = {name: array for name, array in arrays.items() if not name.startswith(_FILE)}
-    version = facts.get(_KEY) if isinstance(facts, dict) else None
+    arrays, metadata = state_file.read(path)
+    weights = {name: array for name, array in arrays.items() if not name.startswith(_FILE_PREFIX)}
+    version = metadata.get(_VERSION_KEY) if isinstance(metadata, dict) else None
     if not isinstance(version, int):
         raise DataError(f"{path}: expected a file of `neurofed export RUN --model`, got another state file")
     if version > FORMAT:
         raise DataError(f"{path}: expected a model file of version {FORMAT}, got {version}: install a newer NeuroFed")
     try:
-        settings = registry.load(facts["workload"]).settings(facts["preset"], facts["settings"])
+        settings = registry.load(metadata["workload"]).settings(metadata["preset"], metadata["settings"])
         return TrainedModel(
-            facts["workload"],
+            metadata["workload"],
             settings,
-            facts["preset"],
-            int(facts["seed"]),
-            facts["chip"],
+            metadata["preset"],
+            int(metadata["seed"]),
+            metadata["chip"],
             weights,
-            facts["run"],
-            int(facts["round"]),
-            tuple(facts["endings"]),
-            tuple(facts["classes"]),
-            {name: float(score) for name, score in facts.get("scores", {}).items()},
-            {name: arrays[_FILE + name].tobytes() for name in facts["settings"] if _FILE + name in arrays},
+            metadata["run"],
+            int(metadata["round"]),
+            tuple(metadata["endings"]),
+            tuple(metadata["classes"]),
+            {name: float(score) for name, score in metadata.get("scores", {}).items()},
+            {
+                name: arrays[_FILE_PREFIX + name].tobytes()
+                for name in metadata["settings"]
+                if _FILE_PREFIX + name in arrays
+            },
         )
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise DataError(f"{path}: expected a whole model file, got an error: {error!r}") from None

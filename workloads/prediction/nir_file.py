@@ -11,8 +11,8 @@ from neurofed.errors import ConfigError
 from neurofed.storage.files import write_atomically
 from workloads import registry
 from workloads.parameters import load_state
+from workloads.prediction.capture import capture_file
 from workloads.prediction.model_file import TrainedModel
-from workloads.prediction.written import written
 from workloads.task import as_task
 
 _ADVICE = "export it as FILE.safetensors"
@@ -43,4 +43,4 @@ def write_nir(model: TrainedModel, path: Path) -> None:
 
     classes = task.classes
     graph.metadata |= {"run": model.run, "round": model.round_number, "steps": steps, "classes": json.dumps(classes)}
-    write_atomically(path, written(lambda file: nir.write(file, graph), ".nir"))
+    write_atomically(path, capture_file(lambda file: nir.write(file, graph), ".nir"))

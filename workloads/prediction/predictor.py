@@ -14,7 +14,7 @@ from neuro_engine.chip import Chip
 from neuro_engine.trace import Trace
 from neurofed.errors import CheckpointError, ConfigError, DataError
 from workloads.base import FederatedTask
-from workloads.own_data import KINDS, reason_of
+from workloads.own_data import KINDS, describe_read_error
 from workloads.parameters import load_state
 from workloads.prediction import FileAnswer, FileInput, Prediction
 from workloads.prediction.chip_cost import prediction_cost
@@ -39,9 +39,9 @@ class Predictor:
         self.reading, self.chip = reading, chip
         self._model = task.build_model()
         self._model.eval()
-        self.use(weights)
+        self.load_weights(weights)
 
-    def use(self, weights: Mapping[str, npt.NDArray[Any]]) -> None:
+    def load_weights(self, weights: Mapping[str, npt.NDArray[Any]]) -> None:
         """Replace the model by another one of the same network.
 
         Raises:
@@ -66,20 +66,20 @@ class Predictor:
         trace = Trace()
         trace.steps = trace.samples = 1
         try:
-            self._require_kind(file)
+            self._check_file_kind(file)
             with torch.no_grad():
-                prediction = self._answer(file, trace, attention)
+                prediction = self._run_model(file, trace, attention)
         except (ConfigError, DataError, OSError) as error:
-            return Prediction(file, (), reason_of(file, error))
-        bill = prediction_cost(trace, self.chip)
-        return replace(prediction, chip_s=bill.seconds(self.chip), energy_j=bill.energy_j)
+            return Prediction(file, (), describe_read_error(file, error))
+        cost = prediction_cost(trace, self.chip)
+        return replace(prediction, chip_s=cost.seconds(self.chip), energy_j=cost.energy_j)
 
-    def _answer(self, file: Path, trace: Trace, attention: bool) -> Prediction:
+    def _run_model(self, file: Path, trace: Trace, attention: bool) -> Prediction:
         if isinstance(self.reading, FileAnswer):
             with self._model.recording(trace):
-                made = self.reading.answer(self._model, file)
+                answer = self.reading.answer(self._model, file)
             empty = Prediction(file, (), warning=self.reading.warning(file) if self.reading.warning else "")
-            return replace(empty, caption=made) if isinstance(made, str) else replace(empty, png=made)
+            return replace(empty, caption=answer) if isinstance(answer, str) else replace(empty, png=answer)
         inputs = self.reading.read(file)
         with self._model.recording(trace):
             confidences = self._model(inputs)[0].softmax(0).tolist()
@@ -87,13 +87,13 @@ class Predictor:
         png = self.reading.attention(self._model, inputs) if attention and self.reading.attention else b""
         return Prediction(file, tuple(scores), png=png)
 
-    def _require_kind(self, file: Path) -> None:
+    def _check_file_kind(self, file: Path) -> None:
         """Refuse folders and files of other kinds. An unknown ending is no reason, because people rename files."""
         endings, ending = self.reading.endings, file.suffix.lower()
-        kinds = " or ".join(kind for kind, its in KINDS.items() if its <= set(endings)) or "files"
+        kinds = " or ".join(kind for kind, kind_endings in KINDS.items() if kind_endings <= set(endings)) or "files"
         if file.is_dir():
             raise DataError(f"expected {kinds} that end with {', '.join(sorted(endings))}, found none")
         file.stat()  # a missing file has a clear error
-        if ending not in endings and any(ending in its for its in KINDS.values()):
+        if ending not in endings and any(ending in kind_endings for kind_endings in KINDS.values()):
             verb = "reads" if isinstance(self.reading, FileAnswer) else "classifies"
             raise DataError(f"this model {verb} {kinds}, got a file that ends with {ending}")

@@ -23,100 +23,105 @@ from workloads.settings import override, require
 from workloads.super_resolution.inference import Enlarge, enlarge_image
 from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.latent import BLOCK
-from workloads.super_resolution.networks.perceptual import Judge, judge, unjudged
-from workloads.super_resolution.networks.upsampling import Upsampler, bicubic
+from workloads.super_resolution.networks.perceptual import ImageScorer, load_pyiqa_scorer, score_nothing
+from workloads.super_resolution.networks.upsampling import Upsampler, upsample_bicubic
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.photos.patches import clean
-from workloads.super_resolution.pretrained import PHOTOS, path_of
-from workloads.super_resolution.quality import mean_scores, measurable, scores
+from workloads.super_resolution.photos.patches import downsample_bicubic
+from workloads.super_resolution.pretrained import PHOTOS, resolve_path
+from workloads.super_resolution.quality import check_test_image, mean_scores, score_image
 from workloads.super_resolution.teacher import load_teacher, save_teacher
 from workloads.super_resolution.training import free_photos
-from workloads.super_resolution.training.distillation import student_of, teacher_of
+from workloads.super_resolution.training.distillation import multi_step_enlarger, one_step_enlarger
 from workloads.super_resolution.training.objectives import train_student, train_teacher
-from workloads.super_resolution.training.patch_dataset import Album
+from workloads.super_resolution.training.patch_dataset import PatchDataset
 from workloads.super_resolution.training.recipe import PhotoRecipe
-from workloads.super_resolution.training.small_teacher import Recipe, Teaching, pool
+from workloads.super_resolution.training.small_teacher import SmallTeacherRecipe, SmallTeacherTrainer, make_patch_pool
 
 
-def train(given: argparse.Namespace) -> None:
+def train(args: argparse.Namespace) -> None:
     """Train by the recipe for photos if there are `--images`, unless folder or settings belong to the small recipe."""
-    for pair in given.set:
+    for pair in args.set:
         require("=" in pair, f"--set: expected KEY=VALUE, got {pair!r}")
-    changes = dict(pair.split("=", 1) for pair in given.set)
-    only_small = changes.keys() & (asdict(Recipe()).keys() - asdict(PhotoRecipe()).keys())
-    if given.images and not only_small and not (given.folder / "training.safetensors").exists():
-        _train_on_photos(given, override(PhotoRecipe(), changes))
+    changes = dict(pair.split("=", 1) for pair in args.set)
+    only_small = changes.keys() & (asdict(SmallTeacherRecipe()).keys() - asdict(PhotoRecipe()).keys())
+    if args.images and not only_small and not (args.folder / "training.safetensors").exists():
+        _train_on_photos(args, override(PhotoRecipe(), changes))
     else:
-        require(given.device in ("auto", "cpu"), "--device: the small teacher trains on the CPU only: leave it out")
-        _train_small(given, override(Recipe(), changes))
+        require(args.device in ("auto", "cpu"), "--device: the small teacher trains on the CPU only: leave it out")
+        _train_small_teacher(args, override(SmallTeacherRecipe(), changes))
 
 
-def _train_on_photos(given: argparse.Namespace, recipe: PhotoRecipe) -> None:
+def _train_on_photos(args: argparse.Namespace, recipe: PhotoRecipe) -> None:
     for key, value in (("size", recipe.size), ("width", recipe.width)):
         require(value % 8 == 0, f"{key}: expected a multiple of 8, got {value}")
-    title = device.use(given.device)
-    album = Album(images.all_below(given.images), recipe.size, given.folder)
-    sys.stderr.write(f"training on {album.count} photos, on {title}\n")
+    device_name = device.use(args.device)
+    dataset = PatchDataset(images.iter_folder_recursively(args.images), recipe.size, args.folder)
+    sys.stderr.write(f"training on {dataset.count} photos, on {device_name}\n")
 
     def progress(name: str, steps: int, done: int, loss: float) -> None:
         sys.stderr.write(f"{name}: {done} of {steps} steps, loss {loss:.4f}\n")
 
-    chosen = choose(given.device)
-    teacher = train_teacher(recipe, album, given.folder, chosen, partial(progress, "teacher", recipe.steps))
+    training_device = choose(args.device)
+    teacher = train_teacher(recipe, dataset, args.folder, training_device, partial(progress, "teacher", recipe.steps))
     if recipe.student_steps:
-        train_student(recipe, album, given.folder, teacher, partial(progress, "student", recipe.student_steps))
+        train_student(recipe, dataset, args.folder, teacher, partial(progress, "student", recipe.student_steps))
 
 
-def collect(given: argparse.Namespace) -> None:
+def collect(args: argparse.Namespace) -> None:
     """Copy the pictures of the shipped models to a folder."""
-    sys.stderr.write(f"{given.folder}: {free_photos.collect(given.root, given.folder)} pictures\n")
+    sys.stderr.write(f"{args.folder}: {free_photos.collect(args.root, args.folder)} pictures\n")
 
 
-def _train_small(given: argparse.Namespace, recipe: Recipe) -> None:
-    truth, enlarged = pool(recipe, images.folder(given.images) if given.images else images.photos("train"))
-    source = given.images.name if given.images else "images in the wheels of scikit-image and scikit-learn"
-    about = {"recipe": asdict(recipe), "images": source, "command": "python -m workloads.super_resolution train"}
+def _train_small_teacher(args: argparse.Namespace, recipe: SmallTeacherRecipe) -> None:
+    truth, enlarged = make_patch_pool(
+        recipe, images.iter_folder(args.images) if args.images else images.iter_package_photos("train")
+    )
+    source = args.images.name if args.images else "images in the wheels of scikit-image and scikit-learn"
+    metadata = {"recipe": asdict(recipe), "images": source, "command": "python -m workloads.super_resolution train"}
 
-    def keep(done: int, teacher: Teacher) -> None:
-        save_teacher(given.folder / "teacher.safetensors", teacher, {**about, "steps_done": done})
+    def save(done: int, teacher: Teacher) -> None:
+        save_teacher(args.folder / "teacher.safetensors", teacher, {**metadata, "steps_done": done})
 
     def progress(done: int, loss: float, teacher: Teacher) -> None:
         sys.stderr.write(f"{done} of {recipe.steps} steps, loss {loss:.6f}\n")
-        keep(done, teacher)
+        save(done, teacher)
 
     # Written again, because a run that only changes kappa or temperature has no steps left to train.
-    keep(recipe.steps, Teaching(recipe, truth, enlarged).run(given.folder, progress))
+    save(recipe.steps, SmallTeacherTrainer(recipe, truth, enlarged).run(args.folder, progress))
 
 
-def measure(given: argparse.Namespace) -> None:
+def measure(args: argparse.Namespace) -> None:
     """Print a line of JSON for each method."""
-    judged = judge(given.pyiqa)
-    teacher = load_teacher(path_of(given.teacher, "teacher") if given.teacher else None)
-    originals = [measurable(name, image) for name, image in images.folder(given.folder)]
+    extra_scorer = load_pyiqa_scorer(args.pyiqa)
+    teacher = load_teacher(resolve_path(args.teacher, "teacher") if args.teacher else None)
+    originals = [check_test_image(name, image) for name, image in images.iter_folder(args.folder)]
     methods: dict[str, Enlarge | None] = {
         "bicubic": None,
-        f"teacher, {teacher.process.steps} steps": teacher_of(teacher),
-        "teacher, one naive step": student_of(teacher),
+        f"teacher, {teacher.process.steps} steps": multi_step_enlarger(teacher),
+        "teacher, one naive step": one_step_enlarger(teacher),
     }
-    if given.student:
-        methods["spiking student"] = load_student(path_of(given.student, "student")).enlarge
+    if args.student:
+        methods["spiking student"] = load_student(resolve_path(args.student, "student")).enlarge
     for name, network in methods.items():
-        print(json.dumps({"method": name, **means(network, originals, judged=judged)}), flush=True)  # noqa: T201
+        print(json.dumps({"method": name, **score_method(network, originals, extra_scorer=extra_scorer)}), flush=True)  # noqa: T201
 
 
-def means(
-    network: Enlarge | None, originals: list[images.Image], upsampler: Upsampler = bicubic, judged: Judge = unjudged
+def score_method(
+    network: Enlarge | None,
+    originals: list[images.Image],
+    upsampler: Upsampler = upsample_bicubic,
+    extra_scorer: ImageScorer = score_nothing,
 ) -> dict[str, float]:
     """Mean scores over images that are first reduced with the usual bicubic protocol. None uses `upsampler`."""
-    found = []
+    image_scores = []
     for image in originals:
         height, width = (side - side % BLOCK for side in image.shape[:2])
         original = np.ascontiguousarray(image[:height, :width])
-        low = clean(original)
+        low = downsample_bicubic(original)
         enlarged = upsampler(low) if network is None else enlarge_image(network, low, upsampler=upsampler)
-        found.append(scores(enlarged, original) | judged(enlarged, original))
-    return mean_scores(found)
+        image_scores.append(score_image(enlarged, original) | extra_scorer(enlarged, original))
+    return mean_scores(image_scores)
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -128,8 +133,10 @@ def main(arguments: list[str] | None = None) -> int:
     training.add_argument("folder", type=Path, metavar="DIR")
     training.add_argument("--images", type=Path, help="folder of images to train on, instead of the built-in ones")
     training.add_argument("--device", default="auto", help="auto, cpu, cuda or cuda:N; with --images")
-    of_photos, of_small = (", ".join(field.name for field in fields(kind)) for kind in (PhotoRecipe, Recipe))
-    names = f"{of_photos} (without --images: {of_small})"
+    photo_keys, small_keys = (
+        ", ".join(field.name for field in fields(kind)) for kind in (PhotoRecipe, SmallTeacherRecipe)
+    )
+    names = f"{photo_keys} (without --images: {small_keys})"
     training.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help=f"one of {names}; repeatable")
     training.set_defaults(command=train)
     collecting = commands.add_parser("collect", help="collect the pictures that the shipped models were trained on")
@@ -148,9 +155,9 @@ def main(arguments: list[str] | None = None) -> int:
         help="also compute this measure of pyiqa, such as lpips; repeatable",
     )
     measuring.set_defaults(command=measure)
-    given = parser.parse_args(arguments)
+    args = parser.parse_args(arguments)
     try:
-        given.command(given)
+        args.command(args)
     except NeuroFedError as error:
         sys.stderr.write(f"error: {error}\n")
         return error.exit_code

@@ -11,17 +11,17 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from workloads.data.private.examples import held_out, one_by_one
-from workloads.data.private.photos import Photo
+from workloads.data.private.examples import iter_examples, iter_held_out
+from workloads.data.private.photos import PhotoReader
 from workloads.own_data import OwnData
 from workloads.settings import data_folder, require
-from workloads.super_resolution.losses import Example
+from workloads.super_resolution.losses import DistillationTargets
 from workloads.super_resolution.networks.denoiser import Teacher
-from workloads.super_resolution.pairs import Maker, TestedImage
+from workloads.super_resolution.pairs import EvaluationPair, PairMaker
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.images import Image, Split
-from workloads.super_resolution.photos.patches import crops, cut, pyramid
-from workloads.super_resolution.quality import SMALLEST, measurable
+from workloads.super_resolution.photos.patches import build_pyramid, random_crops, random_resized_crop
+from workloads.super_resolution.quality import MIN_TEST_SIDE, check_test_image
 from workloads.super_resolution.settings import Settings
 
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.
@@ -41,11 +41,11 @@ class Examples(Protocol):
 
     def batches(
         self, partition: int, partitions: int, round_number: int, epoch: int, teacher: Teacher
-    ) -> Iterator[tuple[Example, Tensor]]:
+    ) -> Iterator[tuple[DistillationTargets, Tensor]]:
         """One pass over a partition: patches with the teacher's results, and the y that the student gets."""
 
     @property
-    def test(self) -> tuple[TestedImage, ...]:
+    def test(self) -> tuple[EvaluationPair, ...]:
         """The test images."""
 
 
@@ -58,8 +58,8 @@ class Source:
     """
 
     def __init__(self, settings: Settings, seed: int) -> None:
-        self._settings, self._seed, self._maker = settings, seed, Maker(settings, seed)
-        self._parts: dict[tuple[int, int], tuple[Example, Tensor]] = {}
+        self._settings, self._seed, self._maker = settings, seed, PairMaker(settings, seed)
+        self._parts: dict[tuple[int, int], tuple[DistillationTargets, Tensor]] = {}
 
     def sizes(self, partitions: int) -> list[int]:
         """See `Examples`.
@@ -71,14 +71,14 @@ class Source:
 
     def batches(
         self, partition: int, partitions: int, round_number: int, epoch: int, teacher: Teacher
-    ) -> Iterator[tuple[Example, Tensor]]:
+    ) -> Iterator[tuple[DistillationTargets, Tensor]]:
         """See `Examples`."""
         part, y = self.part(partition, partitions, teacher)
         rng = np.random.default_rng([self._seed, _ORDER, partition, round_number, epoch])
         for chosen in torch.from_numpy(rng.permutation(len(part.y))).split(self._settings.batch_size):
-            yield part.of(chosen), y[chosen]
+            yield part.select(chosen), y[chosen]
 
-    def part(self, partition: int, partitions: int, teacher: Teacher) -> tuple[Example, Tensor]:
+    def part(self, partition: int, partitions: int, teacher: Teacher) -> tuple[DistillationTargets, Tensor]:
         """All examples of a partition, and the y that the student gets. They are made once and kept."""
         key = partition, partitions
         if key not in self._parts:
@@ -86,22 +86,24 @@ class Source:
         return self._parts[key]
 
     @cached_property
-    def test(self) -> tuple[TestedImage, ...]:
+    def test(self) -> tuple[EvaluationPair, ...]:
         """See `Examples`."""
         found = enumerate(self._images("test"))
-        return tuple(self._maker.tested(number, name, measurable(name, image)) for number, (name, image) in found)
+        return tuple(
+            self._maker.make_test_pair(number, name, check_test_image(name, image)) for number, (name, image) in found
+        )
 
     def _images(self, split: Split) -> Iterator[tuple[str, Image]]:
         s = self._settings
         folder = data_folder(s.folder, s.data, used=s.data == "folder")
         if s.data == "photos":
-            yield from images.photos(split)
+            yield from images.iter_package_photos(split)
         elif s.data == "folder":
-            yield from images.folder(folder / split)
+            yield from images.iter_folder(folder / split)
         else:
             first, count = (0, s.images) if split == "train" else (_FIRST_TEST_LEAF, _TEST_LEAVES)
             for number in range(count):
-                yield f"leaves {number}", images.leaves(self._seed, first + number, _LEAF_SIZE)
+                yield f"leaves {number}", images.generate_leaves(self._seed, first + number, _LEAF_SIZE)
 
     @cached_property
     def _train(self) -> list[Image]:
@@ -127,17 +129,17 @@ class Source:
         owned = [np.sort(part) for part in np.array_split(rng.permutation(count), partitions)]
         return [(part[:, None] * each + np.arange(each)).ravel() for part in owned]
 
-    def _made(self, partition: int, partitions: int, teacher: Teacher) -> tuple[Example, Tensor]:
+    def _made(self, partition: int, partitions: int, teacher: Teacher) -> tuple[DistillationTargets, Tensor]:
         each, size = self._settings.patches, self._maker.size
         numbers = self._dealt(partitions)[partition]
         owned = []
         for image in np.unique(numbers // each):
             rng = np.random.default_rng([self._seed, _PATCHES, int(image)])
-            levels = pyramid(self._train[image], rng, _LEVELS, size)
-            owned.append(crops(levels, each, size, rng)[numbers[numbers // each == image] % each])
+            levels = build_pyramid(self._train[image], rng, _LEVELS, size)
+            owned.append(random_crops(levels, each, size, rng)[numbers[numbers // each == image] % each])
         rng = np.random.default_rng([self._seed, _DEGRADED, partition, partitions])
         noise_seed = int(np.random.SeedSequence([self._seed, _NOISE, partition, partitions]).generate_state(1)[0])
-        return self._maker.taught(np.concatenate(owned), partition, rng, noise_seed, teacher)
+        return self._maker.make_training_pairs(np.concatenate(owned), partition, rng, noise_seed, teacher)
 
 
 class OwnPhotos:
@@ -150,8 +152,8 @@ class OwnPhotos:
     """
 
     def __init__(self, settings: Settings, seed: int, own: OwnData) -> None:
-        self._settings, self._seed, self._own, self._maker = settings, seed, own, Maker(settings, seed)
-        self._read = Photo(max(self._maker.size, SMALLEST))
+        self._settings, self._seed, self._own, self._maker = settings, seed, own, PairMaker(settings, seed)
+        self._read = PhotoReader(max(self._maker.size, MIN_TEST_SIDE))
 
     def sizes(self, partitions: int) -> list[int]:
         """See `Examples`. Each partition has all photos."""
@@ -159,22 +161,22 @@ class OwnPhotos:
 
     def batches(
         self, partition: int, partitions: int, round_number: int, epoch: int, teacher: Teacher
-    ) -> Iterator[tuple[Example, Tensor]]:
+    ) -> Iterator[tuple[DistillationTargets, Tensor]]:
         """See `Examples`. Each pass has other patches. A batch has patches of several photos."""
         rng = np.random.default_rng([self._seed, _OWN, partition, round_number, epoch])
         patches = self._patches(rng)
         while drawn := list(islice(patches, self._settings.batch_size)):
-            yield self._maker.taught(np.stack(drawn), partition, rng, int(rng.integers(2**32)), teacher)
+            yield self._maker.make_training_pairs(np.stack(drawn), partition, rng, int(rng.integers(2**32)), teacher)
 
     @cached_property
-    def test(self) -> tuple[TestedImage, ...]:
+    def test(self) -> tuple[EvaluationPair, ...]:
         """See `Examples`. Photos that are held out, at most `test_images` of them."""
-        found = enumerate(held_out(self._own, self._read, self._settings.test_images))
-        tested = (self._maker.tested(number, example.unit, photo) for number, (example, photo) in found)
+        found = enumerate(iter_held_out(self._own, self._read, self._settings.test_images))
+        tested = (self._maker.make_test_pair(number, example.unit, photo) for number, (example, photo) in found)
         return tuple(image for image in tested if image.original.std(axis=(0, 1)).max() >= _LEAST_SPREAD)
 
     def _patches(self, rng: np.random.Generator) -> Iterator[Image]:
         order = [self._own.train[number] for number in rng.permutation(len(self._own.train))]
-        for _, photo in one_by_one(self._own, order, self._read):
+        for _, photo in iter_examples(self._own, order, self._read):
             for _ in range(self._settings.own_patches):
-                yield cut(photo, self._maker.size, rng)
+                yield random_resized_crop(photo, self._maker.size, rng)

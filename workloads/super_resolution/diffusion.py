@@ -20,26 +20,26 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
-_FIRST, _LAST, _POWER = 0.02, 0.99, 0.3
+_FIRST_SQRT_ETA, _LAST_SQRT_ETA, _POWER = 0.02, 0.99, 0.3
 """sqrt(eta_1), sqrt(eta_T), and the exponent of the schedule, as in ResShift's configuration for T = 15."""
 
 Predictor = Callable[[Tensor, Tensor, Tensor], Tensor]
 """A function that predicts x0 from (x_t, y, t). t holds the numbers of the steps (B,), from 1 to T."""
 
 
-def sqrt_etas(steps: int, first: float = _FIRST) -> list[float]:
+def sqrt_etas(steps: int, first: float = _FIRST_SQRT_ETA) -> list[float]:
     """sqrt(eta_t) for t = 1..T: first b^((T-1) ((t-1)/(T-1))^0.3). b is chosen so that the last value is 0.99.
 
     Args:
         steps: T, at least 2.
         first: sqrt(eta_1).
     """
-    ratio = math.log(_LAST / first)
+    ratio = math.log(_LAST_SQRT_ETA / first)
     return [first * math.exp(ratio * (t / (steps - 1)) ** _POWER) for t in range(steps)]
 
 
 @dataclass(frozen=True)
-class Process:
+class DiffusionProcess:
     """A schedule and its noise.
 
     Attributes:
@@ -51,7 +51,7 @@ class Process:
 
     steps: int = 15
     kappa: float = 0.1
-    first: float = _FIRST
+    first: float = _FIRST_SQRT_ETA
     temperature: float = 1.0
 
     @property
@@ -70,7 +70,7 @@ class Process:
 
     def start(self, y: Tensor, noise: Tensor) -> Tensor:
         """x_T, the start of sampling. It depends only on y and noise."""
-        return y + self.temperature * self.kappa * _LAST * noise
+        return y + self.temperature * self.kappa * _LAST_SQRT_ETA * noise
 
     def last(self, count: int) -> Tensor:
         """The step T for `count` examples."""
@@ -78,19 +78,19 @@ class Process:
 
     def posterior(self, t: int) -> tuple[float, float, float]:
         """Weights of x_t and of x0 in the mean of q(x_{t-1} | x_t, x0, y), and its variance."""
-        eta, before = float(self.etas[t]), float(self.etas[t - 1])
-        return before / eta, (eta - before) / eta, self.kappa**2 * before / eta * (eta - before)
+        eta, previous_eta = float(self.etas[t]), float(self.etas[t - 1])
+        return previous_eta / eta, (eta - previous_eta) / eta, self.kappa**2 * previous_eta / eta * (eta - previous_eta)
 
     def deterministic(self, t: int) -> tuple[float, float, float]:
         """Weights of x0, x_t and y in x_{t-1}, for SinSR's sampler (Wang et al., CVPR 2024) with the same marginals."""
-        eta, before = float(self.etas[t]), float(self.etas[t - 1])
-        keep, shift = math.sqrt(before / eta), math.sqrt(before * eta)
-        return 1 - before + shift - keep, keep, before - shift
+        eta, previous_eta = float(self.etas[t]), float(self.etas[t - 1])
+        keep, shift = math.sqrt(previous_eta / eta), math.sqrt(previous_eta * eta)
+        return 1 - previous_eta + shift - keep, keep, previous_eta - shift
 
 
 @torch.no_grad()
 def sample(
-    predict: Predictor, process: Process, y: Tensor, noise: Tensor, generator: torch.Generator | None = None
+    predict: Predictor, process: DiffusionProcess, y: Tensor, noise: Tensor, generator: torch.Generator | None = None
 ) -> Tensor:
     """Run the reverse process: T calls of the network.
 
@@ -110,15 +110,15 @@ def sample(
         if t == 1:
             break
         if generator is None:
-            of_x0, of_x, of_y = process.deterministic(t)
-            x = of_x0 * x0 + of_x * x + of_y * y
+            x0_weight, x_weight, y_weight = process.deterministic(t)
+            x = x0_weight * x0 + x_weight * x + y_weight * y
         else:
-            of_x, of_x0, variance = process.posterior(t)
-            fresh = torch.randn(x.shape, generator=generator)
-            x = of_x * x + of_x0 * x0 + math.sqrt(variance) * fresh
+            x_weight, x0_weight, variance = process.posterior(t)
+            step_noise = torch.randn(x.shape, generator=generator)
+            x = x_weight * x + x0_weight * x0 + math.sqrt(variance) * step_noise
     return x0
 
 
-def one_step(predict: Predictor, process: Process, y: Tensor, noise: Tensor) -> Tensor:
+def sample_one_step(predict: Predictor, process: DiffusionProcess, y: Tensor, noise: Tensor) -> Tensor:
     """Predict x0 at t = T, with one call of the network."""
     return predict(process.start(y, noise), y, process.last(len(y)))

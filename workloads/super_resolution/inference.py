@@ -16,9 +16,9 @@ import torch
 from torch import Tensor
 
 from workloads.data.image_files import enlarge_file
-from workloads.super_resolution.networks.contrast import contrast, detail
+from workloads.super_resolution.networks.contrast import extract_detail, local_contrast
 from workloads.super_resolution.networks.latent import BLOCK, CHANNELS, to_image
-from workloads.super_resolution.networks.upsampling import Upsampler, bicubic, upsampled
+from workloads.super_resolution.networks.upsampling import Upsampler, upsample_bicubic, upsample_to_latent
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.resize import enlarge, to_bytes
 
@@ -28,18 +28,20 @@ TILE, MARGIN = 128, 24
 """Size of a tile, and of the margin around it, in pixels of the low-resolution image. Both are even."""
 Progress = Callable[[int, int], None]
 """Function that is called with (finished rows, all rows)."""
-_PERIOD = 64
-_SMOOTH = 0.03
+_NOISE_PERIOD = 64
+_SMOOTH_CONTRAST = 0.03
 """Local contrast in the latent below which an area counts as smooth: four grey levels."""
 
 
-def unseen(_done: int, _all: int) -> None:
+def ignore_progress(_done: int, _all: int) -> None:
     """Default for `progress`: does nothing."""
 
 
-def without_grain(network: Enlarge) -> Enlarge:
+def suppress_grain(network: Enlarge) -> Enlarge:
     """Fade a network's residual out in smooth areas. There the spikes of a U-Net only weave a pattern of blocks."""
-    return lambda noise, y: y.lerp(network(noise, y), (contrast(detail(y)) / _SMOOTH).clamp_max(1).square())
+    return lambda noise, y: y.lerp(
+        network(noise, y), (local_contrast(extract_detail(y)) / _SMOOTH_CONTRAST).clamp_max(1).square()
+    )
 
 
 @torch.no_grad()
@@ -50,8 +52,8 @@ def enlarge_image(
     seed: int = 0,
     tile: int = TILE,
     margin: int = MARGIN,
-    upsampler: Upsampler = bicubic,
-    progress: Progress = unseen,
+    upsampler: Upsampler = upsample_bicubic,
+    progress: Progress = ignore_progress,
 ) -> npt.NDArray[np.float32]:
     """Enlarge an image to four times its height and width.
 
@@ -69,14 +71,15 @@ def enlarge_image(
     """
     height, width = low.shape[:2]
     padded = np.pad(low, ((0, height % 2), (0, width % 2), (0, 0)), mode="edge")
-    noise = torch.randn(1, CHANNELS, _PERIOD, _PERIOD, generator=torch.Generator().manual_seed(seed))
+    noise = torch.randn(1, CHANNELS, _NOISE_PERIOD, _NOISE_PERIOD, generator=torch.Generator().manual_seed(seed))
     result = np.empty((BLOCK * padded.shape[0], BLOCK * padded.shape[1], 3), np.float32)
     for top in range(0, height, tile):
         for left in range(0, width, tile):
             rows, columns = (
-                _span(start, side, tile, margin) for start, side in zip((top, left), padded.shape[:2], strict=True)
+                _span_with_margin(start, side, tile, margin)
+                for start, side in zip((top, left), padded.shape[:2], strict=True)
             )
-            z = network(_pattern(noise, rows, columns), upsampled([padded[rows, columns]], upsampler))
+            z = network(_tile_noise(noise, rows, columns), upsample_to_latent([padded[rows, columns]], upsampler))
             inner = to_image(z)[BLOCK * (top - rows.start) :, BLOCK * (left - columns.start) :]
             inner = inner[: BLOCK * tile, : BLOCK * tile]
             bottom, right = BLOCK * top + inner.shape[0], BLOCK * left + inner.shape[1]
@@ -85,12 +88,12 @@ def enlarge_image(
     return result[: BLOCK * height, : BLOCK * width]
 
 
-def _span(start: int, side: int, tile: int, margin: int) -> slice:
+def _span_with_margin(start: int, side: int, tile: int, margin: int) -> slice:
     return slice(max(0, start - margin), min(side, start + tile + margin))
 
 
-def _pattern(noise: Tensor, rows: slice, columns: slice) -> Tensor:
-    y, x = (torch.arange(s.start, s.stop) % _PERIOD for s in (rows, columns))
+def _tile_noise(noise: Tensor, rows: slice, columns: slice) -> Tensor:
+    y, x = (torch.arange(s.start, s.stop) % _NOISE_PERIOD for s in (rows, columns))
     return noise[:, :, y[:, None], x]
 
 
@@ -111,10 +114,10 @@ def upscale_file(enlarge_colour: Callable[[Image], npt.NDArray[Any]], source: Pa
         NeuroFedError: as in `image_files.enlarge_file`.
     """
 
-    def enlarged(image: Image) -> Image:
+    def enlarge_grey_or_colour(image: Image) -> Image:
         if image.ndim == 3:
             return to_bytes(enlarge_colour(image))
         return to_bytes(enlarge_colour(np.repeat(image[..., None], 3, axis=2)).mean(axis=2))
 
-    result = enlarge_file(source, target, enlarged, lambda alpha: to_bytes(enlarge(alpha, BLOCK)))
+    result = enlarge_file(source, target, enlarge_grey_or_colour, lambda alpha: to_bytes(enlarge(alpha, BLOCK)))
     return result.shape[0], result.shape[1]

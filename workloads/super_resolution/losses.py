@@ -16,7 +16,7 @@ from torch import Tensor
 from torch.func import functional_call
 
 from workloads.settings import Range
-from workloads.super_resolution.diffusion import Predictor, Process
+from workloads.super_resolution.diffusion import DiffusionProcess, Predictor
 from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE, Teacher
 from workloads.super_resolution.networks.discriminator import Discriminator
 
@@ -25,7 +25,7 @@ Reference: TypeAlias = Literal["teacher", "student"]
 
 
 @dataclass(frozen=True, slots=True)
-class Terms:
+class LossWeights:
     """Weights of the terms. A term with weight 0 is not computed."""
 
     regression: Annotated[float, Range(0.0)] = 1.0
@@ -49,7 +49,7 @@ class Terms:
 
 
 @dataclass(frozen=True, slots=True)
-class Example:
+class DistillationTargets:
     """Tensors that a student's result z (B, 48, h, w) is compared with. All have the same shape."""
 
     teacher: Tensor
@@ -61,18 +61,24 @@ class Example:
     start: Tensor
     """x_T."""
 
-    def of(self, chosen: Tensor) -> Example:
+    def select(self, indices: Tensor) -> DistillationTargets:
         """The examples with these numbers."""
-        return Example(self.teacher[chosen], self.truth[chosen], self.y[chosen], self.start[chosen])
+        return DistillationTargets(self.teacher[indices], self.truth[indices], self.y[indices], self.start[indices])
 
 
-def regression(z: Tensor, target: Tensor) -> Tensor:
+def regression_loss(z: Tensor, target: Tensor) -> Tensor:
     """Mean squared error, divided by v."""
     return F.mse_loss(z, target) / RESIDUAL_VARIANCE
 
 
-def score_distillation(
-    z: Tensor, example: Example, predict: Predictor, process: Process, t: Tensor, noise: Tensor, reference: Reference
+def score_distillation_loss(
+    z: Tensor,
+    targets: DistillationTargets,
+    predict: Predictor,
+    process: DiffusionProcess,
+    t: Tensor,
+    noise: Tensor,
+    reference: Reference,
 ) -> Tensor:
     """A loss whose gradient in z is omega (phi(q(z)) - phi(q(z'))) / v, omega = 1 / (C S), mean over the batch.
 
@@ -82,7 +88,7 @@ def score_distillation(
 
     Args:
         z: the student's result.
-        example: the tensors that belong to it.
+        targets: the tensors that belong to it.
         predict: phi.
         process: q.
         t: step of each example, (B,).
@@ -90,22 +96,24 @@ def score_distillation(
         reference: what phi(q(z)) is compared with.
     """
     with torch.no_grad():
-        of_student = predict(process.diffuse(z, example.y, t, noise), example.y, t)
+        student_prediction = predict(process.diffuse(z, targets.y, t, noise), targets.y, t)
         if reference == "teacher":
-            direction = of_student - predict(process.diffuse(example.teacher, example.y, t, noise), example.y, t)
+            direction = student_prediction - predict(
+                process.diffuse(targets.teacher, targets.y, t, noise), targets.y, t
+            )
         else:
-            direction = z - of_student
+            direction = z - student_prediction
     return (z * direction).mean() / RESIDUAL_VARIANCE
 
 
-def adversarial(
-    z: Tensor, example: Example, teacher: Teacher, discriminator: Discriminator, t: Tensor, noise: Tensor
+def adversarial_losses(
+    z: Tensor, targets: DistillationTargets, teacher: Teacher, discriminator: Discriminator, t: Tensor, noise: Tensor
 ) -> tuple[Tensor, Tensor]:
     """Hinge losses of the student and the discriminator. Each has gradients only for its own parameters.
 
     Args:
         z: the student's result.
-        example: the tensors that belong to it.
+        targets: the tensors that belong to it.
         teacher: the discriminator sees the features of this teacher's encoder for the diffused images.
         discriminator: the discriminator.
         t: step of each example, (B,).
@@ -114,35 +122,35 @@ def adversarial(
     Returns:
         -mean D(z), and mean relu(1 - D(x0)) + mean relu(1 + D(z)).
     """
-    process, y = teacher.process, example.y
+    process, y = teacher.process, targets.y
 
-    def maps(x: Tensor) -> tuple[Tensor, Tensor, Tensor]:
+    def extract_features(x: Tensor) -> tuple[Tensor, Tensor, Tensor]:
         return teacher.features(process.diffuse(x, y, t, noise), y, t)
 
-    of_student = maps(z)
+    student_features = extract_features(z)
     frozen = {name: parameter.detach() for name, parameter in discriminator.named_parameters()}
-    fooled = functional_call(discriminator, frozen, (of_student, t))
+    student_logits = functional_call(discriminator, frozen, (student_features, t))
     with torch.no_grad():
-        of_truth = maps(example.truth)
-    real = discriminator(of_truth, t)
-    fake = discriminator(tuple(part.detach() for part in of_student), t)
-    return -fooled.mean(), F.relu(1 - real).mean() + F.relu(1 + fake).mean()
+        real_features = extract_features(targets.truth)
+    real = discriminator(real_features, t)
+    fake = discriminator(tuple(part.detach() for part in student_features), t)
+    return -student_logits.mean(), F.relu(1 - real).mean() + F.relu(1 + fake).mean()
 
 
-def consistency(student: Teacher, example: Example) -> tuple[Tensor, Tensor]:
+def consistency_losses(student: Teacher, targets: DistillationTargets) -> tuple[Tensor, Tensor]:
     """SinSR's two terms besides the regression: the error of the inverse, and that of x0 after inverse and student."""
-    inverse = regression(student.inverse(example.teacher, example.y), example.start)
+    inverse = regression_loss(student.inverse(targets.teacher, targets.y), targets.start)
     with torch.no_grad():
-        start = student.inverse(example.truth, example.y)
-    again = student(start, example.y, student.process.last(len(start)))
-    return inverse, regression(again, example.truth)
+        start = student.inverse(targets.truth, targets.y)
+    restored = student(start, targets.y, student.process.last(len(start)))
+    return inverse, regression_loss(restored, targets.truth)
 
 
-def total(
+def total_loss(
     z: Tensor,
-    example: Example,
+    targets: DistillationTargets,
     teacher: Teacher,
-    terms: Terms,
+    weights: LossWeights,
     discriminator: Discriminator | None,
     generator: torch.Generator,
 ) -> Tensor:
@@ -152,26 +160,26 @@ def total(
 
     Args:
         z: the student's result.
-        example: the tensors that belong to it.
+        targets: the tensors that belong to it.
         teacher: the frozen teacher.
-        terms: the weights.
+        weights: the weights.
         discriminator: the discriminator, or None if its weight is 0.
         generator: random generator for t and noise.
     """
     process = teacher.process
     loss = z.new_zeros(())
-    if terms.regression:
-        loss = loss + terms.regression * regression(z, example.teacher)
-    if terms.truth:
-        loss = loss + terms.truth * regression(z, example.truth)
-    if terms.distillation:
-        t = torch.randint(1, min(terms.small_steps, process.steps) + 1, (len(z),), generator=generator)
+    if weights.regression:
+        loss = loss + weights.regression * regression_loss(z, targets.teacher)
+    if weights.truth:
+        loss = loss + weights.truth * regression_loss(z, targets.truth)
+    if weights.distillation:
+        t = torch.randint(1, min(weights.small_steps, process.steps) + 1, (len(z),), generator=generator)
         noise = torch.randn(z.shape, generator=generator)
-        term = score_distillation(z, example, teacher, process, t, noise, terms.reference)
-        loss = loss + terms.distillation * term
-    if discriminator is not None and terms.adversarial:
+        term = score_distillation_loss(z, targets, teacher, process, t, noise, weights.reference)
+        loss = loss + weights.distillation * term
+    if discriminator is not None and weights.adversarial:
         t = torch.randint(1, process.steps + 1, (len(z),), generator=generator)
         noise = torch.randn(z.shape, generator=generator)
-        of_student, of_discriminator = adversarial(z, example, teacher, discriminator, t, noise)
-        loss = loss + terms.adversarial * of_student + of_discriminator
+        student_loss, discriminator_loss = adversarial_losses(z, targets, teacher, discriminator, t, noise)
+        loss = loss + weights.adversarial * student_loss + discriminator_loss
     return loss

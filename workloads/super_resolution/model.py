@@ -26,7 +26,7 @@ from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE
 from workloads.super_resolution.networks.discriminator import Discriminator
 from workloads.super_resolution.networks.latent import CHANNELS
 
-_TRUNK, _BRANCH = 0.6, 0.2
+_TRUNK_STD, _BRANCH_STD = 0.6, 0.2
 """Standard deviation to which calibration sets currents: those that neurons get alone, and those added to a skip."""
 
 
@@ -64,7 +64,7 @@ class CurrentReadout(EngineLayer):
         return run_layer(x, self.weight, self.bias, self.spec).sum(0) / x.shape[0]
 
 
-class Body(nn.Module):
+class SpikingBody(nn.Module):
     """The part of a student that runs on the core group.
 
     Attributes:
@@ -76,16 +76,16 @@ class Body(nn.Module):
         super().__init__()
         self.spikes: list[Tensor] = []
         self.currents: tuple[Tensor, Tensor] | None = None
-        self._fitting = False
+        self._calibrating = False
 
     @torch.no_grad()
     def calibrate(self, x: Tensor) -> None:
         """Set the gains layer by layer, so that the currents for the input x have the right standard deviation."""
-        self._fitting = True
+        self._calibrating = True
         try:
             self(x)
         finally:
-            self._fitting = False
+            self._calibrating = False
 
     def follow(self, values: bool) -> bool:
         """See `Follows`. The input of each layer is already set. The output is values."""
@@ -97,15 +97,15 @@ class Body(nn.Module):
 
     def _run(self, layer: SpikingConv2d, x: Tensor, skip: Tensor | None = None) -> tuple[Tensor, Tensor]:
         """Spikes and current of a layer."""
-        if self._fitting and layer.gain is not None:
-            wanted = _TRUNK if skip is None else _BRANCH
-            layer.gain.mul_(wanted / layer.current(x).float().std().clamp_min(1e-6))
+        if self._calibrating and layer.gain is not None:
+            target_std = _TRUNK_STD if skip is None else _BRANCH_STD
+            layer.gain.mul_(target_std / layer.current(x).float().std().clamp_min(1e-6))
         spikes, current = layer.residual(x, skip)
         self.spikes.append(spikes)
         return spikes, current
 
 
-class SpikingUNet(Body):
+class SpikingUNet(SpikingBody):
     """Computes residuals of images: (T, B, 96, H, W) with even H and W to (B, 48, H, W).
 
     Args:
@@ -159,42 +159,42 @@ class Student(SpikingNetwork):
         width: int,
         discriminator: Discriminator | None,
         hint_channels: tuple[int, int] | None,
-        body: Body | None = None,
+        body: SpikingBody | None = None,
     ) -> None:
         super().__init__({"unet": body or SpikingUNet(width)})
         self.discriminator = discriminator
         self.watch: Callable[[Student], object] | None = None
         self.hints = None
         if hint_channels is not None:
-            own = (width, 2 * width)
-            self.hints = nn.ModuleList(nn.Conv2d(c, h, 1) for c, h in zip(own, hint_channels, strict=True))
+            student_channels = (width, 2 * width)
+            self.hints = nn.ModuleList(nn.Conv2d(c, h, 1) for c, h in zip(student_channels, hint_channels, strict=True))
 
     def forward(self, x: Tensor) -> Tensor:
         """Map `student_input` (T, B, 96, H, W) to the enlarged image in the latent (B, 48, H, W)."""
-        inputs, unit = self.coded(x)
+        inputs, unit = self.encode_input(x)
         result: Tensor = x[0, :, CHANNELS:] + unit * self.layers(inputs)
         if self.watch is not None:
             self.watch(self)
         return result
 
-    def coded(self, x: Tensor) -> tuple[Tensor, Tensor | float]:
+    def encode_input(self, x: Tensor) -> tuple[Tensor, Tensor | float]:
         """The input of the core group, and the factor on its output."""
         return x, math.sqrt(RESIDUAL_VARIANCE)
 
     @property
-    def unet(self) -> Body:
+    def unet(self) -> SpikingBody:
         """The part that runs on the core group."""
         unet = self.layers["unet"]
-        assert isinstance(unet, Body)
+        assert isinstance(unet, SpikingBody)
         return unet
 
-    def hint_error(self, wanted: tuple[Tensor, Tensor]) -> Tensor:
+    def hint_error(self, teacher_features: tuple[Tensor, Tensor]) -> Tensor:
         """Distance of the currents, after 1x1 convolutions, from the teacher's features, divided by their variance."""
         assert self.hints is not None
         currents = self.unet.currents
         assert currents is not None
         errors = []
-        for layer, current, target in zip(self.hints, currents, wanted, strict=True):
+        for layer, current, target in zip(self.hints, currents, teacher_features, strict=True):
             error = F.mse_loss(layer(current.float().mean(0).to(target.device)), target)
             errors.append(error / target.var().clamp_min(1e-6))
         return torch.stack(errors).mean()

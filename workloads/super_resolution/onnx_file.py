@@ -18,13 +18,13 @@ from neurofed.errors import ConfigError
 from neurofed.storage.files import write_atomically
 from workloads.super_resolution.model import Student
 from workloads.super_resolution.networks.latent import BLOCK
-from workloads.super_resolution.photo_student import FLOOR, LOG_SHIFT, PhotoStudent, SpikingResNet
+from workloads.super_resolution.photo_student import CONTRAST_FLOOR, LOG_SHIFT, PhotoStudent, SpikingResNet
 from workloads.super_resolution.photos.resize import enlarge
 
 _OPSET, _IR_VERSION = 17, 8
 
 
-class _Graph:
+class _GraphBuilder:
     """Collects nodes. A value is its name; numbers and tensors become constants."""
 
     def __init__(self) -> None:
@@ -50,10 +50,10 @@ class _Graph:
     def mean(self, values: list[str]) -> str:
         return self("Div", self("Sum", *values), float(len(values)))
 
-    def around(self, x: str) -> str:
+    def local_mean(self, x: str) -> str:
         return self("AveragePool", x, kernel_shape=[3, 3], pads=[1] * 4, count_include_pad=0)
 
-    def serialized(self) -> bytes:
+    def serialize(self) -> bytes:
         helper = self._onnx.helper
         ends = (
             [helper.make_tensor_value_info(name, self._onnx.TensorProto.FLOAT, ["N", 3, f"{times}H", f"{times}W"])]
@@ -73,20 +73,20 @@ def write_onnx(path: Path, student: Student) -> None:
     body = student.unet
     if not isinstance(student, PhotoStudent) or not isinstance(body, SpikingResNet):
         raise ConfigError("ONNX: expected a student of residual blocks, got a U-Net: train with --preset photos")
-    g = _Graph()
-    y = _bicubic(g, g("Sub", g("Mul", "image", 2.0), 1.0))
-    colours = g.around(g("Conv", y, torch.full((3, BLOCK**2, 1, 1), 1 / BLOCK**2), group=3))
+    g = _GraphBuilder()
+    y = _add_bicubic(g, g("Sub", g("Mul", "image", 2.0), 1.0))
+    colours = g.local_mean(g("Conv", y, torch.full((3, BLOCK**2, 1, 1), 1 / BLOCK**2), group=3))
     details = g("Sub", y, g("Gather", colours, torch.arange(3).repeat_interleave(BLOCK**2), axis=1))
-    unit = g("Sqrt", g.around(g.around(g("ReduceMean", g("Mul", details, details), axes=[1]))))
-    floored = g("Add", unit, FLOOR)
+    unit = g("Sqrt", g.local_mean(g.local_mean(g("ReduceMean", g("Mul", details, details), axes=[1]))))
+    floored = g("Add", unit, CONTRAST_FLOOR)
     x = g("Concat", g("Div", details, floored), g("Add", g("Log", floored), LOG_SHIFT), axis=1)
-    z = g("Add", y, g("Mul", unit, _residual(g, body, x, student.shape["steps"])))
+    z = g("Add", y, g("Mul", unit, _add_residual(g, body, x, student.shape["steps"])))
     pixels = g("DepthToSpace", z, blocksize=BLOCK, mode="CRD")
     g("Clip", g("Div", g("Add", pixels, 1.0), 2.0), 0.0, 1.0, name="enlarged")
-    write_atomically(path, g.serialized())
+    write_atomically(path, g.serialize())
 
 
-def _bicubic(g: _Graph, x: str) -> str:
+def _add_bicubic(g: _GraphBuilder, x: str) -> str:
     """The enlarged image in the latent. ONNX's own Resize treats the border in another way than training did."""
     for axis in (2, 3):
         x = g("Concat", g("Gather", x, [1, 0], axis=axis), x, g("Gather", x, [-1, -2], axis=axis), axis=axis)
@@ -95,23 +95,23 @@ def _bicubic(g: _Graph, x: str) -> str:
     return g("Conv", x, kernels.repeat(3, 1, 1, 1), group=3)
 
 
-def _residual(g: _Graph, body: SpikingResNet, x: str, steps: int) -> str:
-    skips = _currents(g, body.entry, [x]) * steps
-    spikes = _spikes(g, body.entry, skips)
+def _add_residual(g: _GraphBuilder, body: SpikingResNet, x: str, steps: int) -> str:
+    skips = _add_convolutions(g, body.entry, [x]) * steps
+    spikes = _add_neurons(g, body.entry, skips)
     for a, b in body.pairs:
-        branch = _currents(g, b, _spikes(g, a, _currents(g, a, spikes)))
+        branch = _add_convolutions(g, b, _add_neurons(g, a, _add_convolutions(g, a, spikes)))
         skips = [g("Add", *both) for both in zip(branch, skips, strict=True)]
-        spikes = _spikes(g, b, skips)
+        spikes = _add_neurons(g, b, skips)
     coarse = g("Conv", g.mean(spikes), body.exit.weight, body.exit.bias, pads=[1] * 4)
     return g("Add", coarse, g("Conv", g.mean(skips), body.fine.weight, body.fine.bias))
 
 
-def _currents(g: _Graph, layer: SpikingConv2d, inputs: list[str]) -> list[str]:
+def _add_convolutions(g: _GraphBuilder, layer: SpikingConv2d, inputs: list[str]) -> list[str]:
     weights = [g.value(part) for part in layer.synapse_weights()]
     return [g("Conv", x, *weights, pads=[1] * 4) for x in inputs]
 
 
-def _spikes(g: _Graph, layer: SpikingConv2d, currents: list[str]) -> list[str]:
+def _add_neurons(g: _GraphBuilder, layer: SpikingConv2d, currents: list[str]) -> list[str]:
     """LIF neurons with a hard reset."""
     spikes: list[str] = []
     membrane = currents[0]

@@ -19,17 +19,17 @@ from torch import Tensor, nn
 from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import write_atomically
-from workloads.super_resolution.model import Body, CurrentReadout, Student, student_input
-from workloads.super_resolution.networks.contrast import contrast, detail
+from workloads.super_resolution.model import CurrentReadout, SpikingBody, Student, student_input
+from workloads.super_resolution.networks.contrast import extract_detail, local_contrast
 from workloads.super_resolution.networks.latent import CHANNELS
 
-FLOOR = 0.01
+CONTRAST_FLOOR = 0.01
 """Added to the contrast before dividing by it: about one grey level."""
 LOG_SHIFT = 2.5
 """Added to the logarithm of the contrast, which is one more input, so that its mean is near 0."""
 
 
-class SpikingResNet(Body):
+class SpikingResNet(SpikingBody):
     """Residual blocks: (T, B, 49, H, W) to (B, 48, H, W).
 
     Attributes:
@@ -71,11 +71,11 @@ class PhotoStudent(Student):
         super().__init__(width, None, None, SpikingResNet(width, blocks))
         self.shape = {"width": width, "blocks": blocks, "steps": steps}
 
-    def coded(self, x: Tensor) -> tuple[Tensor, Tensor | float]:
+    def encode_input(self, x: Tensor) -> tuple[Tensor, Tensor | float]:
         """See `Student`."""
-        details = detail(x[0, :, CHANNELS:])
-        unit = contrast(details)
-        inputs = torch.cat([details / (unit + FLOOR), (unit + FLOOR).log() + LOG_SHIFT], dim=1)
+        details = extract_detail(x[0, :, CHANNELS:])
+        unit = local_contrast(details)
+        inputs = torch.cat([details / (unit + CONTRAST_FLOOR), (unit + CONTRAST_FLOOR).log() + LOG_SHIFT], dim=1)
         return inputs.expand(len(x), -1, -1, -1, -1), unit
 
     def enlarge(self, noise: Tensor, y: Tensor) -> Tensor:
@@ -84,10 +84,10 @@ class PhotoStudent(Student):
         return result
 
 
-def save_student(path: Path, student: PhotoStudent, about: Mapping[str, Any]) -> None:
+def save_student(path: Path, student: PhotoStudent, metadata: Mapping[str, Any]) -> None:
     """Write a student with binary16 weights. Arguments and errors are as in `save_teacher`."""
     weights = {name: tensor.cpu().half().contiguous() for name, tensor in student.unet.state_dict().items()}
-    write_atomically(path, save(weights, {"student": json.dumps(student.shape), "about": json.dumps(dict(about))}))
+    write_atomically(path, save(weights, {"student": json.dumps(student.shape), "about": json.dumps(dict(metadata))}))
 
 
 def load_student(path: Path) -> PhotoStudent:

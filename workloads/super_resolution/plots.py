@@ -10,14 +10,14 @@ import numpy.typing as npt
 from workloads.data.image_metrics import luma, psnr
 from workloads.samples import Sample
 from workloads.super_resolution.networks.latent import BLOCK
-from workloads.super_resolution.pairs import TestedImage
+from workloads.super_resolution.pairs import EvaluationPair
 from workloads.super_resolution.photos.resize import enlarge, to_bytes
 
-_SIDE = 64
+_DETAIL_SIDE = 64
 _WHITE = 255
 
 
-def triplet(image: TestedImage, ours: npt.NDArray[Any]) -> Sample:
+def plot_comparison(image: EvaluationPair, ours: npt.NDArray[Any]) -> Sample:
     """A detail of an image side by side: low resolution, bicubic, ours and the original. The caption has the PSNR.
 
     Args:
@@ -26,21 +26,21 @@ def triplet(image: TestedImage, ours: npt.NDArray[Any]) -> Sample:
     """
     bicubic = to_bytes(enlarge(image.low, BLOCK))
     squares = image.low.repeat(BLOCK, 0).repeat(BLOCK, 1)
-    top, left = _liveliest(image.original)
-    window = np.s_[top : top + _SIDE, left : left + _SIDE]
+    top, left = _find_detail(image.original)
+    window = np.s_[top : top + _DETAIL_SIDE, left : left + _DETAIL_SIDE]
     rounded = to_bytes(ours)
     parts = [part[window] for part in (squares, bicubic, rounded, image.original)]
     height = parts[0].shape[0]
     line = np.full((height, 2, 3), _WHITE, np.uint8)
-    picture = np.hstack([piece for part in parts for piece in (part, line)][:-1])
-    before, after = (psnr(luma(part), luma(image.original), BLOCK) for part in (bicubic, rounded))
-    caption = f"{image.name}: low resolution, bicubic {before:.2f} dB, ours {after:.2f} dB, original"
-    return Sample(caption, picture)
+    image_row = np.hstack([piece for part in parts for piece in (part, line)][:-1])
+    bicubic_db, student_db = (psnr(luma(part), luma(image.original), BLOCK) for part in (bicubic, rounded))
+    caption = f"{image.name}: low resolution, bicubic {bicubic_db:.2f} dB, ours {student_db:.2f} dB, original"
+    return Sample(caption, image_row)
 
 
-def _liveliest(image: npt.NDArray[np.uint8]) -> tuple[int, int]:
+def _find_detail(image: npt.NDArray[np.uint8]) -> tuple[int, int]:
     """The upper left corner of the square with the largest variance, on a grid of half the square's side."""
     grey = image.mean(axis=2)
-    rows, columns = (range(0, max(1, side - _SIDE + 1), _SIDE // 2) for side in grey.shape)
+    rows, columns = (range(0, max(1, side - _DETAIL_SIDE + 1), _DETAIL_SIDE // 2) for side in grey.shape)
     corners = [(top, left) for top in rows for left in columns]
-    return max(corners, key=lambda corner: float(grey[corner[0] :, corner[1] :][:_SIDE, :_SIDE].var()))
+    return max(corners, key=lambda corner: float(grey[corner[0] :, corner[1] :][:_DETAIL_SIDE, :_DETAIL_SIDE].var()))

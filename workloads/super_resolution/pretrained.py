@@ -11,6 +11,6 @@ PHOTOS = "shipped:photos"
 """Stands for the shipped file wherever the path of a teacher or student is expected."""
 
 
-def path_of(name: str, kind: Literal["teacher", "student"]) -> Path:
+def resolve_path(name: str, kind: Literal["teacher", "student"]) -> Path:
     """The file that a setting or option names."""
     return Path(__file__).with_name(f"photo_{kind}.safetensors") if name == PHOTOS else expanded(name)

@@ -23,27 +23,27 @@ _GMSD_C = 170.0
 """Constant of the paper, for grey levels up to 255."""
 _MS_WEIGHTS = (0.0448, 0.2856, 0.3001, 0.2363, 0.1333)
 """Weights of the five scales, from the paper."""
-_MS_SMALLEST = 11 * 2 ** (len(_MS_WEIGHTS) - 1)
+_MS_MIN_SIDE = 11 * 2 ** (len(_MS_WEIGHTS) - 1)
 _C2 = (0.03 * 255) ** 2
-SMALLEST = 32
+MIN_TEST_SIDE = 32
 """Least number of rows and columns of a test image."""
 
 
-def measurable(name: str, image: npt.NDArray[np.uint8]) -> npt.NDArray[np.uint8]:
+def check_test_image(name: str, image: npt.NDArray[np.uint8]) -> npt.NDArray[np.uint8]:
     """Check the size of a test image (H, W, 3) and return it.
 
     Raises:
-        ConfigError: if it is too small for `scores`.
+        ConfigError: if it is too small for `score_image`.
     """
     require(
-        min(image.shape[:2]) >= SMALLEST,
-        f"{name}: expected a test image of at least {SMALLEST}x{SMALLEST} pixels, "
+        min(image.shape[:2]) >= MIN_TEST_SIDE,
+        f"{name}: expected a test image of at least {MIN_TEST_SIDE}x{MIN_TEST_SIDE} pixels, "
         f"got {image.shape[0]}x{image.shape[1]}",
     )
     return image
 
 
-def scores(image: Image, original: npt.NDArray[np.uint8]) -> dict[str, float]:
+def score_image(image: Image, original: npt.NDArray[np.uint8]) -> dict[str, float]:
     """Compute all scores of an enlarged image.
 
     Args:
@@ -56,21 +56,25 @@ def scores(image: Image, original: npt.NDArray[np.uint8]) -> dict[str, float]:
     rounded = to_bytes(image)
     y, reference = luma(rounded), luma(original)
     inner = np.s_[BLOCK:-BLOCK, BLOCK:-BLOCK]
-    found = {
+    scores = {
         "psnr-db": psnr(y, reference, BLOCK),
         "ssim": ssim(y, reference, BLOCK),
         "rgb-psnr-db": psnr(rounded, original, BLOCK),
         "gmsd": gmsd(y[inner], reference[inner]),
         "hf-ratio": hf_ratio(y[inner], reference[inner]),
     }
-    if min(y[inner].shape) >= _MS_SMALLEST:
-        found["ms-ssim"] = ms_ssim(y[inner], reference[inner])
-    return found
+    if min(y[inner].shape) >= _MS_MIN_SIDE:
+        scores["ms-ssim"] = ms_ssim(y[inner], reference[inner])
+    return scores
 
 
-def mean_scores(each: Sequence[Mapping[str, float]]) -> dict[str, float]:
+def mean_scores(image_scores: Sequence[Mapping[str, float]]) -> dict[str, float]:
     """Means over images, for the scores that all images have."""
-    return {name: float(np.mean([found[name] for found in each])) for name in each[0] if all(name in f for f in each)}
+    return {
+        name: float(np.mean([scores[name] for scores in image_scores]))
+        for name in image_scores[0]
+        if all(name in f for f in image_scores)
+    }
 
 
 def hf_ratio(image: Image, original: Image) -> float:
@@ -80,7 +84,7 @@ def hf_ratio(image: Image, original: Image) -> float:
 
 def gmsd(image: Image, original: Image) -> float:
     """Deviation over positions of the similarity of gradient magnitudes; 0 for equal images. Both (H, W), white 255."""
-    a, b = (_prewitt(_halved(x.astype(np.float64))) for x in (image, original))
+    a, b = (_prewitt(_halve(x.astype(np.float64))) for x in (image, original))
     similarity = (2 * a * b + _GMSD_C) / (a**2 + b**2 + _GMSD_C)
     return float(similarity.std())
 
@@ -92,13 +96,13 @@ def ms_ssim(image: Image, original: Image) -> float:
         ValueError: if a side is below 176 pixels: the window of 11 pixels must fit into the fifth scale.
     """
     a, b = image.astype(np.float64), original.astype(np.float64)
-    if min(a.shape) < _MS_SMALLEST:
-        raise ValueError(f"MS-SSIM: expected images of at least {_MS_SMALLEST}x{_MS_SMALLEST}, got {a.shape}")
+    if min(a.shape) < _MS_MIN_SIDE:
+        raise ValueError(f"MS-SSIM: expected images of at least {_MS_MIN_SIDE}x{_MS_MIN_SIDE}, got {a.shape}")
     product = 1.0
     for scale, weight in enumerate(_MS_WEIGHTS):
         last = scale == len(_MS_WEIGHTS) - 1
         product *= max(ssim(a, b) if last else _contrast_structure(a, b), 0.0) ** weight
-        a, b = _halved(a), _halved(b)
+        a, b = _halve(a), _halve(b)
     return product
 
 
@@ -106,16 +110,16 @@ def _contrast_structure(a: _Float, b: _Float) -> float:
     """SSIM without the term for the means. That term is 1 if both means are the same."""
     from scipy.ndimage import gaussian_filter  # type: ignore[import-untyped]
 
-    def blurred(x: _Float) -> Any:
+    def blur(x: _Float) -> Any:
         return gaussian_filter(x, 1.5, truncate=5 / 1.5)[5:-5, 5:-5]
 
-    mean_a, mean_b = blurred(a), blurred(b)
-    covariance = blurred(a * b) - mean_a * mean_b
-    spread = blurred(a * a) - mean_a**2 + blurred(b * b) - mean_b**2
+    mean_a, mean_b = blur(a), blur(b)
+    covariance = blur(a * b) - mean_a * mean_b
+    spread = blur(a * a) - mean_a**2 + blur(b * b) - mean_b**2
     return float(np.mean((2 * covariance + _C2) / (spread + _C2)))
 
 
-def _halved(x: _Float) -> _Float:
+def _halve(x: _Float) -> _Float:
     """Means over 2 x 2 pixels. An odd last row or column is left out."""
     rows, columns = (side - side % 2 for side in x.shape)
     halved: _Float = x[:rows, :columns].reshape(rows // 2, 2, columns // 2, 2).mean(axis=(1, 3))

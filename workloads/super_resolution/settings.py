@@ -9,7 +9,7 @@ from typing import Annotated, ClassVar, Literal
 
 from workloads.own_data import Layout
 from workloads.settings import Range
-from workloads.super_resolution.networks.upsampling import Method
+from workloads.super_resolution.networks.upsampling import UpsamplerName
 from workloads.super_resolution.pretrained import PHOTOS
 
 
@@ -41,7 +41,7 @@ class Settings:
     """Largest number of held-out photos that a worker tests on."""
     degradation: Literal["clean", "mixed", "shifted"] = "clean"
     """`clean`: bicubic. `mixed`: as in RealESRGAN. `shifted`: other blur, noise and JPEG on each worker."""
-    upsampler: Method = "bicubic"
+    upsampler: UpsamplerName = "bicubic"
     """Method that enlarges the image first: bicubic, or the workload `interpolation`. The student then improves it."""
     teacher: str = ""
     """Checkpoint of a teacher, or `shipped:photos`. Empty means the small one that comes with this package."""

@@ -23,24 +23,31 @@ from workloads.optimizers import follow
 from workloads.own_data import KINDS, OwnData
 from workloads.parameters import load_state
 from workloads.prediction import FileAnswer
-from workloads.prediction.written import written
+from workloads.prediction.capture import capture_file
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
 from workloads.super_resolution.datasets import Examples, OwnPhotos, Source
 from workloads.super_resolution.diffusion import sample
-from workloads.super_resolution.inference import Enlarge, Progress, enlarge_image, unseen, upscale_file, without_grain
-from workloads.super_resolution.losses import Example, Terms, total
+from workloads.super_resolution.inference import (
+    Enlarge,
+    Progress,
+    enlarge_image,
+    ignore_progress,
+    suppress_grain,
+    upscale_file,
+)
+from workloads.super_resolution.losses import DistillationTargets, LossWeights, total_loss
 from workloads.super_resolution.model import Student, student_input
 from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.discriminator import ADAM_BETAS, Discriminator
-from workloads.super_resolution.networks.upsampling import UPSAMPLERS, Upsampler, bicubic
-from workloads.super_resolution.pairs import TestedImage
+from workloads.super_resolution.networks.upsampling import UPSAMPLERS, Upsampler, upsample_bicubic
+from workloads.super_resolution.pairs import EvaluationPair
 from workloads.super_resolution.photo_student import PhotoStudent, load_student
-from workloads.super_resolution.photos.images import leaves
-from workloads.super_resolution.photos.patches import clean, crops, pairs
-from workloads.super_resolution.plots import triplet
-from workloads.super_resolution.pretrained import path_of
-from workloads.super_resolution.quality import mean_scores, scores
+from workloads.super_resolution.photos.images import generate_leaves
+from workloads.super_resolution.photos.patches import downsample_bicubic, make_latent_pairs, random_crops
+from workloads.super_resolution.plots import plot_comparison
+from workloads.super_resolution.pretrained import resolve_path
+from workloads.super_resolution.quality import mean_scores, score_image
 from workloads.super_resolution.settings import Settings
 from workloads.super_resolution.teacher import load_teacher
 
@@ -75,14 +82,14 @@ class SuperResolution:
         self._model: Student | None = None
         self._peers_of: dict[bytes, dict[str, dict[str, float]]] = {}
         s = settings
-        self._terms = Terms(
+        self._terms = LossWeights(
             s.regression, s.truth, s.distillation, s.adversarial, reference=s.reference, time_aware=s.time_aware
         )
 
     @cached_property
     def teacher(self) -> Teacher:
         """The frozen teacher. It is not part of the model."""
-        return load_teacher(path_of(self._settings.teacher, "teacher") if self._settings.teacher else None)
+        return load_teacher(resolve_path(self._settings.teacher, "teacher") if self._settings.teacher else None)
 
     @property
     def epochs(self) -> int:
@@ -114,17 +121,17 @@ class SuperResolution:
         """Load the setting `student`, or set the gains on generated images that belong to no partition."""
         assert isinstance(model, Student)
         if self._settings.student:
-            start = load_student(path_of(self._settings.student, "student"))
+            start = load_student(resolve_path(self._settings.student, "student"))
             for key in ("width", "blocks"):
                 its, ours = start.shape[key], getattr(self._settings, key)
                 require(its == ours, f"setting {key!r}: expected {its}, as in the setting 'student', got {ours}")
             model.unet.load_state_dict(start.unet.state_dict())
             return
         rng = np.random.default_rng([self._seed, _CALIBRATION])
-        levels = [leaves(self._seed, _CALIBRATION_LEAF, 2 * _CALIBRATION_SIZE)]
-        _, y = pairs(crops(levels, _CALIBRATION_PATCHES, _CALIBRATION_SIZE, rng), clean)
+        levels = [generate_leaves(self._seed, _CALIBRATION_LEAF, 2 * _CALIBRATION_SIZE)]
+        _, y = make_latent_pairs(random_crops(levels, _CALIBRATION_PATCHES, _CALIBRATION_SIZE, rng), downsample_bicubic)
         noise = torch.randn(y.shape, generator=torch.Generator().manual_seed(self._seed))
-        model.unet.calibrate(model.coded(student_input(noise, y, self._settings.steps))[0])
+        model.unet.calibrate(model.encode_input(student_input(noise, y, self._settings.steps))[0])
 
     def partition_sizes(self, partitions: int) -> list[int]:
         """Number of patches in each partition. Errors are as in `Source.sizes`."""
@@ -147,16 +154,16 @@ class SuperResolution:
             yield Batch(student_input(self._noise_of(some), y, self._settings.steps), targets)
 
     def loss(self, outputs: Tensor, targets: Tensor) -> Tensor:
-        """The weighted sum of all terms of `losses.total`, plus hints and the penalty on firing rates.
+        """The weighted sum of all terms of `losses.total_loss`, plus hints and the penalty on firing rates.
 
         Args:
             outputs: results (B, 48, h, w) of the model that was called last.
             targets: as `train_batches` returns them.
         """
         s, model = self._settings, self._model
-        example = Example(*targets.unbind(1))
+        example = DistillationTargets(*targets.unbind(1))
         assert model is not None
-        value = total(outputs, example, self.teacher, self._terms, model.discriminator, self._generator)
+        value = total_loss(outputs, example, self.teacher, self._terms, model.discriminator, self._generator)
         if s.rate_weight:
             value = value + rate_penalty(model.unet.spikes, s.rate_target, s.rate_weight)
         if model.hints is not None and self._hinting:
@@ -180,7 +187,7 @@ class SuperResolution:
         images, enlarge = self._source.test, self._student_of(model)
         if not images:
             return {}
-        found = mean_scores([scores(enlarge(image.low), image.original) for image in images])
+        found = mean_scores([score_image(enlarge(image.low), image.original) for image in images])
         peers = [self._peers(image) for image in images]
         means = {"": found, **{f"/{peer}": mean_scores([its[peer] for its in peers]) for peer in peers[0]}}
         table = {}
@@ -196,7 +203,7 @@ class SuperResolution:
         """A detail of each test image: low resolution, bicubic, ours, original."""
         assert isinstance(model, Student)
         network = self._student_of(model)
-        return [triplet(image, network(image.low)) for image in self._source.test[:_SAMPLES]]
+        return [plot_comparison(image, network(image.low)) for image in self._source.test[:_SAMPLES]]
 
     def upscale(self, arrays: Mapping[str, npt.NDArray[Any]], source: Path, target: Path) -> tuple[int, int]:
         """Enlarge an image file with a trained model. Result and errors are as in `files.upscale_file`.
@@ -221,29 +228,29 @@ class SuperResolution:
             raise ConfigError(f"this model does not belong to this workload and its settings: {reason}") from None
         return model.eval()
 
-    def enlarger(self, model: Student, progress: Progress = unseen) -> Upsampler:
+    def enlarger(self, model: Student, progress: Progress = ignore_progress) -> Upsampler:
         """The function that enlarges a user's images."""
-        network = self._network(model) if self._settings.blocks else without_grain(self._network(model))
+        network = self._network(model) if self._settings.blocks else suppress_grain(self._network(model))
         return lambda low: enlarge_image(network, low, seed=self._seed, upsampler=self._upsampler, progress=progress)
 
     def file_answer(self, _scores: Mapping[str, float]) -> FileAnswer:
         """See `workloads.prediction.AnswersFiles`. The teacher decides the shape of some parts of the model."""
 
         def enlarged(model: Student, source: Path) -> bytes:
-            return written(lambda target: upscale_file(self.enlarger(model), source, target), ".png")
+            return capture_file(lambda target: upscale_file(self.enlarger(model), source, target), ".png")
 
         s = self._settings
-        files = {"teacher": path_of(s.teacher, "teacher").read_bytes()} if s.teacher else {}
+        files = {"teacher": resolve_path(s.teacher, "teacher").read_bytes()} if s.teacher else {}
         return FileAnswer(KINDS["images"], enlarged, replace(s, data="own", folder="", teacher="", student=""), files)
 
-    def _peers(self, image: TestedImage) -> dict[str, dict[str, float]]:
+    def _peers(self, image: EvaluationPair) -> dict[str, dict[str, float]]:
         """Scores of bicubic and of the teacher for an image. They are the same in every round."""
         key = hashlib.sha256(image.low.tobytes() + image.original.tobytes()).digest()
         if key not in self._peers_of:
             of_teacher = enlarge_image(self._sampled, image.low, seed=self._seed)
             self._peers_of[key] = {
-                "bicubic": scores(bicubic(image.low), image.original),
-                "teacher": scores(of_teacher, image.original),
+                "bicubic": score_image(upsample_bicubic(image.low), image.original),
+                "teacher": score_image(of_teacher, image.original),
             }
         return self._peers_of[key]
 
@@ -263,14 +270,14 @@ class SuperResolution:
     def _watch(self, model: Student) -> None:
         self._model = model
 
-    def _noise_of(self, example: Example) -> Tensor:
+    def _noise_of(self, example: DistillationTargets) -> Tensor:
         process = self.teacher.process
         scale = process.temperature * process.kappa * math.sqrt(float(process.etas[-1]))
         if scale == 0:  # x_T is y, so the teacher's result has no noise that the student could get
             return torch.randn(example.y.shape, generator=torch.Generator().manual_seed(self._seed))
         return (example.start - example.y) / scale
 
-    def _hints(self, example: Example) -> tuple[Tensor, Tensor]:
+    def _hints(self, example: DistillationTargets) -> tuple[Tensor, Tensor]:
         with torch.no_grad():
             first, _, third = self.teacher.features(example.start, example.y, self.teacher.process.last(len(example.y)))
         return first, third

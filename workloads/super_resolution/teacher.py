@@ -14,28 +14,28 @@ from safetensors.torch import save
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import write_atomically
-from workloads.super_resolution.diffusion import Process
+from workloads.super_resolution.diffusion import DiffusionProcess
 from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.latent import BLOCK, CHANNELS
 from workloads.super_resolution.networks.resnet import ResNet
 from workloads.super_resolution.networks.unet import UNet
 
-SHIPPED = "teacher.safetensors"
+DEFAULT_FILE = "teacher.safetensors"
 """File in this package that is used if no other file is given."""
 
 
-def build_teacher(process: Process, width: int, blocks: int) -> Teacher:
+def build_teacher(process: DiffusionProcess, width: int, blocks: int) -> Teacher:
     """An untrained teacher: residual blocks, or the U-Net for 0 blocks."""
     return ResNet(process, width, blocks) if blocks else UNet(process, width)
 
 
-def save_teacher(path: Path, teacher: Teacher, about: Mapping[str, Any]) -> None:
+def save_teacher(path: Path, teacher: Teacher, metadata: Mapping[str, Any]) -> None:
     """Write a checkpoint, completely or not at all.
 
     Args:
         path: the file.
         teacher: the network with its schedule.
-        about: how it was trained, as JSON values. They are stored in the file's metadata.
+        metadata: how it was trained, as JSON values. They are stored in the file's metadata.
 
     Raises:
         StorageError: if the file cannot be written.
@@ -45,7 +45,7 @@ def save_teacher(path: Path, teacher: Teacher, about: Mapping[str, Any]) -> None
     if isinstance(teacher, ResNet):
         shape["blocks"] = len(teacher.blocks)
     weights = {name: tensor.detach().cpu().half().contiguous() for name, tensor in teacher.state_dict().items()}
-    write_atomically(path, save(weights, {"teacher": json.dumps(shape), "about": json.dumps(dict(about))}))
+    write_atomically(path, save(weights, {"teacher": json.dumps(shape), "about": json.dumps(dict(metadata))}))
 
 
 def load_teacher(path: Path | None = None) -> Teacher:
@@ -58,7 +58,7 @@ def load_teacher(path: Path | None = None) -> Teacher:
         ConfigError: if the file does not exist, or its teacher enlarges by another factor.
         DataError: if the file is not a checkpoint of a teacher.
     """
-    path = path or _shipped()
+    path = path or _default_path()
     if not path.is_file():
         raise ConfigError(f"there is no teacher's checkpoint {path}: train one, see the workload's documentation")
     try:
@@ -67,12 +67,12 @@ def load_teacher(path: Path | None = None) -> Teacher:
             weights = {name: file.get_tensor(name).float() for name in file.keys()}  # noqa: SIM118
         if shape["scale"] != BLOCK or shape["channels"] != CHANNELS:
             raise ConfigError(f"{path}: expected a teacher for a factor of {BLOCK}, got one for {shape['scale']}")
-        teacher = build_teacher(Process(**shape["process"]), shape["width"], shape.get("blocks", 0))
+        teacher = build_teacher(DiffusionProcess(**shape["process"]), shape["width"], shape.get("blocks", 0))
         teacher.load_state_dict(weights)
     except (SafetensorError, RuntimeError, KeyError, TypeError, ValueError) as error:
         raise DataError(f"{path}: this is not a teacher's checkpoint: {error}") from None
     return teacher.eval().requires_grad_(False)
 
 
-def _shipped() -> Path:
-    return Path(str(importlib.resources.files(__package__ or __name__) / SHIPPED))
+def _default_path() -> Path:
+    return Path(str(importlib.resources.files(__package__ or __name__) / DEFAULT_FILE))

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from workloads.data.synthetic.actions import Pose, draw, nines
+from workloads.data.synthetic.actions import Pose, draw_digit, load_nines
 from workloads.data.synthetic.moving_actions import Floats
 from workloads.tclsta.settings import Settings
 
@@ -75,4 +75,4 @@ def _distractor(frames: int, size: int, rng: np.random.Generator) -> Floats:
     """A nine with a quarter of the frame's side that moves in a straight line."""
     ends = rng.uniform(-0.5, 0.5, (2, 2, 1))
     x, y = (ends[0] + (ends[1] - ends[0]) * np.linspace(0, 1, frames)).astype(np.float32)
-    return draw(rng.choice(nines()), Pose(x, y, np.full(frames, 0.25, np.float32)), size)
+    return draw_digit(rng.choice(load_nines()), Pose(x, y, np.full(frames, 0.25, np.float32)), size)

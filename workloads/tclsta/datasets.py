@@ -22,7 +22,7 @@ from workloads.data.events.recordings import FORMATS, Recording
 from workloads.data.synthetic import moving_actions
 from workloads.data.synthetic.actions import ALL_MOTIONS, MOTIONS, Actions
 from workloads.data.synthetic.moving_actions import MovingActions, Split
-from workloads.own_data import KINDS, OwnData, names_of, reason_of
+from workloads.own_data import KINDS, OwnData, describe_read_error, parse_class_names
 from workloads.settings import data_folder, require
 from workloads.tclsta import videos
 from workloads.tclsta.cameras import cameras
@@ -146,11 +146,11 @@ class Recordings(Source):
     @functools.cache  # noqa: B019 - a source lives as long as its task
     def _load(self, split: Split) -> tuple[Spool, NDArray[np.int64]]:
         examples, classes = Spool(), []
-        for path, group in _by_file(self._format.listed(self._folder, split)):
+        for path, group in _by_file(self._format.list_recordings(self._folder, split)):
             try:
                 events = self._format.read(path)
             except (DataError, OSError) as error:
-                self._skip(path, reason_of(path, error))
+                self._skip(path, describe_read_error(path, error))
                 continue
             for part in group:
                 chosen = events.between(part.start_us, part.end_us)
@@ -212,7 +212,9 @@ class Videos(Source):
                     example = cached_input(clip.path, self._cache, s.frames, s.size, s.motion, s.event_threshold)
                 except (DataError, OSError) as error:
                     self.skipped.append(clip.path)
-                    _log.warning("skipped clip %d, %s: %s", len(self.skipped), clip.path, reason_of(clip.path, error))
+                    _log.warning(
+                        "skipped clip %d, %s: %s", len(self.skipped), clip.path, describe_read_error(clip.path, error)
+                    )
                     continue
                 examples.append(example)
                 kept.append(clip)
@@ -275,7 +277,7 @@ class OwnFiles(Source):
         require(not s.cache, f"setting 'cache': the workers' own data are only cached in memory, got {s.cache!r}")
         data_folder(s.folder, s.data, used=False)
         self.classes = _named(s.classes)
-        sensor = Sensor.of(s.sensor) if s.sensor else None
+        sensor = Sensor.parse(s.sensor) if s.sensor else None
         self._decode = Decoder(s.frames, s.size, s.motion, s.event_threshold, sensor)
         self._own = own or OwnData(Path(), ())
         self._own.keep_classes(self.classes)
@@ -345,7 +347,7 @@ class Decoder:
 
 def _named(text: str) -> tuple[str, ...]:
     try:
-        classes = names_of(text)
+        classes = parse_class_names(text)
     except ValueError as error:
         raise ConfigError(f"setting 'classes': {error}") from None
     require(

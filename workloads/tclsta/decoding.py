@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from neurofed.errors import ConfigError, DataError, StorageError
 from neurofed.storage.files import write_atomically
-from workloads.data.events.frames import Floats, changes
+from workloads.data.events.frames import Floats, emulate_events
 from workloads.data.videos import Bytes, read_video
 
 Motion: TypeAlias = Literal["events", "dis", "farneback", "tvl1"]
@@ -42,7 +42,7 @@ def read_pairs(path: Path, frames: int) -> Bytes:
     film = read_video(path, SIDE)
     if len(film.frames) < 2:
         raise DataError(f"{path.name}: expected at least two frames, got one")
-    return film.evenly(frames, following=1)
+    return film.sample_frames(frames, following=1)
 
 
 def flow(before: Bytes, after: Bytes, method: Motion) -> Floats:
@@ -73,7 +73,7 @@ def to_input(pairs: Bytes, size: int, motion: Motion, threshold: float) -> Float
 
     seen = np.stack([[small(frame) for frame in pair] for pair in pairs]).astype(np.float32) / 255
     if motion == "events":
-        moved = changes(np.ascontiguousarray(seen.swapaxes(0, 1)), threshold)[1]
+        moved = emulate_events(np.ascontiguousarray(seen.swapaxes(0, 1)), threshold)[1]
     else:
         fields = (flow(before, after, motion) for before, after in pairs)
         moved = np.stack([[np.clip(small(part) / _REACH, -1, 1) for part in field] for field in fields])

@@ -12,7 +12,7 @@ from workloads.data.events import Sensor
 from workloads.data.events.frames import clips_to_inputs
 from workloads.data.events.recordings import FORMATS
 from workloads.data.videos import read_video
-from workloads.own_data import KINDS, text_of
+from workloads.own_data import KINDS, format_class_names
 from workloads.prediction import FileInput
 from workloads.settings import require
 from workloads.tclsta import videos
@@ -33,7 +33,7 @@ def input_of(settings: Settings, classes: tuple[str, ...]) -> FileInput:
     if s.data != "own" and s.data not in FORMATS and s.data not in videos.FORMATS:
         return FileInput(classes, KINDS["clips"], lambda path: _generated(path, s))
     endings = KINDS["clips"] | KINDS["recordings"] if s.data == "own" else KINDS["clips"]
-    own = replace(s, data="own", folder="", cache="", classes=text_of(classes))
+    own = replace(s, data="own", folder="", cache="", classes=format_class_names(classes))
     if s.data in FORMATS:
         require(
             s.data != "dvs-gesture" or s.size >= _LEAST_SIDE,
@@ -41,12 +41,12 @@ def input_of(settings: Settings, classes: tuple[str, ...]) -> FileInput:
         )
         side = FORMATS[s.data].sensor
         own, endings = replace(own, sensor=f"{side}x{side}", motion="events"), KINDS["recordings"]
-    sensor = Sensor.of(own.sensor) if own.sensor else None
+    sensor = Sensor.parse(own.sensor) if own.sensor else None
     decode = Decoder(own.frames, own.size, own.motion, own.event_threshold, sensor)
     return FileInput(classes, endings, lambda path: torch.from_numpy(decode(path).astype(np.float32)[:, None]), own)
 
 
 def _generated(path: Path, settings: Settings) -> torch.Tensor:
     """A film as if it were a generated clip: its events are changes between the frames that the model sees."""
-    frames = read_video(path, settings.size).evenly(settings.frames).astype(np.float32)
+    frames = read_video(path, settings.size).sample_frames(settings.frames).astype(np.float32)
     return torch.from_numpy(clips_to_inputs(frames[None] / np.float32(255), settings.event_threshold))

@@ -12,13 +12,13 @@ import numpy as np
 
 from neurofed.storage.files import storing
 from workloads.data.events.frames import Floats
-from workloads.data.private.examples import KEPT_BYTES
+from workloads.data.private.examples import CACHE_BYTES
 
 
 class Spool:
     """A list of examples of one shape, rounded to float16. Beyond `memory_bytes`, it is a nameless file in $TMPDIR."""
 
-    def __init__(self, memory_bytes: int = KEPT_BYTES) -> None:
+    def __init__(self, memory_bytes: int = CACHE_BYTES) -> None:
         self._file = tempfile.SpooledTemporaryFile(memory_bytes)  # noqa: SIM115 - closed with this object
         weakref.finalize(self, self._file.close)
         self._offsets, self._lock = [0], threading.Lock()

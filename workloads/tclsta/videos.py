@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.text_files import read_lines
-from workloads.data.private.folders import files_in, some_of
+from workloads.data.private.folders import format_file_names, list_files
 from workloads.data.videos import ENDINGS, find_video
 from workloads.notices import warn_once
 from workloads.own_data import may_be_data
@@ -68,9 +68,11 @@ def ucf50(folder: Path, split: str, number: int) -> Listed:
     base = _base(folder, "UCF50")
     classes = _classes(base)
     # Empty files stay in the list. They are left out when the clips are decoded.
-    files = [path for name in classes for path in files_in(base / name, ENDINGS, empty=True)]
+    files = [path for name in classes for path in list_files(base / name, ENDINGS, empty=True)]
     if strays := [path for path in files if not _UCF.fullmatch(path.stem)]:
-        warn_once(f"{base}: left out {len(strays)} clips whose names are not v_CLASS_gNN_cNN: {some_of(strays)}")
+        warn_once(
+            f"{base}: left out {len(strays)} clips whose names are not v_CLASS_gNN_cNN: {format_file_names(strays)}"
+        )
     clips = [_clip(path, classes, ucf_group(path.stem)) for path in files if _UCF.fullmatch(path.stem)]
     held = f"/g{number:02}"
     return classes, [clip for clip in clips if clip.group.endswith(held) == (split == "test")]

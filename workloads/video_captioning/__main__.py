@@ -16,7 +16,7 @@ from pathlib import Path
 
 from neurofed.errors import NeuroFedError
 from workloads.data.captions import Words
-from workloads.own_data import OwnData, listed
+from workloads.own_data import OwnData, list_examples
 from workloads.video_captioning.clips import loaders
 from workloads.video_captioning.datasets import captions_of
 from workloads.video_captioning.settings import Settings
@@ -48,7 +48,7 @@ def main(arguments: list[str] | None = None) -> int:
 def _captions(layout: str, folder: Path) -> Iterator[Words]:
     """The captions of the training clips."""
     if layout == "own":
-        own = OwnData(folder, listed(folder, Settings.takes))
+        own = OwnData(folder, list_examples(folder, Settings.takes))
         captions = captions_of(own)
         for example in own.train:
             yield from captions.get(example.path, ())

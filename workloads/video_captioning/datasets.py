@@ -14,9 +14,9 @@ from numpy.typing import NDArray
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.folders import expanded
-from workloads.data.captions import MIN_WORDS, Words, captions_in
-from workloads.data.private.examples import held_out
-from workloads.data.private.folders import some_of
+from workloads.data.captions import MIN_WORDS, Words, read_captions
+from workloads.data.private.examples import iter_held_out
+from workloads.data.private.folders import format_file_names
 from workloads.data.videos import Bytes, check_video, read_video
 from workloads.notices import warn_once
 from workloads.own_data import CAPTIONS, Example, OwnData
@@ -216,7 +216,7 @@ def as_floats(frames: Bytes) -> Floats:
 
 def spaced(path: Path, frames: int, size: int) -> Bytes:
     """The frames that `read_clip` returns, in bytes."""
-    return read_video(path, size).evenly(frames)
+    return read_video(path, size).sample_frames(frames)
 
 
 def _told(clip: Clip) -> list[Words]:
@@ -310,7 +310,7 @@ class OwnClips:
 
     @cached_property
     def _test(self) -> list[tuple[Example, Bytes]]:
-        return list(held_out(self._own, self._read, self._most))
+        return list(iter_held_out(self._own, self._read, self._most))
 
 
 @dataclass(frozen=True, slots=True)
@@ -332,10 +332,13 @@ def captions_of(own: OwnData) -> dict[str, list[Words]]:
         DataError: if `captions.csv` does not exist or is not text, or has no caption of any of the clips.
     """
     examples = [*own.train, *own.test]
-    found = captions_in(own.folder, examples)
+    found = read_captions(own.folder, examples)
     if silent := [Path(example.path) for example in examples if example.path not in found]:
         warn_once(
             f"{own.folder}: left out {len(silent)} of {len(examples)} clips without a caption of at least {MIN_WORDS} "
-            f"words in {CAPTIONS}: {some_of(silent)}"
+            f"words in {CAPTIONS}: {format_file_names(silent)}"
         )
     return found
+
+
+captions_in = read_captions  # its released name, in `clips.own`

@@ -11,11 +11,11 @@ import numpy as np
 import numpy.typing as npt
 
 from neurofed.errors import ConfigError
-from workloads.data.captions import Words, text_of
+from workloads.data.captions import Words, join_words
 from workloads.own_data import KINDS
 from workloads.parameters import load_state
 from workloads.prediction import FileAnswer
-from workloads.prediction.written import written
+from workloads.prediction.capture import capture_file
 from workloads.samples import png
 from workloads.video_captioning import out_of_distribution
 from workloads.video_captioning.clips.detections import read_detections
@@ -92,7 +92,7 @@ def tell(
     model.eval()
     weights = (1.0 - weight, weight) if len(model.branches) > 1 else (1.0,)
     words, picture = task.describe(model, weights, clip, regions)
-    return Told(text_of(words), references, png(picture), out_of_distribution.warning(clip, usual or {}))
+    return Told(join_words(words), references, png(picture), out_of_distribution.warning(clip, usual or {}))
 
 
 def _clip(task: Describes, video: str) -> tuple[Floats, Regions | None, tuple[str, ...]]:
@@ -105,7 +105,7 @@ def _clip(task: Describes, video: str) -> tuple[Floats, Regions | None, tuple[st
         if not number.isdecimal() or int(number) >= size:
             raise ConfigError(f"expected a test clip from {TEST}0 to {TEST}{size - 1}, got {video!r}")
         clip, regions = task.source.clip("test", int(number))
-        return clip, regions, tuple(text_of(c) for c in task.source.captions("test", int(number)))
+        return clip, regions, tuple(join_words(c) for c in task.source.captions("test", int(number)))
     path = Path(video)
     if not path.is_file():
         raise ConfigError(f"expected a video file, or {TEST}N for a test clip, found no file {video!r}")
@@ -118,10 +118,10 @@ def answer_of(task: Describes, vocabulary: Vocabulary, weight: float, usual: Map
 
     def caption(model: Captioner, path: Path) -> str:
         weights = (1.0 - weight, weight) if len(model.branches) > 1 else (1.0,)
-        return text_of(task.describe(model, weights, read_clip(path, s.frames, s.size))[0])
+        return join_words(task.describe(model, weights, read_clip(path, s.frames, s.size))[0])
 
     def warning(path: Path) -> str:
         return out_of_distribution.warning(read_clip(path, s.frames, s.size), usual)
 
     alone = replace(s, data="own", folder="", vocabulary="")
-    return FileAnswer(KINDS["clips"], caption, alone, {"vocabulary": written(vocabulary.save, ".json")}, warning)
+    return FileAnswer(KINDS["clips"], caption, alone, {"vocabulary": capture_file(vocabulary.save, ".json")}, warning)

@@ -18,7 +18,7 @@ from neurofed import metrics
 from neurofed.errors import DataError
 from workloads import partition
 from workloads.base import Batch
-from workloads.data.captions import Words, text_of
+from workloads.data.captions import Words, join_words
 from workloads.own_data import OwnData
 from workloads.prediction import FileAnswer
 from workloads.samples import Sample
@@ -250,9 +250,9 @@ class VideoCaptioning:
     def picture(self, model: Captioner, weights: Sequence[float], split: Split, number: int) -> Sample:
         """The picture of a clip, with its caption and a reference."""
         clip, given = self.source.clip(split, number)
-        reference = text_of(self.source.captions(split, number)[0])
+        reference = join_words(self.source.captions(split, number)[0])
         words, picture = self.describe(model, weights, clip, given)
-        return Sample(f"{text_of(words)} | {reference}", picture)
+        return Sample(f"{join_words(words)} | {reference}", picture)
 
     @torch.no_grad()
     def describe(

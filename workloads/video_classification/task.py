@@ -134,7 +134,7 @@ class VideoClassification:
         return FileInput(CLASSES, ENDINGS, self._read)
 
     def _read(self, path: Path) -> torch.Tensor:
-        frames = read_video(path, self._settings.size).evenly(self._settings.frames)
+        frames = read_video(path, self._settings.size).sample_frames(self._settings.frames)
         return torch.from_numpy(frames[:, None, None].astype(np.float32) / 255)
 
     def _parts(self, partitions: int) -> list[NDArray[np.int64]]:

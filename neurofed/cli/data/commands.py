@@ -39,16 +39,16 @@ def check(folder: Path, workload: str, preset: str, as_json: bool) -> None:
     from neurofed.cli.data.tables import print_report, report_json
     from neurofed.v1.control_pb2 import RunSpec
     from workloads import registry
-    from workloads.data.private.check import report as report_on
-    from workloads.data.private.check import unreadable
-    from workloads.own_data import Layout, listed
+    from workloads.data.private.check import check_folder as report_on
+    from workloads.data.private.check import find_unreadable
+    from workloads.own_data import Layout, list_examples
 
     settings = registry.settings_of(RunSpec(workload=workload, preset=preset, data=registry.OWN))
     layout = registry.layout_of(settings) or Layout(())
     with _reading(folder):
-        examples = listed(folder, layout)
+        examples = list_examples(folder, layout)
         with _progress(len(examples), "opening files") as step:
-            reasons = unreadable(folder, examples, step)
+            reasons = find_unreadable(folder, examples, step)
         report = report_on(folder, layout, examples, reasons)
     if as_json:
         click.echo(json.dumps(report_json(report)))
@@ -115,9 +115,9 @@ def split(
     names = [f"worker-{number}" for number in range(first, first + workers)]
     alpha, classes = 0.3 if alpha is None else alpha, classes_per_worker or 2
     with _reading(folder):
-        division = split.divided(folder, names, partition, seed, alpha=alpha, classes=classes)
+        division = split.partition_folder(folder, names, partition, seed, alpha=alpha, classes=classes)
         with _progress(division.files, "writing files") as step:
-            copied = split.write(division, target, step)
+            copied = split.write_partition(division, target, step)
     if as_json:
         click.echo(json.dumps({"parts": division.classes(), "copied": copied}))
         return

@@ -15,7 +15,7 @@ from rich.text import Text
 from neurofed.events.summary import one_line
 
 if TYPE_CHECKING:
-    from workloads.data.private.check import Report
+    from workloads.data.private.check import FolderReport
 
 _ITEMS = 10
 """How many files to print for each finding."""
@@ -23,7 +23,7 @@ _COLUMNS = 8
 """With at most this many workers, each has a column. With more, only totals are printed."""
 
 
-def report_json(report: Report) -> dict[str, Any]:
+def report_json(report: FolderReport) -> dict[str, Any]:
     """The result of a check as JSON data."""
     return {
         "trainable": not report.obstacle,
@@ -34,7 +34,7 @@ def report_json(report: Report) -> dict[str, Any]:
     }
 
 
-def print_report(report: Report) -> None:
+def print_report(report: FolderReport) -> None:
     """Print a table of the classes, then each finding with its first files."""
     if sum(report.total):
         _print_counts(["training", "held out"], report.classes or {"all": report.total})

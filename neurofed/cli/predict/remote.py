@@ -15,7 +15,7 @@ from neurofed.security.options import Security
 from neurofed.v1.predict_pb2 import PredictRequest
 from neurofed.v1.predict_pb2_grpc import PredictServiceStub
 from worker.serving import GRPC_OPTIONS, MAX_BYTES
-from workloads.own_data import reason_of
+from workloads.own_data import describe_read_error
 from workloads.prediction import Prediction
 
 _TIMEOUT_S = 600.0
@@ -32,7 +32,7 @@ def ask(address: str, security: Security, file: Path, top: int) -> tuple[Predict
         with file.open("rb") as opened:
             content = opened.read(MAX_BYTES + 1)  # enough for the worker to refuse it
     except OSError as error:
-        return Prediction(file, (), reason_of(file, error)), ""
+        return Prediction(file, (), describe_read_error(file, error)), ""
     request = PredictRequest(content=content, ending=one_line(file.suffix), top=min(top, 2**31))
     try:
         with channels.channel(address, security.credentials(split_address(address)[0]), GRPC_OPTIONS) as channel:

@@ -72,13 +72,16 @@ def upscale(
 def _targets(images: Sequence[Path], output: Path | None) -> Iterator[tuple[Path, Path]]:
     """Each image with the file for its result. Results in a folder are not enlarged again."""
     from workloads.data.images import ENDINGS
-    from workloads.data.private.folders import files_below
+    from workloads.data.private.folders import list_files_recursively
 
     taken: set[Path] = set()
     for given in images:
         root, sources = given.parent, [given]
         if given.is_dir():
-            root, sources = given, [file for file in files_below(given, ENDINGS) if not file.stem.endswith(_MARK)]
+            root, sources = (
+                given,
+                [file for file in list_files_recursively(given, ENDINGS) if not file.stem.endswith(_MARK)],
+            )
         for source in sources:
             folder = (output or root) / source.parent.relative_to(root)
             target, number = folder / f"{source.stem}{_MARK}.png", 1
@@ -118,9 +121,9 @@ def _enlarge(model: _Model, source: Path, target: Path) -> None:
 def _of_file(path: Path | None) -> _Model:
     from workloads.super_resolution.inference import enlarge_image, upscale_file
     from workloads.super_resolution.photo_student import load_student
-    from workloads.super_resolution.pretrained import PHOTOS, path_of
+    from workloads.super_resolution.pretrained import PHOTOS, resolve_path
 
-    student = load_student(path or path_of(PHOTOS, "student"))
+    student = load_student(path or resolve_path(PHOTOS, "student"))
 
     def enlarge(source: Path, target: Path, progress: Progress) -> tuple[int, int]:
         return upscale_file(partial(enlarge_image, student.enlarge, progress=progress), source, target)

@@ -68,6 +68,6 @@ def with_newest_model(files: Iterable[Path], predictor: Predictor, folder: Path)
         with suppress(CheckpointError):
             newest = trained(folder)
             if newest.model_round != used:
-                predictor.use(newest.model)
+                predictor.load_weights(newest.model)
                 used = newest.model_round
         yield file

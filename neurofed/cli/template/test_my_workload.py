@@ -9,7 +9,7 @@ import torch
 from PIL import Image
 
 from my_workload import WORKLOAD
-from workloads.own_data import OwnData, listed
+from workloads.own_data import OwnData, list_examples
 
 
 def test_all_workers_make_the_same_model_and_the_same_batches() -> None:
@@ -28,7 +28,7 @@ def test_a_worker_trains_on_its_own_folder(tmp_path: Path) -> None:
             Image.fromarray(np.full((20, 30), grey + number, np.uint8)).save(tmp_path / name / f"{number}.png")
     settings = WORKLOAD.settings("tiny", {"classes": "dark,light"})
     task = WORKLOAD.prepare(settings, seed=0)
-    own = OwnData(tmp_path, listed(tmp_path, settings.takes))
+    own = OwnData(tmp_path, list_examples(tmp_path, settings.takes))
     task.use_own_data(own)
     assert task.partition_sizes(2) == [len(own.train)] * 2
     assert sum(batch.size for batch in task.train_batches(0, 2, 1, 0)) == len(own.train)

@@ -7,7 +7,7 @@ from PIL import Image
 
 from benchmarks.paper_parts.__main__ import PARTS
 from benchmarks.pictures.__main__ import main
-from workloads.super_resolution.photos.images import leaves
+from workloads.super_resolution.photos.images import generate_leaves
 
 pytestmark = pytest.mark.slow
 
@@ -19,7 +19,7 @@ def test_each_case_scores_with_and_without_its_part(part):
 
 
 def test_a_quick_run_compares_all_methods(tmp_path, monkeypatch):
-    Image.fromarray(leaves(0, 0, 64)).save(tmp_path / "a.png")
+    Image.fromarray(generate_leaves(0, 0, 64)).save(tmp_path / "a.png")
     options = ["--quick", f"--photos={tmp_path}", f"--train={tmp_path}", f"--json={tmp_path / 'result.json'}"]
     monkeypatch.setattr(sys, "argv", ["pictures", *options])
     main()

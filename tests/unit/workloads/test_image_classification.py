@@ -22,7 +22,7 @@ from workloads.data.transforms import CenterCrop, augment, center_crop, encode
 from workloads.image_classification import WORKLOAD
 from workloads.image_classification.datasets import load_digits
 from workloads.image_classification.settings import Settings
-from workloads.own_data import OwnData, TakesOwnData, listed
+from workloads.own_data import OwnData, TakesOwnData, list_examples
 from workloads.samples import ShowsSamples
 from workloads.samples import encoded as encoded_picture
 
@@ -45,7 +45,7 @@ def paint(folder, classes=COLOURS, count=12, side=20):
 
 
 def own(folder):
-    return OwnData(folder, listed(folder, WORKLOAD.presets["tiny"].takes))
+    return OwnData(folder, list_examples(folder, WORKLOAD.presets["tiny"].takes))
 
 
 def of(folder, **overrides):

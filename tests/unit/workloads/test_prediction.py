@@ -20,7 +20,7 @@ from neuro_engine.trace import TensorClass, Trace
 from neurofed.errors import CheckpointError, ConfigError
 from workloads import image_classification, registry, tclsta, video_classification
 from workloads.data.synthetic.moving_actions import CLASSES
-from workloads.own_data import OwnData, listed
+from workloads.own_data import OwnData, list_examples
 from workloads.parameters import state_arrays
 from workloads.prediction import ClassifiesFiles
 from workloads.prediction.chip_cost import prediction_cost
@@ -35,7 +35,7 @@ def prepare(workload, **settings):
 
 
 def brought(task, folder, workload):
-    own = OwnData(folder, listed(folder, registry.layout_of(workload.WORKLOAD.presets["tiny"])))
+    own = OwnData(folder, list_examples(folder, registry.layout_of(workload.WORKLOAD.presets["tiny"])))
     task.use_own_data(own)
     return own
 

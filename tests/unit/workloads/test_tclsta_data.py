@@ -13,9 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from neurofed.errors import ConfigError, DataError
-from workloads.data.events.frames import Events, changes, clips_to_inputs, events_to_input
-from workloads.data.events.recordings import dvs_gesture, nmnist, read_aedat31, read_nmnist
-from workloads.data.synthetic.actions import ALL_MOTIONS, MOTIONS, Actions, draw, pose
+from workloads.data.events.frames import Events, clips_to_inputs, emulate_events, events_to_input
+from workloads.data.events.recordings import list_dvs_gesture, list_nmnist, read_aedat31, read_nmnist
+from workloads.data.synthetic.actions import ALL_MOTIONS, MOTIONS, Actions, draw_digit, trace_motion
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.datasets import Recordings, open_source
 from workloads.tclsta.spool import Spool
@@ -56,9 +56,9 @@ def events(*rows):
 def test_events_are_changes_of_log_intensity():
     frames = np.array([0.1, 0.3, 0.3, 0.05], dtype=np.float32).reshape(4, 1, 1, 1)
     # ln(0.4 / 0.2) = 0.693, 0, ln(0.15 / 0.4) = -0.98
-    assert changes(frames, 0.6).reshape(4, 2).tolist() == [[0, 0], [1, 0], [0, 0], [0, 1]]
-    assert changes(frames, 0.7).reshape(4, 2).tolist() == [[0, 0], [0, 0], [0, 0], [0, 1]]
-    assert changes(frames, math.inf).sum() == 0
+    assert emulate_events(frames, 0.6).reshape(4, 2).tolist() == [[0, 0], [1, 0], [0, 0], [0, 1]]
+    assert emulate_events(frames, 0.7).reshape(4, 2).tolist() == [[0, 0], [0, 0], [0, 0], [0, 1]]
+    assert emulate_events(frames, math.inf).sum() == 0
 
 
 def test_clips_become_a_frame_and_its_events_time_first():
@@ -67,7 +67,7 @@ def test_clips_become_a_frame_and_its_events_time_first():
     assert inputs.shape == (5, 2, 3, 4, 4)
     assert inputs.dtype == np.float32
     np.testing.assert_array_equal(inputs[:, :, 0].swapaxes(0, 1), clips)
-    np.testing.assert_array_equal(inputs[:, :, 1:], changes(np.ascontiguousarray(clips.swapaxes(0, 1)), 0.2))
+    np.testing.assert_array_equal(inputs[:, :, 1:], emulate_events(np.ascontiguousarray(clips.swapaxes(0, 1)), 0.2))
 
 
 def test_a_recording_becomes_counts_and_spikes():
@@ -206,25 +206,25 @@ def test_a_table_of_labels_as_spreadsheets_save_it(tmp_path, table, encoding):
     folder = gesture_folder(tmp_path)
     write(folder / "user_train_labels.csv", table.encode(encoding))
     write(folder / "trials_to_train.txt", "user_train.aedat\r\n".encode(encoding))
-    assert [part[1:] for part in dvs_gesture(folder, "train")] == [(1, 0, 50), (10, 50, 101)]
+    assert [part[1:] for part in list_dvs_gesture(folder, "train")] == [(1, 0, 50), (10, 50, 101)]
 
 
 def test_a_recording_without_labels_is_left_out_counted_and_named(tmp_path, caplog):
     folder = gesture_folder(tmp_path)
     write(folder / "trials_to_train.txt", b"other.aedat\nuser_train.aedat\nempty.aedat")
     write(folder / "empty_labels.csv", b"class,startTime_usec,endTime_usec\n")
-    assert {part.path.name for part in dvs_gesture(folder, "train")} == {"user_train.aedat"}
+    assert {part.path.name for part in list_dvs_gesture(folder, "train")} == {"user_train.aedat"}
     assert "2 of 3 files have no labels and are left out: empty.aedat, other.aedat" in caplog.text
     (folder / "user_train_labels.csv").unlink()
     with pytest.raises(ConfigError, match="expected labelled recordings"):
-        dvs_gesture(folder, "train")
+        list_dvs_gesture(folder, "train")
 
 
 @pytest.mark.parametrize("row", ["0,0,50", "12,0,50", "3,50,50", "3,4", "2,0,50\na,b,c"])
 def test_a_wrong_label_is_a_data_error(tmp_path, row):
     folder = gesture_folder(tmp_path, f"class,startTime_usec,endTime_usec\n{row}\n")
     with pytest.raises(DataError, match=r"user_train_labels\.csv, line [23]: expected a class"):
-        dvs_gesture(folder, "train")
+        list_dvs_gesture(folder, "train")
 
 
 def nmnist_folder(folder, per_digit=2):
@@ -239,7 +239,7 @@ def nmnist_folder(folder, per_digit=2):
 
 
 def test_nmnist_is_found_by_its_folders(tmp_path):
-    found = nmnist(nmnist_folder(tmp_path), "test")
+    found = list_nmnist(nmnist_folder(tmp_path), "test")
     assert [r.label for r in found] == [d for d in range(10) for _ in range(2)]
     source = open_source(settings("nmnist", folder=tmp_path), 0)
     assert source.labels("train").tolist() == [r.label for r in found]
@@ -270,7 +270,7 @@ def test_strays_beside_recordings_are_left_out(tmp_path, caplog):
     (folder / "Train" / "4" / "00000.bin").rename(folder / "Train" / "4" / "00000.BIN")
     write(folder / "Train" / "4" / "._00000.bin", bytes([0, 5, 22, 7, 0]))
     write(folder / "Train" / "notes.txt", b"")
-    assert [r.label for r in nmnist(folder, "train")] == [d for d in range(10) for _ in range(2)]
+    assert [r.label for r in list_nmnist(folder, "train")] == [d for d in range(10) for _ in range(2)]
     assert "left out 1 of 3 files: ._00000.bin" in caplog.text
 
 
@@ -327,7 +327,7 @@ def test_real_recordings_are_read(tmp_path):
 
 
 def path_of(motion, frames=9, phase=0.1):
-    return pose(ALL_MOTIONS.index(motion), 0.4, (0.0, 0.0), phase, frames)
+    return trace_motion(ALL_MOTIONS.index(motion), 0.4, (0.0, 0.0), phase, frames)
 
 
 def test_the_second_tier_has_24_balanced_classes():
@@ -366,7 +366,7 @@ def test_motions_go_where_their_names_say():
 
 def test_a_digit_is_drawn_where_its_pose_is_and_as_large():
     digit = np.ones((8, 8), dtype=np.float32)
-    image = draw(digit, pose(MOTIONS.index("right"), 0.0, (0.125, 0.0), 0.0, 2), 16)[0]
+    image = draw_digit(digit, trace_motion(MOTIONS.index("right"), 0.0, (0.125, 0.0), 0.0, 2), 16)[0]
     # A square of half the frame's side, two pixels to the right of the middle.
     np.testing.assert_allclose(image[5:11, 7:13], 1)
     assert image[:, :5].sum() == 0

@@ -18,7 +18,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
 from workloads.base import CountsBatches
 from workloads.data.events.frames import Events, events_to_input, recording_to_input
-from workloads.own_data import Decoded, OwnData, TakesOwnData, listed
+from workloads.own_data import DecodeCache, OwnData, TakesOwnData, list_examples
 from workloads.tclsta import WORKLOAD
 
 DATA = Path(os.environ.get("NEUROFED_DATA", "absent")) / "video"
@@ -30,7 +30,7 @@ def prepare(seed=0, **given):
 
 
 def own(folder, decoded=None):
-    return OwnData(folder, listed(folder, registry.layout_of(WORKLOAD.presets["small"])), decoded)
+    return OwnData(folder, list_examples(folder, registry.layout_of(WORKLOAD.presets["small"])), decoded)
 
 
 def moving(way, start=0, columns=64, rows=64):
@@ -122,7 +122,7 @@ def test_held_out_examples_are_scored(tmp_path):
 
 def test_other_classes_are_left_out_and_decoded_files_are_kept(tmp_path):
     recordings(tmp_path)
-    decoded, inputs = Decoded(), []
+    decoded, inputs = DecodeCache(), []
     for _ in range(2):
         task, brought = prepare(classes="right,up"), own(tmp_path, decoded)
         task.use_own_data(brought)

@@ -11,24 +11,24 @@ from typing import Final
 
 from neurofed.errors import DataError
 from workloads.data.events import aedat, arrays, nmnist, prophesee
-from workloads.data.events.common import Found, Recorded, Sensor, require_bounded
+from workloads.data.events.common import EventRecording, ReaderResult, Sensor, check_size
 
-__all__ = ["Recorded", "Sensor", "read_recording"]
+__all__ = ["EventRecording", "Sensor", "read_recording"]
 
-_BY_BEGINNING: Final[dict[bytes, Callable[[Path, Sensor | None], Found]]] = {
-    b"#!AER-DAT4": aedat.read_4,
-    b"#!AER-DAT3": aedat.read_3,
-    b"#!AER-DAT2": aedat.read_2,
+_READERS_BY_MAGIC: Final[dict[bytes, Callable[[Path, Sensor | None], ReaderResult]]] = {
+    b"#!AER-DAT4": aedat.read_v4,
+    b"#!AER-DAT3": aedat.read_v3,
+    b"#!AER-DAT2": aedat.read_v2,
     b"% ": prophesee.read,
     b"\x93NUMPY": arrays.read_npy,
     b"PK\x03\x04": arrays.read_npz,
     b"\x89HDF\r\n\x1a\n": arrays.read_hdf5,
 }
-_OUTSIDE: Final = 0.01
+_MAX_OUTSIDE_FRACTION: Final = 0.01
 """Fraction of events outside the sensor that is accepted as noise of the camera's link."""
 
 
-def read_recording(path: Path, sensor: Sensor | None = None) -> Recorded:
+def read_recording(path: Path, sensor: Sensor | None = None) -> EventRecording:
     """Read a recording of an event camera.
 
     Args:
@@ -41,25 +41,25 @@ def read_recording(path: Path, sensor: Sensor | None = None) -> Recorded:
         ConfigError: if a package for its format is not installed.
         OSError: if the file cannot be read.
     """
-    require_bounded(path, path.stat().st_size)
-    events, told = _reader(path)(path, sensor)
-    sensor = told or sensor
+    check_size(path, path.stat().st_size)
+    events, stored_sensor = _choose_reader(path)(path, sensor)
+    sensor = stored_sensor or sensor
     if sensor is None:
         raise DataError(f"{path}: the file does not contain the size of the sensor: set workload.sensor")
     inside = (events.x >= 0) & (events.x < sensor.columns) & (events.y >= 0) & (events.y < sensor.rows)
     outside = len(inside) - int(inside.sum())
-    if not len(inside) or outside > _OUTSIDE * len(inside):
+    if not len(inside) or outside > _MAX_OUTSIDE_FRACTION * len(inside):
         got = f"{outside} of {len(inside)} outside" if len(inside) else "none"
         raise DataError(f"{path}: expected events on a sensor of {sensor} pixels, got {got}")
-    return Recorded(events.where(inside) if outside else events, sensor)
+    return EventRecording(events.where(inside) if outside else events, sensor)
 
 
-def _reader(path: Path) -> Callable[[Path, Sensor | None], Found]:
+def _choose_reader(path: Path) -> Callable[[Path, Sensor | None], ReaderResult]:
     with path.open("rb") as file:
-        begins = file.read(16)
-    for mark, reader in _BY_BEGINNING.items():
-        if begins.startswith(mark):
+        start = file.read(16)
+    for magic, reader in _READERS_BY_MAGIC.items():
+        if start.startswith(magic):
             return reader
     if path.suffix.lower() in nmnist.ENDINGS:
         return nmnist.read
-    raise DataError(f"{path}: this is not a known event recording: the file begins with {begins!r}")
+    raise DataError(f"{path}: this is not a known event recording: the file begins with {start!r}")

@@ -13,7 +13,15 @@ from typing import Final
 import numpy as np
 
 from neurofed.errors import ConfigError, DataError
-from workloads.data.events.common import MAX_EVENTS, Found, Sensor, joined, text_head, unwrapped, whole_words
+from workloads.data.events.common import (
+    MAX_EVENTS,
+    ReaderResult,
+    Sensor,
+    concatenate_events,
+    parse_text_header,
+    read_words,
+    unwrap_clock,
+)
 from workloads.data.events.frames import Events
 from workloads.data.events.recordings import read_aedat31
 
@@ -28,7 +36,7 @@ _SENSORS: Final = {
 """Size of the sensor, by the number in the camera's name."""
 _RECORD: Final = np.dtype([("address", ">u4"), ("time_us", ">u4")])
 _ANY_SIDE: Final = 1 << 15
-_DECODE: Final = """
+_DECODER_SCRIPT: Final = """
 import sys
 sys.path.insert(0, sys.argv[1])  # the folder of our packages, because the working folder may have others of that name
 from workloads.data.events.aedat import write_events
@@ -36,7 +44,7 @@ write_events(sys.argv[2])
 """
 
 
-def read_2(path: Path, sensor: Sensor | None) -> Found:
+def read_v2(path: Path, sensor: Sensor | None) -> ReaderResult:
     """Read AEDAT 2: records of a 32-bit address and a 32-bit time in microseconds, big-endian.
 
     | address of | ON if | column bits | row bits | not an event if |
@@ -47,35 +55,35 @@ def read_2(path: Path, sensor: Sensor | None) -> Found:
     Columns are counted from the right and rows from the bottom.
     """
     content = path.read_bytes()
-    lines, at = text_head(content, b"#", "end of ascii header")
+    lines, offset = parse_text_header(content, b"#", "end of ascii header")
     camera = next((line for line in lines if line.lower().startswith("aechip")), "")
-    sensor = _sensor_of(camera) or sensor
+    sensor = _look_up_sensor(camera) or sensor
     if sensor is None:
         raise DataError(f"{path}: the camera {camera!r} is not a DVS128 or DAVIS: set workload.sensor")
-    records = whole_words(path, content, at, _RECORD)
-    address, time = records["address"].astype(np.int64), unwrapped(records["time_us"].astype(np.int64), 32)
+    records = read_words(path, content, offset, _RECORD)
+    address, time = records["address"].astype(np.int64), unwrap_clock(records["time_us"].astype(np.int64), 32)
     if sensor == _SENSORS["128"] and "davis" not in camera.lower():
         events = Events(address >> 1 & 0x7F, address >> 8 & 0x7F, address & 1 == 0, time)
         events = events.where(address & 0x80008000 == 0)
     else:
         events = Events(address >> 12 & 0x3FF, address >> 22 & 0x1FF, address >> 11 & 1 == 1, time)
         events = events.where(address & 0x80000400 == 0)
-    turned = events._replace(x=sensor.columns - 1 - events.x, y=sensor.rows - 1 - events.y)
-    return joined(path, [turned]), sensor
+    flipped = events._replace(x=sensor.columns - 1 - events.x, y=sensor.rows - 1 - events.y)
+    return concatenate_events(path, [flipped]), sensor
 
 
-def read_3(path: Path, _sensor: Sensor | None) -> Found:
+def read_v3(path: Path, _sensor: Sensor | None) -> ReaderResult:
     """Read AEDAT 3.1, see `read_aedat31`."""
     with path.open("rb") as file:
-        lines, _ = text_head(file.read(1 << 16), b"#", "!end-header")
-    packed = [line for line in lines if line.startswith("Format") and not line.endswith("RAW")]
-    if packed:
-        raise DataError(f"{path}: expected AEDAT 3.1 with 'Format: RAW', got {packed[0]!r}")
+        lines, _ = parse_text_header(file.read(1 << 16), b"#", "!end-header")
+    compressed = [line for line in lines if line.startswith("Format") and not line.endswith("RAW")]
+    if compressed:
+        raise DataError(f"{path}: expected AEDAT 3.1 with 'Format: RAW', got {compressed[0]!r}")
     camera = next((line for line in lines if line.startswith("Source")), "")
-    return joined(path, [read_aedat31(path, _ANY_SIDE)]), _sensor_of(camera)
+    return concatenate_events(path, [read_aedat31(path, _ANY_SIDE)]), _look_up_sensor(camera)
 
 
-def read_4(path: Path, _sensor: Sensor | None) -> Found:
+def read_v4(path: Path, _sensor: Sensor | None) -> ReaderResult:
     """Read AEDAT 4 with the package `aedat`. If there are several cameras, the first one is read.
 
     The decoder runs in a process of its own, because some damaged files make it end its process.
@@ -83,16 +91,20 @@ def read_4(path: Path, _sensor: Sensor | None) -> Found:
     if importlib.util.find_spec("aedat") is None:
         raise ConfigError("AEDAT 4 files need a package: run pip install 'neurofed[events]'")
     root = Path(__file__).parents[3]
-    done = subprocess.run([sys.executable, "-P", "-c", _DECODE, root, path], capture_output=True, check=False)
-    if done.returncode:
-        said = done.stderr.decode(errors="replace").split("\n")
-        reason = next((line for line in reversed(said) if line), "") if done.returncode > 0 else "a damaged file"
+    process = subprocess.run(
+        [sys.executable, "-P", "-c", _DECODER_SCRIPT, root, path], capture_output=True, check=False
+    )
+    if process.returncode:
+        stderr_lines = process.stderr.decode(errors="replace").split("\n")
+        reason = (
+            next((line for line in reversed(stderr_lines) if line), "") if process.returncode > 0 else "a damaged file"
+        )
         raise DataError(f"{path}: expected AEDAT 4, got: {reason}")
-    stream = io.BytesIO(done.stdout)
+    stream = io.BytesIO(process.stdout)
     rows, columns = np.load(stream, allow_pickle=False).tolist()
-    found = np.load(stream, allow_pickle=False)
-    x, y, time = (found[name].astype(np.int64) for name in ("x", "y", "t"))
-    return Events(x, y, found["on"], time), Sensor(rows, columns)
+    table = np.load(stream, allow_pickle=False)
+    x, y, time = (table[name].astype(np.int64) for name in ("x", "y", "t"))
+    return Events(x, y, table["on"], time), Sensor(rows, columns)
 
 
 def write_events(path: str) -> None:
@@ -100,7 +112,7 @@ def write_events(path: str) -> None:
     import aedat
 
     decoder = aedat.Decoder(path)
-    streams = {number: stream for number, stream in decoder.id_to_stream().items() if stream["type"] == "events"}
+    streams = {stream_id: stream for stream_id, stream in decoder.id_to_stream().items() if stream["type"] == "events"}
     if not streams:
         raise SystemExit("the file has no stream of events")
     first, parts, count = min(streams), [], 0
@@ -116,6 +128,6 @@ def write_events(path: str) -> None:
     np.save(sys.stdout.buffer, np.concatenate(parts))
 
 
-def _sensor_of(camera: str) -> Sensor | None:
-    named = _CAMERA.search(camera)
-    return _SENSORS.get(named[2]) if named else None
+def _look_up_sensor(camera: str) -> Sensor | None:
+    match = _CAMERA.search(camera)
+    return _SENSORS.get(match[2]) if match else None

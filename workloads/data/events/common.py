@@ -33,7 +33,7 @@ class Sensor(NamedTuple):
         return f"{self.columns}x{self.rows}"
 
     @classmethod
-    def of(cls, text: str) -> Sensor:
+    def parse(cls, text: str) -> Sensor:
         """Read COLUMNSxROWS.
 
         Raises:
@@ -46,18 +46,18 @@ class Sensor(NamedTuple):
         return cls(sides[1], sides[0])
 
 
-class Recorded(NamedTuple):
+class EventRecording(NamedTuple):
     """A recording. All its events are on the sensor."""
 
     events: Events
     sensor: Sensor
 
 
-Found = tuple[Events, Sensor | None]
+ReaderResult = tuple[Events, Sensor | None]
 """The result of a reader: events, and the sensor's size if the file contains it."""
 
 
-def require_bounded(path: Path, size_bytes: int) -> None:
+def check_size(path: Path, size_bytes: int) -> None:
     """Raise an error if a file would take too much memory.
 
     Raises:
@@ -68,7 +68,7 @@ def require_bounded(path: Path, size_bytes: int) -> None:
 
 
 @contextmanager
-def reading(path: Path, expected: str) -> Iterator[None]:
+def wrap_errors(path: Path, expected: str) -> Iterator[None]:
     """Context manager: turns every error of a library into a `DataError` that names the file."""
     try:
         yield
@@ -78,7 +78,7 @@ def reading(path: Path, expected: str) -> Iterator[None]:
         raise DataError(f"{path}: expected {expected}, got: {error}") from None
 
 
-def text_head(content: bytes, mark: bytes, last: str) -> tuple[list[str], int]:
+def parse_text_header(content: bytes, mark: bytes, last: str) -> tuple[list[str], int]:
     """Read the text at the beginning of a file.
 
     Args:
@@ -90,56 +90,56 @@ def text_head(content: bytes, mark: bytes, last: str) -> tuple[list[str], int]:
         The lines without marks and surrounding spaces, and the position at which the data begin.
     """
     lines: list[str] = []
-    at = 0
-    while content.startswith(mark, at):
-        end = content.find(b"\n", at, at + _LINE_BYTES)
+    offset = 0
+    while content.startswith(mark, offset):
+        end = content.find(b"\n", offset, offset + _LINE_BYTES)
         # Data may begin with the same byte, but soon contain bytes that text never has.
-        if end < 0 or not _TEXT.fullmatch(content, at, end):
+        if end < 0 or not _TEXT.fullmatch(content, offset, end):
             break
-        lines.append(content[at + len(mark) : end].decode("latin-1").strip())
-        at = end + 1
+        lines.append(content[offset + len(mark) : end].decode("latin-1").strip())
+        offset = end + 1
         if lines[-1].lower() == last:
             break
-    return lines, at
+    return lines, offset
 
 
-def whole_words(path: Path, content: bytes, at: int, word: str | np.dtype[Any]) -> NDArray[Any]:
+def read_words(path: Path, content: bytes, offset: int, word: str | np.dtype[Any]) -> NDArray[Any]:
     """Read everything after a file's header as words of one type.
 
     Raises:
         DataError: if the last word is cut off.
     """
-    kind: np.dtype[Any] = np.dtype(word)
-    if (len(content) - at) % kind.itemsize:
+    dtype: np.dtype[Any] = np.dtype(word)
+    if (len(content) - offset) % dtype.itemsize:
         raise DataError(
-            f"{path}: expected whole words of {kind.itemsize} bytes after the header, got {len(content) - at} bytes: "
-            f"the file may be cut off"
+            f"{path}: expected whole words of {dtype.itemsize} bytes after the header, "
+            f"got {len(content) - offset} bytes: the file may be cut off"
         )
-    return np.frombuffer(content, kind, offset=at)
+    return np.frombuffer(content, dtype, offset=offset)
 
 
-def joined(path: Path, parts: Iterable[Events]) -> Events:
+def concatenate_events(path: Path, parts: Iterable[Events]) -> Events:
     """The events of all parts, in order.
 
     Raises:
         DataError: if there are too many.
     """
-    kept: list[Events] = []
+    checked_parts: list[Events] = []
     count = 0
     for part in parts:
         count += len(part.time_us)
         if count > MAX_EVENTS:
             raise DataError(f"{path}: expected at most {MAX_EVENTS} events, got more: cut the recording")
-        kept.append(part)
-    if not kept:
+        checked_parts.append(part)
+    if not checked_parts:
         nothing = np.zeros(0, np.int64)
         return Events(nothing, nothing, nothing.astype(bool), nothing)
-    if len(kept) == 1:
-        return kept[0]
-    return Events(*(np.concatenate(column) for column in zip(*kept, strict=True)))
+    if len(checked_parts) == 1:
+        return checked_parts[0]
+    return Events(*(np.concatenate(column) for column in zip(*checked_parts, strict=True)))
 
 
-def unwrapped(time: Integers, bits: int) -> Integers:
+def unwrap_clock(time: Integers, bits: int) -> Integers:
     """Correct the times of a clock that restarts at 0 after 2^bits: a step back of half its range is a restart."""
-    again = np.diff(time, prepend=time[:1]) < -(1 << (bits - 1))
-    return time + (np.cumsum(again) << bits)
+    restarted = np.diff(time, prepend=time[:1]) < -(1 << (bits - 1))
+    return time + (np.cumsum(restarted) << bits)

@@ -15,13 +15,13 @@ from numpy.typing import NDArray
 Floats = NDArray[np.float32]
 Integers = NDArray[np.int64]
 
-_DARK = 0.1
+_DARK_OFFSET = 0.1
 """Added to intensities before the logarithm, like the dark current of a sensor: it hides contrast in dark areas."""
 _FULL_COUNT = 4.0
 """Number of events per pixel and frame that gives full brightness."""
-_AT_ONCE = 1 << 20
+_CHUNK_EVENTS = 1 << 20
 """Number of events that are counted at once. It limits the memory for long recordings."""
-_SPIKING = 1 / 16
+_SPIKE_FRACTION = 1 / 16
 """Number of events of one polarity that make a spike, per sensor pixel in a pixel of the frame."""
 
 
@@ -41,12 +41,12 @@ class Events(NamedTuple):
         """The events from `start_us` up to, but not including, `end_us`."""
         return self.where((self.time_us >= start_us) & (self.time_us < end_us))
 
-    def where(self, chosen: NDArray[np.bool_]) -> Events:
+    def where(self, mask: NDArray[np.bool_]) -> Events:
         """The chosen events."""
-        return Events(self.x[chosen], self.y[chosen], self.on[chosen], self.time_us[chosen])
+        return Events(self.x[mask], self.y[mask], self.on[mask], self.time_us[mask])
 
 
-def changes(frames: Floats, threshold: float) -> Floats:
+def emulate_events(frames: Floats, threshold: float) -> Floats:
     """ON and OFF events of an emulated event camera: the log-intensity changed by the threshold between two frames.
 
     The camera compares each pixel once per frame. The first frame has no events.
@@ -58,7 +58,7 @@ def changes(frames: Floats, threshold: float) -> Floats:
     Returns:
         (T, B, 2, S, S) of 0.0 and 1.0: ON, then OFF.
     """
-    change = np.diff(np.log(frames + np.float32(_DARK)), axis=0)
+    change = np.diff(np.log(frames + np.float32(_DARK_OFFSET)), axis=0)
     events = np.zeros((*frames.shape[:2], 2, *frames.shape[2:]), dtype=np.float32)
     events[1:, :, 0] = change >= threshold
     events[1:, :, 1] = change <= -threshold
@@ -68,7 +68,7 @@ def changes(frames: Floats, threshold: float) -> Floats:
 def clips_to_inputs(clips: Floats, threshold: float) -> Floats:
     """Turn clips (B, T, S, S) in [0, 1] into inputs (T, B, 3, S, S)."""
     frames = np.ascontiguousarray(clips.swapaxes(0, 1))
-    return np.concatenate((frames[:, :, None], changes(frames, threshold)), axis=2)
+    return np.concatenate((frames[:, :, None], emulate_events(frames, threshold)), axis=2)
 
 
 def events_to_input(events: Events, frames: int, sensor: int, size: int) -> Floats:
@@ -87,7 +87,7 @@ def events_to_input(events: Events, frames: int, sensor: int, size: int) -> Floa
         (T, 3, S, S).
     """
     places = np.arange(sensor) * size // sensor
-    return _seen(_counted(events, frames, size, places, places), 1)
+    return _counts_to_input(_count_events(events, frames, size, places, places), 1)
 
 
 def recording_to_input(events: Events, frames: int, rows: int, columns: int, size: int) -> Floats:
@@ -110,10 +110,12 @@ def recording_to_input(events: Events, frames: int, rows: int, columns: int, siz
     row_at, column_at = (np.arange(side) * size // longest for side in (rows, columns))
     row_at += (size - 1 - row_at[-1]) // 2
     column_at += (size - 1 - column_at[-1]) // 2
-    return _seen(_counted(events, frames, size, row_at, column_at), max(1, round((longest / size) ** 2 * _SPIKING)))
+    return _counts_to_input(
+        _count_events(events, frames, size, row_at, column_at), max(1, round((longest / size) ** 2 * _SPIKE_FRACTION))
+    )
 
 
-def _counted(events: Events, frames: int, size: int, row_at: Integers, column_at: Integers) -> Floats:
+def _count_events(events: Events, frames: int, size: int, row_at: Integers, column_at: Integers) -> Floats:
     """Count the ON and OFF events in each pixel of the frames, (T, 2, S, S).
 
     Args:
@@ -127,20 +129,20 @@ def _counted(events: Events, frames: int, size: int, row_at: Integers, column_at
     counts = np.zeros(math.prod(shape), dtype=np.int64)
     if len(events.time_us):
         start_us, end_us = int(events.time_us.min()), int(events.time_us.max()) + 1
-    for start in range(0, len(events.time_us), _AT_ONCE):
-        x, y, on, time_us = (column[start : start + _AT_ONCE] for column in events)
+    for start in range(0, len(events.time_us), _CHUNK_EVENTS):
+        x, y, on, time_us = (column[start : start + _CHUNK_EVENTS] for column in events)
         frame = (time_us - start_us) * frames // (end_us - start_us)
         places = np.ravel_multi_index((frame, np.where(on, 0, 1), row_at[y], column_at[x]), shape)
         counts += np.bincount(places, minlength=len(counts))
     return counts.reshape(shape).astype(np.float32)
 
 
-def _seen(counts: Floats, least: int) -> Floats:
+def _counts_to_input(counts: Floats, events_per_spike: int) -> Floats:
     """Turn event counts (T, 2, S, S) into the input of both streams (T, 3, S, S).
 
     Args:
         counts: numbers of ON and OFF events.
-        least: number of events that make a spike. Four times as many give full brightness.
+        events_per_spike: number of events that make a spike. Four times as many give full brightness.
     """
-    brightness = np.minimum(counts.sum(1, keepdims=True) / np.float32(_FULL_COUNT * least), 1)
-    return np.concatenate((brightness, counts >= least), axis=1, dtype=np.float32)
+    brightness = np.minimum(counts.sum(1, keepdims=True) / np.float32(_FULL_COUNT * events_per_spike), 1)
+    return np.concatenate((brightness, counts >= events_per_spike), axis=1, dtype=np.float32)

@@ -15,13 +15,20 @@ import numpy as np
 from numpy.typing import NDArray
 
 from neurofed.errors import DataError
-from workloads.data.events.common import Found, Sensor, joined, text_head, unwrapped, whole_words
+from workloads.data.events.common import (
+    ReaderResult,
+    Sensor,
+    concatenate_events,
+    parse_text_header,
+    read_words,
+    unwrap_clock,
+)
 from workloads.data.events.frames import Events, Integers
 
 Words = NDArray[np.uint32]
 Shorts = NDArray[np.uint16]
 
-_BLOCK: Final = 1 << 18
+_BLOCK_WORDS: Final = 1 << 18
 """Number of words that are read at once."""
 _TIME_HIGH: Final = 8
 """Type of the words with the high bits of a time. It is the same in all versions."""
@@ -31,104 +38,104 @@ _DAT_KINDS: Final = (0x00, 0x0C)
 """Types of events for changes of brightness."""
 
 
-def read(path: Path, _sensor: Sensor | None) -> Found:
+def read(path: Path, _sensor: Sensor | None) -> ReaderResult:
     """Read a RAW or DAT file."""
     content = path.read_bytes()
-    lines, at = text_head(content, b"% ", "end")
-    head = {key.lower(): value.strip() for key, _, value in (line.partition(" ") for line in lines)}
-    version = _version(head)
+    lines, at = parse_text_header(content, b"% ", "end")
+    header = {key.lower(): value.strip() for key, _, value in (line.partition(" ") for line in lines)}
+    version = _parse_version(header)
     if version == "3":
-        return joined(path, _evt3(whole_words(path, content, at, "<u2"))), _size(head)
+        return concatenate_events(path, _decode_evt3(read_words(path, content, at, "<u2"))), _parse_sensor(header)
     if version == "2":
-        return joined(path, _evt2(whole_words(path, content, at, "<u4"))), _size(head)
+        return concatenate_events(path, _decode_evt2(read_words(path, content, at, "<u4"))), _parse_sensor(header)
     if version == "21":
-        halves = whole_words(path, content, at, "<u8").view("<u4").reshape(-1, 2)
-        first = 0 if "endianness=legacy" in head.get("format", "") else 1
-        return joined(path, _evt2(halves[:, first], halves[:, 1 - first])), _size(head)
-    if "evt" in head or "format" in head:
-        raise DataError(f"{path}: expected EVT 2.0, 2.1 or 3.0, got {head.get('format') or head.get('evt')!r}")
-    return _dat(path, content, at), _size(head)
+        halves = read_words(path, content, at, "<u8").view("<u4").reshape(-1, 2)
+        first = 0 if "endianness=legacy" in header.get("format", "") else 1
+        return concatenate_events(path, _decode_evt2(halves[:, first], halves[:, 1 - first])), _parse_sensor(header)
+    if "evt" in header or "format" in header:
+        raise DataError(f"{path}: expected EVT 2.0, 2.1 or 3.0, got {header.get('format') or header.get('evt')!r}")
+    return _decode_dat(path, content, at), _parse_sensor(header)
 
 
-def _version(head: dict[str, str]) -> str:
+def _parse_version(header: dict[str, str]) -> str:
     """The version of the events without dots and zeros, such as "21". Empty if the file does not contain it."""
-    named = re.match(r"EVT(\d+)\b", head.get("format", "")) or re.match(r"([\d.]+)", head.get("evt", ""))
-    return named[1].replace(".", "").rstrip("0") if named else ""
+    match = re.match(r"EVT(\d+)\b", header.get("format", "")) or re.match(r"([\d.]+)", header.get("evt", ""))
+    return match[1].replace(".", "").rstrip("0") if match else ""
 
 
-def _size(head: dict[str, str]) -> Sensor | None:
+def _parse_sensor(header: dict[str, str]) -> Sensor | None:
     """The size of the sensor: `geometry 640x480`, `format EVT3;height=480;width=640`, or `Width` and `Height`."""
-    parts = dict(part.partition("=")[::2] for part in head.get("format", "").split(";"))
-    columns, _, rows = head.get("geometry", "").partition("x")
-    found = (
-        parts.get("height") or rows or head.get("height", ""),
-        parts.get("width") or columns or head.get("width", ""),
+    parts = dict(part.partition("=")[::2] for part in header.get("format", "").split(";"))
+    columns, _, rows = header.get("geometry", "").partition("x")
+    sides = (
+        parts.get("height") or rows or header.get("height", ""),
+        parts.get("width") or columns or header.get("width", ""),
     )
-    return Sensor(int(found[0]), int(found[1])) if all(re.fullmatch(r"\d{1,5}", side) for side in found) else None
+    return Sensor(int(sides[0]), int(sides[1])) if all(re.fullmatch(r"\d{1,5}", side) for side in sides) else None
 
 
-def _evt2(heads: Words, valid: Words | None = None) -> Iterator[Events]:
+def _decode_evt2(heads: Words, valid: Words | None = None) -> Iterator[Events]:
     """Events of 32 bits: type (4), time (6), column (11), row (11).
 
     Events of EVT 2.1 have 32 more bits, which say which of the 32 pixels from that column on have an event.
     """
-    before = heads[:0]
-    for start in range(0, len(heads), _BLOCK):
-        block = np.concatenate((before, heads[start : start + _BLOCK]))
+    carried = heads[:0]
+    for start in range(0, len(heads), _BLOCK_WORDS):
+        block = np.concatenate((carried, heads[start : start + _BLOCK_WORDS]))
         kind = block >> 28
         high = np.flatnonzero(kind == _TIME_HIGH)
-        number = np.cumsum(kind == _TIME_HIGH) - 1
-        at = np.flatnonzero((kind <= 1) & (number >= 0))  # events before the first time word have no time
+        time_index = np.cumsum(kind == _TIME_HIGH) - 1
+        at = np.flatnonzero((kind <= 1) & (time_index >= 0))  # events before the first time word have no time
         offset: Integers = np.zeros(len(at), np.int64)
         if valid is not None:
-            which, offset = _bits(valid[start - len(before) + at])
+            which, offset = _find_set_bits(valid[start - len(carried) + at])
             at = at[which]
         word = block[at].astype(np.int64)
-        time = (block[high][number[at]].astype(np.int64) & 0xFFFFFFF) << 6 | word >> 22 & 0x3F
+        time = (block[high][time_index[at]].astype(np.int64) & 0xFFFFFFF) << 6 | word >> 22 & 0x3F
         yield Events((word >> 11 & 0x7FF) + offset, word & 0x7FF, word >> 28 == 1, time)
-        before = block[high[-1:]]
+        carried = block[high[-1:]]
 
 
-def _evt3(words: Shorts) -> Iterator[Events]:
+def _decode_evt3(words: Shorts) -> Iterator[Events]:
     """Events from words of 16 bits: a type (4) and a content (12). Each word changes one property of the next events.
 
     Times have 24 bits and restart every 17 seconds. A group has up to 12 events of one row, from its base column on.
     """
-    before, rounds = words[:0], 0
-    for start in range(0, len(words), _BLOCK):
-        block = np.concatenate((before, words[start : start + _BLOCK]))
+    carried, overflows = words[:0], 0
+    for start in range(0, len(words), _BLOCK_WORDS):
+        block = np.concatenate((carried, words[start : start + _BLOCK_WORDS]))
         kind = block >> 12
         low: NDArray[Any] = block & 0xFFF
-        row, base, fine = (_latest(kind == which) for which in (_EVT3_Y, _EVT3_BASE, _EVT3_LOW))
-        coarse, since, rounds = _evt3_coarse_time(kind == _TIME_HIGH, low, rounds)
+        row, base, fine = (_find_latest(kind == which) for which in (_EVT3_Y, _EVT3_BASE, _EVT3_LOW))
+        coarse, since, overflows = _decode_evt3_high_time(kind == _TIME_HIGH, low, overflows)
         single = kind == _EVT3_X
         width = np.where(kind == _EVT3_12, 12, np.where(kind == _EVT3_8, 8, 0))
         passed = np.cumsum(width)
         column = (low[base] & 0x7FF) + passed - passed[base]
         at = np.flatnonzero((single | (width > 0) & (base >= 0)) & (row >= 0) & (since >= 0))
         masks = np.where(single[at], 1, low[at] & ((1 << width[at]) - 1))
-        which, offset = _bits(masks.astype("<u2"))
+        which, offset = _find_set_bits(masks.astype("<u2"))
         at = at[which]
         x = np.where(single[at], low[at] & 0x7FF, column[at] - width[at] + offset)
         on = low[np.where(single[at], at, base[at])] >> 11 == 1
         time = coarse[at] + np.where(fine[at] > since[at], low[fine[at]], 0)
         yield Events(x.astype(np.int64), (low[row[at]] & 0x7FF).astype(np.int64), on, time)
-        before = _evt3_state(block, (row[-1], base[-1], fine[-1], since[-1]), int(column[-1]))
+        carried = _carry_evt3_state(block, (row[-1], base[-1], fine[-1], since[-1]), int(column[-1]))
 
 
-def _evt3_coarse_time(high: NDArray[np.bool_], low: Shorts, rounds: int) -> tuple[Integers, Integers, int]:
+def _decode_evt3_high_time(high: NDArray[np.bool_], low: Shorts, overflows: int) -> tuple[Integers, Integers, int]:
     """For each word: the high part of the time in microseconds, and the word that set it. Also counts restarts."""
     at = np.flatnonzero(high)
     parts = low[at].astype(np.int64)
-    began = rounds + np.cumsum(np.diff(parts, prepend=parts[:1]) < -2048)
+    overflow_counts = overflows + np.cumsum(np.diff(parts, prepend=parts[:1]) < -2048)
     times, changed = np.zeros(len(low), np.int64), np.zeros(len(low), bool)
-    times[at] = began << 24 | parts << 12
+    times[at] = overflow_counts << 24 | parts << 12
     changed[at] = np.diff(parts, prepend=-1) != 0
-    since = _latest(changed)
-    return times[since], since, int(began[-1]) if len(at) else rounds
+    since = _find_latest(changed)
+    return times[since], since, int(overflow_counts[-1]) if len(at) else overflows
 
 
-def _evt3_state(block: Shorts, places: tuple[int, ...], column: int) -> Shorts:
+def _carry_evt3_state(block: Shorts, places: tuple[int, ...], column: int) -> Shorts:
     """The words that are still valid after a block: time, row, and base column, moved on by the groups read so far."""
     row, base, fine, since = places
     kept = [block[place] for place in (since, fine if fine > since else -1, row) if place >= 0]
@@ -137,19 +144,19 @@ def _evt3_state(block: Shorts, places: tuple[int, ...], column: int) -> Shorts:
     return np.array(kept, block.dtype)
 
 
-def _latest(where: NDArray[np.bool_]) -> Integers:
+def _find_latest(where: NDArray[np.bool_]) -> Integers:
     """For each word, the position of the latest word so far for which `where` is true; -1 before the first."""
     return np.maximum.accumulate(np.where(where, np.arange(len(where)), -1))
 
 
-def _bits(masks: NDArray[np.unsignedinteger]) -> tuple[Integers, Integers]:
+def _find_set_bits(masks: NDArray[np.unsignedinteger]) -> tuple[Integers, Integers]:
     """The set bits, from the lowest, as numbers of the mask and of the bit."""
     octets = masks.view(np.uint8).reshape(len(masks), masks.itemsize)
     which, bit = np.nonzero(np.unpackbits(octets, axis=1, bitorder="little"))
     return which, bit
 
 
-def _dat(path: Path, content: bytes, at: int) -> Events:
+def _decode_dat(path: Path, content: bytes, at: int) -> Events:
     """Events of 8 bytes: time (32), column (14), row (14), ON (4). Two bytes before them are their type and size."""
     kind, size = content[at : at + 2].ljust(2, b"\xff")
     if kind not in _DAT_KINDS or size != _DAT_EVENT.itemsize:
@@ -157,7 +164,7 @@ def _dat(path: Path, content: bytes, at: int) -> Events:
             f"{path}: expected a RAW file, or a DAT file with events of type 0 or 12 and 8 bytes, got type {kind} and "
             f"{size} bytes"
         )
-    found = whole_words(path, content, at + 2, _DAT_EVENT)
-    data = found["data"].astype(np.int64)
-    time = unwrapped(found["time_us"].astype(np.int64), 32)
-    return joined(path, [Events(data & 0x3FFF, data >> 14 & 0x3FFF, data >> 28 == 1, time)])
+    records = read_words(path, content, at + 2, _DAT_EVENT)
+    data = records["data"].astype(np.int64)
+    time = unwrap_clock(records["time_us"].astype(np.int64), 32)
+    return concatenate_events(path, [Events(data & 0x3FFF, data >> 14 & 0x3FFF, data >> 28 == 1, time)])

@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.text_files import read_lines, read_numbers
 from workloads.data.events.frames import Events
-from workloads.data.private.folders import files_in, some_of
+from workloads.data.private.folders import format_file_names, list_files
 from workloads.notices import warn_once
 
 NMNIST_SENSOR, GESTURE_SENSOR = 34, 128
@@ -93,7 +93,7 @@ def read_nmnist(path: Path, sensor: int = NMNIST_SENSOR) -> Events:
     if overflow.all():
         raise DataError(f"{path}: expected events, got only {len(raw)} overflows of the clock")
     raw, time_us = raw[~overflow], time_us[~overflow]
-    return _checked(path, Events(raw[:, 0], raw[:, 1], raw[:, 2] >= 0x80, time_us), sensor)
+    return _check_bounds(path, Events(raw[:, 0], raw[:, 1], raw[:, 2] >= 0x80, time_us), sensor)
 
 
 def read_aedat31(path: Path, sensor: int = GESTURE_SENSOR) -> Events:
@@ -112,7 +112,7 @@ def read_aedat31(path: Path, sensor: int = GESTURE_SENSOR) -> Events:
     """
     content = path.read_bytes()
     parts = []
-    for packet, body in _packets(path, content, _body_start(path, content)):
+    for packet, body in _iter_packets(path, content, _find_body(path, content)):
         if packet["kind"] != _POLARITY:
             continue
         if packet["event_bytes"] != _POLARITY_EVENT.itemsize:
@@ -123,17 +123,17 @@ def read_aedat31(path: Path, sensor: int = GESTURE_SENSOR) -> Events:
         parts.append(Events(data >> 17 & 0x7FFF, data >> 2 & 0x7FFF, (data & 2) != 0, time_us))
     if not parts:
         raise DataError(f"{path}: expected polarity events, got none")
-    return _checked(path, Events(*(np.concatenate(column) for column in zip(*parts, strict=True))), sensor)
+    return _check_bounds(path, Events(*(np.concatenate(column) for column in zip(*parts, strict=True))), sensor)
 
 
-def _body_start(path: Path, content: bytes) -> int:
+def _find_body(path: Path, content: bytes) -> int:
     end = content.find(_AEDAT_END)
     if not content.startswith(_AEDAT_FIRST) or end < 0:
         raise DataError(f"{path}: expected AEDAT 3.1, from {_AEDAT_FIRST!r} to {_AEDAT_END!r}, got {content[:12]!r}")
     return content.index(b"\n", end) + 1 if b"\n" in content[end:] else len(content)
 
 
-def _packets(path: Path, content: bytes, start: int) -> Iterator[tuple[NDArray[np.void], bytes]]:
+def _iter_packets(path: Path, content: bytes, start: int) -> Iterator[tuple[NDArray[np.void], bytes]]:
     while start < len(content):
         body = start + _PACKET.itemsize
         if body > len(content):
@@ -147,14 +147,14 @@ def _packets(path: Path, content: bytes, start: int) -> Iterator[tuple[NDArray[n
         yield header, content[body:start]
 
 
-def _checked(path: Path, events: Events, sensor: int) -> Events:
+def _check_bounds(path: Path, events: Events, sensor: int) -> Events:
     for name, values in (("column", events.x), ("row", events.y)):
         if len(values) and int(values.max()) >= sensor:
             raise DataError(f"{path}: expected a {name} below {sensor}, got {int(values.max())}")
     return events
 
 
-def nmnist(folder: Path, split: str) -> list[Recording]:
+def list_nmnist(folder: Path, split: str) -> list[Recording]:
     """List the recordings of N-MNIST.
 
     Args:
@@ -165,18 +165,18 @@ def nmnist(folder: Path, split: str) -> list[Recording]:
         ConfigError: if there are no recordings.
     """
     base = folder / split.capitalize()
-    found = [
+    recordings = [
         Recording(path, digit)
         for digit in range(10)
         if (base / str(digit)).is_dir()
-        for path in files_in(base / str(digit), _NMNIST_ENDINGS, empty=True)
+        for path in list_files(base / str(digit), _NMNIST_ENDINGS, empty=True)
     ]
-    if not found:
+    if not recordings:
         raise ConfigError(f"setting 'folder': expected N-MNIST's recordings as {base}/0..9/*.bin, found none")
-    return found
+    return recordings
 
 
-def dvs_gesture(folder: Path, split: str) -> list[Recording]:
+def list_dvs_gesture(folder: Path, split: str) -> list[Recording]:
     """List the recordings of DVS128 Gesture: the labelled parts of the files in its list.
 
     Args:
@@ -188,22 +188,23 @@ def dvs_gesture(folder: Path, split: str) -> list[Recording]:
         ConfigError: if the list is missing or empty.
         DataError: if a table of labels cannot be read.
     """
-    names = folder / f"trials_to_{split}.txt"
-    if not names.is_file():
-        raise ConfigError(f"setting 'folder': expected DVS128 Gesture's list {names}, found none")
-    files = [folder / name for name in sorted(name for _, name in read_lines(names))]
-    parts = {path: _labels(path.with_name(f"{path.stem}_labels.csv")) for path in files}
+    list_file = folder / f"trials_to_{split}.txt"
+    if not list_file.is_file():
+        raise ConfigError(f"setting 'folder': expected DVS128 Gesture's list {list_file}, found none")
+    files = [folder / name for name in sorted(name for _, name in read_lines(list_file))]
+    parts = {path: _read_labels(path.with_name(f"{path.stem}_labels.csv")) for path in files}
     if unlabelled := [path for path in files if not parts[path]]:
         warn_once(
-            f"{names}: {len(unlabelled)} of {len(files)} files have no labels and are left out: {some_of(unlabelled)}"
+            f"{list_file}: {len(unlabelled)} of {len(files)} files have no labels and are left out: "
+            f"{format_file_names(unlabelled)}"
         )
-    found = [Recording(path, *part) for path in files for part in parts[path]]
-    if not found:
-        raise ConfigError(f"setting 'folder': expected labelled recordings in {names}, found none")
-    return found
+    recordings = [Recording(path, *part) for path in files for part in parts[path]]
+    if not recordings:
+        raise ConfigError(f"setting 'folder': expected labelled recordings in {list_file}, found none")
+    return recordings
 
 
-def _labels(path: Path) -> list[tuple[int, int, int]]:
+def _read_labels(path: Path) -> list[tuple[int, int, int]]:
     """The labelled parts of a recording. Empty if there is no table of labels."""
     parts = []
     for line, cells in read_numbers(path, "a table of class, start and end", DataError) if path.exists() else ():
@@ -219,20 +220,20 @@ def _labels(path: Path) -> list[tuple[int, int, int]]:
     return parts
 
 
-class Format(NamedTuple):
+class DatasetFormat(NamedTuple):
     """The format of a data set."""
 
     classes: tuple[str, ...]
     sensor: int
     """Rows and columns, in pixels."""
-    listed: Callable[[Path, str], list[Recording]]
+    list_recordings: Callable[[Path, str], list[Recording]]
     """Lists the recordings of a folder and split."""
     read: Callable[[Path], Events]
     """Reads a file."""
 
 
 FORMATS = {
-    "nmnist": Format(tuple(map(str, range(10))), NMNIST_SENSOR, nmnist, read_nmnist),
-    "dvs-gesture": Format(GESTURES, GESTURE_SENSOR, dvs_gesture, read_aedat31),
+    "nmnist": DatasetFormat(tuple(map(str, range(10))), NMNIST_SENSOR, list_nmnist, read_nmnist),
+    "dvs-gesture": DatasetFormat(GESTURES, GESTURE_SENSOR, list_dvs_gesture, read_aedat31),
 }
 """Formats by the value of the setting `data`."""

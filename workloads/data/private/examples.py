@@ -16,7 +16,7 @@ import numpy.typing as npt
 from neurofed.errors import DataError
 from workloads.data.private.listing import Example
 
-KEPT_BYTES: Final = 64 << 20
+CACHE_BYTES: Final = 64 << 20
 """Most memory for decoded examples."""
 _SLAB_BYTES, _ALIGNMENT_BYTES = 32 << 10, 16
 _LOG = logging.getLogger(__name__)
@@ -54,11 +54,11 @@ class OwnData:
         other_classes: number of examples whose class the run does not have.
     """
 
-    def __init__(self, folder: Path, examples: Iterable[Example], decoded: Decoded | None = None) -> None:
-        self.folder, self._decoded = folder, decoded or Decoded()
-        every = list(examples)
-        self.train: Sequence[Example] = [example for example in every if not example.held_out]
-        self.test: Sequence[Example] = [example for example in every if example.held_out]
+    def __init__(self, folder: Path, examples: Iterable[Example], decoded: DecodeCache | None = None) -> None:
+        self.folder, self._cache = folder, decoded or DecodeCache()
+        all_examples = list(examples)
+        self.train: Sequence[Example] = [example for example in all_examples if not example.held_out]
+        self.test: Sequence[Example] = [example for example in all_examples if example.held_out]
         self.unreadable: set[str] = set()
         self.other_classes = 0
 
@@ -71,17 +71,17 @@ class OwnData:
 
     def read(self, examples: Iterable[Example], decode: Decode) -> list[tuple[Example, Array]]:
         """Read examples with `decode`. Those that cannot be read are left out."""
-        found = []
+        results = []
         for example in examples:
-            content = self._decoded.read(self.folder / example.path, decode)
+            content = self._cache.read(self.folder / example.path, decode)
             if content is None:
                 self.unreadable.add(example.path)
             else:
-                found.append((example, content))
-        return found
+                results.append((example, content))
+        return results
 
 
-class _Packed(NamedTuple):
+class _SlabArray(NamedTuple):
     """An array outside of the C library's heap.
 
     Small blocks that stay in the heap split the gaps that training steps leave there, so later steps cannot use them. A
@@ -99,73 +99,73 @@ class _Packed(NamedTuple):
         return np.ndarray(self.shape, self.dtype, self.slab, self.offset)
 
 
-class Decoded:
+class DecodeCache:
     """A cache of decoded files, as many as fit. A file that has changed is read again.
 
     Args:
         limit_bytes: most memory for the cache.
     """
 
-    def __init__(self, limit_bytes: int = KEPT_BYTES) -> None:
+    def __init__(self, limit_bytes: int = CACHE_BYTES) -> None:
         self._limit_bytes, self._bytes = limit_bytes, 0
         self._decode: Decode | None = None
-        self._kept: dict[Path, tuple[tuple[int, int], _Packed | None]] = {}
+        self._entries: dict[Path, tuple[tuple[int, int], _SlabArray | None]] = {}
         self._slab: mmap.mmap | None = None
         self._used_bytes = 0
 
     def read(self, path: Path, decode: Decode) -> Array | None:
         """Read a file with `decode`. Returns None if it cannot be read; the worker's log has the reason."""
         if decode != self._decode:
-            self._decode, self._bytes, self._kept = decode, 0, {}
-        version = _version(path)
-        if path in self._kept and self._kept[path][0] == version:
-            packed = self._kept[path][1]
+            self._decode, self._bytes, self._entries = decode, 0, {}
+        version = _stat_version(path)
+        if path in self._entries and self._entries[path][0] == version:
+            packed = self._entries[path][1]
             return packed.array() if packed else None
         content = None
         try:
             content = decode(path)
         except (DataError, OSError) as error:
-            _LOG.warning("%s is left out: %s", path, reason_of(path, error))
-        packed = self._keep(path, version, content)
+            _LOG.warning("%s is left out: %s", path, describe_read_error(path, error))
+        packed = self._store(path, version, content)
         return packed.array() if packed else content
 
     def forget_others(self, folder: Path, paths: Collection[Path]) -> None:
         """Remove all other files of a folder from the cache, such as deleted ones."""
-        gone = [path for path in self._kept if path not in paths and path.is_relative_to(folder)]
-        for path in gone:
-            content = self._kept.pop(path)[1]
+        stale = [path for path in self._entries if path not in paths and path.is_relative_to(folder)]
+        for path in stale:
+            content = self._entries.pop(path)[1]
             self._bytes -= 0 if content is None else content.nbytes
 
-    def _keep(self, path: Path, version: tuple[int, int], content: Array | None) -> _Packed | None:
+    def _store(self, path: Path, version: tuple[int, int], content: Array | None) -> _SlabArray | None:
         size_bytes = 0 if content is None else content.nbytes
-        earlier = self._kept.pop(path, None)
+        earlier = self._entries.pop(path, None)
         self._bytes -= earlier[1].nbytes if earlier and earlier[1] is not None else 0
         if self._bytes + size_bytes > self._limit_bytes:
             return None
         if content is not None and (not isinstance(content, np.ndarray) or content.dtype.hasobject):
             return None  # it is more than its bytes
         packed = None if content is None else self._pack(content)
-        self._kept[path] = version, packed
+        self._entries[path] = version, packed
         self._bytes += size_bytes
         return packed
 
-    def _pack(self, content: Array) -> _Packed:
+    def _pack(self, content: Array) -> _SlabArray:
         """Copy an array into the newest slab. A slab is freed with its last array."""
         if self._slab is None or self._used_bytes + content.nbytes > len(self._slab):
             self._slab, self._used_bytes = mmap.mmap(-1, max(_SLAB_BYTES, content.nbytes), mmap.MAP_PRIVATE), 0
-        packed = _Packed(self._slab, self._used_bytes, content.nbytes, content.shape, content.dtype)
+        packed = _SlabArray(self._slab, self._used_bytes, content.nbytes, content.shape, content.dtype)
         packed.array()[...] = content
         self._used_bytes += content.nbytes + -content.nbytes % _ALIGNMENT_BYTES
         return packed
 
 
-def reason_of(path: Path, error: Exception) -> str:
+def describe_read_error(path: Path, error: Exception) -> str:
     """The reason why a file cannot be read, without the name of the file."""
     text = (error.strerror or str(error)) if isinstance(error, OSError) else str(error)
     return text.removeprefix(f"{path}: ").removeprefix(f"{path.name}: ").replace(f" {str(path)!r}", "")
 
 
-def _version(path: Path) -> tuple[int, int]:
+def _stat_version(path: Path) -> tuple[int, int]:
     """Size and time of the last change of a file, which show whether it has changed; 0 for a missing file."""
     try:
         status = path.stat()
@@ -174,13 +174,13 @@ def _version(path: Path) -> tuple[int, int]:
     return status.st_size, status.st_mtime_ns
 
 
-def one_by_one(own: OwnData, examples: Iterable[Example], read: Decode) -> Iterator[tuple[Example, Array]]:
+def iter_examples(own: OwnData, examples: Iterable[Example], read: Decode) -> Iterator[tuple[Example, Array]]:
     """Read examples one by one. Those that cannot be read are left out."""
     for example in examples:
         yield from own.read([example], read)
 
 
-def held_out(own: OwnData, read: Decode, most: int) -> Iterator[tuple[Example, Array]]:
-    """At most `most` of the examples that are held out. The choice hardly changes when other examples come and go."""
-    drawn = sorted(own.test, key=lambda example: hashlib.sha256(example.unit.encode()).digest())
-    return islice(one_by_one(own, drawn, read), most)
+def iter_held_out(own: OwnData, read: Decode, limit: int) -> Iterator[tuple[Example, Array]]:
+    """At most `limit` of the examples that are held out. The choice hardly changes when other examples come and go."""
+    shuffled = sorted(own.test, key=lambda example: hashlib.sha256(example.unit.encode()).digest())
+    return islice(iter_examples(own, shuffled, read), limit)

@@ -10,11 +10,11 @@ from neurofed.errors import ConfigError
 from workloads.data.private.listing import may_be_data
 from workloads.notices import warn_once
 
-_NAMED = 5
+_MAX_NAMES_IN_LOG = 5
 """Number of unused files that the log names. It counts all of them."""
 
 
-def files_in(folder: Path, endings: Collection[str], *, empty: bool = False) -> list[Path]:
+def list_files(folder: Path, endings: Collection[str], *, empty: bool = False) -> list[Path]:
     """List the files of a folder that can contain an example, sorted by name.
 
     All other files are left out, and the log counts and names them once: hidden files (`._NAME` and `.DS_Store` of a
@@ -25,37 +25,39 @@ def files_in(folder: Path, endings: Collection[str], *, empty: bool = False) -> 
         endings: endings of the file names, in lower case. Files may also have them in capitals.
         empty: True to list empty files and broken links as well.
     """
-    found: list[Path] = []
-    strays: list[Path] = []
+    files: list[Path] = []
+    ignored: list[Path] = []
     for path in sorted(folder.iterdir()):
         if path.is_dir():
             continue
-        named = path.suffix.lower() in endings and may_be_data(path.name)
-        (found if named and (empty or _has_content(path)) else strays).append(path)
-    if strays:
-        warn_once(f"{folder}: left out {len(strays)} of {len(found) + len(strays)} files: {some_of(strays)}")
-    return found
+        has_data_name = path.suffix.lower() in endings and may_be_data(path.name)
+        (files if has_data_name and (empty or _has_content(path)) else ignored).append(path)
+    if ignored:
+        warn_once(
+            f"{folder}: left out {len(ignored)} of {len(files) + len(ignored)} files: {format_file_names(ignored)}"
+        )
+    return files
 
 
-def files_below(folder: Path, endings: Collection[str]) -> list[Path]:
-    """As `files_in`, for a folder and all folders in it that are not hidden.
+def list_files_recursively(folder: Path, endings: Collection[str]) -> list[Path]:
+    """As `list_files`, for a folder and all folders in it that are not hidden.
 
     Raises:
         ConfigError: if the folder does not exist or has no such files.
     """
-    found: list[Path] = []
-    for parent, inner, _ in os.walk(folder):
-        inner[:] = sorted(filter(may_be_data, inner))
-        found += files_in(Path(parent), endings)
-    if not found:
+    files: list[Path] = []
+    for parent, subfolders, _ in os.walk(folder):
+        subfolders[:] = sorted(filter(may_be_data, subfolders))
+        files += list_files(Path(parent), endings)
+    if not files:
         raise ConfigError(f"expected a folder with files that end in {', '.join(endings)}, got {folder}")
-    return found
+    return files
 
 
-def some_of(files: Sequence[Path]) -> str:
+def format_file_names(files: Sequence[Path]) -> str:
     """The names of the first few files."""
-    names = ", ".join(path.name for path in files[:_NAMED])
-    return f"{names} and others" if len(files) > _NAMED else names
+    names = ", ".join(path.name for path in files[:_MAX_NAMES_IN_LOG])
+    return f"{names} and others" if len(files) > _MAX_NAMES_IN_LOG else names
 
 
 def _has_content(path: Path) -> bool:

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from workloads.data import images, videos
-from workloads.data.private.class_names import normal
+from workloads.data.private.class_names import normalize_name
 
 HELD_OUT: Final = 0.1
 """Fraction of the examples that is held out."""
@@ -31,11 +31,11 @@ KINDS: Final[Mapping[str, frozenset[str]]] = {
 """Endings of the files in a folder, by kind of data."""
 CAPTIONS: Final = "captions.csv"
 """File with lines FILE,CAPTION. A clip may have several lines. FILE is the path of the clip in the folder."""
-_HIDDEN: Final = (".", "@")
-_NO_DATA: Final = frozenset({"thumbs.db", "lost+found", "__macosx"})
-_UNFINISHED: Final = (".part", ".tmp", ".crdownload")
-_TRAINING: Final = "train"
-_TESTS: Final = ("test", "val", "validation", "valid")
+_HIDDEN_PREFIXES: Final = (".", "@")
+_SYSTEM_NAMES: Final = frozenset({"thumbs.db", "lost+found", "__macosx"})
+_PARTIAL_ENDINGS: Final = (".part", ".tmp", ".crdownload")
+_TRAIN_FOLDER: Final = "train"
+_TEST_FOLDERS: Final = ("test", "val", "validation", "valid")
 """Names of the folder that is held out next to `train`. The first one that exists is used."""
 
 
@@ -64,7 +64,7 @@ class Example(NamedTuple):
     """The session, or the file without its ending. A unit is held out as a whole."""
 
 
-class Found(NamedTuple):
+class FolderSummary(NamedTuple):
     """The content of a folder: the most frequent kind of data, the number of such files, and the classes, sorted.
 
     Files outside the class folders count only if there are no class folders.
@@ -75,27 +75,31 @@ class Found(NamedTuple):
     classes: tuple[str, ...]
 
 
-def found_in(folder: Path) -> Found:
+def summarize_folder(folder: Path) -> FolderSummary:
     """Find out what a folder contains, from the names of its files.
 
     Raises:
         OSError: if the folder cannot be read.
     """
-    return scanned(folder)[0]
+    return scan_folder(folder)[0]
 
 
-def scanned(folder: Path) -> tuple[Found, list[str]]:
-    """The result of `found_in`, and the names of the files that it counts."""
+def scan_folder(folder: Path) -> tuple[FolderSummary, list[str]]:
+    """The result of `summarize_folder`, and the names of the files that it counts."""
     kind_of = {ending: kind for kind, endings in KINDS.items() for ending in endings}
-    files = [(below, kind_of[_ending(below)]) for _, below in _files(folder, kind_of.keys())]
+    files = [(relative, kind_of[_get_ending(relative)]) for _, relative in _iter_files(folder, kind_of.keys())]
     files = [file for file in files if "/" in file[0]] or files
-    counts = {kind: sum(1 for _, its in files if its == kind) for kind in KINDS}
+    counts = {kind: sum(1 for _, file_kind in files if file_kind == kind) for kind in KINDS}
     kind = max(counts, key=counts.__getitem__)
-    classes = {normal(below.split("/")[0]) for below, its in files if its == kind and "/" in below}
-    return Found(kind, counts[kind], tuple(sorted(classes))), [below for below, its in files if its == kind]
+    classes = {
+        normalize_name(relative.split("/")[0]) for relative, file_kind in files if file_kind == kind and "/" in relative
+    }
+    return FolderSummary(kind, counts[kind], tuple(sorted(classes))), [
+        relative for relative, file_kind in files if file_kind == kind
+    ]
 
 
-def listed(folder: Path, layout: Layout) -> list[Example]:
+def list_examples(folder: Path, layout: Layout) -> list[Example]:
     """The examples of a folder, sorted by path.
 
     Raises:
@@ -103,18 +107,20 @@ def listed(folder: Path, layout: Layout) -> list[Example]:
     """
     endings = frozenset().union(*(KINDS[kind] for kind in layout.kinds))
     examples = []
-    for base, below in _files(folder, endings):
-        label, _, name = below.partition("/") if layout.by_class else ("", "", below)
+    for base, relative in _iter_files(folder, endings):
+        label, _, name = relative.partition("/") if layout.by_class else ("", "", relative)
         if name:
-            unit = _unit(name, by_session=layout.by_class)
-            held_out = base.lower() != _TRAINING if base else is_held_out(unit)
-            examples.append(Example(below if not base else f"{base}/{below}", normal(label), held_out, unit))
+            unit = _get_unit(name, by_session=layout.by_class)
+            held_out = base.lower() != _TRAIN_FOLDER if base else is_held_out(unit)
+            examples.append(
+                Example(relative if not base else f"{base}/{relative}", normalize_name(label), held_out, unit)
+            )
     return sorted(examples)
 
 
-def _unit(name: str, *, by_session: bool) -> str:
+def _get_unit(name: str, *, by_session: bool) -> str:
     session, _, file = name.partition("/")
-    return normal(session if file and by_session else name[: name.rfind(".")])
+    return normalize_name(session if file and by_session else name[: name.rfind(".")])
 
 
 def is_held_out(unit: str) -> bool:
@@ -122,45 +128,57 @@ def is_held_out(unit: str) -> bool:
     return int.from_bytes(hashlib.sha256(unit.encode()).digest()[:8], "big") < HELD_OUT * 2.0**64
 
 
-def _files(folder: Path, endings: Collection[str]) -> Iterator[tuple[str, str]]:
+def _iter_files(folder: Path, endings: Collection[str]) -> Iterator[tuple[str, str]]:
     """Files with one of the endings: the owner's folder `train` or `test`, or "", and the path below it."""
-    for base, path in divisions(folder):
-        for below in _walk(path, "", endings):
-            yield base, below
+    for base, path in find_splits(folder):
+        for relative in _walk(path, "", endings):
+            yield base, relative
 
 
-def divisions(folder: Path) -> list[tuple[str, Path]]:
+def find_splits(folder: Path) -> list[tuple[str, Path]]:
     """`train` and `test` if the folder contains these folders and no others, otherwise the folder itself."""
     with os.scandir(folder) as entries:
         folders = [entry.name for entry in entries if may_be_data(entry.name) and _is_folder(entry, linked=True)]
     names = {name.lower(): name for name in folders}
-    held = next((name for name in _TESTS if name in names), "")
-    if held and _TRAINING in names and names.keys() <= {_TRAINING, *_TESTS} and len(names) == len(folders):
-        return [(names[_TRAINING], folder / names[_TRAINING]), (names[held], folder / names[held])]
+    test_folder = next((name for name in _TEST_FOLDERS if name in names), "")
+    if (
+        test_folder
+        and _TRAIN_FOLDER in names
+        and names.keys() <= {_TRAIN_FOLDER, *_TEST_FOLDERS}
+        and len(names) == len(folders)
+    ):
+        return [
+            (names[_TRAIN_FOLDER], folder / names[_TRAIN_FOLDER]),
+            (names[test_folder], folder / names[test_folder]),
+        ]
     return [("", folder)]
 
 
-def _walk(folder: Path | str, below: str, endings: Collection[str]) -> Iterator[str]:
+def _walk(folder: Path | str, relative: str, endings: Collection[str]) -> Iterator[str]:
     """Paths of files. Links to files are followed, and links to folders only at the top level."""
     try:
         entries = os.scandir(folder)
     except FileNotFoundError:
-        if below:  # it was deleted in the meantime
+        if relative:  # it was deleted in the meantime
             return
         raise
     with entries:
         for entry in entries:
             if not may_be_data(entry.name):
                 continue
-            if _is_folder(entry, linked=not below):
-                yield from _walk(entry.path, f"{below}{entry.name}/", endings)
-            elif _ending(entry.name) in endings and _has_content(entry):
-                yield below + entry.name
+            if _is_folder(entry, linked=not relative):
+                yield from _walk(entry.path, f"{relative}{entry.name}/", endings)
+            elif _get_ending(entry.name) in endings and _has_content(entry):
+                yield relative + entry.name
 
 
 def may_be_data(name: str) -> bool:
     """Whether a name can belong to data, not to a file of the operating system or an unfinished download."""
-    return not name.startswith(_HIDDEN) and name.lower() not in _NO_DATA and not name.lower().endswith(_UNFINISHED)
+    return (
+        not name.startswith(_HIDDEN_PREFIXES)
+        and name.lower() not in _SYSTEM_NAMES
+        and not name.lower().endswith(_PARTIAL_ENDINGS)
+    )
 
 
 def _is_folder(entry: os.DirEntry[str], *, linked: bool) -> bool:
@@ -177,6 +195,9 @@ def _has_content(entry: os.DirEntry[str]) -> bool:
         return False
 
 
-def _ending(name: str) -> str:
+def _get_ending(name: str) -> str:
     """The ending in lower case. It is computed without `Path`, because a folder may have very many files."""
     return name[max(name.rfind("."), 0) :].lower() if "." in name else ""
+
+
+listed = list_examples  # its released name

@@ -1,7 +1,7 @@
 """Reads a worker's own photos, for workloads that learn from pixels.
 
 Photos from cameras are rarely sharp at the level of single pixels. Large photos are therefore halved as long as they
-keep `ENOUGH` rows and columns. This also saves time and memory.
+keep `REDUCED_SIDE` rows and columns. This also saves time and memory.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ import numpy as np
 from neurofed.errors import DataError
 from workloads.data.images import Bytes, read_image
 
-ENOUGH: Final = 1024
+REDUCED_SIDE: Final = 1024
 """Least number of rows and columns to which a large photo is reduced."""
 
 
 @dataclass(frozen=True, slots=True)
-class Photo:
+class PhotoReader:
     """Reads a photo, as a `Decode` function for `OwnData.read`. Equal values share decoded photos.
 
     Attributes:
-        smallest: least number of rows and columns of a photo.
+        min_side: least number of rows and columns of a photo.
     """
 
-    smallest: int
+    min_side: int
 
     def __call__(self, path: Path) -> Bytes:
         """(H, W, 3).
@@ -35,16 +35,16 @@ class Photo:
         Raises:
             DataError: if the file is not a picture, or too small.
         """
-        photo = read_image(path, at_least=ENOUGH)
-        while min(photo.shape[:2]) >= 2 * ENOUGH:
-            photo = _halved(photo)
-        if min(photo.shape[:2]) < self.smallest:
+        photo = read_image(path, at_least=REDUCED_SIDE)
+        while min(photo.shape[:2]) >= 2 * REDUCED_SIDE:
+            photo = _halve(photo)
+        if min(photo.shape[:2]) < self.min_side:
             size = f"{photo.shape[0]}x{photo.shape[1]}"
-            raise DataError(f"{path}: expected at least {self.smallest}x{self.smallest} pixels, got {size}")
+            raise DataError(f"{path}: expected at least {self.min_side}x{self.min_side} pixels, got {size}")
         return photo
 
 
-def _halved(photo: Bytes) -> Bytes:
+def _halve(photo: Bytes) -> Bytes:
     """The mean of each 2x2 pixels. An odd row or column at the end is left out."""
     rows, columns = (side // 2 * 2 for side in photo.shape[:2])
     pairs = photo[:rows:2].astype(np.uint16) + photo[1:rows:2]

@@ -13,8 +13,16 @@ import numpy as np
 
 from neurofed.errors import ConfigError
 from neurofed.storage.files import storing
-from workloads.data.private.check import grouped
-from workloads.data.private.listing import CAPTIONS, KINDS, Example, Layout, divisions, found_in, listed
+from workloads.data.private.check import group_by
+from workloads.data.private.listing import (
+    CAPTIONS,
+    KINDS,
+    Example,
+    Layout,
+    find_splits,
+    list_examples,
+    summarize_folder,
+)
 from workloads.partition import Scheme, divide
 
 TEST: Final = "test"
@@ -22,7 +30,7 @@ TEST: Final = "test"
 
 
 @dataclass(frozen=True, slots=True)
-class Division:
+class FolderPartition:
     """Which worker gets which examples.
 
     Attributes:
@@ -45,7 +53,9 @@ class Division:
         return {name: Counter(example.label for example in part.values()) for name, part in self.parts.items()}
 
 
-def divided(folder: Path, workers: Sequence[str], scheme: Scheme, seed: int, *, alpha: float, classes: int) -> Division:
+def partition_folder(
+    folder: Path, workers: Sequence[str], scheme: Scheme, seed: int, *, alpha: float, classes: int
+) -> FolderPartition:
     """Decide which worker gets which examples. Sessions stay together. No worker gets the owner's `test` folder.
 
     Args:
@@ -61,16 +71,21 @@ def divided(folder: Path, workers: Sequence[str], scheme: Scheme, seed: int, *, 
         OSError: if the folder cannot be read.
     """
     captioned = (folder / CAPTIONS).is_file()
-    examples = listed(folder, Layout(tuple(KINDS), by_class=bool(found_in(folder).classes) and not captioned))
-    by_owner = bool(divisions(folder)[0][0])
+    examples = list_examples(
+        folder, Layout(tuple(KINDS), by_class=bool(summarize_folder(folder).classes) and not captioned)
+    )
+    has_splits = bool(find_splits(folder)[0][0])
 
-    def placed(chosen: Sequence[Example]) -> dict[str, Example]:
+    def by_new_path(chosen: Sequence[Example]) -> dict[str, Example]:
         # Captions name files by their paths, so those paths must not change.
-        return {one.path.partition("/")[2] if by_owner and not captioned else one.path: one for one in chosen}
+        return {
+            example.path.partition("/")[2] if has_splits and not captioned else example.path: example
+            for example in chosen
+        }
 
-    common = [one for one in examples if by_owner and one.held_out]
-    private = [one for one in examples if not (by_owner and one.held_out)]
-    units = grouped(private, lambda one: (one.label, one.unit))
+    test_examples = [example for example in examples if has_splits and example.held_out]
+    worker_examples = [example for example in examples if not (has_splits and example.held_out)]
+    units = group_by(worker_examples, lambda example: (example.label, example.unit))
     if not units:
         raise ConfigError(f"{folder}: expected examples to divide, got none: run neurofed data check")
     labels = np.unique([label for label, _ in units], return_inverse=True)[1].astype(np.int64)
@@ -80,21 +95,21 @@ def divided(folder: Path, workers: Sequence[str], scheme: Scheme, seed: int, *, 
         raise ConfigError(f"{folder} has {len(units)} sessions or single files to divide: {error}") from None
     members = list(units.values())
     parts = {
-        name: placed([one for unit in share for one in members[unit]])
+        name: by_new_path([example for unit in share for example in members[unit]])
         for name, share in zip(workers, shares, strict=True)
     }
-    if common:
-        parts[TEST] = placed(common)
-    return Division(folder, parts, (CAPTIONS,) if captioned else ())
+    if test_examples:
+        parts[TEST] = by_new_path(test_examples)
+    return FolderPartition(folder, parts, (CAPTIONS,) if captioned else ())
 
 
-def write(division: Division, target: Path, step: Callable[[], object]) -> int:
+def write_partition(partition: FolderPartition, target: Path, on_file: Callable[[], object]) -> int:
     """Make the folders, with hard links, or with copies if the disk does not support links.
 
     Args:
-        division: which worker gets which examples.
+        partition: which worker gets which examples.
         target: a new or an empty folder outside the one that is divided.
-        step: called after each file.
+        on_file: called after each file.
 
     Returns:
         Number of files that were copied.
@@ -106,24 +121,24 @@ def write(division: Division, target: Path, step: Callable[[], object]) -> int:
     """
     if target.exists() and (not target.is_dir() or any(target.iterdir())):
         raise ConfigError(f"{target}: expected a new or an empty folder, got one with files: choose another")
-    if target.resolve().is_relative_to(division.folder.resolve()):
-        raise ConfigError(f"{target}: expected a folder outside {division.folder}: choose another")
+    if target.resolve().is_relative_to(partition.folder.resolve()):
+        raise ConfigError(f"{target}: expected a folder outside {partition.folder}: choose another")
     copied = 0
     try:
-        for name, part in division.parts.items():
-            for path in division.shared:
-                _linked(division.folder / path, target / name / path)
+        for name, part in partition.parts.items():
+            for path in partition.shared:
+                _link_or_copy(partition.folder / path, target / name / path)
             for path, example in part.items():
-                copied += not _linked(division.folder / example.path, target / name / path)
-                step()
+                copied += not _link_or_copy(partition.folder / example.path, target / name / path)
+                on_file()
     except BaseException:
-        for name in division.parts:
+        for name in partition.parts:
             shutil.rmtree(target / name, ignore_errors=True)
         raise
     return copied
 
 
-def _linked(source: Path, target: Path) -> bool:
+def _link_or_copy(source: Path, target: Path) -> bool:
     """Make a hard link, or a copy if that fails. Returns True for a link."""
     with storing(target):
         target.parent.mkdir(parents=True, exist_ok=True)

@@ -12,21 +12,21 @@ import numpy as np
 import numpy.typing as npt
 
 _DISCS_PER_SIDE = 1.0
-_SMALLEST = 5.0
+_MIN_RADIUS = 5.0
 
 
 def dead_leaves(rng: np.random.Generator, size: int) -> npt.NDArray[np.uint8]:
     """Generate a grey image (size, size)."""
     rows, columns = np.ogrid[:size, :size]
     image = np.full((size, size), rng.uniform(40, 215))
-    largest = size / 3
+    max_radius = size / 3
     for _ in range(math.ceil(_DISCS_PER_SIDE * size)):
-        radius = _SMALLEST / math.sqrt(1 - rng.random() * (1 - (_SMALLEST / largest) ** 2))
+        radius = _MIN_RADIUS / math.sqrt(1 - rng.random() * (1 - (_MIN_RADIUS / max_radius) ** 2))
         y, x = rng.uniform(0, size, 2)
-        around = tuple(slice(max(0, math.floor(at - radius)), math.ceil(at + radius) + 1) for at in (y, x))
-        down, right = rows[around[0]], columns[:, around[1]]
+        window = tuple(slice(max(0, math.floor(at - radius)), math.ceil(at + radius) + 1) for at in (y, x))
+        down, right = rows[window[0]], columns[:, window[1]]
         cover = np.clip(radius - np.hypot(down - y, right - x) + 0.5, 0.0, 1.0)
-        image[around] += cover * (_paint(rng, down, right) - image[around])
+        image[window] += cover * (_paint(rng, down, right) - image[window])
     levels: npt.NDArray[np.uint8] = np.rint(np.clip(image, 0, 255)).astype(np.uint8)
     return levels
 

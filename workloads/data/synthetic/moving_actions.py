@@ -35,8 +35,8 @@ CLASSES = tuple(f"{''.join(map(str, group))}-{motion}" for group in GROUPS for m
 _SPLITS: tuple[Split, ...] = ("train", "test", "calibration")
 _SPLIT_ENDS = (0.70, 0.95, 1.0)
 _SPLIT_SEED = 1797
-_PIXELS = 8
-_NOISE = 0.04
+_SCAN_SIDE = 8
+_NOISE_STD = 0.04
 
 
 def labels(indices: Sequence[int] | NDArray[np.int64]) -> NDArray[np.int64]:
@@ -45,25 +45,25 @@ def labels(indices: Sequence[int] | NDArray[np.int64]) -> NDArray[np.int64]:
 
 
 @functools.cache
-def scan_numbers(split: Split, group: int) -> NDArray[np.int64]:
+def select_scans(split: Split, group: int) -> NDArray[np.int64]:
     """Numbers of scikit-learn's scans that a split may use for a group, as a read-only array.
 
     Args:
         split: `train` has 70 % of the scans, `test` 25 %, `calibration` 5 %.
         group: an index of `GROUPS`.
     """
-    _, digits = scans()
+    _, digits = load_digit_scans()
     order = np.random.default_rng(_SPLIT_SEED).permutation(len(digits))
     ends = [0, *(round(end * len(digits)) for end in _SPLIT_ENDS)]
     part = _SPLITS.index(split)
-    mine = np.sort(order[ends[part] : ends[part + 1]])
-    chosen = mine[np.isin(digits[mine], GROUPS[group])]
-    chosen.flags.writeable = False
-    return chosen
+    in_split = np.sort(order[ends[part] : ends[part + 1]])
+    scan_indices = in_split[np.isin(digits[in_split], GROUPS[group])]
+    scan_indices.flags.writeable = False
+    return scan_indices
 
 
 @functools.cache
-def scans() -> tuple[Floats, NDArray[np.int64]]:
+def load_digit_scans() -> tuple[Floats, NDArray[np.int64]]:
     """scikit-learn's scans (N, 8, 8) in [0, 1], as a read-only array, and the digit of each.
 
     This reads only the data file. Importing scikit-learn would take longer than a round, and 60 MiB of memory.
@@ -119,13 +119,13 @@ def render(digits: Floats, track: Track, frames: int, size: int, scale: float) -
         (N, T, S, S) in [0, 1].
     """
     x, y = track.centres(frames)
-    rows, columns = _triangles(y, size, scale), _triangles(x, size, scale)
+    rows, columns = _triangle_weights(y, size, scale), _triangle_weights(x, size, scale)
     return (rows @ digits[:, None] @ columns.swapaxes(-1, -2)).astype(np.float32, copy=False)
 
 
-def _triangles(centre: Floats, size: int, scale: float) -> Floats:
+def _triangle_weights(centre: Floats, size: int, scale: float) -> Floats:
     frame = np.arange(size, dtype=np.float32)[:, None]
-    digit = np.arange(_PIXELS, dtype=np.float32) - (_PIXELS - 1) / 2
+    digit = np.arange(_SCAN_SIDE, dtype=np.float32) - (_SCAN_SIDE - 1) / 2
     distance = (frame - centre[..., None, None]) / np.float32(scale) - digit
     weight: Floats = np.maximum(0, 1 - np.abs(distance)).astype(np.float32)
     return weight
@@ -156,35 +156,35 @@ class MovingActions:
             (N, T, S, S) float32 in [0, 1].
         """
         label = labels(indices)
-        images, _ = scans()
+        images, _ = load_digit_scans()
         key = (self.seed, _SPLITS.index(split))
-        chosen = np.empty(len(label), dtype=np.int64)
-        numbers = np.empty((len(label), 4), dtype=np.float32)
+        scan_indices = np.empty(len(label), dtype=np.int64)
+        uniform = np.empty((len(label), 4), dtype=np.float32)
         noise = np.empty((len(label), self.frames + 1, self.size, self.size), dtype=np.float32)
         for n, index in enumerate(indices):
-            chosen[n] = np.random.default_rng([*key, index]).choice(scan_numbers(split, label[n] // len(MOTIONS)))
+            scan_indices[n] = np.random.default_rng([*key, index]).choice(select_scans(split, label[n] // len(MOTIONS)))
             # numpy extends a seed with zeros, so a fourth number of 0 would repeat the random numbers above.
             rng = np.random.default_rng([*key, index, take + 1])
-            rng.random(out=numbers[n], dtype=np.float32)
+            rng.random(out=uniform[n], dtype=np.float32)
             rng.standard_normal(out=noise[n], dtype=np.float32)
-        return self._record(images[chosen], label % len(MOTIONS), numbers, noise)
+        return self._render_clips(images[scan_indices], label % len(MOTIONS), uniform, noise)
 
-    def _record(self, digits: Floats, motion: NDArray[np.int64], numbers: Floats, noise: Floats) -> Floats:
+    def _render_clips(self, digits: Floats, motion: NDArray[np.int64], uniform: Floats, noise: Floats) -> Floats:
         """Turn uniform numbers (N, 4) and normal noise (N, 1 + T, S, S) into clips."""
         unit, middle = self.size / 24, (self.size - 1) / 2
-        centre = _between(middle - 2 * unit, middle + 2 * unit, numbers[:, :2])
+        centre = _scale_uniform(middle - 2 * unit, middle + 2 * unit, uniform[:, :2])
         # A digit crosses a third to a half of the frame, for every number of frames.
         steps = max(1, self.frames - 1)
-        speed = _between(8 * unit / steps, 12 * unit / steps, numbers[:, 2]) * np.float32(self.pace)
-        brightness = _between(0.6, 1.0, numbers[:, 3, None, None])
+        speed = _scale_uniform(8 * unit / steps, 12 * unit / steps, uniform[:, 2]) * np.float32(self.pace)
+        brightness = _scale_uniform(0.6, 1.0, uniform[:, 3, None, None])
         track = Track(motion, speed, centre[:, 0], centre[:, 1])
         clips = render(digits * brightness, track, self.frames, self.size, scale=1.5 * unit)
         # The first noise image is the background, which does not change. The others are sensor noise, one per frame.
-        clips += np.float32(_NOISE) * noise[:, :1]
-        clips += np.float32(_NOISE) * noise[:, 1:]
+        clips += np.float32(_NOISE_STD) * noise[:, :1]
+        clips += np.float32(_NOISE_STD) * noise[:, 1:]
         return np.clip(clips, 0, 1, out=clips)
 
 
-def _between(low: float, high: float, uniform: Floats) -> Floats:
+def _scale_uniform(low: float, high: float, uniform: Floats) -> Floats:
     scaled: Floats = np.float32(low) + np.float32(high - low) * uniform
     return scaled

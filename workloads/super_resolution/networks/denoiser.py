@@ -13,17 +13,17 @@ from abc import ABC, abstractmethod
 import torch
 from torch import Tensor, nn
 
-from workloads.super_resolution.diffusion import Process
+from workloads.super_resolution.diffusion import DiffusionProcess
 
 RESIDUAL_VARIANCE = 0.01
 """v, the variance of x0 - y in the latent. The value is close to that of photos at a factor of 4."""
 _LONGEST_PERIOD = 1e4
 _TIME_SCALE = 100.0
-_CLEAN, _NOISY = -6.0, 3.0
+_MIN_LOG_RATIO, _MAX_LOG_RATIO = -6.0, 3.0
 """Limits of the logarithm of the noise-to-signal ratio. Beyond them the network's time does not change."""
 
 
-def sinusoids(t: Tensor, width: int) -> Tensor:
+def embed_time(t: Tensor, width: int) -> Tensor:
     """Sines and cosines of t (B,) at periods up to 2 pi 1e4, (B, width), as in Vaswani et al. 2017."""
     rates = torch.exp(-math.log(_LONGEST_PERIOD) * torch.arange(width // 2, device=t.device) / (width // 2))
     angles = t[:, None].float() * rates
@@ -36,7 +36,7 @@ def modulate(x: Tensor, gamma_beta: Tensor) -> Tensor:
     return (1 + gamma) * x + beta
 
 
-def variances(eta: Tensor, kappa: Tensor) -> tuple[Tensor, Tensor]:
+def signal_noise_variances(eta: Tensor, kappa: Tensor) -> tuple[Tensor, Tensor]:
     """The variances of the signal and of the noise in x_t - y."""
     return (1 - eta).square() * RESIDUAL_VARIANCE, kappa.square() * eta
 
@@ -49,7 +49,7 @@ class Teacher(nn.Module, ABC):
         width: channels at the latent's resolution.
     """
 
-    def __init__(self, process: Process, width: int) -> None:
+    def __init__(self, process: DiffusionProcess, width: int) -> None:
         super().__init__()
         self.process, self.width = process, width
         time = 2 * width
@@ -64,14 +64,14 @@ class Teacher(nn.Module, ABC):
     def features(self, x: Tensor, y: Tensor, t: Tensor) -> tuple[Tensor, Tensor, Tensor]:
         """Feature maps with `feature_channels` channels, at 1, 1/2 and 1/2 of the resolution."""
 
-    def forward(self, x: Tensor, y: Tensor, t: Tensor, process: Process | None = None) -> Tensor:
+    def forward(self, x: Tensor, y: Tensor, t: Tensor, process: DiffusionProcess | None = None) -> Tensor:
         """Predict x0 from x_t and y (B, 48, H, W) with even H and W, and t (B,) from 0 to T."""
         process = process or self.process
-        return self.at(x, y, process.eta(t), torch.tensor(process.kappa))
+        return self.predict_at(x, y, process.eta(t), torch.tensor(process.kappa))
 
-    def at(self, x: Tensor, y: Tensor, eta: Tensor, kappa: Tensor) -> Tensor:
+    def predict_at(self, x: Tensor, y: Tensor, eta: Tensor, kappa: Tensor) -> Tensor:
         """As `forward`, for any eta_t and kappa. Both must broadcast to (B, 1, 1, 1)."""
-        signal, noise = variances(eta, kappa)
+        signal, noise = signal_noise_variances(eta, kappa)
         linear = (1 - eta) * RESIDUAL_VARIANCE / (signal + noise)
         remaining = (RESIDUAL_VARIANCE * noise / (signal + noise)).sqrt()
         return y + linear * (x - y) + remaining * self._correction(x, y, eta, kappa)
@@ -89,7 +89,9 @@ class Teacher(nn.Module, ABC):
     def _correction(self, x: Tensor, y: Tensor, eta: Tensor, kappa: Tensor) -> Tensor:
         """The network's own output, with a variance of about 1."""
 
-    def _time(self, signal: Tensor, noise: Tensor) -> Tensor:
-        ratio = 0.5 * (noise.clamp_min(1e-12) / signal.clamp_min(1e-12)).log().clamp(2 * _CLEAN, 2 * _NOISY)
-        time: Tensor = self.embed(sinusoids(_TIME_SCALE * ratio.view(-1), self.width))
+    def _embed_noise_level(self, signal: Tensor, noise: Tensor) -> Tensor:
+        ratio = 0.5 * (noise.clamp_min(1e-12) / signal.clamp_min(1e-12)).log().clamp(
+            2 * _MIN_LOG_RATIO, 2 * _MAX_LOG_RATIO
+        )
+        time: Tensor = self.embed(embed_time(_TIME_SCALE * ratio.view(-1), self.width))
         return time

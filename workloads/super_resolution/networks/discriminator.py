@@ -8,7 +8,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from workloads.super_resolution.networks.denoiser import modulate, sinusoids
+from workloads.super_resolution.networks.denoiser import embed_time, modulate
 
 ADAM_BETAS = (0.5, 0.99)
 """Betas of Adam for a discriminator. The student changes all the time, so old gradients must count less."""
@@ -17,7 +17,7 @@ _GROUPS = 8
 _SLOPE = 0.2
 
 
-class Head(nn.Module):
+class DiscriminatorHead(nn.Module):
     """Computes a verdict for each position of a feature map.
 
     Args:
@@ -50,9 +50,9 @@ class Discriminator(nn.Module):
 
     def __init__(self, channels: Sequence[int], time_aware: bool = True) -> None:
         super().__init__()
-        self.heads = nn.ModuleList(Head(c, _WIDTH if time_aware else 0) for c in channels)
+        self.heads = nn.ModuleList(DiscriminatorHead(c, _WIDTH if time_aware else 0) for c in channels)
 
     def forward(self, maps: Sequence[Tensor], t: Tensor) -> Tensor:
         """Verdicts (B, positions) on features (B, C, h, w) of images diffused to step t (B,). Above 0 means real."""
-        time = sinusoids(t, _WIDTH)
+        time = embed_time(t, _WIDTH)
         return torch.cat([head(x, time) for head, x in zip(self.heads, maps, strict=True)], dim=1)

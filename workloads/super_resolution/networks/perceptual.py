@@ -17,16 +17,16 @@ from neurofed.errors import ConfigError
 from workloads.data.image_metrics import Image
 from workloads.super_resolution.photos.resize import to_bytes
 
-Judge = Callable[[Image, Image], dict[str, float]]
+ImageScorer = Callable[[Image, Image], dict[str, float]]
 """A function that scores an enlarged image against its original. Both are (H, W, 3), where white is 255."""
 
 
-def unjudged(_image: Image, _original: Image) -> dict[str, float]:
+def score_nothing(_image: Image, _original: Image) -> dict[str, float]:
     """Returns no scores, and does not need pyiqa."""
     return {}
 
 
-def judge(names: Sequence[str]) -> Judge:
+def load_pyiqa_scorer(names: Sequence[str]) -> ImageScorer:
     """Make a function that computes measures of pyiqa.
 
     Args:
@@ -39,30 +39,30 @@ def judge(names: Sequence[str]) -> Judge:
         ConfigError: if pyiqa is not installed, does not have a measure, or finds no weights for it.
     """
     if not names:
-        return unjudged
+        return score_nothing
     try:
         pyiqa = importlib.import_module("pyiqa")
     except ImportError as error:
         raise ConfigError(f"measures of pyiqa need that package ({error}): run pip install pyiqa") from None
     if unknown := sorted(set(names) - set(pyiqa.list_models())):
         raise ConfigError(f"pyiqa has no measure {unknown[0]!r}: `pyiqa -ls` lists all measures")
-    measures = {name: _measure(pyiqa.create_metric, name) for name in names}
+    metrics = {name: _load_metric(pyiqa.create_metric, name) for name in names}
 
-    def scores(image: Image, original: Image) -> dict[str, float]:
-        pair = _tensor(image), _tensor(original)
-        return {f"pyiqa/{name}": float(measure(*pair)) for name, measure in measures.items()}
+    def score(image: Image, original: Image) -> dict[str, float]:
+        pair = _to_tensor(image), _to_tensor(original)
+        return {f"pyiqa/{name}": float(metric(*pair)) for name, metric in metrics.items()}
 
-    return scores
+    return score
 
 
-def _measure(create: Callable[..., Callable[[Tensor, Tensor], Tensor]], name: str) -> Callable[..., Tensor]:
+def _load_metric(create: Callable[..., Callable[[Tensor, Tensor], Tensor]], name: str) -> Callable[..., Tensor]:
     try:
         return create(name, device=torch.device("cpu"))
     except (OSError, ImportError) as error:
         raise ConfigError(f"pyiqa cannot load {name} or its weights: {error}") from None
 
 
-def _tensor(image: Image) -> Tensor:
+def _to_tensor(image: Image) -> Tensor:
     """Convert an image to (1, 3, H, W), where white is 1."""
     pixels = torch.from_numpy(np.ascontiguousarray(to_bytes(image).transpose(2, 0, 1)))
     return pixels[None].float() / 255

@@ -12,13 +12,13 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from workloads.super_resolution.diffusion import Process
-from workloads.super_resolution.networks.contrast import detail
-from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE, Teacher, modulate, variances
+from workloads.super_resolution.diffusion import DiffusionProcess
+from workloads.super_resolution.networks.contrast import extract_detail
+from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE, Teacher, modulate, signal_noise_variances
 from workloads.super_resolution.networks.latent import CHANNELS
 
 
-class _Block(nn.Module):
+class _ResidualBlock(nn.Module):
     """Two convolutions, with modulation by the time between them. Initially the block is the identity."""
 
     def __init__(self, width: int) -> None:
@@ -42,11 +42,11 @@ class ResNet(Teacher):
         blocks: number of blocks.
     """
 
-    def __init__(self, process: Process, width: int, blocks: int) -> None:
+    def __init__(self, process: DiffusionProcess, width: int, blocks: int) -> None:
         super().__init__(process, width)
         self.entry = nn.Conv2d(CHANNELS, width, 3, padding=1, bias=False)
         self.noisy = nn.Conv2d(2 * CHANNELS, width, 1, bias=False)
-        self.blocks = nn.ModuleList(_Block(width) for _ in range(blocks))
+        self.blocks = nn.ModuleList(_ResidualBlock(width) for _ in range(blocks))
         self.exit = nn.Conv2d(width, CHANNELS, 3, padding=1, bias=False)
         # The blocks have fewer channels than the latent, too few to carry the noise that must be taken out.
         self.keep = nn.Conv2d(width, 1, 1)
@@ -61,18 +61,20 @@ class ResNet(Teacher):
 
     def features(self, x: Tensor, y: Tensor, t: Tensor) -> tuple[Tensor, Tensor, Tensor]:
         """See `Teacher`."""
-        maps, _ = self._maps(x, y, self.process.eta(t), torch.tensor(self.process.kappa))
+        maps, _ = self._run_blocks(x, y, self.process.eta(t), torch.tensor(self.process.kappa))
         return maps[1], F.avg_pool2d(maps[len(maps) // 2], 2), F.avg_pool2d(maps[-1], 2)
 
     def _correction(self, x: Tensor, y: Tensor, eta: Tensor, kappa: Tensor) -> Tensor:
-        maps, estimate = self._maps(x, y, eta, kappa)
+        maps, estimate = self._run_blocks(x, y, eta, kappa)
         correction: Tensor = self.exit(maps[-1]) + self.keep(maps[-1]) * estimate + self.bypass(estimate)
         return correction
 
-    def _maps(self, x: Tensor, y: Tensor, eta: Tensor, kappa: Tensor) -> tuple[list[Tensor], Tensor]:
-        signal, noise = variances(eta, kappa)
-        time, estimate = self._time(signal, noise), (x - y) * (signal.sqrt() / (signal + noise))
-        first = self.entry(detail(y) / math.sqrt(RESIDUAL_VARIANCE)) + self.noisy(torch.cat([estimate, y], dim=1))
+    def _run_blocks(self, x: Tensor, y: Tensor, eta: Tensor, kappa: Tensor) -> tuple[list[Tensor], Tensor]:
+        signal, noise = signal_noise_variances(eta, kappa)
+        time, estimate = self._embed_noise_level(signal, noise), (x - y) * (signal.sqrt() / (signal + noise))
+        first = self.entry(extract_detail(y) / math.sqrt(RESIDUAL_VARIANCE)) + self.noisy(
+            torch.cat([estimate, y], dim=1)
+        )
         maps = [first.contiguous(memory_format=torch.channels_last)]
         for block in self.blocks:
             maps.append(block(maps[-1], time))

@@ -6,11 +6,14 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from workloads.super_resolution.diffusion import Process
-from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE, Teacher, modulate, sinusoids, variances
+from workloads.super_resolution.diffusion import DiffusionProcess
+from workloads.super_resolution.networks.denoiser import (
+    Teacher,
+    modulate,
+    signal_noise_variances,
+)
 from workloads.super_resolution.networks.latent import CHANNELS
 
-__all__ = ["RESIDUAL_VARIANCE", "ResidualBlock", "UNet", "modulate", "sinusoids"]
 _GROUPS = 8
 
 
@@ -47,7 +50,7 @@ class UNet(Teacher):
         width: channels at the latent's resolution. At half of it there are twice as many.
     """
 
-    def __init__(self, process: Process, width: int = 48) -> None:
+    def __init__(self, process: DiffusionProcess, width: int = 48) -> None:
         super().__init__(process, width)
         time = 2 * width
         self.entry = nn.Conv2d(2 * CHANNELS, width, 3, padding=1)
@@ -80,8 +83,8 @@ class UNet(Teacher):
         return correction
 
     def _encode(self, x: Tensor, y: Tensor, eta: Tensor, kappa: Tensor) -> tuple[tuple[Tensor, Tensor, Tensor], Tensor]:
-        signal, noise = variances(eta, kappa)
-        time = self._time(signal, noise)
+        signal, noise = signal_noise_variances(eta, kappa)
+        time = self._embed_noise_level(signal, noise)
         h1 = self.down1(self.entry(torch.cat([(x - y) / (signal + noise).sqrt(), y], dim=1)), time)
         h2 = self.down2(self.shrink(h1), time)
         return (h1, h2, self.middle(h2, time)), time

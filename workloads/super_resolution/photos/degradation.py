@@ -19,13 +19,13 @@ from workloads.super_resolution.photos.resize import resize, to_bytes
 
 _Float = npt.NDArray[np.float64]
 _Bounds = tuple[float, float]
-_KINDS = ("iso", "aniso", "generalised-iso", "generalised-aniso", "plateau-iso", "plateau-aniso")
-_KIND_SHARES = (0.45, 0.25, 0.12, 0.03, 0.12, 0.03)
-_SMALLEST = 4
+_KERNEL_KINDS = ("iso", "aniso", "generalised-iso", "generalised-aniso", "plateau-iso", "plateau-aniso")
+_KERNEL_PROBABILITIES = (0.45, 0.25, 0.12, 0.03, 0.12, 0.03)
+_MIN_SIDE = 4
 
 
 @dataclass(frozen=True, slots=True)
-class Stage:
+class DegradationStage:
     """One of the two stages: blur, resize, noise, JPEG.
 
     Attributes:
@@ -56,7 +56,7 @@ class Stage:
 
 
 @dataclass(frozen=True, slots=True)
-class Pipeline:
+class DegradationPipeline:
     """Two stages and a last filter.
 
     Attributes:
@@ -66,43 +66,43 @@ class Pipeline:
         final_sinc: probability of an ideal low-pass filter at the end.
     """
 
-    first: Stage
-    second: Stage
+    first: DegradationStage
+    second: DegradationStage
     again: float = 0.5
     final_sinc: float = 0.8
 
     def __call__(self, image: Image, rng: np.random.Generator) -> Image:
         """Reduce an image (H, W, 3) of 8 bits to a quarter of its height and width."""
         height, width = image.shape[0] // BLOCK, image.shape[1] // BLOCK
-        x = _stage(image.astype(np.float64), self.first, rng)
+        x = _apply_stage(image.astype(np.float64), self.first, rng)
         if rng.random() < self.again:
-            x = _stage(x, self.second, rng)
+            x = _apply_stage(x, self.second, rng)
         x = resize(x, height, width)
         if rng.random() < self.final_sinc:
-            x = convolve(x, sinc_kernel(rng.uniform(np.pi / 3, np.pi), _odd(rng, self.second.largest)))
+            x = convolve(x, sinc_kernel(rng.uniform(np.pi / 3, np.pi), _draw_kernel_size(rng, self.second.largest)))
         return to_bytes(x)
 
 
-REAL_ESRGAN = Pipeline(
-    Stage(),
-    Stage(
+REAL_ESRGAN = DegradationPipeline(
+    DegradationStage(),
+    DegradationStage(
         blur=0.8, largest=15, sigma=(0.2, 1.5), directions=(0.3, 0.4, 0.3), scales=(0.3, 1.2), deviation=(1.0, 25.0),
         poisson=(0.05, 2.5),
     ),
 )  # fmt: skip
 """The degradation with which ResShift trains."""
-MILD = Pipeline(
-    Stage(
+MILD = DegradationPipeline(
+    DegradationStage(
         largest=9, sigma=(0.2, 0.8), directions=(0.3, 0.4, 0.3), scales=(0.5, 1.5), deviation=(1.0, 15.0),
         poisson=(0.05, 0.3), quality=(70.0, 95.0),
     ),
-    Stage(blur=0.2, largest=9, sigma=(0.2, 0.5), quality=(70.0, 95.0)),
+    DegradationStage(blur=0.2, largest=9, sigma=(0.2, 0.5), quality=(70.0, 95.0)),
     again=0.0,
 )  # fmt: skip
 """The degradation with which ResShift tests."""
 
 
-def of_worker(worker: int, seed: int) -> Pipeline:
+def draw_worker_pipeline(worker: int, seed: int) -> DegradationPipeline:
     """The degradation of one worker: the blur, noise and JPEG quality of a single camera.
 
     Args:
@@ -111,42 +111,42 @@ def of_worker(worker: int, seed: int) -> Pipeline:
     """
     rng = np.random.default_rng([seed, 401, worker])
     sigma, deviation, quality = rng.uniform(0.2, 1.6), rng.uniform(0.0, 12.0), rng.uniform(50.0, 95.0)
-    stage = Stage(
+    stage = DegradationStage(
         sinc=0.0, sigma=(sigma, sigma), directions=(0.0, 0.0, 1.0), gaussian=1.0, deviation=(deviation, deviation),
         grey=0.0, quality=(quality, quality),
     )  # fmt: skip
-    return Pipeline(stage, stage, again=0.0, final_sinc=0.0)
+    return DegradationPipeline(stage, stage, again=0.0, final_sinc=0.0)
 
 
-def _stage(x: _Float, stage: Stage, rng: np.random.Generator) -> _Float:
+def _apply_stage(x: _Float, stage: DegradationStage, rng: np.random.Generator) -> _Float:
     if rng.random() < stage.blur:
-        x = convolve(x, _kernel(stage, rng))
-    x = _resized(x, stage, rng)
-    x = _noisy(x, stage, rng)
-    return jpeg(to_bytes(x), round(rng.uniform(*stage.quality))).astype(np.float64)
+        x = convolve(x, _draw_kernel(stage, rng))
+    x = _resize_randomly(x, stage, rng)
+    x = _add_noise(x, stage, rng)
+    return compress_jpeg(to_bytes(x), round(rng.uniform(*stage.quality))).astype(np.float64)
 
 
-def _kernel(stage: Stage, rng: np.random.Generator) -> _Float:
-    size = _odd(rng, stage.largest)
+def _draw_kernel(stage: DegradationStage, rng: np.random.Generator) -> _Float:
+    size = _draw_kernel_size(rng, stage.largest)
     if rng.random() < stage.sinc:
         return sinc_kernel(rng.uniform(np.pi / 3, np.pi), size)
-    kind = str(rng.choice(_KINDS, p=_KIND_SHARES))
+    kind = str(rng.choice(_KERNEL_KINDS, p=_KERNEL_PROBABILITIES))
     sigma = rng.uniform(*stage.sigma)
-    other = rng.uniform(*stage.sigma) if kind.endswith("aniso") else sigma
+    cross_sigma = rng.uniform(*stage.sigma) if kind.endswith("aniso") else sigma
     plateau = kind.startswith("plateau")
     shape = rng.uniform(1.0, 2.0) if plateau else rng.uniform(0.5, 4.0) if kind.startswith("generalised") else 1.0
-    return blur_kernel(size, sigma, other, rng.uniform(-np.pi, np.pi), shape, plateau=plateau)
+    return blur_kernel(size, sigma, cross_sigma, rng.uniform(-np.pi, np.pi), shape, plateau=plateau)
 
 
 def blur_kernel(
-    size: int, sigma: float, other: float, angle: float, shape: float = 1.0, *, plateau: bool = False
+    size: int, sigma: float, cross_sigma: float, angle: float, shape: float = 1.0, *, plateau: bool = False
 ) -> _Float:
     """exp(-d^b / 2), or 1 / (1 + d^b) for a plateau, divided by its sum. d is the squared Mahalanobis distance.
 
     Args:
         size: number of rows and columns, odd.
         sigma: standard deviation along the first axis.
-        other: standard deviation along the second axis.
+        cross_sigma: standard deviation along the second axis.
         angle: angle of the first axis.
         shape: b. With 1 the kernel is a Gaussian.
         plateau: True for a plateau.
@@ -154,7 +154,7 @@ def blur_kernel(
     rows, columns = np.mgrid[:size, :size] - size // 2
     along = columns * np.cos(angle) + rows * np.sin(angle)
     across = rows * np.cos(angle) - columns * np.sin(angle)
-    d = ((along / sigma) ** 2 + (across / other) ** 2) ** shape
+    d = ((along / sigma) ** 2 + (across / cross_sigma) ** 2) ** shape
     kernel: _Float = 1 / (1 + d) if plateau else np.exp(-d / 2)
     kernel /= kernel.sum()
     return kernel
@@ -185,7 +185,7 @@ def convolve(x: _Float, kernel: _Float) -> _Float:
     return blurred
 
 
-def jpeg(image: Image, quality: int) -> Image:
+def compress_jpeg(image: Image, quality: int) -> Image:
     """Compress an image as JPEG and decode it again."""
     stream = io.BytesIO()
     Pillow.fromarray(image).save(stream, "JPEG", quality=quality)
@@ -193,14 +193,14 @@ def jpeg(image: Image, quality: int) -> Image:
         return np.asarray(compressed.convert("RGB"))
 
 
-def _resized(x: _Float, stage: Stage, rng: np.random.Generator) -> _Float:
+def _resize_randomly(x: _Float, stage: DegradationStage, rng: np.random.Generator) -> _Float:
     low, high = stage.scales
     direction = rng.choice(3, p=stage.directions)
     scale = (rng.uniform(1.0, high), rng.uniform(low, 1.0), 1.0)[direction]
-    return x if scale == 1.0 else resize(x, *(max(_SMALLEST, round(side * scale)) for side in x.shape[:2]))
+    return x if scale == 1.0 else resize(x, *(max(_MIN_SIDE, round(side * scale)) for side in x.shape[:2]))
 
 
-def _noisy(x: _Float, stage: Stage, rng: np.random.Generator) -> _Float:
+def _add_noise(x: _Float, stage: DegradationStage, rng: np.random.Generator) -> _Float:
     shape = (*x.shape[:2], 1 if rng.random() < stage.grey else 3)
     if rng.random() < stage.gaussian:
         return x + rng.uniform(*stage.deviation) * rng.standard_normal(shape)
@@ -212,6 +212,6 @@ def _noisy(x: _Float, stage: Stage, rng: np.random.Generator) -> _Float:
     return x + noise
 
 
-def _odd(rng: np.random.Generator, largest: int) -> int:
+def _draw_kernel_size(rng: np.random.Generator, largest: int) -> int:
     """A random odd kernel size from 7 to `largest`."""
     return int(2 * rng.integers(3, largest // 2 + 1) + 1)

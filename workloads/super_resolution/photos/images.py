@@ -16,14 +16,14 @@ import numpy.typing as npt
 
 from neurofed.errors import ConfigError, DataError
 from workloads.data.images import ENDINGS, read_image
-from workloads.data.private.folders import files_below, files_in
+from workloads.data.private.folders import list_files, list_files_recursively
 from workloads.data.synthetic.leaves import dead_leaves
 from workloads.super_resolution.photos.resize import to_bytes
 
 Image = npt.NDArray[np.uint8]
 Split = Literal["train", "test"]
 
-PHOTOS: dict[Split, tuple[tuple[str, str], ...]] = {
+PACKAGE_PHOTOS: dict[Split, tuple[tuple[str, str], ...]] = {
     "train": (
         ("skimage", "data/astronaut.png"),
         ("skimage", "data/brick.png"),
@@ -45,51 +45,51 @@ PHOTOS: dict[Split, tuple[tuple[str, str], ...]] = {
     ),
 }
 """Images in the packages scikit-image and scikit-learn, as (package, path). No scene is in both splits."""
-_HINT = "run pip install 'neurofed[images]', or use --set workload.data=leaves, which needs no packages"
+_INSTALL_HINT = "run pip install 'neurofed[images]', or use --set workload.data=leaves, which needs no packages"
 
 
-def photos(split: Split) -> Iterator[tuple[str, Image]]:
+def iter_package_photos(split: Split) -> Iterator[tuple[str, Image]]:
     """The photos of a split with their names, one by one.
 
     Raises:
         ConfigError: if a package with images, or the one that reads them, is not installed.
     """
-    for package, path in PHOTOS[split]:
-        found = importlib.util.find_spec(package)
-        if found is None or found.origin is None:
-            raise ConfigError(f"the package {package}, which contains the images, is not installed: {_HINT}")
-        yield Path(path).stem, read(Path(found.origin).parent / path)
+    for package, path in PACKAGE_PHOTOS[split]:
+        spec = importlib.util.find_spec(package)
+        if spec is None or spec.origin is None:
+            raise ConfigError(f"the package {package}, which contains the images, is not installed: {_INSTALL_HINT}")
+        yield Path(path).stem, read(Path(spec.origin).parent / path)
 
 
-def folder(path: Path) -> Iterator[tuple[str, Image]]:
-    """The images of a folder with their names, sorted by name. Other files are left out as in `files_in`.
+def iter_folder(path: Path) -> Iterator[tuple[str, Image]]:
+    """The images of a folder with their names, sorted by name. Other files are left out as in `list_files`.
 
     Raises:
         ConfigError: if the folder does not exist or has no images.
     """
-    files = files_in(path, ENDINGS) if path.is_dir() else []
+    files = list_files(path, ENDINGS) if path.is_dir() else []
     if not files:
         raise ConfigError(f"expected a folder of images ({', '.join(ENDINGS)}), got {path}")
     for file in files:
         yield file.stem, read(file)
 
 
-def all_below(path: Path) -> Iterator[Image]:
+def iter_folder_recursively(path: Path) -> Iterator[Image]:
     """The images of a folder and of all folders in it. Those that cannot be read are left out with a warning.
 
     Raises:
         ConfigError: if the folder does not exist or has no images.
     """
-    for file in files_below(path, ENDINGS):
+    for file in list_files_recursively(path, ENDINGS):
         try:
             yield read(file)
         except DataError as error:
             logging.getLogger(__name__).warning("left out %s", error)
 
 
-def leaves(seed: int, number: int, size: int) -> Image:
+def generate_leaves(seed: int, index: int, size: int) -> Image:
     """Generate dead leaves in colour, (size, size, 3), from a grey image and two others that shift its colours."""
-    rng = np.random.default_rng([seed, number])
+    rng = np.random.default_rng([seed, index])
     grey, warm, green = (dead_leaves(rng, size).astype(np.float64) for _ in range(3))
     tint = np.stack([warm - 128, green - 128, -(warm - 128) - (green - 128)], axis=-1)
     return to_bytes(grey[..., None] + 0.35 * tint)

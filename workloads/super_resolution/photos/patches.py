@@ -10,34 +10,34 @@ import torch
 from torch import Tensor
 
 from workloads.super_resolution.networks.latent import BLOCK, to_latent
-from workloads.super_resolution.networks.upsampling import upsampled
+from workloads.super_resolution.networks.upsampling import upsample_to_latent
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.resize import resize, shrink, to_bytes
 
 Degrade = Callable[[Image], Image]
 """A function that makes a low-resolution image of 1/4 of the height and width."""
-_SMALLEST_SCALE = 0.5
+_MIN_SCALE = 0.5
 
 
-def clean(image: Image) -> Image:
+def downsample_bicubic(image: Image) -> Image:
     """Reduce an image bicubically, as the literature does."""
     return shrink(image, BLOCK)
 
 
-def pyramid(image: Image, rng: np.random.Generator, levels: int, size: int) -> list[Image]:
+def build_pyramid(image: Image, rng: np.random.Generator, levels: int, size: int) -> list[Image]:
     """The image and `levels` smaller versions of it, down to half its size. Versions below `size` are left out.
 
     Photos are rarely sharp at the level of single pixels, because cameras compress or interpolate them. Smaller
     versions are sharper.
     """
-    found = [image]
-    for scale in rng.uniform(_SMALLEST_SCALE, 1.0, levels):
+    scaled = [image]
+    for scale in rng.uniform(_MIN_SCALE, 1.0, levels):
         height, width = (round(side * scale) for side in image.shape[:2])
-        found.append(to_bytes(resize(image, height, width)))
-    return [level for level in found if min(level.shape[:2]) >= size]
+        scaled.append(to_bytes(resize(image, height, width)))
+    return [level for level in scaled if min(level.shape[:2]) >= size]
 
 
-def crops(levels: Sequence[Image], count: int, size: int, rng: np.random.Generator) -> npt.NDArray[np.uint8]:
+def random_crops(levels: Sequence[Image], count: int, size: int, rng: np.random.Generator) -> npt.NDArray[np.uint8]:
     """Random crops, each mirrored or turned at random.
 
     Args:
@@ -49,28 +49,28 @@ def crops(levels: Sequence[Image], count: int, size: int, rng: np.random.Generat
     Returns:
         (count, size, size, 3).
     """
-    cut = np.empty((count, size, size, 3), np.uint8)
+    crops = np.empty((count, size, size, 3), np.uint8)
     for n in range(count):
         level = levels[int(rng.integers(len(levels)))]
         top, left = (rng.integers(side - size + 1) for side in level.shape[:2])
         patch = np.rot90(level[top : top + size, left : left + size], int(rng.integers(4)))
-        cut[n] = patch[:, ::-1] if rng.integers(2) else patch
-    return cut
+        crops[n] = patch[:, ::-1] if rng.integers(2) else patch
+    return crops
 
 
-def cut(image: Image, size: int, rng: np.random.Generator) -> Image:
+def random_resized_crop(image: Image, size: int, rng: np.random.Generator) -> Image:
     """A random crop, scaled to (size, size, 3). Its scale is between that of the image and half of it."""
-    largest = min(*image.shape[:2], round(size / _SMALLEST_SCALE))
-    (region,) = crops([image], 1, int(rng.integers(size, largest + 1)), rng)
+    largest = min(*image.shape[:2], round(size / _MIN_SCALE))
+    (region,) = random_crops([image], 1, int(rng.integers(size, largest + 1)), rng)
     return to_bytes(resize(region, size, size))
 
 
-def pairs(patches: npt.NDArray[np.uint8], degrade: Degrade = clean) -> tuple[Tensor, Tensor]:
+def make_latent_pairs(patches: npt.NDArray[np.uint8], degrade: Degrade = downsample_bicubic) -> tuple[Tensor, Tensor]:
     """Patches (N, S, S, 3) and their enlarged low-resolution versions, both in the latent (N, 48, S/4, S/4)."""
-    return to_latent(patches), upsampled(degrade(patch) for patch in patches)
+    return to_latent(patches), upsample_to_latent(degrade(patch) for patch in patches)
 
 
-def shuffled_channels(x: Tensor, y: Tensor, generator: torch.Generator) -> tuple[Tensor, Tensor]:
+def shuffle_channels(x: Tensor, y: Tensor, generator: torch.Generator) -> tuple[Tensor, Tensor]:
     """Exchange red, green and blue of each example at random, to get more colours from few images."""
     order = torch.rand(len(x), 3, generator=generator).argsort(1)
     index = order[:, :, None, None, None].expand(-1, -1, BLOCK**2, *x.shape[2:])

@@ -15,11 +15,11 @@ import numpy as np
 import numpy.typing as npt
 import torch
 
-from workloads.data.resampling import keys
+from workloads.data.resampling import keys_cubic
 
 Image = npt.NDArray[Any]
 _Float = npt.NDArray[np.float64]
-_REACH = 2.0  # of Keys' kernel, in pixels
+_KERNEL_RADIUS = 2.0  # of Keys' kernel, in pixels
 
 
 def resize(image: Image, height: int, width: int) -> _Float:
@@ -33,7 +33,7 @@ def resize(image: Image, height: int, width: int) -> _Float:
     Returns:
         (height, width) or (height, width, C), float64.
     """
-    rows, columns = _matrix(image.shape[0], height), _matrix(image.shape[1], width)
+    rows, columns = _build_matrix(image.shape[0], height), _build_matrix(image.shape[1], width)
     channels = np.atleast_3d(image).astype(np.float64)
     resized: _Float = np.stack([rows @ channels[..., c] @ columns.T for c in range(channels.shape[2])], axis=-1)
     return resized if image.ndim == 3 else resized[..., 0]
@@ -56,14 +56,14 @@ def to_bytes(image: Image) -> npt.NDArray[np.uint8]:
 
 
 @functools.lru_cache(maxsize=64)
-def _matrix(length: int, new_length: int) -> _Float:
+def _build_matrix(length: int, new_length: int) -> _Float:
     """The resizing matrix of one axis, (new_length, length). Each row sums to 1."""
     scale = new_length / length
     shrunk = min(scale, 1.0)
     centres = (np.arange(new_length) + 0.5) / scale - 0.5
-    reach = math.ceil(_REACH / shrunk) + 1
+    reach = math.ceil(_KERNEL_RADIUS / shrunk) + 1
     taps = np.floor(centres).astype(np.int64)[:, None] + np.arange(-reach + 1, reach + 1)
-    weights = keys(torch.from_numpy((centres[:, None] - taps) * shrunk)).numpy()
+    weights = keys_cubic(torch.from_numpy((centres[:, None] - taps) * shrunk)).numpy()
     weights /= weights.sum(axis=1, keepdims=True)
     mirrored = taps % (2 * length)
     mirrored = np.minimum(mirrored, 2 * length - 1 - mirrored)

@@ -16,7 +16,7 @@ PACKAGES = {
     "openclipart-png": ("usr/share/openclipart/png/[abfpt][nuoelr]*/**/*.png", 70_000),
 }
 """Packages of Debian, with a pattern for their pictures and the least size of a file in bytes."""
-_MOST_DRAWING_BYTES = 200_000
+_MAX_DRAWING_BYTES = 200_000
 """Larger drawings have up to hundreds of megapixels."""
 
 
@@ -27,12 +27,12 @@ def collect(root: Path, folder: Path) -> int:
         ConfigError: if a package is missing.
     """
     count = 0
-    for package, (pattern, least_bytes) in PACKAGES.items():
+    for package, (pattern, min_bytes) in PACKAGES.items():
         sizes = {path: path.stat().st_size for path in sorted(root.glob(pattern)) if not path.is_symlink()}
         if not sizes:
             raise ConfigError(f"expected the files of {package} in {root}, got none: unpack it there with dpkg -x")
-        most_bytes = _MOST_DRAWING_BYTES if package == "openclipart-png" else max(sizes.values())
-        files = {path.name: path for path, size in sizes.items() if least_bytes <= size <= most_bytes}
+        max_bytes = _MAX_DRAWING_BYTES if package == "openclipart-png" else max(sizes.values())
+        files = {path.name: path for path, size in sizes.items() if min_bytes <= size <= max_bytes}
         for name, path in files.items():
             write_atomically(folder / f"{package}-{name}", path.read_bytes())
         count += len(files)

@@ -27,7 +27,7 @@ Progress = Callable[[int, float], None]
 _WARM_UP_STEPS, _WEIGHT_DECAY = 50, 0.03
 
 
-class Course:
+class TrainingLoop:
     """Trains convolutions by Muon and all else by Adam. The learning rate rises, and then falls linearly to 0.
 
     Args:
@@ -42,71 +42,87 @@ class Course:
     """
 
     def __init__(self, network: nn.Module, loss: Callable[[int], Tensor], steps: int, lr: float, muon: bool) -> None:
-        self._network, self._loss, self._steps, self._lr, self._done = network, loss, steps, lr, 0
+        self._network, self._loss, self._steps, self._lr, self._steps_done = network, loss, steps, lr, 0
         self.cpu_s = 0.0
         others = [p for p in network.parameters() if p.ndim != 4 or not muon]
         self._optimizers: list[torch.optim.Optimizer] = [torch.optim.Adam(others, lr, (0.9, 0.99), fused=True)]
         if muon:
             self._optimizers.append(Muon([p for p in network.parameters() if p.ndim == 4], lr, _WEIGHT_DECAY))
 
-    def run(self, path: Path, about: Mapping[str, Any], progress: Progress, every: int = 500) -> None:
+    def run(self, path: Path, config: Mapping[str, Any], progress: Progress, every: int = 500) -> None:
         """Train until the last step. Continue from the state in `path`, and save the state there regularly.
 
         Raises:
-            ConfigError: if the state was saved with another `about`, or the loss is not finite.
+            ConfigError: if the state was saved with another `config`, or the loss is not finite.
             DataError: if the state is damaged.
         """
         if path.is_file():
-            self._load(path, about)
-        late: list[float] = []
-        while self._done < self._steps:
-            late.append(self._step())
-            require(bool(np.isfinite(late[-1])), f"expected a finite loss, got {late[-1]}: lower the learning rate")
-            if self._done % every == 0 or self._done == self._steps:
-                self._save(path, about)
-                progress(self._done, float(np.mean(late)))
-                late.clear()
+            self._load(path, config)
+        recent_losses: list[float] = []
+        while self._steps_done < self._steps:
+            recent_losses.append(self._step())
+            require(
+                bool(np.isfinite(recent_losses[-1])),
+                f"expected a finite loss, got {recent_losses[-1]}: lower the learning rate",
+            )
+            if self._steps_done % every == 0 or self._steps_done == self._steps:
+                self._save(path, config)
+                progress(self._steps_done, float(np.mean(recent_losses)))
+                recent_losses.clear()
 
     def _step(self) -> float:
-        began_s = time.process_time()
+        start_s = time.process_time()
         self._network.zero_grad()
-        loss = self._loss(self._done)
+        loss = self._loss(self._steps_done)
         loss.backward()
         nn.utils.clip_grad_norm_(self._network.parameters(), 1.0)
-        rate = min(1.0, (self._done + 1) / _WARM_UP_STEPS) * (1 - self._done / self._steps)
+        rate = min(1.0, (self._steps_done + 1) / _WARM_UP_STEPS) * (1 - self._steps_done / self._steps)
         for optimizer in self._optimizers:
             optimizer.param_groups[0]["lr"] = self._lr * rate
             optimizer.step()
-        self._done += 1
-        self.cpu_s += time.process_time() - began_s
+        self._steps_done += 1
+        self.cpu_s += time.process_time() - start_s
         return loss.item()
 
-    def _save(self, path: Path, about: Mapping[str, Any]) -> None:
+    def _save(self, path: Path, config: Mapping[str, Any]) -> None:
         tensors = {f"net.{name}": tensor for name, tensor in self._network.state_dict().items()}
-        for number, optimizer in enumerate(self._optimizers):
+        for optimizer_index, optimizer in enumerate(self._optimizers):
             for index, state in optimizer.state_dict()["state"].items():
-                tensors |= {f"{number}.{index}.{key}": tensor for key, tensor in state.items()}
+                tensors |= {f"{optimizer_index}.{index}.{key}": tensor for key, tensor in state.items()}
         stored = {name: tensor.cpu().contiguous() for name, tensor in tensors.items()}
-        told = {"format": "1", "done": str(self._done), "cpu_s": str(self.cpu_s), "about": json.dumps(dict(about))}
-        write_atomically(path, save(stored, told))
+        metadata = {
+            "format": "1",
+            "done": str(self._steps_done),
+            "cpu_s": str(self.cpu_s),
+            "about": json.dumps(dict(config)),
+        }
+        write_atomically(path, save(stored, metadata))
 
-    def _load(self, path: Path, about: Mapping[str, Any]) -> None:
+    def _load(self, path: Path, config: Mapping[str, Any]) -> None:
         try:
             with safe_open(path, framework="pt") as file:
-                told = file.metadata()
-                self._done, self.cpu_s, begun = int(told["done"]), float(told["cpu_s"]), json.loads(told["about"])
+                metadata = file.metadata()
+                self._steps_done, self.cpu_s, saved_config = (
+                    int(metadata["done"]),
+                    float(metadata["cpu_s"]),
+                    json.loads(metadata["about"]),
+                )
                 tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118
         except (SafetensorError, KeyError, TypeError, ValueError) as error:
             raise DataError(f"{path}: expected the state of a training ({error}): use another folder") from None
-        for key, value in about.items():
-            old = begun.get(key)
+        for key, value in config.items():
+            old = saved_config.get(key)
             require(value == old, f"{path}: this training began with {key}={old}, got {value}: use another folder")
-        self._network.load_state_dict(_below(tensors, "net."))
-        for number, optimizer in enumerate(self._optimizers):
+        self._network.load_state_dict(_select_prefix(tensors, "net."))
+        for optimizer_index, optimizer in enumerate(self._optimizers):
             (group,) = optimizer.state_dict()["param_groups"]
-            state = {index: its for index in group["params"] if (its := _below(tensors, f"{number}.{index}."))}
+            state = {
+                index: moments
+                for index in group["params"]
+                if (moments := _select_prefix(tensors, f"{optimizer_index}.{index}."))
+            }
             optimizer.load_state_dict({"state": state, "param_groups": [group]})
 
 
-def _below(tensors: Mapping[str, Tensor], prefix: str) -> dict[str, Tensor]:
+def _select_prefix(tensors: Mapping[str, Tensor], prefix: str) -> dict[str, Tensor]:
     return {name.removeprefix(prefix): tensor for name, tensor in tensors.items() if name.startswith(prefix)}

@@ -13,14 +13,14 @@ from torch import Tensor
 
 _MOMENTUM, _ITERATIONS = 0.9, 5
 _QUINTIC = 3.4445, -4.7750, 2.0315
-_LIKE_ADAM = 0.2
+_STEP_RMS = 0.2
 """Root mean square of a step at a learning rate of 1. Adam's is about the same, so both can share a rate."""
 
 
-def orthogonal(matrix: Tensor) -> Tensor:
+def orthogonalize(matrix: Tensor) -> Tensor:
     """A matrix with the same singular vectors and singular values near 1, by Newton-Schulz iterations."""
     if matrix.shape[0] > matrix.shape[1]:
-        return orthogonal(matrix.T).T
+        return orthogonalize(matrix.T).T
     a, b, c = _QUINTIC
     x: Tensor = matrix / matrix.norm().clamp_min(1e-20)
     for _ in range(_ITERATIONS):
@@ -42,6 +42,6 @@ class Muon(torch.optim.Optimizer):
             for weight in (weight for weight in group["params"] if weight.grad is not None):
                 mean = self.state[weight].setdefault("momentum", torch.zeros_like(weight))
                 mean.lerp_(weight.grad, 1 - _MOMENTUM)
-                change = orthogonal(weight.grad.lerp(mean, _MOMENTUM).flatten(1))
-                length = group["lr"] * _LIKE_ADAM * math.sqrt(max(change.shape))
+                change = orthogonalize(weight.grad.lerp(mean, _MOMENTUM).flatten(1))
+                length = group["lr"] * _STEP_RMS * math.sqrt(max(change.shape))
                 weight.mul_(1 - group["lr"] * group["weight_decay"]).sub_(change.reshape(weight.shape), alpha=length)

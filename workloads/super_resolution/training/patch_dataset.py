@@ -16,16 +16,16 @@ from PIL import Image as Pillow
 from neurofed.errors import ConfigError
 from neurofed.storage.files import make_folder, storing
 from workloads.super_resolution.photos.images import Image
-from workloads.super_resolution.photos.patches import crops
+from workloads.super_resolution.photos.patches import random_crops
 
-MOST_PIXELS = 1_500_000
+MAX_PIXELS = 1_500_000
 """Larger photos are reduced to this size, because a camera's photo is seldom sharp at its last pixel."""
 _SCALES = 1.0, 0.7, 0.5, 0.35
 _CANDIDATES = 3
 """Of so many random patches, the one with the most detail is used. Sky and walls teach little."""
 
 
-class Album:
+class PatchDataset:
     """Photos, each at several sizes.
 
     Args:
@@ -50,7 +50,7 @@ class Album:
             self._file = tempfile.TemporaryFile(dir=folder)  # noqa: SIM115
             weakref.finalize(self, self._file.close)
             for photo in photos:
-                levels = list(_levels(photo, size))
+                levels = list(_iter_scales(photo, size))
                 self.count += bool(levels)
                 for level in levels:
                     self._levels.append((self._file.tell(), level.shape[0], level.shape[1]))
@@ -61,30 +61,37 @@ class Album:
             raise ConfigError(f"expected photos of at least {size} x {size} pixels, got none: use a smaller `size`")
         self.digest = digest.hexdigest()[:16]
         sides = np.sqrt([height * width for _, height, width in self._levels])
-        self._shares = sides / sides.sum()
+        self._probabilities = sides / sides.sum()
 
     def draw(self, count: int, rng: np.random.Generator) -> Image:
         """Random patches (count, size, size, 3), mirrored and turned at random."""
-        chosen = rng.choice(len(self._levels), (count, _CANDIDATES), p=self._shares)
-        return np.stack([max((self._patch(level, rng) for level in some), key=_detail) for some in chosen])
+        level_indices = rng.choice(len(self._levels), (count, _CANDIDATES), p=self._probabilities)
+        return np.stack(
+            [
+                max((self._read_patch(level, rng) for level in candidates), key=_measure_detail)
+                for candidates in level_indices
+            ]
+        )
 
-    def _patch(self, level: int, rng: np.random.Generator) -> Image:
+    def _read_patch(self, level: int, rng: np.random.Generator) -> Image:
         start, height, width = self._levels[level]
         top = int(rng.integers(height - self._size + 1))
         rows = os.pread(self._file.fileno(), self._size * width * 3, start + top * width * 3)
-        patch: Image = crops([np.frombuffer(rows, np.uint8).reshape(self._size, width, 3)], 1, self._size, rng)[0]
+        patch: Image = random_crops([np.frombuffer(rows, np.uint8).reshape(self._size, width, 3)], 1, self._size, rng)[
+            0
+        ]
         return patch
 
 
-def _levels(photo: Image, size: int) -> Iterator[Image]:
+def _iter_scales(photo: Image, size: int) -> Iterator[Image]:
     whole = Pillow.fromarray(photo)
-    largest = min(1.0, math.sqrt(MOST_PIXELS / (whole.width * whole.height)))
+    largest = min(1.0, math.sqrt(MAX_PIXELS / (whole.width * whole.height)))
     for scale in _SCALES:
         width, height = (round(side * largest * scale) for side in whole.size)
         if min(width, height) >= size:
             yield np.asarray(whole.resize((width, height), Pillow.Resampling.BICUBIC))
 
 
-def _detail(patch: Image) -> float:
+def _measure_detail(patch: Image) -> float:
     green = patch[::4, ::4, 1].astype(np.float32)
     return float(np.abs(np.diff(green, axis=0)).mean() + np.abs(np.diff(green, axis=1)).mean())

@@ -22,21 +22,21 @@ from torch import Tensor
 
 from neurofed.storage.files import write_atomically
 from workloads.settings import Range, require
-from workloads.super_resolution.diffusion import Process
+from workloads.super_resolution.diffusion import DiffusionProcess
 from workloads.super_resolution.networks.unet import UNet
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.photos.patches import crops, pairs, pyramid, shuffled_channels
+from workloads.super_resolution.photos.patches import build_pyramid, make_latent_pairs, random_crops, shuffle_channels
 
 Progress = Callable[[int, float, UNet], None]
 """Function that is called with (finished steps, mean loss of the last steps, the averaged teacher)."""
-_LEVELS = 5
+_PYRAMID_LEVELS = 5
 _LEAF_SIZE = 192
-_AFTERWARDS = {"kappa", "temperature"}
+_SAMPLING_KEYS = {"kappa", "temperature"}
 """Parts of a recipe that do not affect the training."""
 
 
 @dataclass(frozen=True, slots=True)
-class Recipe:
+class SmallTeacherRecipe:
     """Settings for the training of a teacher."""
 
     steps: Annotated[int, Range(1)] = 13_000
@@ -70,22 +70,22 @@ class Recipe:
     """Seed of patches, initial weights and noise."""
 
 
-def pool(recipe: Recipe, sources: Iterable[tuple[str, images.Image]]) -> tuple[Tensor, Tensor]:
-    """Make patches of images and dead leaves, with their enlarged low-resolution versions, see `patches.pairs`."""
+def make_patch_pool(recipe: SmallTeacherRecipe, sources: Iterable[tuple[str, images.Image]]) -> tuple[Tensor, Tensor]:
+    """Make patches of images and dead leaves with their enlarged low-resolution versions, as `make_latent_pairs`."""
     rng = np.random.default_rng([recipe.seed, 1])
-    cut = [
-        crops(pyramid(image, rng, _LEVELS, recipe.size), recipe.patches, recipe.size, rng)
+    patches = [
+        random_crops(build_pyramid(image, rng, _PYRAMID_LEVELS, recipe.size), recipe.patches, recipe.size, rng)
         for _, image in sources
         if min(image.shape[:2]) >= recipe.size
     ]
-    for number in range(math.ceil(recipe.leaves / recipe.patches)):
-        left = min(recipe.patches, recipe.leaves - number * recipe.patches)
-        cut.append(crops([images.leaves(recipe.seed, number, _LEAF_SIZE)], left, recipe.size, rng))
-    truth, enlarged = zip(*(pairs(part) for part in cut), strict=True)
+    for index in range(math.ceil(recipe.leaves / recipe.patches)):
+        left = min(recipe.patches, recipe.leaves - index * recipe.patches)
+        patches.append(random_crops([images.generate_leaves(recipe.seed, index, _LEAF_SIZE)], left, recipe.size, rng))
+    truth, enlarged = zip(*(make_latent_pairs(part) for part in patches), strict=True)
     return torch.cat(truth), torch.cat(enlarged)
 
 
-class Teaching:
+class SmallTeacherTrainer:
     """The training of a teacher.
 
     Args:
@@ -98,9 +98,9 @@ class Teaching:
         done: number of finished steps.
     """
 
-    def __init__(self, recipe: Recipe, truth: Tensor, enlarged: Tensor) -> None:
+    def __init__(self, recipe: SmallTeacherRecipe, truth: Tensor, enlarged: Tensor) -> None:
         self.recipe, self._truth, self._enlarged = recipe, truth, enlarged
-        self.process = Process(kappa=recipe.kappa, temperature=recipe.temperature)
+        self.process = DiffusionProcess(kappa=recipe.kappa, temperature=recipe.temperature)
         with torch.random.fork_rng(devices=[]):
             torch.manual_seed(recipe.seed)
             self._net = UNet(self.process, recipe.width)
@@ -112,19 +112,19 @@ class Teaching:
         """Do one optimizer step. Returns its loss, the mean squared error of the prediction of x0."""
         recipe, generator = self.recipe, torch.Generator()
         generator.manual_seed(int(np.random.SeedSequence([recipe.seed, 2, self.done]).generate_state(1)[0]))
-        chosen = torch.randint(len(self._truth), (recipe.batch,), generator=generator)
-        x0, y = shuffled_channels(self._truth[chosen], self._enlarged[chosen], generator)
+        indices = torch.randint(len(self._truth), (recipe.batch,), generator=generator)
+        x0, y = shuffle_channels(self._truth[indices], self._enlarged[indices], generator)
         eta = self.process.eta(torch.randint(1, self.process.steps + 1, (recipe.batch,), generator=generator))
         spread = (2 * torch.rand(eta.shape, generator=generator) - 1) * math.log(recipe.kappa_spread)
         kappa = recipe.kappa_mean * spread.exp()
         noise = torch.randn(x0.shape, generator=generator)
         x = x0 + eta * (y - x0) + kappa * eta.sqrt() * noise
-        loss = torch.nn.functional.mse_loss(self._net.at(x, y, eta, kappa), x0)
+        loss = torch.nn.functional.mse_loss(self._net.predict_at(x, y, eta, kappa), x0)
         self._optimizer.zero_grad(set_to_none=True)
         loss.backward()
         torch.nn.utils.clip_grad_norm_(self._net.parameters(), 1.0)
         for group in self._optimizer.param_groups:
-            group["lr"] = recipe.lr * self._rate()
+            group["lr"] = recipe.lr * self._lr_factor()
         self._optimizer.step()
         self.done += 1
         decay = min(recipe.average, (1 + self.done) / (10 + self.done))
@@ -144,17 +144,17 @@ class Teaching:
         """
         if folder is not None:
             self._load(folder / "training.safetensors")
-        late: list[float] = []
+        recent_losses: list[float] = []
         while self.done < self.recipe.steps:
-            late.append(self.step())
+            recent_losses.append(self.step())
             if self.done % every == 0 or self.done == self.recipe.steps:
                 if folder is not None:
                     self._save(folder / "training.safetensors")
-                progress(self.done, float(np.mean(late)), self.teacher)
-                late.clear()
+                progress(self.done, float(np.mean(recent_losses)), self.teacher)
+                recent_losses.clear()
         return self.teacher.eval().requires_grad_(False)
 
-    def _rate(self) -> float:
+    def _lr_factor(self) -> float:
         rise = min(1.0, (self.done + 1) / self.recipe.warm_up)
         return rise * 0.5 * (1 + math.cos(math.pi * self.done / self.recipe.steps))
 
@@ -170,15 +170,15 @@ class Teaching:
         if not path.is_file():
             return
         with safe_open(path, framework="pt") as file:
-            about = file.metadata()
-            begun = json.loads(about["recipe"])
+            metadata = file.metadata()
+            saved_recipe = json.loads(metadata["recipe"])
             for key, value in asdict(self.recipe).items():
                 require(
-                    key in _AFTERWARDS or value == begun[key],
-                    f"{path}: this training began with {key}={begun[key]}, got {value}: use another folder",
+                    key in _SAMPLING_KEYS or value == saved_recipe[key],
+                    f"{path}: this training began with {key}={saved_recipe[key]}, got {value}: use another folder",
                 )
             tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118
-        self.done = int(about["done"])
+        self.done = int(metadata["done"])
         for network, prefix in ((self._net, "net."), (self.teacher, "mean.")):
             network.load_state_dict({n.removeprefix(prefix): t for n, t in tensors.items() if n.startswith(prefix)})
         for name, parameter in self._net.named_parameters():

@@ -25,7 +25,7 @@ def read_detections(path: Path, video: Path, settings: Settings) -> Regions:
     """
     s, film = settings, read_video(video, settings.size)
     found, scale = _by_frame(path), np.array([s.size / side for side in frame_size(video) * 2], np.float32)
-    numbers = film.numbers(s.frames) + 1
+    numbers = film.select_indices(s.frames) + 1
     frames = [np.array(found[int(number)], np.float32).reshape(-1, 5) for number in numbers]
     regions = gather(
         [rows[suppress(rows[:, :4], rows[:, 4]), :4] * scale for rows in frames], s.objects, s.size, s.size

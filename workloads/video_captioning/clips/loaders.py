@@ -12,8 +12,8 @@ from typing import Any, Literal
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.text_files import AROUND, read_json, read_lines
-from workloads.data.captions import words_of
-from workloads.data.private.folders import some_of
+from workloads.data.captions import split_words
+from workloads.data.private.folders import format_file_names
 from workloads.data.videos import find_video
 from workloads.notices import warn_once
 
@@ -46,7 +46,7 @@ def read_sentences(path: Path) -> dict[str, list[tuple[str, ...]]]:
         if line.startswith("#"):
             continue
         name, *captions = _cells(line)
-        words = words_of(captions[0]) if len(captions) == 1 else ()
+        words = split_words(captions[0]) if len(captions) == 1 else ()
         if not words:
             raise DataError(f"{path.name}, line {number}: expected NAME, a tab and a caption with words, got {line!r}")
         found.setdefault(name.strip(AROUND), []).append(words)
@@ -108,7 +108,7 @@ def msrvtt(folder: Path, split: Split) -> list[Clip]:
     try:
         captions: dict[str, list[tuple[str, ...]]] = {}
         for sentence in content["sentences"]:
-            if words := words_of(sentence["caption"]):
+            if words := split_words(sentence["caption"]):
                 captions.setdefault(sentence["video_id"], []).append(words)
         return list(_msrvtt_clips(folder, content["videos"], captions, split))
     except (KeyError, TypeError, AttributeError) as error:
@@ -120,7 +120,10 @@ def msrvtt(folder: Path, split: Split) -> list[Clip]:
 def _msrvtt_clips(folder: Path, videos: Any, captions: Mapping[str, Any], split: Split) -> Iterator[Clip]:
     names = [str(video["video_id"]) for video in videos if _MSRVTT_SPLITS.get(video["split"].lower()) == split]
     if silent := [Path(name) for name in names if name not in captions]:
-        warn_once(f"{folder}: left out {len(silent)} of {len(names)} {split} clips without captions: {some_of(silent)}")
+        warn_once(
+            f"{folder}: left out {len(silent)} of {len(names)} {split} clips without captions: "
+            f"{format_file_names(silent)}"
+        )
     for name in names:
         if name in captions:
             yield Clip(name, _clip_file(folder / "TrainValVideo", name), tuple(captions[name]))

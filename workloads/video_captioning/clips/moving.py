@@ -22,8 +22,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from neurofed.errors import ConfigError
-from workloads.data.synthetic.actions import Pose, draw, pose
-from workloads.data.synthetic.moving_actions import scans
+from workloads.data.synthetic.actions import Pose, draw_digit, trace_motion
+from workloads.data.synthetic.moving_actions import load_digit_scans
 from workloads.video_captioning.clips.regions import Regions, gather, shrunk
 from workloads.video_captioning.graph import Floats
 from workloads.video_captioning.text.rules import ACTIONS, LIGHTS, RELATIONS, SIZES, Scene, describe
@@ -130,7 +130,7 @@ class MovingCaptions:
         boxes = np.zeros((self.frames, len(scene.digits), 4), np.float32)
         for n, (path, scan) in enumerate(zip(self._paths(scene, rng), scans, strict=True)):
             low, high = _LIGHTS[scene.lights[n]]
-            clip = np.maximum(clip, draw(scan, path, self.size) * np.float32(rng.uniform(low, high)))
+            clip = np.maximum(clip, draw_digit(scan, path, self.size) * np.float32(rng.uniform(low, high)))
             centre = np.stack((path.x, path.y), axis=1) + 0.5
             half = path.scale[:, None] / 2
             boxes[:, n] = np.concatenate((centre - half, centre + half), axis=1) * self.size
@@ -146,10 +146,10 @@ class MovingCaptions:
         across = towards[::-1] * (1.0 if rng.random() < 0.5 else -1.0)
         motion = _MOTIONS[scene.action] + (int(rng.integers(2)) if scene.action == "circle" else 0)
         speed = 0.0 if scene.action == "still" else float(rng.uniform(0.36, 0.46))
-        paths = [pose(motion, speed, (float(place[0]), float(place[1])), float(rng.random()), self.frames)]
+        paths = [trace_motion(motion, speed, (float(place[0]), float(place[1])), float(rng.random()), self.frames)]
         for side in (towards, across)[: len(scene.digits) - 1]:
             x, y = place + side * _DISTANCE + rng.uniform(-0.04, 0.04, 2)
-            paths.append(pose(0, 0.0, (float(x), float(y)), 0.0, self.frames))
+            paths.append(trace_motion(0, 0.0, (float(x), float(y)), 0.0, self.frames))
         sides = (np.float32(_SIDES[size] * rng.uniform(0.92, 1.08)) for size in scene.sizes)
         return [
             dataclasses.replace(path, scale=np.full(self.frames, side, np.float32))
@@ -188,7 +188,7 @@ def _scan_numbers(digits: DigitSet, split: Split, digit: int) -> NDArray[np.int6
 @functools.cache
 def _images(digits: DigitSet) -> tuple[Floats, NDArray[np.int64]]:
     """Scans (N, 8, 8) in [0, 1] and their digits (N,)."""
-    images, labels = _mnist() if digits == "mnist" else scans()
+    images, labels = _mnist() if digits == "mnist" else load_digit_scans()
     images.flags.writeable = False
     return images, labels
 

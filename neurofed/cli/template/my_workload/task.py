@@ -24,7 +24,7 @@ from neuro_engine.network import SpikingNetwork
 from neurofed.errors import ConfigError
 from workloads import partition
 from workloads.base import Batch, evaluate_classifier
-from workloads.own_data import KINDS, OwnData, names_of
+from workloads.own_data import KINDS, OwnData, parse_class_names
 from workloads.prediction import FileInput
 
 _BATCH = 32
@@ -42,7 +42,7 @@ class Classifier:
 
     def __init__(self, settings: Settings, seed: int) -> None:
         self._settings, self._seed = settings, seed
-        self._classes = names_of(settings.classes) or DIGITS
+        self._classes = parse_class_names(settings.classes) or DIGITS
         self._own = False
         self._train, self._test = (NO_PICTURES, NO_PICTURES) if settings.classes else digits()
 

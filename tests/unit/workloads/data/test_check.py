@@ -7,8 +7,8 @@ import pytest
 from PIL import Image
 from support import need
 
-from workloads.data.private.check import Sides, report, unreadable
-from workloads.own_data import Example, Layout, listed
+from workloads.data.private.check import SplitSizes, check_folder, find_unreadable
+from workloads.own_data import Example, Layout, list_examples
 
 IMAGES = Layout(("images",))
 ANY_FOLDERS = Layout(("images",), by_class=False)
@@ -31,8 +31,8 @@ def folder(tmp_path):
 
 
 def checked(folder, layout=IMAGES):
-    examples = listed(folder, layout)
-    return report(folder, layout, examples, unreadable(folder, examples, lambda: None))
+    examples = list_examples(folder, layout)
+    return check_folder(folder, layout, examples, find_unreadable(folder, examples, lambda: None))
 
 
 def items(folder, layout=IMAGES):
@@ -41,8 +41,8 @@ def items(folder, layout=IMAGES):
 
 def test_of_a_good_folder_there_are_only_counts(folder):
     found = checked(folder)
-    assert (found.total, found.obstacle, found.findings) == (Sides(58, 2), "", {})
-    assert found.classes == {"cat": Sides(29, 1), "dog": Sides(29, 1)}
+    assert (found.total, found.obstacle, found.findings) == (SplitSizes(58, 2), "", {})
+    assert found.classes == {"cat": SplitSizes(29, 1), "dog": SplitSizes(29, 1)}
     assert checked(folder, ANY_FOLDERS).classes == {}
 
 
@@ -52,11 +52,11 @@ def test_files_that_cannot_be_read_are_named_with_the_reason_and_not_counted(fol
     (folder / "cat" / "1.png").write_text("not an image")
     (folder / "cat" / "2.png").write_bytes(b"")
     steps = []
-    reasons = unreadable(folder, listed(folder, IMAGES), lambda: steps.append(1))
+    reasons = find_unreadable(folder, list_examples(folder, IMAGES), lambda: steps.append(1))
     assert (len(steps), reasons.keys()) == (59, {"cat/0.png", "cat/1.png"})
     assert not any(str(folder) in reason for reason in reasons.values())
     assert items(folder) == {"unreadable": [*reasons.items(), ("cat/2.png", "it is empty")]}
-    assert checked(folder).classes["cat"] == Sides(26, 1)
+    assert checked(folder).classes["cat"] == SplitSizes(26, 1)
 
 
 def test_equal_files_on_both_sides_come_first_then_those_with_two_labels(folder):
@@ -90,7 +90,7 @@ def test_files_that_are_not_used_are_named(folder):
 def test_with_the_owners_division_what_is_in_neither_part_is_named(tmp_path):
     for number, path in enumerate(("train/cat/1", "train/dog/2", "test/cat/3", "test/dog/4", "val/cat/5", "train/6")):
         image(tmp_path / f"{path}.png", number)
-    assert checked(tmp_path).classes == {"cat": Sides(1, 1), "dog": Sides(1, 1)}
+    assert checked(tmp_path).classes == {"cat": SplitSizes(1, 1), "dog": SplitSizes(1, 1)}
     assert items(tmp_path) == {"beside the classes": [("train/6.png",)], "unused folders": [("val", "files: 1")]}
 
 
@@ -121,7 +121,7 @@ def test_classes_that_differ_only_in_case_or_spaces_are_an_obstacle(folder, name
 def test_more_classes_than_a_run_can_have_are_an_obstacle(tmp_path):
     image(tmp_path / "0.png", 0)
     examples = [Example("0.png", str(number)) for number in range(1001)]
-    assert "at most 1000 classes, got 1001" in report(tmp_path, IMAGES, examples, {}).obstacle
+    assert "at most 1000 classes, got 1001" in check_folder(tmp_path, IMAGES, examples, {}).obstacle
 
 
 def test_classes_that_workers_do_not_offer_are_named(folder):
@@ -144,9 +144,9 @@ def test_recordings_are_opened_too(tmp_path):
     np.save(tmp_path / "wave" / "1.npy", event)
     np.save(tmp_path / "wave" / "empty.npy", event[:0])
     (tmp_path / "wave" / "2.raw").write_bytes(b"% evt 3.0\n% end\n1")
-    examples = listed(tmp_path, Layout(("recordings", "clips")))
+    examples = list_examples(tmp_path, Layout(("recordings", "clips")))
     assert len(examples) == 3
-    assert unreadable(tmp_path, examples, lambda: None).keys() == {"wave/2.raw", "wave/empty.npy"}
+    assert find_unreadable(tmp_path, examples, lambda: None).keys() == {"wave/2.raw", "wave/empty.npy"}
 
 
 def clip(path):
@@ -174,7 +174,7 @@ def test_clips_need_captions_where_the_workload_does(tmp_path):
 def test_clips_are_opened_too(tmp_path):
     clip(tmp_path / "run" / "1.mp4")
     (tmp_path / "run" / "broken.mp4").write_text("broken")
-    examples = listed(tmp_path, Layout(("clips",)))
+    examples = list_examples(tmp_path, Layout(("clips",)))
     assert len(examples) == 2
-    ((path, reason),) = unreadable(tmp_path, examples, lambda: None).items()
+    ((path, reason),) = find_unreadable(tmp_path, examples, lambda: None).items()
     assert (path, reason.startswith("expected a video, got")) == ("run/broken.mp4", True)

@@ -44,7 +44,7 @@ def grouped(events):
 @pytest.fixture(params=[1 << 20, 7])
 def _blocks(request, monkeypatch):
     """Camera's words in one block, and in very small ones."""
-    monkeypatch.setattr(prophesee, "_BLOCK", request.param)
+    monkeypatch.setattr(prophesee, "_BLOCK_WORDS", request.param)
 
 
 @pytest.mark.usefixtures("_blocks")
@@ -271,9 +271,9 @@ def test_an_array_that_claims_to_be_huge_takes_no_memory(tmp_path):
 
 @pytest.mark.parametrize("text", ["", "640", "640x", "0x480", "99999x1", "-1x5"])
 def test_a_sensor_is_columns_and_rows(text):
-    assert Sensor.of(" 640x480 ") == Sensor(rows=480, columns=640)
+    assert Sensor.parse(" 640x480 ") == Sensor(rows=480, columns=640)
     with pytest.raises(ConfigError, match="such as 640x480"):
-        Sensor.of(text)
+        Sensor.parse(text)
 
 
 EVENTS = made(20)

@@ -3,7 +3,7 @@ import math
 import numpy as np
 import pytest
 
-from workloads.data.image_metrics import luma, mean_squared_error, psnr, psnr_of, ssim
+from workloads.data.image_metrics import luma, mean_squared_error, mse_to_psnr, psnr, ssim
 
 
 def noise(shape, seed=0):
@@ -38,7 +38,7 @@ def test_the_border_is_left_out():
 
 
 def test_sixteen_bit_images_have_their_own_peak():
-    assert psnr_of(1.0, peak=65535.0) == pytest.approx(96.3295, abs=1e-4)
+    assert mse_to_psnr(1.0, peak=65535.0) == pytest.approx(96.3295, abs=1e-4)
 
 
 def test_ssim_of_two_constant_images_is_the_luminance_term():

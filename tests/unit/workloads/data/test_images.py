@@ -66,7 +66,7 @@ def test_grey_of_any_depth_is_as_bright_as_with_8_bits(tmp_path, name, pixels):
     "pixels", [GREY.astype(np.int32) * 1000, GREY / np.float32(80), GREY / np.float32(120) - 1, GREY * np.float32(1e6)]
 )
 def test_pixels_of_no_usual_range_span_black_to_white_and_the_log_says_so(tmp_path, caplog, monkeypatch, pixels):
-    monkeypatch.setattr(images, "_told", set())
+    monkeypatch.setattr(images, "_logged_guesses", set())
     path = saved(tmp_path, "a.tif", pixels)
     for _ in range(2):
         assert read_image(path)[..., 0] == pytest.approx(GREY / 239 * 255, abs=1)

@@ -14,9 +14,9 @@ from workloads.data.synthetic.moving_actions import (
     MovingActions,
     Track,
     labels,
+    load_digit_scans,
     render,
-    scan_numbers,
-    scans,
+    select_scans,
 )
 
 SPLITS = ("train", "test", "calibration")
@@ -65,7 +65,7 @@ def test_classes_are_balanced_and_named_by_group_and_motion():
 
 
 def test_no_scan_is_in_two_splits_or_in_two_groups():
-    pools = [set(scan_numbers(split, group).tolist()) for split, group in product(SPLITS, range(len(GROUPS)))]
+    pools = [set(select_scans(split, group).tolist()) for split, group in product(SPLITS, range(len(GROUPS)))]
     assert all(pools)
     assert all(a.isdisjoint(b) for a, b in combinations(pools, 2))
 
@@ -75,11 +75,11 @@ def test_scans_show_the_digits_of_their_group():
 
     digits = load_digits().target
     for split, group in product(SPLITS, range(len(GROUPS))):
-        assert set(digits[scan_numbers(split, group)]) == set(GROUPS[group])
+        assert set(digits[select_scans(split, group)]) == set(GROUPS[group])
 
 
 def test_scans_are_those_that_scikit_learn_loads():
-    (images, digits), theirs = scans(), load_digits()
+    (images, digits), theirs = load_digit_scans(), load_digits()
     np.testing.assert_array_equal(images * 16, theirs.images)
     np.testing.assert_array_equal(digits, theirs.target)
 

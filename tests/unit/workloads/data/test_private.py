@@ -13,16 +13,16 @@ from hypothesis import strategies as st
 
 from neurofed.errors import DataError
 from workloads.own_data import (
-    Decoded,
+    DecodeCache,
     Example,
-    Found,
+    FolderSummary,
     Layout,
     OwnData,
-    found_in,
+    format_class_names,
     is_held_out,
-    listed,
-    names_of,
-    text_of,
+    list_examples,
+    parse_class_names,
+    summarize_folder,
 )
 
 IMAGES = Layout(("images",))
@@ -38,21 +38,21 @@ def folder_of(folder, *names):
 
 
 def paths(folder, layout=IMAGES):
-    return [example.path for example in listed(folder, layout)]
+    return [example.path for example in list_examples(folder, layout)]
 
 
 def sides(folder, layout=IMAGES):
-    return {example.path: example.held_out for example in listed(folder, layout)}
+    return {example.path: example.held_out for example in list_examples(folder, layout)}
 
 
 def test_examples_are_listed_by_path_with_their_classes_and_sessions(tmp_path):
     folder_of(tmp_path, "dog/b.PNG", "cat/monday/a.jpg", "cat/monday/deep/c.jpg", "cat/notes.txt", "beside.png")
-    assert [(one.path, one.label, one.unit) for one in listed(tmp_path, IMAGES)] == [
+    assert [(one.path, one.label, one.unit) for one in list_examples(tmp_path, IMAGES)] == [
         ("cat/monday/a.jpg", "cat", "monday"),
         ("cat/monday/deep/c.jpg", "cat", "monday"),
         ("dog/b.PNG", "dog", "b"),
     ]
-    assert [(one.path, one.label, one.unit) for one in listed(tmp_path, ANY_FOLDERS)] == [
+    assert [(one.path, one.label, one.unit) for one in list_examples(tmp_path, ANY_FOLDERS)] == [
         ("beside.png", "", "beside"),
         ("cat/monday/a.jpg", "", "cat/monday/a"),
         ("cat/monday/deep/c.jpg", "", "cat/monday/deep/c"),
@@ -62,29 +62,29 @@ def test_examples_are_listed_by_path_with_their_classes_and_sessions(tmp_path):
 
 def test_a_folder_tells_its_kind_and_the_examples_in_its_classes(tmp_path):
     folder_of(tmp_path, "cat/a.png", "cat/b.jpg", "dog/c.png", "fox/d.mp4", "beside.png", "a.mp4", "b.mp4", "c.mp4")
-    assert found_in(tmp_path) == Found("images", 3, ("cat", "dog"))
+    assert summarize_folder(tmp_path) == FolderSummary("images", 3, ("cat", "dog"))
 
 
 def test_a_folder_without_classes_tells_all_of_its_files(tmp_path):
-    assert found_in(tmp_path).examples == 0
-    assert found_in(folder_of(tmp_path, "a.mp4", "b.mp4", "c.png")) == Found("clips", 2, ())
+    assert summarize_folder(tmp_path).examples == 0
+    assert summarize_folder(folder_of(tmp_path, "a.mp4", "b.mp4", "c.png")) == FolderSummary("clips", 2, ())
 
 
 def test_classes_have_one_name_however_a_mac_writes_them(tmp_path):
     composed, decomposed = "café", unicodedata.normalize("NFD", "café")
     folder_of(tmp_path, f"{decomposed}/a.png", f"{composed}/b.png")
-    assert found_in(tmp_path).classes == (composed,)
-    assert {one.label for one in listed(tmp_path, IMAGES)} == {composed}
-    assert names_of(f"{decomposed}, dog") == (composed, "dog")
+    assert summarize_folder(tmp_path).classes == (composed,)
+    assert {one.label for one in list_examples(tmp_path, IMAGES)} == {composed}
+    assert parse_class_names(f"{decomposed}, dog") == (composed, "dog")
 
 
 def test_names_that_are_not_utf8_can_be_told(tmp_path):
     folder = os.fsdecode(b"caf\xe9")
     folder_of(tmp_path, f"{folder}/{folder}.png")
-    (one,) = listed(tmp_path, IMAGES)
+    (one,) = list_examples(tmp_path, IMAGES)
     assert (one.label, one.unit) == (r"caf\xe9", r"caf\xe9")
     assert (tmp_path / one.path).read_bytes() == b"content"
-    assert found_in(tmp_path).classes == (r"caf\xe9",)
+    assert summarize_folder(tmp_path).classes == (r"caf\xe9",)
 
 
 def test_what_systems_leave_behind_and_unfinished_files_are_left_out(tmp_path):
@@ -113,13 +113,13 @@ def test_the_owners_division_replaces_the_rule(tmp_path, training, tests):
     names = [f"{number}.png" for number in range(40)]
     folder_of(tmp_path, *(f"{training}/cat/{name}" for name in names), *(f"{tests}/cat/{name}" for name in names))
     folder_of(tmp_path, "README.txt", "beside.png", "Thumbs.db")
-    found = listed(tmp_path, IMAGES)
+    found = list_examples(tmp_path, IMAGES)
     assert {(one.path.split("/")[0], one.label, one.held_out) for one in found} == {
         (training, "cat", False),
         (tests, "cat", True),
     }
     assert len(found) == 80
-    assert found_in(tmp_path) == Found("images", 80, ("cat",))
+    assert summarize_folder(tmp_path) == FolderSummary("images", 80, ("cat",))
 
 
 def test_of_several_folders_to_test_on_the_first_counts(tmp_path):
@@ -130,7 +130,7 @@ def test_of_several_folders_to_test_on_the_first_counts(tmp_path):
 @pytest.mark.parametrize("others", [("bus/a.png", "test/a.png"), ("bus/a.png",), ("Train/a.png", "test/a.png"), ()])
 def test_a_class_may_be_called_train(tmp_path, others):
     folder_of(tmp_path, "train/ice/a.png", *others)
-    names = {one.label for one in listed(tmp_path, IMAGES)}
+    names = {one.label for one in list_examples(tmp_path, IMAGES)}
     assert names == {"train", *(other.split("/")[0] for other in others)}
 
 
@@ -155,7 +155,7 @@ def test_a_session_is_on_one_side_as_a_whole_in_every_class(tmp_path):
     sessions = [f"session-{number}" for number in range(50)]
     folder_of(tmp_path, *(f"{label}/{session}/{n}.png" for label in "ab" for session in sessions for n in range(4)))
     by_session = {}
-    for one in listed(tmp_path, IMAGES):
+    for one in list_examples(tmp_path, IMAGES):
         by_session.setdefault(one.unit, set()).add(one.held_out)
     assert by_session.keys() == set(sessions)
     assert all(len(held) == 1 for held in by_session.values())
@@ -171,7 +171,9 @@ def test_a_file_that_is_moved_to_another_class_or_converted_keeps_its_side(tmp_p
 
 def test_the_held_out_names_are_the_same_in_every_version(tmp_path):
     folder_of(tmp_path, *(f"cat/{number}.png" for number in range(30)))
-    assert [one.path for one in listed(tmp_path, IMAGES) if one.held_out] == ["cat/9.png"]  # SHA-256: 19581e27...
+    assert [one.path for one in list_examples(tmp_path, IMAGES) if one.held_out] == [
+        "cat/9.png"
+    ]  # SHA-256: 19581e27...
 
 
 def text(path):
@@ -195,7 +197,7 @@ class Counting:
 
 def test_a_file_is_decoded_once_until_it_is_changed(tmp_path):
     folder_of(tmp_path, "a")
-    decoded, decode = Decoded(), Counting()
+    decoded, decode = DecodeCache(), Counting()
     assert np.shares_memory(decoded.read(tmp_path / "a", decode), decoded.read(tmp_path / "a", decode))
     assert decode.read == ["a"]
     (tmp_path / "a").write_bytes(b"changed")
@@ -208,7 +210,7 @@ def test_a_file_is_decoded_once_until_it_is_changed(tmp_path):
 
 def test_what_does_not_fit_is_read_anew(tmp_path):
     folder_of(tmp_path, "a", "b", "c")
-    decoded, decode = Decoded(limit_bytes=2 * len(b"content")), Counting()
+    decoded, decode = DecodeCache(limit_bytes=2 * len(b"content")), Counting()
     for _ in range(2):
         assert [decoded.read(tmp_path / name, decode).tobytes() for name in "abc"] == [b"content"] * 3
     assert decode.read == ["a", "b", "c", "c"]
@@ -221,7 +223,7 @@ def test_what_does_not_fit_is_read_anew(tmp_path):
 def test_broken_files_are_left_out_and_told_once(tmp_path, caplog):
     folder_of(tmp_path, "cat/a.png", "cat/broken.png", "cat/gone.png")
     (tmp_path / "cat" / "broken.png").write_bytes(b"x")
-    own = OwnData(tmp_path, listed(tmp_path, IMAGES))
+    own = OwnData(tmp_path, list_examples(tmp_path, IMAGES))
     every = [*own.train, *own.test]
     (tmp_path / "cat" / "gone.png").unlink()
     for _ in range(2):
@@ -252,18 +254,18 @@ NAMES = st.lists(st.text(st.sampled_from(' ,[]"\\aé猫\n'), max_size=5), max_si
 @example(["a,b"])
 @example([""])
 def test_names_come_back_from_their_text(names):
-    assert names_of(text_of(names)) == tuple(names)
+    assert parse_class_names(format_class_names(names)) == tuple(names)
 
 
 def test_names_are_written_as_people_write_them():
-    assert text_of(["cat", "dog"]) == "cat,dog"
-    assert names_of(" cat , dog,") == ("cat", "dog")
+    assert format_class_names(["cat", "dog"]) == "cat,dog"
+    assert parse_class_names(" cat , dog,") == ("cat", "dog")
 
 
 @pytest.mark.parametrize("wrong", ["[cat, dog]", '["cat", 3]', "[" * 100_000])
 def test_a_text_that_is_no_list_of_names_is_refused(wrong):
     with pytest.raises(ValueError):
-        names_of(wrong)
+        parse_class_names(wrong)
 
 
 def test_deleted_files_make_room(tmp_path):
@@ -276,7 +278,7 @@ def test_deleted_files_make_room(tmp_path):
         read.append(path.name)
         return np.zeros(100, np.uint8)
 
-    decoded = Decoded(limit_bytes=200)
+    decoded = DecodeCache(limit_bytes=200)
     for path in paths:
         decoded.read(path, decode)
     decoded.forget_others(tmp_path, {paths[1], paths[2]})
@@ -291,7 +293,7 @@ def test_the_cache_keeps_values_but_no_arrays_in_the_heap(tmp_path):
         size = int(path.name)
         return np.arange(3 * size).astype(np.float32 if size % 2 else np.uint8).reshape(3, size).T
 
-    decoded, paths = Decoded(), [tmp_path / str(size) for size in (0, 2, 1, 2001, 1001, 50_000, 7)]
+    decoded, paths = DecodeCache(), [tmp_path / str(size) for size in (0, 2, 1, 2001, 1001, 50_000, 7)]
     references = [weakref.ref(decoded.read(path, decode)) for path in paths]
     assert all(reference() is None for reference in references)
     for path in paths:

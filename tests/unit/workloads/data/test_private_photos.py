@@ -5,8 +5,8 @@ import pytest
 from PIL import Image
 
 from neurofed.errors import DataError
-from workloads.data.private.examples import held_out
-from workloads.data.private.photos import ENOUGH, Photo
+from workloads.data.private.examples import iter_held_out
+from workloads.data.private.photos import REDUCED_SIDE, PhotoReader
 from workloads.own_data import Example, OwnData
 
 
@@ -18,20 +18,20 @@ def waves(height, width):
 
 @pytest.mark.parametrize("ending", ["jpg", "bmp"])
 def test_a_cameras_photo_is_halved_and_a_smaller_one_kept(tmp_path, ending):
-    large = waves(2 * ENOUGH + 7, 3 * ENOUGH)
+    large = waves(2 * REDUCED_SIDE + 7, 3 * REDUCED_SIDE)
     Image.fromarray(large).save(tmp_path / f"large.{ending}")
-    read = Photo(32)(tmp_path / f"large.{ending}")
-    assert read.shape[0] in (ENOUGH + 3, ENOUGH + 4)
-    assert read.shape[1:] == (3 * ENOUGH // 2, 3)
-    assert np.abs(read[: ENOUGH + 3].astype(int) - large[1:-1:2, ::2][: ENOUGH + 3]).max() <= 6
+    read = PhotoReader(32)(tmp_path / f"large.{ending}")
+    assert read.shape[0] in (REDUCED_SIDE + 3, REDUCED_SIDE + 4)
+    assert read.shape[1:] == (3 * REDUCED_SIDE // 2, 3)
+    assert np.abs(read[: REDUCED_SIDE + 3].astype(int) - large[1:-1:2, ::2][: REDUCED_SIDE + 3]).max() <= 6
     Image.fromarray(waves(900, 1500)).save(tmp_path / f"small.{ending}")
-    assert Photo(32)(tmp_path / f"small.{ending}").shape == (900, 1500, 3)
+    assert PhotoReader(32)(tmp_path / f"small.{ending}").shape == (900, 1500, 3)
 
 
 def test_a_photo_has_to_have_enough_pixels(tmp_path):
     Image.fromarray(waves(31, 90)).save(tmp_path / "thin.png")
     with pytest.raises(DataError, match="expected at least 32x32 pixels, got 31x90"):
-        Photo(32)(tmp_path / "thin.png")
+        PhotoReader(32)(tmp_path / "thin.png")
 
 
 def test_the_scored_photos_stay_when_others_come(tmp_path):
@@ -42,7 +42,7 @@ def test_the_scored_photos_stay_when_others_come(tmp_path):
 
     def chosen(count):
         own = OwnData(tmp_path, [Example(name, "", True, name.removesuffix(".png")) for name in names[:count]])
-        return [example.path for example, _ in held_out(own, Photo(32), 6)]
+        return [example.path for example, _ in iter_held_out(own, PhotoReader(32), 6)]
 
     few, many = chosen(8), chosen(12)
     assert len(few) == len(many) == 6

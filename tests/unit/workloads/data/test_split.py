@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from neurofed.errors import ConfigError, StorageError
-from workloads.data.private.split import divided, write
-from workloads.own_data import Layout, listed
+from workloads.data.private.split import partition_folder, write_partition
+from workloads.own_data import Layout, list_examples
 
 WORKERS = ("worker-0", "worker-1", "worker-2")
 
@@ -23,8 +23,8 @@ def filled(folder, names):
 
 
 def split(folder, target, scheme="iid", seed=0, alpha=0.3, classes=1, workers=WORKERS):
-    division = divided(folder, workers, scheme, seed, alpha=alpha, classes=classes)
-    return division, write(division, target, lambda: None)
+    division = partition_folder(folder, workers, scheme, seed, alpha=alpha, classes=classes)
+    return division, write_partition(division, target, lambda: None)
 
 
 def files(folder):
@@ -71,7 +71,7 @@ def test_the_owners_test_goes_to_no_worker(tmp_path):
     assert files(tmp_path / "parts" / "test").keys() == {f"cat/{number}.png" for number in range(9)}
     of_workers = [name for worker in WORKERS for name in files(tmp_path / "parts" / worker).items()]
     assert sorted(of_workers) == [(f"cat/{number}.png", f"Train/cat/{number}.png") for number in range(9)]
-    assert {one.label for one in listed(tmp_path / "parts" / "worker-0", Layout(("images",)))} == {"cat"}
+    assert {one.label for one in list_examples(tmp_path / "parts" / "worker-0", Layout(("images",)))} == {"cat"}
 
 
 @pytest.mark.parametrize("base", ["", "train/"])
@@ -120,7 +120,7 @@ def test_a_target_with_something_in_it_or_in_the_folder_itself_is_refused(photos
 
 
 def test_what_was_written_before_an_error_is_removed(photos, tmp_path):
-    division = divided(photos, WORKERS, "iid", 0, alpha=1, classes=1)
+    division = partition_folder(photos, WORKERS, "iid", 0, alpha=1, classes=1)
     (tmp_path / "parts").mkdir()
 
     def fail():
@@ -128,7 +128,7 @@ def test_what_was_written_before_an_error_is_removed(photos, tmp_path):
             raise StorageError("full")
 
     with pytest.raises(StorageError):
-        write(division, tmp_path / "parts", fail)
+        write_partition(division, tmp_path / "parts", fail)
     assert list((tmp_path / "parts").iterdir()) == []
     assert len(files(photos)) == 60
 

@@ -68,7 +68,7 @@ def test_films_are_upright(tmp_path, shown, right):
 def test_frames_are_evenly_spaced_in_time_and_not_in_number(tmp_path, ending):
     times_ms = [0, 1500, 2500, 3500, *range(4000, 5000, 50)]  # four frames in four seconds, then twenty in one
     path = film(tmp_path / f"a.{ending}", levels(24), times_ms)
-    assert seen(read_video(path, 16).evenly(6)) == [0, 0, 1, 2, 3, 23]
+    assert seen(read_video(path, 16).sample_frames(6)) == [0, 0, 1, 2, 3, 23]
     assert seen(read_clip(path, 6, 16) * 255) == [0, 0, 1, 2, 3, 23]
     pairs = read_pairs(path, 6)
     assert seen(pairs[:, 0]) == [0, 0, 1, 2, 3, 22]
@@ -79,7 +79,7 @@ def test_frames_are_evenly_spaced_in_time_and_not_in_number(tmp_path, ending):
 def test_a_constant_rate_gives_evenly_numbered_frames(tmp_path, ms):
     path = film(tmp_path / "a.mkv", levels(24), [round(n * ms) for n in range(24)])
     for count in (2, 5, 8, 24, 40):
-        assert seen(read_video(path, 16).evenly(count)) == np.linspace(0, 23, count).round().tolist()
+        assert seen(read_video(path, 16).sample_frames(count)) == np.linspace(0, 23, count).round().tolist()
 
 
 def test_a_file_without_film_is_refused_with_the_cause(tmp_path):

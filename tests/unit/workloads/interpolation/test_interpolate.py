@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from neurofed.errors import ConfigError
 from workloads.data.image_metrics import psnr
 from workloads.data.synthetic.leaves import dead_leaves
-from workloads.interpolation.api import classic, interpolate
+from workloads.interpolation.api import interpolate, interpolate_with_kernel
 from workloads.interpolation.options import Options
 from workloads.settings import override
 
@@ -103,7 +103,7 @@ def test_sixteen_bits_agree_with_eight():
 def test_no_pass_and_no_term_leave_the_bicubic_image():
     image = picture(dtype=np.float64)
     for options in (Options(passes=0), Options(regression=False, dictionary=False)):
-        assert np.abs(interpolate(image, 2, options) - classic(image, 2)).max() < 1e-6
+        assert np.abs(interpolate(image, 2, options) - interpolate_with_kernel(image, 2)).max() < 1e-6
 
 
 def test_progress_counts_the_passes():
@@ -117,7 +117,7 @@ def test_edges_that_repeat_are_restored_better_than_by_bicubic():
     stripes = 127.5 + 100 * np.tanh(2 * np.sin((at[:, None] + 0.4 * at) * 2 * np.pi / 9.0))
     original = np.rint(stripes).astype(np.uint8)
     known = np.ascontiguousarray(original[::2, ::2])
-    assert psnr(interpolate(known, 2), original, 5) > psnr(classic(known, 2), original, 5) + 3.0
+    assert psnr(interpolate(known, 2), original, 5) > psnr(interpolate_with_kernel(known, 2), original, 5) + 3.0
 
 
 def test_memory_does_not_grow_with_the_number_of_patches():
@@ -151,7 +151,7 @@ def test_memory_does_not_grow_with_the_number_of_patches():
     ],
 )
 def test_what_cannot_be_interpolated_is_refused_in_one_line(image, factor, text):
-    for method in (interpolate, classic):
+    for method in (interpolate, interpolate_with_kernel):
         with pytest.raises(ConfigError, match=text) as caught:
             method(image, factor)
         assert "\n" not in str(caught.value)
@@ -168,7 +168,7 @@ def test_house_reaches_what_is_promised_of_it():
     pillow = pytest.importorskip("PIL.Image")
     original = np.asarray(pillow.open(FOLDER / "20_house.tif").convert("L"))
     known = np.ascontiguousarray(original[::2, ::2])
-    assert psnr(classic(known, 2), original, 5) == pytest.approx(32.17, abs=0.02)
+    assert psnr(interpolate_with_kernel(known, 2), original, 5) == pytest.approx(32.17, abs=0.02)
     assert psnr(interpolate(known, 2), original, 5) > 32.9
 
 
@@ -177,4 +177,4 @@ def test_every_second_patch_is_nearly_as_good_as_every_patch():
     known = np.ascontiguousarray(original[::2, ::2])
     usual, thorough = (psnr(interpolate(known, 2, Options(thorough=t)), original, 5) for t in (False, True))
     assert usual > thorough - 0.3
-    assert usual > psnr(classic(known, 2), original, 5) + 0.3
+    assert usual > psnr(interpolate_with_kernel(known, 2), original, 5) + 0.3

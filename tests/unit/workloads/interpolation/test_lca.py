@@ -3,9 +3,9 @@ import torch
 
 from neuro_engine.chip import Chip
 from neuro_engine.trace import Engine, TensorClass
-from workloads.interpolation.dictionaries import soft, thresholds
+from workloads.interpolation.dictionaries import code_thresholds, soft_threshold
 from workloads.interpolation.lca import LcaCoder
-from workloads.interpolation.prior import closed_form
+from workloads.interpolation.prior import encode_closed_form
 
 CHIP = Chip.load("core20_28nm")
 
@@ -20,7 +20,7 @@ def orthonormal():
     rows, _ = torch.linalg.qr(normal(16, 16))
     deviations = torch.linspace(0.0, 20.0, 16)
     patches = (normal(30, 16, seed=1) * deviations) @ rows
-    return rows, patches, thresholds(deviations, 3.0), deviations
+    return rows, patches, code_thresholds(deviations, 3.0), deviations
 
 
 def minimum(rows, patches, limits):
@@ -28,7 +28,7 @@ def minimum(rows, patches, limits):
     codes = torch.zeros(len(patches), len(rows))
     step = 0.9 / torch.linalg.matrix_norm(rows, 2) ** 2
     for _ in range(4000):
-        codes = soft(codes + step * (patches - codes @ rows) @ rows.T, step * limits)
+        codes = soft_threshold(codes + step * (patches - codes @ rows) @ rows.T, step * limits)
     return codes
 
 
@@ -38,11 +38,13 @@ def energy(rows, patches, limits, codes):
 
 def test_the_closed_form_is_the_minimum(orthonormal):
     rows, patches, limits, deviations = orthonormal
-    assert torch.allclose(closed_form(rows, patches, limits, deviations), minimum(rows, patches, limits), atol=1e-3)
+    assert torch.allclose(
+        encode_closed_form(rows, patches, limits, deviations), minimum(rows, patches, limits), atol=1e-3
+    )
 
 
 def test_the_analogue_form_goes_to_the_closed_form(orthonormal):
-    exact = closed_form(*orthonormal)
+    exact = encode_closed_form(*orthonormal)
     errors = [(LcaCoder("analogue", steps, "fp32")(*orthonormal) - exact).abs().max() for steps in (5, 20, 80)]
     assert errors[0] > errors[1] > errors[2]
     assert errors[2] < 1e-3
@@ -51,7 +53,7 @@ def test_the_analogue_form_goes_to_the_closed_form(orthonormal):
 @pytest.mark.parametrize("steps", [8, 32, 128])
 def test_the_spiking_form_is_within_one_spike_of_the_closed_form(orthonormal, steps):
     scale = 4 * (orthonormal[3] + 1)
-    inside = torch.minimum(torch.maximum(closed_form(*orthonormal), -scale), scale)
+    inside = torch.minimum(torch.maximum(encode_closed_form(*orthonormal), -scale), scale)
     codes = LcaCoder("spiking", steps, "fp32")(*orthonormal)
     assert ((codes - inside).abs() <= 0.51 * scale / steps + 1e-4).all()
 
@@ -75,10 +77,10 @@ def test_work_and_energy_are_counted_by_the_engines(orthonormal):
     assert count.executed_ops == 30 * 17 * 32  # the patch and a constant, presented once, to 32 neurons
     scale = 4 * (orthonormal[3] + 1)
     assert spikes.nonzeros == int((codes.abs() / scale * 16).round().sum())
-    once = coder.bill(CHIP)
+    once = coder.model_cost(CHIP)
     coder(*orthonormal)
     assert coder.patches == 60
-    assert coder.bill(CHIP).energy_j > once.energy_j > 0
+    assert coder.model_cost(CHIP).energy_j > once.energy_j > 0
     assert TensorClass.MEMBRANE not in once.dram_bytes  # coding keeps none
 
 
@@ -88,4 +90,4 @@ def test_a_silent_patch_costs_less_than_a_busy_one(orthonormal):
     busy(rows, patches, limits, deviations)
     silent(rows, torch.zeros_like(patches), limits, deviations)
     assert silent.trace.spike_rate("lca") == 0.0
-    assert silent.bill(CHIP).energy_j < busy.bill(CHIP).energy_j
+    assert silent.model_cost(CHIP).energy_j < busy.model_cost(CHIP).energy_j

@@ -13,7 +13,7 @@ from workloads.base import CountsBatches
 from workloads.data.synthetic.leaves import dead_leaves
 from workloads.interpolation import WORKLOAD
 from workloads.interpolation.task import BICUBIC, PSNR
-from workloads.own_data import OwnData, TakesOwnData, listed
+from workloads.own_data import OwnData, TakesOwnData, list_examples
 
 SETTINGS = {"size": "24", "passes": "1"}
 
@@ -33,7 +33,7 @@ def folder(tmp_path):
 
 
 def own(folder, keep=lambda _example: True):
-    return OwnData(folder, filter(keep, listed(folder, WORKLOAD.presets["tiny"].takes)))
+    return OwnData(folder, filter(keep, list_examples(folder, WORKLOAD.presets["tiny"].takes)))
 
 
 def trainer(photos, **settings):

@@ -5,14 +5,14 @@ from skimage import data
 
 from benchmarks.pictures.nedi import nedi
 from workloads.data.image_metrics import psnr
-from workloads.interpolation.api import classic, interpolate
+from workloads.interpolation.api import interpolate, interpolate_with_kernel
 from workloads.interpolation.options import Options
-from workloads.interpolation.tiles import tiled
+from workloads.interpolation.tiles import enlarge_in_tiles
 
 
 def gain(method, original):
     known = np.ascontiguousarray(original[::2, ::2])
-    return psnr(method(known), original, 5) - psnr(classic(known, 2), original, 5)
+    return psnr(method(known), original, 5) - psnr(interpolate_with_kernel(known, 2), original, 5)
 
 
 def test_a_soft_photo_loses_nothing_although_the_model_does():
@@ -26,11 +26,13 @@ def test_tiles_fit_together_and_leave_the_threads_as_they_were(threads):
     image, told, before = data.chelsea()[:65, :90], [], torch.get_num_threads()
     torch.set_num_threads(threads)
     try:
-        found = tiled(lambda tile: classic(tile, 3), image / 255, 3, lambda *step: told.append(step), tile=32)
+        found = enlarge_in_tiles(
+            lambda tile: interpolate_with_kernel(tile, 3), image / 255, 3, lambda *step: told.append(step), tile=32
+        )
         assert torch.get_num_threads() == threads
     finally:
         torch.set_num_threads(before)
-    np.testing.assert_allclose(found, classic(image / 255, 3), atol=1e-12)
+    np.testing.assert_allclose(found, interpolate_with_kernel(image / 255, 3), atol=1e-12)
     assert told == [(done, 9) for done in range(1, 10)]
 
 
@@ -39,7 +41,7 @@ def test_tiles_cost_no_quality():
         return interpolate(known, 2)
 
     original = data.camera()[100:292, 200:392]
-    in_tiles = gain(lambda known: tiled(whole, known, 2, lambda *_: None, tile=48), original)
+    in_tiles = gain(lambda known: enlarge_in_tiles(whole, known, 2, lambda *_: None, tile=48), original)
     assert in_tiles == pytest.approx(gain(whole, original), abs=0.02)
 
 

@@ -7,10 +7,10 @@ import torch
 
 from workloads.data.image_metrics import psnr
 from workloads.data.resampling import enlarge
-from workloads.interpolation.api import classic, interpolate
+from workloads.interpolation.api import interpolate, interpolate_with_kernel
 from workloads.interpolation.options import Options
-from workloads.interpolation.plots import side_by_side
-from workloads.interpolation.selftest import shares, stretched
+from workloads.interpolation.plots import plot_comparison
+from workloads.interpolation.selftest import estimate_model_weights, resize_weights
 
 FOLDER = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "sr" / "InterpClassic"
 
@@ -35,13 +35,13 @@ def mixing(known, part):
 )
 def test_the_share_is_the_mixture_nearest_to_the_known_pixels(part, expected):
     known = image()
-    assert shares(known, mixing(known, part)).numpy() == pytest.approx(expected, abs=1e-4)
+    assert estimate_model_weights(known, mixing(known, part)).numpy() == pytest.approx(expected, abs=1e-4)
 
 
 def test_a_model_that_is_bicubic_and_images_too_small_to_halve_are_believed():
     known = image()
-    assert (shares(known, lambda fewer: enlarge(fewer.double(), 2).float()) == 1.0).all()
-    assert (shares(known[:7], lambda _fewer: pytest.fail("too small to be asked")) == 1.0).all()
+    assert (estimate_model_weights(known, lambda fewer: enlarge(fewer.double(), 2).float()) == 1.0).all()
+    assert (estimate_model_weights(known[:7], lambda _fewer: pytest.fail("too small to be asked")) == 1.0).all()
 
 
 def test_each_part_of_an_image_gets_its_own_share():
@@ -51,7 +51,7 @@ def test_each_part_of_an_image_gets_its_own_share():
     def model(fewer):
         return torch.cat([good(fewer)[:, :128], bad(fewer)[:, 128:]], 1)
 
-    weights = stretched(shares(known, model), torch.Size((512, 512)))
+    weights = resize_weights(estimate_model_weights(known, model), torch.Size((512, 512)))
     assert weights.shape == (512, 512)
     assert (weights[:, :128] == 1.0).all()
     assert (weights[:, -128:] == 0.0).all()
@@ -64,7 +64,7 @@ def test_odd_sides_lose_their_last_row_and_column():
         seen.append(tuple(fewer.shape))
         return enlarge(fewer.double(), 2).float()
 
-    shares(image(21)[:, :17], model)
+    estimate_model_weights(image(21)[:, :17], model)
     assert seen == [(10, 8)]
 
 
@@ -83,7 +83,7 @@ def stripes():
 )
 def test_only_known_pixels_decide_and_they_are_kept(known, options):
     believed, alone = (interpolate(known, 2, Options(self_test=tested, **options)) for tested in (True, False))
-    bicubic = classic(known, 2)
+    bicubic = interpolate_with_kernel(known, 2)
     assert np.array_equal(believed[::2, ::2], known)
     between = np.abs(believed.astype(int) - bicubic).sum() / np.abs(alone.astype(int) - bicubic).sum()
     assert between < 0.9
@@ -92,7 +92,7 @@ def test_only_known_pixels_decide_and_they_are_kept(known, options):
 def test_a_picture_has_five_panels_and_says_what_was_gained():
     original = np.random.default_rng(0).integers(0, 256, (12, 12), dtype=np.uint8)
     known = np.ascontiguousarray(original[::3, ::3])
-    shown = side_by_side(original, known, classic(known, 3), original)
+    shown = plot_comparison(original, known, interpolate_with_kernel(known, 3), original)
     assert shown.picture.shape == (12, 5 * 12 + 4 * 4)
     assert np.array_equal(shown.picture[:, :12], original)
     assert (shown.picture[0:3, 16:19] == known[0, 0]).all()
@@ -107,6 +107,6 @@ def test_where_the_model_loses_bicubic_is_not_undercut():
         original = np.asarray(file.convert("L"))
     original = original[: original.shape[0] // 3 * 3, : original.shape[1] // 3 * 3]
     known = np.ascontiguousarray(original[::3, ::3])
-    bicubic = psnr(classic(known, 3), original, 5)
+    bicubic = psnr(interpolate_with_kernel(known, 3), original, 5)
     assert psnr(interpolate(known, 3, Options(self_test=False)), original, 5) < bicubic - 0.1
     assert psnr(interpolate(known, 3), original, 5) > bicubic - 0.05

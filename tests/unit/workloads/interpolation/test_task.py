@@ -88,7 +88,7 @@ def test_the_dictionaries_are_those_of_all_patches_together():
     task = prepare()
     learned = task.prior(torch.from_numpy(pooled(task, 5)).float())
     patches = patches_of(task)
-    direct = prior.Prior.of_moments(prior.moments(patches))
+    direct = prior.Prior.from_moments(prior.sum_moments(patches))
     assert learned.size == 6
     assert torch.allclose(learned.deviations, direct.deviations, rtol=1e-2, atol=0.5)
     members = patches[prior.classify(patches) == 0].double()
@@ -109,14 +109,14 @@ def test_classes_follow_the_direction_of_the_gradient(degrees, kind):
 
 def test_a_class_without_patches_has_the_dictionary_of_all():
     patches = torch.arange(36.0)[None] * torch.linspace(-1, 1, 40)[:, None]
-    learned = prior.Prior.of_moments(prior.moments(patches))
+    learned = prior.Prior.from_moments(prior.sum_moments(patches))
     assert torch.allclose(learned.deviations[0], learned.deviations[8], atol=1e-2)
 
 
 def test_only_patches_with_too_few_like_them_are_alone():
     distance = torch.tensor([[1.0, 2.0, 3.0, 4.0, 900.0], [1.0, 2.0, 3.0, 900.0, 900.0]])
     learned = prior.Prior(torch.eye(4)[None], torch.ones(1, 4))
-    assert learned.alone(distance).tolist() == [False, True]
+    assert learned.applies_to(distance).tolist() == [False, True]
 
 
 def test_scores_of_private_images_are_pooled():
@@ -127,7 +127,7 @@ def test_scores_of_private_images_are_pooled():
     with torch.no_grad():
         next(model.parameters()).copy_(statistics)
     scores = task.evaluate(model)
-    errors = [task._errors(task._image(201, i), None) for i in range(5)]
+    errors = [task._measure_errors(task._generate_image(201, i), None) for i in range(5)]
     bicubic, ours = np.mean(errors, axis=0)
     assert scores[PRIVATE_BICUBIC] == pytest.approx(10 * np.log10(255**2 / bicubic), abs=1e-3)
     assert scores[PRIVATE] == pytest.approx(10 * np.log10(255**2 / ours), abs=1e-3)

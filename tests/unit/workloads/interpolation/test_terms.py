@@ -6,7 +6,7 @@ import torch
 
 from workloads.data import resampling
 from workloads.interpolation import dictionaries, matching, regression
-from workloads.interpolation.solver import Canvas, plane
+from workloads.interpolation.solver import PatchAverager, plane_projection
 
 
 def generator(seed=0):
@@ -23,11 +23,11 @@ def band(image, size=4, step=2):
 
 
 def test_keys_weights_half_way_are_those_of_the_paper():
-    weights = resampling.keys(torch.tensor([-1.5, -0.5, 0.5, 1.5, 2.0], dtype=torch.float64))
+    weights = resampling.keys_cubic(torch.tensor([-1.5, -0.5, 0.5, 1.5, 2.0], dtype=torch.float64))
     assert weights.tolist() == [-0.0625, 0.5625, 0.5625, -0.0625, 0.0]
 
 
-@pytest.mark.parametrize("kernel", [resampling.keys, resampling.triangle, resampling.box, resampling.lanczos3])
+@pytest.mark.parametrize("kernel", [resampling.keys_cubic, resampling.triangle, resampling.box, resampling.lanczos3])
 @pytest.mark.parametrize("factor", [2, 3, 4])
 def test_every_kernel_keeps_pixels_and_constants(kernel, factor):
     image = noise(2, 7, 9).double()
@@ -53,10 +53,10 @@ def test_systems_are_solved_as_torch_solves_them():
 def test_matches_are_those_of_a_search_patch_by_patch():
     image = noise(14, 16)
     one = band(image)
-    table = one.table(image)
+    table = one.extract_patches(image)
     chosen = torch.tensor([0, 3, 11, 20])
     phase = (1, 0)
-    index, distance = matching.find(one, 5, 4, [phase], chosen)
+    index, distance = matching.find_matches(one, 5, 4, [phase], chosen)
     across = one.patches_across
     for patch, found, apart in zip(one.references[chosen].tolist(), index, distance, strict=True):
         y, x = divmod(patch, across)
@@ -72,7 +72,7 @@ def test_matches_are_those_of_a_search_patch_by_patch():
 
 def test_a_patch_is_no_match_of_its_own_unless_there_are_too_few():
     one = band(torch.zeros(6, 6))
-    index, distance = matching.find(one, 2, 12, [(0, 0)], torch.tensor([0]))
+    index, distance = matching.find_matches(one, 2, 12, [(0, 0)], torch.tensor([0]))
     own = int(one.references[0])
     real = distance[0] < 1e6
     assert own not in index[0][real].tolist()
@@ -84,7 +84,7 @@ def test_a_patch_is_no_match_of_its_own_unless_there_are_too_few():
 def test_bands_cover_every_reference_patch_once_with_its_surroundings(references):
     shape, size, step, radius = (30, 26), 6, 2, 5
     rows = []
-    for part, first, count in matching.bands(shape, size, step, radius, references):
+    for part, first, count in matching.split_into_bands(shape, size, step, radius, references):
         begins = [part.start + first + step * i for i in range(count)]
         rows += begins
         assert part.start == max(0, begins[0] - radius)
@@ -93,9 +93,9 @@ def test_bands_cover_every_reference_patch_once_with_its_surroundings(references
 
 
 def test_the_known_pixels_of_a_displaced_patch():
-    assert regression.pixels(4, 2, (0, 0)).view(4, 4).nonzero().tolist() == [[0, 0], [0, 2], [2, 0], [2, 2]]
-    assert regression.pixels(4, 2, (1, 0)).view(4, 4).nonzero().tolist() == [[1, 0], [1, 2], [3, 0], [3, 2]]
-    counted = sum(int(regression.pixels(6, 3, (y, x)).sum()) for y in range(3) for x in range(3))
+    assert regression.known_pixel_mask(4, 2, (0, 0)).view(4, 4).nonzero().tolist() == [[0, 0], [0, 2], [2, 0], [2, 2]]
+    assert regression.known_pixel_mask(4, 2, (1, 0)).view(4, 4).nonzero().tolist() == [[1, 0], [1, 2], [3, 0], [3, 2]]
+    counted = sum(int(regression.known_pixel_mask(6, 3, (y, x)).sum()) for y in range(3) for x in range(3))
     assert counted == 36  # every pixel is known in exactly one phase
 
 
@@ -132,12 +132,12 @@ def test_cauchy_weights_by_hand():
     residual = torch.tensor([[0.0, 4.0]])
     scale = 2.0 + 1.0
     expected = [1.0, 1.0 / (1.0 + (4.0 / (2.5 * scale)) ** 2)]
-    assert regression.cauchy(residual, torch.ones(2))[0].tolist() == pytest.approx(expected)
+    assert regression.cauchy_weights(residual, torch.ones(2))[0].tolist() == pytest.approx(expected)
 
 
 def test_axes_are_the_principal_axes_of_the_covariance():
     group = noise(1, 5, 16)
-    rows, deviations = dictionaries.axes(group)
+    rows, deviations = dictionaries.principal_axes(group)
     covariance = np.cov(group[0].numpy().T.astype(np.float64), bias=True)
     largest = np.linalg.eigvalsh(covariance)[-4:]
     assert deviations[0, 1:].numpy() ** 2 == pytest.approx(largest, rel=1e-3)
@@ -147,13 +147,13 @@ def test_axes_are_the_principal_axes_of_the_covariance():
 
 
 def test_equal_patches_have_no_axes():
-    rows, deviations = dictionaries.axes(torch.ones(2, 5, 16))
+    rows, deviations = dictionaries.principal_axes(torch.ones(2, 5, 16))
     assert rows.abs().max() == deviations.abs().max() == 0.0
 
 
 def test_soft_thresholding_by_hand():
     codes = torch.tensor([3.0, -3.0, 0.5, -0.5, 1.0])
-    assert dictionaries.soft(codes, torch.tensor(1.0)).tolist() == [2.0, -2.0, 0.0, 0.0, 0.0]
+    assert dictionaries.soft_threshold(codes, torch.tensor(1.0)).tolist() == [2.0, -2.0, 0.0, 0.0, 0.0]
 
 
 def test_without_a_threshold_a_patch_of_its_groups_span_is_kept():
@@ -168,28 +168,28 @@ def test_without_a_threshold_a_patch_of_its_groups_span_is_kept():
 def test_with_a_huge_threshold_a_patch_becomes_its_nonlocal_mean():
     group, patch = noise(4, 6, 16), noise(4, 16, seed=1)
     distance = torch.rand(4, 6, generator=generator(2)) * 200
-    middle = dictionaries.centre(group, distance, nonlocal_mean=True)
+    middle = dictionaries.group_mean(group, distance, nonlocal_mean=True)
     weights = torch.exp(-distance / 75.0)
     expected = (weights[..., None] * group).sum(1) / weights.sum(1, keepdim=True)
     assert torch.allclose(middle, expected, atol=1e-5)
     assert torch.allclose(dictionaries.denoise(patch, group, middle, 1e9, reweight=True), middle, atol=1e-5)
-    assert torch.equal(dictionaries.centre(group, distance, nonlocal_mean=False), group.mean(1))
+    assert torch.equal(dictionaries.group_mean(group, distance, nonlocal_mean=False), group.mean(1))
 
 
 def test_a_canvas_averages_by_weight_and_keeps_what_is_not_drawn_on():
     image = torch.full((4, 6), 9.0)
     one = band(image, size=2)
-    canvas = Canvas(4, 6)
+    canvas = PatchAverager(4, 6)
     wanted = torch.tensor([3])  # the lower right pixel of a patch
     for value, weight in ((1.0, 1.0), (4.0, 2.0)):
         canvas.add(one, 0, torch.tensor([4]), wanted, torch.tensor([[value]]), torch.tensor([[weight]]))
     expected = image.clone()
     expected[3, 3] = 3.0  # patch 4 is the second of the second row: it begins at (2, 2)
-    assert torch.equal(canvas.over(image), expected)
+    assert torch.equal(canvas.average(image), expected)
 
 
 def test_a_plane_is_its_own_projection_and_a_saddle_has_none():
     at = torch.arange(6.0) - 2.5
     slope = (2 * at[:, None] - 3 * at + 7).flatten()
-    assert torch.allclose(slope @ plane(6), slope, atol=1e-4)
-    assert (at[:, None] * at).flatten() @ plane(6) == pytest.approx(np.zeros(36), abs=1e-4)
+    assert torch.allclose(slope @ plane_projection(6), slope, atol=1e-4)
+    assert (at[:, None] * at).flatten() @ plane_projection(6) == pytest.approx(np.zeros(36), abs=1e-4)

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 import torch
 
-from workloads.super_resolution.diffusion import Process
+from workloads.super_resolution.diffusion import DiffusionProcess
 from workloads.super_resolution.networks.unet import UNet
 from workloads.super_resolution.teacher import save_teacher
 
@@ -18,7 +18,7 @@ def teacher() -> UNet:
     """Nothing in it is zero, so that nothing is hidden."""
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)
-        network = UNet(Process(steps=3, kappa=0.2, temperature=0.5), width=8)
+        network = UNet(DiffusionProcess(steps=3, kappa=0.2, temperature=0.5), width=8)
         for parameter in network.parameters():
             torch.nn.init.normal_(parameter, std=0.1)
     return network.eval().requires_grad_(False)

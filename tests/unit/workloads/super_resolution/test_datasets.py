@@ -13,19 +13,21 @@ from workloads.super_resolution.datasets import Source
 from workloads.super_resolution.networks.latent import to_image, to_latent
 from workloads.super_resolution.networks.unet import UNet
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.photos.patches import crops, pairs, pyramid, shuffled_channels
+from workloads.super_resolution.photos.patches import build_pyramid, make_latent_pairs, random_crops, shuffle_channels
 from workloads.super_resolution.settings import PRESETS
 
 TINY = PRESETS["tiny"]
 
 
 def test_no_photo_is_in_both_splits() -> None:
-    assert not {name for _, name in images.PHOTOS["train"]} & {name for _, name in images.PHOTOS["test"]}
+    assert not {name for _, name in images.PACKAGE_PHOTOS["train"]} & {
+        name for _, name in images.PACKAGE_PHOTOS["test"]
+    }
 
 
 @pytest.mark.skipif(importlib.util.find_spec("skimage") is None, reason="needs the extra images")
 def test_photos_are_read_in_colour() -> None:
-    found = dict(images.photos("test"))
+    found = dict(images.iter_package_photos("test"))
     assert list(found) == ["chelsea", "coffee", "flower"]
     assert all(image.ndim == 3 and image.shape[2] == 3 and image.dtype == np.uint8 for image in found.values())
 
@@ -33,7 +35,7 @@ def test_photos_are_read_in_colour() -> None:
 def test_photos_need_their_packages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
     with pytest.raises(ConfigError, match=r"the package skimage, .* is not installed.*neurofed\[images\].*data=leaves"):
-        list(images.photos("test"))
+        list(images.iter_package_photos("test"))
 
 
 def test_a_folder_is_read_in_order_and_has_to_have_images(tmp_path: Path, image: np.ndarray) -> None:
@@ -41,16 +43,16 @@ def test_a_folder_is_read_in_order_and_has_to_have_images(tmp_path: Path, image:
     for name in ("b.png", "a.bmp"):
         pillow.fromarray(image).save(tmp_path / name)
     (tmp_path / "notes.txt").write_text("none")
-    assert [name for name, _ in images.folder(tmp_path)] == ["a", "b"]
+    assert [name for name, _ in images.iter_folder(tmp_path)] == ["a", "b"]
     noise = np.random.default_rng(0).integers(0, 256, (200, 200, 3), dtype=np.uint8)
     pillow.fromarray(noise).save(tmp_path / "whole.png")
     begin, first, second = (tmp_path / "whole.png").read_bytes().split(b"IDAT")
     for content in (b"no image", begin + b"IDAT" + first + b"I\0AT" + second):
         (tmp_path / "c.png").write_bytes(content)
         with pytest.raises(DataError, match=r"c\.png: expected an image"):
-            list(images.folder(tmp_path))
+            list(images.iter_folder(tmp_path))
     with pytest.raises(ConfigError, match="expected a folder of images"):
-        list(images.folder(tmp_path / "absent"))
+        list(images.iter_folder(tmp_path / "absent"))
 
 
 def test_strays_in_a_folder_are_left_out_counted_and_named_once(
@@ -65,7 +67,7 @@ def test_strays_in_a_folder_are_left_out_counted_and_named_once(
     (tmp_path / "c.png").symlink_to(tmp_path / "absent.png")
     (tmp_path / "d.png").mkdir()
     for _ in range(2):
-        assert [name for name, _ in images.folder(tmp_path)] == ["a"]
+        assert [name for name, _ in images.iter_folder(tmp_path)] == ["a"]
     (record,) = caplog.records
     assert "left out 5 of 6 files: .DS_Store, ._a.PNG, Thumbs.db, b.png, c.png" in record.getMessage()
 
@@ -79,11 +81,11 @@ def test_grey_of_16_bits_keeps_its_levels(tmp_path: Path, ending: str) -> None:
 
 def test_crops_are_of_the_image_and_pairs_belong_together(image: np.ndarray) -> None:
     rng = np.random.default_rng(0)
-    levels = pyramid(image, rng, 3, 16)
+    levels = build_pyramid(image, rng, 3, 16)
     assert all(min(level.shape[:2]) >= 16 for level in levels)
-    cut = crops([np.full((20, 20, 3), 9, np.uint8)], 4, 16, rng)
+    cut = random_crops([np.full((20, 20, 3), 9, np.uint8)], 4, 16, rng)
     assert (cut == 9).all()
-    truth, y = pairs(cut)
+    truth, y = make_latent_pairs(cut)
     assert truth.shape == y.shape == (4, 48, 4, 4)
     assert torch.allclose(truth, y, atol=1e-5)
     assert to_image(to_latent(image)) == pytest.approx(image, abs=1e-3)
@@ -91,7 +93,7 @@ def test_crops_are_of_the_image_and_pairs_belong_together(image: np.ndarray) -> 
 
 def test_channels_are_exchanged_alike_in_both(image: np.ndarray) -> None:
     x = to_latent(np.stack([image] * 6))
-    a, b = shuffled_channels(x, 2 * x, torch.Generator().manual_seed(0))
+    a, b = shuffle_channels(x, 2 * x, torch.Generator().manual_seed(0))
     assert torch.allclose(b, 2 * a)
     colours = {tuple(to_image(a[i : i + 1])[3, 5].round().astype(int)) for i in range(6)}
     assert len(colours) > 1

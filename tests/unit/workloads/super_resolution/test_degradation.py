@@ -10,24 +10,24 @@ from hypothesis import strategies as st
 from workloads.super_resolution.photos.degradation import (
     MILD,
     REAL_ESRGAN,
-    Pipeline,
-    Stage,
+    DegradationPipeline,
+    DegradationStage,
     blur_kernel,
+    compress_jpeg,
     convolve,
-    jpeg,
-    of_worker,
+    draw_worker_pipeline,
     sinc_kernel,
 )
-from workloads.super_resolution.photos.images import leaves
-from workloads.super_resolution.photos.patches import clean
+from workloads.super_resolution.photos.images import generate_leaves
+from workloads.super_resolution.photos.patches import downsample_bicubic
 from workloads.super_resolution.photos.resize import enlarge
 
 pytest.importorskip("PIL", reason="needs the package pillow")
-NOTHING = Stage(blur=0.0, directions=(0, 0, 1), gaussian=1.0, deviation=(0.0, 0.0), quality=(100.0, 100.0))
+NOTHING = DegradationStage(blur=0.0, directions=(0, 0, 1), gaussian=1.0, deviation=(0.0, 0.0), quality=(100.0, 100.0))
 
 
-@pytest.mark.parametrize("pipeline", [REAL_ESRGAN, MILD, of_worker(0, 0)])
-def test_the_generator_decides(pipeline: Pipeline, image: np.ndarray) -> None:
+@pytest.mark.parametrize("pipeline", [REAL_ESRGAN, MILD, draw_worker_pipeline(0, 0)])
+def test_the_generator_decides(pipeline: DegradationPipeline, image: np.ndarray) -> None:
     one, same, other = (pipeline(image, np.random.default_rng(seed)) for seed in (1, 1, 2))
     assert one.shape == (10, 8, 3)
     assert one.dtype == np.uint8
@@ -36,9 +36,9 @@ def test_the_generator_decides(pipeline: Pipeline, image: np.ndarray) -> None:
 
 
 def test_without_its_parts_the_pipeline_is_bicubic_and_jpeg() -> None:
-    image = leaves(0, 0, 64)
-    bare = Pipeline(NOTHING, NOTHING, again=0.0, final_sinc=0.0)
-    difference = bare(image, np.random.default_rng(0)).astype(float) - clean(image)
+    image = generate_leaves(0, 0, 64)
+    bare = DegradationPipeline(NOTHING, NOTHING, again=0.0, final_sinc=0.0)
+    difference = bare(image, np.random.default_rng(0)).astype(float) - downsample_bicubic(image)
     assert np.abs(difference).mean() < 2
 
 
@@ -70,21 +70,21 @@ def test_the_sinc_passes_low_and_stops_high_frequencies() -> None:
 
 
 def test_workers_differ_and_stay_themselves() -> None:
-    assert of_worker(1, 5) == of_worker(1, 5)
-    assert len({of_worker(worker, 5).first.sigma for worker in range(4)}) == 4
+    assert draw_worker_pipeline(1, 5) == draw_worker_pipeline(1, 5)
+    assert len({draw_worker_pipeline(worker, 5).first.sigma for worker in range(4)}) == 4
 
 
 def test_noise_is_as_strong_as_said_and_grey_where_said() -> None:
     image = np.full((256, 256, 3), 128, np.uint8)
     noisy = dataclasses.replace(NOTHING, deviation=(20.0, 20.0), grey=1.0)
-    result = Pipeline(noisy, noisy, again=0.0, final_sinc=0.0)(image, np.random.default_rng(0)).astype(float)
+    result = DegradationPipeline(noisy, noisy, again=0.0, final_sinc=0.0)(image, np.random.default_rng(0)).astype(float)
     assert np.abs(result[..., 0] - result[..., 1]).mean() < 2
     # Antialiased shrinking by 4 averages about 4 x 4 pixels' noise.
     assert 2 < result.std() < 10
 
 
 def test_jpeg_loses_more_at_low_quality() -> None:
-    image = leaves(0, 1, 64)
-    losses = [np.abs(jpeg(image, q).astype(float) - image).mean() for q in (95, 30)]
+    image = generate_leaves(0, 1, 64)
+    losses = [np.abs(compress_jpeg(image, q).astype(float) - image).mean() for q in (95, 30)]
     assert 0 < losses[0] < losses[1]
     assert enlarge(image, 2).shape == (128, 128, 3)

@@ -6,7 +6,7 @@ import pytest
 import torch
 from torch import Tensor
 
-from workloads.super_resolution.diffusion import Process, one_step, sample, sqrt_etas
+from workloads.super_resolution.diffusion import DiffusionProcess, sample, sample_one_step, sqrt_etas
 
 PUBLISHED = [
     0.0200, 0.1172, 0.1763, 0.2336, 0.2916, 0.3510, 0.4124, 0.4759, 0.5417, 0.6099, 0.6807, 0.7540, 0.8300, 0.9086,
@@ -18,10 +18,10 @@ def test_the_schedule_is_resshifts() -> None:
     assert sqrt_etas(15) == pytest.approx(PUBLISHED, abs=5e-5)
     assert sqrt_etas(4, first=0.2)[0] == pytest.approx(0.2)
     assert sqrt_etas(4, first=0.2)[-1] == pytest.approx(0.99)
-    assert Process().etas[0] == 0
+    assert DiffusionProcess().etas[0] == 0
 
 
-def noised(process: Process, t: int, x0: Tensor, y: Tensor, noise: Tensor) -> Tensor:
+def noised(process: DiffusionProcess, t: int, x0: Tensor, y: Tensor, noise: Tensor) -> Tensor:
     return process.diffuse(x0, y, torch.full((len(x0),), t), noise)
 
 
@@ -32,7 +32,7 @@ def triple() -> tuple[Tensor, Tensor, Tensor]:
 
 
 def test_the_forward_process_by_hand() -> None:
-    process = Process(kappa=0.5)
+    process = DiffusionProcess(kappa=0.5)
     one = torch.ones(1, 1, 1, 1)
     eta = PUBLISHED[7] ** 2
     assert float(noised(process, 8, 2 * one, 4 * one, 3 * one)) == pytest.approx(
@@ -43,7 +43,7 @@ def test_the_forward_process_by_hand() -> None:
 
 @pytest.mark.parametrize("t", [1, 2, 8, 15])
 def test_a_deterministic_step_keeps_the_noise(t: int) -> None:
-    process, (x0, y, noise) = Process(kappa=0.3), triple()
+    process, (x0, y, noise) = DiffusionProcess(kappa=0.3), triple()
     of_x0, of_x, of_y = process.deterministic(t)
     step = of_x0 * x0 + of_x * noised(process, t, x0, y, noise) + of_y * y
     assert torch.allclose(step, noised(process, t - 1, x0, y, noise), atol=1e-6)
@@ -52,7 +52,7 @@ def test_a_deterministic_step_keeps_the_noise(t: int) -> None:
 
 @pytest.mark.parametrize("t", [2, 8, 15])
 def test_a_stochastic_step_has_the_forward_marginal(t: int) -> None:
-    process, (x0, y, _) = Process(kappa=0.3), triple()
+    process, (x0, y, _) = DiffusionProcess(kappa=0.3), triple()
     of_x, of_x0, variance = process.posterior(t)
     zero = torch.zeros_like(x0)
     mean = of_x * noised(process, t, x0, y, zero) + of_x0 * x0
@@ -78,20 +78,20 @@ def test_sampling_asks_once_a_step_and_ends_with_the_last_answer(steps: int, see
     x0, y, noise = triple()
     oracle = Oracle(x0)
     generator = None if seed is None else torch.Generator().manual_seed(seed)
-    assert torch.equal(sample(oracle, Process(steps), y, noise, generator), x0)
+    assert torch.equal(sample(oracle, DiffusionProcess(steps), y, noise, generator), x0)
     assert oracle.asked == list(range(steps, 0, -1))
 
 
 def test_one_step_asks_once() -> None:
     x0, y, noise = triple()
     oracle = Oracle(x0)
-    one_step(oracle, Process(), y, noise)
+    sample_one_step(oracle, DiffusionProcess(), y, noise)
     assert oracle.asked == [15]
 
 
 def test_sampling_starts_with_as_much_noise_as_the_temperature_says() -> None:
     _, y, noise = triple()
-    hot, cold = Process(kappa=0.3), Process(kappa=0.3, temperature=0.25)
+    hot, cold = DiffusionProcess(kappa=0.3), DiffusionProcess(kappa=0.3, temperature=0.25)
     assert torch.allclose(hot.start(y, noise), y + 0.3 * 0.99 * noise)
     assert torch.allclose((cold.start(y, noise) - y) * 4, hot.start(y, noise) - y)
     assert cold.deterministic(3) == hot.deterministic(3)
@@ -99,7 +99,7 @@ def test_sampling_starts_with_as_much_noise_as_the_temperature_says() -> None:
 
 def test_stochastic_samples_of_a_known_gaussian_have_its_spread() -> None:
     """x0 is normal of variance 0.04 about y: the best predictor is linear, and so are the samples."""
-    variance, process = 0.04, Process(steps=60, kappa=1.0)
+    variance, process = 0.04, DiffusionProcess(steps=60, kappa=1.0)
 
     def predict(x: Tensor, y: Tensor, t: Tensor) -> Tensor:
         eta = process.eta(t).double()

@@ -118,7 +118,7 @@ def test_bad_input_is_refused_and_nothing_is_written(tmp_path: Path, monkeypatch
     alpha = saved("alpha.png", Pillow.new("RGBA", (8, 8)))
     with pytest.raises(ConfigError, match=r"cannot store transparency: use \.png"):
         upscale_file(squares, alpha, tmp_path / "out.jpg")
-    monkeypatch.setattr(image_files, "MOST_PIXELS", 63)
+    monkeypatch.setattr(image_files, "MAX_PIXELS", 63)
     with pytest.raises(ConfigError, match="at most 63 pixels, got 64"):
         upscale_file(squares, good, tmp_path / "out.png")
     assert not [path.name for path in tmp_path.iterdir() if "out" in path.name]

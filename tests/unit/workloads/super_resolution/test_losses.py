@@ -6,30 +6,31 @@ import pytest
 import torch
 from torch import Tensor
 
-from workloads.super_resolution.diffusion import Process
+from workloads.super_resolution.diffusion import DiffusionProcess
 from workloads.super_resolution.losses import (
-    Example,
-    Terms,
-    adversarial,
-    consistency,
-    regression,
-    score_distillation,
-    total,
+    DistillationTargets,
+    LossWeights,
+    adversarial_losses,
+    consistency_losses,
+    regression_loss,
+    score_distillation_loss,
+    total_loss,
 )
+from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE
 from workloads.super_resolution.networks.discriminator import Discriminator
-from workloads.super_resolution.networks.unet import RESIDUAL_VARIANCE, UNet
+from workloads.super_resolution.networks.unet import UNet
 
-NOTHING = Terms(regression=0.0, truth=0.0, distillation=0.0, adversarial=0.0)
+NOTHING = LossWeights(regression=0.0, truth=0.0, distillation=0.0, adversarial=0.0)
 
 
-def some_example(batch: int = 2) -> tuple[Tensor, Example]:
+def some_example(batch: int = 2) -> tuple[Tensor, DistillationTargets]:
     generator = torch.Generator().manual_seed(3)
     z, *parts = torch.randn(5, batch, 48, 4, 4, generator=generator)
-    return z.requires_grad_(), Example(*parts)
+    return z.requires_grad_(), DistillationTargets(*parts)
 
 
 def test_regression_by_hand() -> None:
-    assert float(regression(torch.tensor([1.0, 2.0]), torch.tensor([1.0, 4.0]))) == pytest.approx(
+    assert float(regression_loss(torch.tensor([1.0, 2.0]), torch.tensor([1.0, 4.0]))) == pytest.approx(
         2.0 / RESIDUAL_VARIANCE
     )
 
@@ -40,10 +41,10 @@ def doubling(x: Tensor, y: Tensor, t: Tensor) -> Tensor:
 
 @pytest.mark.parametrize("reference", ["teacher", "student"])
 def test_the_gradient_of_score_distillation_by_hand(reference: str) -> None:
-    process, t = Process(kappa=0.3), torch.tensor([1, 4])
+    process, t = DiffusionProcess(kappa=0.3), torch.tensor([1, 4])
     z, example = some_example()
     noise = torch.randn(z.shape, generator=torch.Generator().manual_seed(4))
-    term = score_distillation(z, example, doubling, process, t, noise, reference)  # type: ignore[arg-type]
+    term = score_distillation_loss(z, example, doubling, process, t, noise, reference)  # type: ignore[arg-type]
     term.backward()  # type: ignore[no-untyped-call]
     keep = 1 - process.eta(t)
     if reference == "teacher":  # the same noise cancels, and so does all that the predictor adds
@@ -59,7 +60,7 @@ def test_nothing_is_left_to_distil_where_student_and_teacher_agree(teacher: UNet
     z, example = some_example()
     same = dataclasses.replace(example, teacher=z.detach())
     t = torch.tensor([1, 2])
-    score_distillation(z, same, teacher, teacher.process, t, torch.randn(z.shape), "teacher").backward()  # type: ignore[no-untyped-call]
+    score_distillation_loss(z, same, teacher, teacher.process, t, torch.randn(z.shape), "teacher").backward()  # type: ignore[no-untyped-call]
     assert z.grad is not None
     assert not z.grad.any()
 
@@ -69,7 +70,7 @@ def test_each_side_of_the_game_gets_its_own_gradient(teacher: UNet) -> None:
     discriminator = Discriminator(teacher.feature_channels)
     z, example = some_example()
     t, noise = torch.tensor([1, 3]), torch.randn(z.shape)
-    of_student, of_discriminator = adversarial(z, example, teacher, discriminator, t, noise)
+    of_student, of_discriminator = adversarial_losses(z, example, teacher, discriminator, t, noise)
     of_student.backward(retain_graph=True)  # type: ignore[no-untyped-call]
     assert z.grad is not None
     assert z.grad.any()
@@ -88,7 +89,7 @@ def test_the_hinge_by_hand(teacher: UNet) -> None:
         for head in discriminator.heads:
             head.verdict.weight.zero_()  # type: ignore[union-attr, operator]
             head.verdict.bias.fill_(0.25)  # type: ignore[union-attr, operator]
-    of_student, of_discriminator = adversarial(
+    of_student, of_discriminator = adversarial_losses(
         z, example, teacher, discriminator, torch.tensor([1, 2]), torch.zeros_like(z)
     )
     assert of_student.item() == pytest.approx(-0.25)
@@ -107,11 +108,11 @@ def test_only_a_time_aware_discriminator_sees_the_time(teacher: UNet) -> None:
 def test_sinsrs_terms(teacher: UNet) -> None:
     student = UNet(teacher.process, 8)  # fresh: it corrects nothing, so its inverse is y
     _, example = some_example()
-    inverse, again = consistency(student, example)
-    assert inverse.item() == pytest.approx(float(regression(example.y, example.start)), rel=1e-5)
-    assert again.item() == pytest.approx(float(regression(example.y, example.truth)), rel=1e-5)
+    inverse, again = consistency_losses(student, example)
+    assert inverse.item() == pytest.approx(float(regression_loss(example.y, example.start)), rel=1e-5)
+    assert again.item() == pytest.approx(float(regression_loss(example.y, example.truth)), rel=1e-5)
     assert torch.equal(teacher.inverse(example.truth, example.y), teacher.inverse(example.truth, example.y))
-    inverse, _ = consistency(teacher.requires_grad_(True), example)
+    inverse, _ = consistency_losses(teacher.requires_grad_(True), example)
     inverse.backward()  # type: ignore[no-untyped-call]
     assert teacher.exit.weight.grad is not None
 
@@ -124,11 +125,11 @@ def test_terms_are_switched_and_weighted_one_by_one(teacher: UNet) -> None:
     def value(heads: Discriminator | None = discriminator, **weights: float) -> float:
         terms = dataclasses.replace(NOTHING, **weights)
         generator = torch.Generator().manual_seed(9)
-        return float(total(z, example, teacher, terms, heads, generator).detach())
+        return float(total_loss(z, example, teacher, terms, heads, generator).detach())
 
     assert value() == 0.0
-    assert value(regression=2.0) == pytest.approx(2 * float(regression(z, example.teacher).detach()))
-    assert value(truth=3.0) == pytest.approx(3 * float(regression(z, example.truth).detach()))
+    assert value(regression=2.0) == pytest.approx(2 * float(regression_loss(z, example.teacher).detach()))
+    assert value(truth=3.0) == pytest.approx(3 * float(regression_loss(z, example.truth).detach()))
     assert value(distillation=2.0) == pytest.approx(2 * value(distillation=1.0))
     assert value(distillation=1.0) != 0.0
     own = 2 * value(adversarial=1.0) - value(adversarial=2.0)  # the discriminator's own loss has no weight

@@ -15,7 +15,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import Trainer
 from workloads import registry
 from workloads.base import CountsBatches
-from workloads.own_data import OwnData, TakesOwnData, listed
+from workloads.own_data import OwnData, TakesOwnData, list_examples
 from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.networks.latent import to_image
 from workloads.super_resolution.photos import images
@@ -31,7 +31,7 @@ def folder(tmp_path: Path) -> Path:
     from PIL import Image
 
     for split in ("train", "test"):
-        for number, (name, photo) in enumerate(images.photos(split)):  # type: ignore[arg-type]
+        for number, (name, photo) in enumerate(images.iter_package_photos(split)):  # type: ignore[arg-type]
             place = tmp_path / "photos" / split / ("album" if number % 2 else "2026/may")
             place.mkdir(parents=True, exist_ok=True)
             Image.fromarray(photo[100:190, 100:220]).save(place / f"{name}.jpg", quality=95)
@@ -42,7 +42,7 @@ def folder(tmp_path: Path) -> Path:
 
 
 def own(folder: Path) -> OwnData:
-    return OwnData(folder, listed(folder, WORKLOAD.presets["tiny"].takes))
+    return OwnData(folder, list_examples(folder, WORKLOAD.presets["tiny"].takes))
 
 
 def make(checkpoint: Path, **settings: str) -> SuperResolution:

@@ -14,7 +14,7 @@ ABSENT = importlib.util.find_spec("pyiqa") is None
 
 def test_without_names_nothing_is_needed():
     image = np.zeros((8, 8, 3))
-    assert perceptual.judge([])(image, image) == {}
+    assert perceptual.load_pyiqa_scorer([])(image, image) == {}
 
 
 def test_without_the_package_the_command_says_what_to_install(monkeypatch, capsys, tmp_path):
@@ -30,11 +30,11 @@ class TestWithThePackage:
         grey = np.repeat(rng.integers(0, 256, (64, 64, 1)), 3, axis=2).astype(np.float64)
         noisy = np.clip(grey + rng.normal(0, 20, (64, 64, 1)), 0, 255).round()
         ours = quality.gmsd(noisy[..., 0], grey[..., 0])
-        assert perceptual.judge(["gmsd"])(noisy, grey)["pyiqa/gmsd"] == pytest.approx(ours, rel=0.05)
+        assert perceptual.load_pyiqa_scorer(["gmsd"])(noisy, grey)["pyiqa/gmsd"] == pytest.approx(ours, rel=0.05)
 
     def test_an_unknown_measure_is_refused(self):
         with pytest.raises(ConfigError, match="no measure 'beauty'"):
-            perceptual.judge(["beauty"])
+            perceptual.load_pyiqa_scorer(["beauty"])
 
     def test_missing_weights_are_named(self, monkeypatch):
         def offline(*_args, **_settings):
@@ -42,4 +42,4 @@ class TestWithThePackage:
 
         monkeypatch.setattr("pyiqa.create_metric", offline)
         with pytest.raises(ConfigError, match="musiq or its weights: no network"):
-            perceptual.judge(["musiq"])
+            perceptual.load_pyiqa_scorer(["musiq"])

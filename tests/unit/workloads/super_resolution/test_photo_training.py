@@ -10,15 +10,15 @@ from safetensors.torch import load_file
 from support_device import pretend
 
 from neurofed.errors import ConfigError, DataError
-from workloads.super_resolution.__main__ import main, means
+from workloads.super_resolution.__main__ import main, score_method
 from workloads.super_resolution.photo_student import load_student
-from workloads.super_resolution.photos.images import leaves
+from workloads.super_resolution.photos.images import generate_leaves
 from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.training.distillation import student_of
-from workloads.super_resolution.training.loop import Course
-from workloads.super_resolution.training.muon import orthogonal
+from workloads.super_resolution.training.distillation import one_step_enlarger
+from workloads.super_resolution.training.loop import TrainingLoop
+from workloads.super_resolution.training.muon import orthogonalize
 from workloads.super_resolution.training.objectives import train_student, train_teacher
-from workloads.super_resolution.training.patch_dataset import Album
+from workloads.super_resolution.training.patch_dataset import PatchDataset
 from workloads.super_resolution.training.recipe import PhotoRecipe
 
 SMALL = {"size": 32, "width": 16, "blocks": 1, "student_width": 16, "student_blocks": 1}
@@ -26,29 +26,29 @@ TINY = PhotoRecipe(steps=4, student_steps=4, **SMALL)
 
 
 def train(folder, progress=lambda *_: None, recipe=TINY, picture=0, device="cpu"):
-    album = Album([leaves(0, picture, 48)], recipe.size, folder)
+    album = PatchDataset([generate_leaves(0, picture, 48)], recipe.size, folder)
     train_student(recipe, album, folder, train_teacher(recipe, album, folder, torch.device(device), progress), progress)
     return load_file(folder / "teacher.safetensors"), load_file(folder / "student.safetensors")
 
 
 def test_one_command_trains_a_teacher_and_a_student_that_beat_bicubic(tmp_path, caplog):
     (inner := tmp_path / "photos" / "May").mkdir(parents=True)
-    Image.fromarray(leaves(0, 0, 128)).save(inner / "a.PNG")
+    Image.fromarray(generate_leaves(0, 0, 128)).save(inner / "a.PNG")
     (inner / "broken.jpg").write_text("no photo")
     options = [f"--set={key}={value}" for key, value in {**SMALL, "steps": 150, "student_steps": 100}.items()]
     assert main(["train", str(tmp_path), "--images", str(inner.parent), *options]) == 0
     assert "broken.jpg" in caplog.text
     teacher, student = load_teacher(tmp_path / "teacher.safetensors"), load_student(tmp_path / "student.safetensors")
-    other = [leaves(0, 1, 96)]
-    for network in (student_of(teacher), student.enlarge):
-        assert means(network, other)["psnr-db"] > means(None, other)["psnr-db"] + 0.2
+    other = [generate_leaves(0, 1, 96)]
+    for network in (one_step_enlarger(teacher), student.enlarge):
+        assert score_method(network, other)["psnr-db"] > score_method(None, other)["psnr-db"] + 0.2
 
 
 def test_a_stopped_training_gives_the_same_weights(tmp_path, monkeypatch):
     def stop(_done, _loss):
         raise InterruptedError
 
-    monkeypatch.setattr(Course.run, "__defaults__", (2,))
+    monkeypatch.setattr(TrainingLoop.run, "__defaults__", (2,))
     for _ in range(3):
         with pytest.raises(InterruptedError):
             train(tmp_path / "stopped", stop)
@@ -68,7 +68,7 @@ def test_a_training_continues_only_as_it_began(tmp_path):
 
 def test_an_album_keeps_no_pixels_in_memory_and_leaves_no_file(tmp_path):
     tracemalloc.start()
-    album = Album((np.full((300, 400, 3), n, np.uint8) for n in range(100)), 32, tmp_path)
+    album = PatchDataset((np.full((300, 400, 3), n, np.uint8) for n in range(100)), 32, tmp_path)
     _, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     assert peak < 10 * 300 * 400 * 3
@@ -81,7 +81,7 @@ def test_an_album_keeps_no_pixels_in_memory_and_leaves_no_file(tmp_path):
 @pytest.mark.parametrize("shape", [(8, 40), (40, 8)])
 def test_muon_keeps_the_singular_vectors_and_levels_the_values(shape):
     u, _, v = torch.linalg.svd(torch.randn(shape, generator=torch.Generator().manual_seed(0)), full_matrices=False)
-    found = u.T @ orthogonal(u * torch.logspace(-2, 0, 8) @ v) @ v.T
+    found = u.T @ orthogonalize(u * torch.logspace(-2, 0, 8) @ v) @ v.T
     torch.testing.assert_close(found, found.diag().diag(), atol=1e-4, rtol=0)
     assert 0.6 < found.diag().min() < found.diag().max() < 1.25
 

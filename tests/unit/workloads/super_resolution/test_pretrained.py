@@ -13,19 +13,19 @@ from neurofed.cli import cli
 from neurofed.errors import ConfigError
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.super_resolution import WORKLOAD
-from workloads.super_resolution.__main__ import means
-from workloads.super_resolution.inference import enlarge_image, without_grain
-from workloads.super_resolution.networks.upsampling import bicubic
+from workloads.super_resolution.__main__ import score_method
+from workloads.super_resolution.inference import enlarge_image, suppress_grain
+from workloads.super_resolution.networks.upsampling import upsample_bicubic
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.pretrained import PHOTOS, path_of
+from workloads.super_resolution.pretrained import PHOTOS, resolve_path
 
-LOW = images.leaves(0, 0, 32)[:22, :30]
+LOW = images.generate_leaves(0, 0, 32)[:22, :30]
 
 
 @pytest.fixture
 def student():
-    return load_student(path_of(PHOTOS, "student"))
+    return load_student(resolve_path(PHOTOS, "student"))
 
 
 @pytest.fixture(autouse=True)
@@ -39,18 +39,18 @@ def upscale(*arguments):
 
 
 def test_the_student_gains_a_decibel_on_photos_that_it_has_not_seen(student):
-    photos = [photo for _, photo in images.photos("test")]
-    assert means(student.enlarge, photos)["psnr-db"] > means(None, photos)["psnr-db"] + 1
+    photos = [photo for _, photo in images.iter_package_photos("test")]
+    assert score_method(student.enlarge, photos)["psnr-db"] > score_method(None, photos)["psnr-db"] + 1
 
 
 def test_a_sky_gets_no_grain(student):
     sky = (np.indices((24, 24)).sum(0)[..., None] // 3 + [90, 140, 200]).astype(np.uint8)
-    for network in (student.enlarge, without_grain(lambda noise, y: y + 0.05 * noise)):
-        assert np.std(enlarge_image(network, sky) - bicubic(sky)) < 0.25
+    for network in (student.enlarge, suppress_grain(lambda noise, y: y + 0.05 * noise)):
+        assert np.std(enlarge_image(network, sky) - upsample_bicubic(sky)) < 0.25
 
 
 def test_tiles_have_no_seams(student):
-    low = images.leaves(0, 0, 64)
+    low = images.generate_leaves(0, 0, 64)
     assert np.abs(enlarge_image(student.enlarge, low, tile=32) - enlarge_image(student.enlarge, low)).mean() < 0.02
 
 

@@ -3,10 +3,10 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from workloads.super_resolution.photos.images import leaves
-from workloads.super_resolution.photos.patches import clean
+from workloads.super_resolution.photos.images import generate_leaves
+from workloads.super_resolution.photos.patches import downsample_bicubic
 from workloads.super_resolution.photos.resize import enlarge
-from workloads.super_resolution.quality import gmsd, hf_ratio, mean_scores, ms_ssim, scores
+from workloads.super_resolution.quality import gmsd, hf_ratio, mean_scores, ms_ssim, score_image
 
 
 def texture(side: int, seed: int = 0) -> np.ndarray:
@@ -15,7 +15,7 @@ def texture(side: int, seed: int = 0) -> np.ndarray:
 
 
 def test_an_image_is_perfect_beside_itself(image: np.ndarray) -> None:
-    found = scores(image, image)
+    found = score_image(image, image)
     assert found["psnr-db"] == found["rgb-psnr-db"] == np.inf
     assert (found["ssim"], found["gmsd"], found["hf-ratio"]) == pytest.approx((1.0, 0.0, 1.0))
     assert ms_ssim(texture(192), texture(192)) == pytest.approx(1.0)
@@ -40,16 +40,16 @@ def test_gradient_similarity_by_hand() -> None:
 
 
 def test_what_bicubic_loses() -> None:
-    image = leaves(0, 0, 96)
-    found = scores(enlarge(clean(image), 4), image)
+    image = generate_leaves(0, 0, 96)
+    found = score_image(enlarge(downsample_bicubic(image), 4), image)
     assert found["hf-ratio"] < 0.5
     assert found["gmsd"] > 0.02
     assert found["ssim"] < 1
 
 
 def test_means_are_of_what_all_images_have() -> None:
-    small, large = leaves(0, 1, 32), leaves(0, 0, 192)
-    rows = [scores(image, image) for image in (small, large)]
+    small, large = generate_leaves(0, 1, 32), generate_leaves(0, 0, 192)
+    rows = [score_image(image, image) for image in (small, large)]
     assert "ms-ssim" in rows[1]
     assert mean_scores(rows[1:])["ms-ssim"] == pytest.approx(1.0)
     found = mean_scores([{"a": 1.0, "b": 2.0}, {"a": 4.0}])

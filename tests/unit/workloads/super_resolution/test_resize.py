@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from workloads.super_resolution.__main__ import means
+from workloads.super_resolution.__main__ import score_method
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.resize import enlarge, resize, shrink
 
@@ -58,7 +58,7 @@ def test_shrinking_rounds_to_bytes() -> None:
 
 @pytest.mark.skipif(not SET5.is_dir(), reason="needs the images of Set5 in NEUROFED_DATA")
 def test_bicubic_has_the_literatures_figure_on_set5() -> None:
-    scores = means(None, [image for _, image in images.folder(SET5)])
+    scores = score_method(None, [image for _, image in images.iter_folder(SET5)])
     assert scores["psnr-db"] == pytest.approx(28.43, abs=0.02)
     assert scores["ssim"] == pytest.approx(0.8113, abs=0.001)
     assert scores["rgb-psnr-db"] == pytest.approx(26.70, abs=0.02)

@@ -11,19 +11,25 @@ from safetensors import safe_open
 
 from neurofed.errors import ConfigError
 from workloads.super_resolution.__main__ import main
-from workloads.super_resolution.diffusion import one_step
-from workloads.super_resolution.losses import Terms, regression
+from workloads.super_resolution.diffusion import sample_one_step
+from workloads.super_resolution.losses import LossWeights, regression_loss
 from workloads.super_resolution.networks.unet import UNet
-from workloads.super_resolution.photos.images import leaves
+from workloads.super_resolution.photos.images import generate_leaves
 from workloads.super_resolution.teacher import load_teacher
-from workloads.super_resolution.training.distillation import Schedule, distil, examples, student_of, teacher_of
-from workloads.super_resolution.training.small_teacher import Recipe, Teaching, pool
+from workloads.super_resolution.training.distillation import (
+    DistillationSettings,
+    distil,
+    make_targets,
+    multi_step_enlarger,
+    one_step_enlarger,
+)
+from workloads.super_resolution.training.small_teacher import SmallTeacherRecipe, SmallTeacherTrainer, make_patch_pool
 
-SHORT = Recipe(steps=6, batch=4, patches=8, leaves=8, size=16, width=8, warm_up=2, seed=3)
+SHORT = SmallTeacherRecipe(steps=6, batch=4, patches=8, leaves=8, size=16, width=8, warm_up=2, seed=3)
 
 
 def sources() -> list[tuple[str, np.ndarray]]:
-    return [("leaves", leaves(1, 0, 48)), ("too small", np.zeros((8, 8, 3), np.uint8))]
+    return [("leaves", generate_leaves(1, 0, 48)), ("too small", np.zeros((8, 8, 3), np.uint8))]
 
 
 def weights(network: UNet) -> torch.Tensor:
@@ -35,43 +41,43 @@ def silent(_done: int, _loss: float, _teacher: UNet) -> None:
 
 
 def test_a_stopped_training_ends_with_the_same_teacher(tmp_path: Path) -> None:
-    truth, y = pool(SHORT, sources())
+    truth, y = make_patch_pool(SHORT, sources())
     assert truth.shape == y.shape == (16, 48, 4, 4)
-    whole = Teaching(SHORT, truth, y).run(None, silent)
+    whole = SmallTeacherTrainer(SHORT, truth, y).run(None, silent)
 
     def stop(done: int, _loss: float, _teacher: UNet) -> None:
         if done == 4:
             raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        Teaching(SHORT, truth, y).run(tmp_path, stop, every=2)
-    resumed = Teaching(SHORT, truth, y)
+        SmallTeacherTrainer(SHORT, truth, y).run(tmp_path, stop, every=2)
+    resumed = SmallTeacherTrainer(SHORT, truth, y)
     seen: list[int] = []
     assert torch.equal(weights(resumed.run(tmp_path, lambda done, *_: seen.append(done), every=2)), weights(whole))
     assert seen == [6]
     for other in ({"seed": 4}, {"steps": 8}):
         with pytest.raises(ConfigError, match=r"this training began with .*, got \d: use another folder"):
-            Teaching(dataclasses.replace(SHORT, **other), truth, y).run(tmp_path, silent)
+            SmallTeacherTrainer(dataclasses.replace(SHORT, **other), truth, y).run(tmp_path, silent)
 
 
 def test_training_lowers_the_loss() -> None:
     recipe = dataclasses.replace(SHORT, steps=60, batch=8, lr=3e-3)
-    teaching = Teaching(recipe, *pool(recipe, sources()))
+    teaching = SmallTeacherTrainer(recipe, *make_patch_pool(recipe, sources()))
     losses = [teaching.step() for _ in range(60)]
     assert np.mean(losses[-15:]) < np.mean(losses[:15])
 
 
 def test_distillation_makes_one_call_of_many(teacher: UNet) -> None:
-    truth, y = pool(SHORT, sources())
-    learned_from = examples(teacher, truth, y, 0)
-    terms = Terms(distillation=0.0, adversarial=0.0)
+    truth, y = make_patch_pool(SHORT, sources())
+    learned_from = make_targets(teacher, truth, y, 0)
+    terms = LossWeights(distillation=0.0, adversarial=0.0)
     told: list[int] = []
-    schedule = Schedule(steps=60, batch=8, lr=1e-2)
+    schedule = DistillationSettings(steps=60, batch=8, lr=1e-2)
     student = distil(teacher, learned_from, terms, schedule, lambda done, _: told.append(done))
     last = teacher.process.last(len(y))
 
     def distance(network: UNet) -> float:
-        return regression(network(learned_from.start, y, last), learned_from.teacher).item()
+        return regression_loss(network(learned_from.start, y, last), learned_from.teacher).item()
 
     assert distance(student) < 0.7 * distance(teacher)
     assert told == list(range(1, 61))
@@ -80,18 +86,20 @@ def test_distillation_makes_one_call_of_many(teacher: UNet) -> None:
     student.register_forward_hook(lambda *_: calls.append(1))
     teacher.register_forward_hook(lambda *_: calls.append(15))
     noise = torch.zeros_like(y[:1])
-    assert torch.equal(student_of(student)(noise, y[:1]), one_step(student, student.process, y[:1], noise))
+    assert torch.equal(
+        one_step_enlarger(student)(noise, y[:1]), sample_one_step(student, student.process, y[:1], noise)
+    )
     assert calls == [1, 1]
     calls.clear()
-    teacher_of(teacher)(noise, y[:1])
+    multi_step_enlarger(teacher)(noise, y[:1])
     assert len(calls) == teacher.process.steps
 
 
 def test_every_term_can_be_distilled_with(teacher: UNet) -> None:
-    truth, y = pool(SHORT, sources())
-    learned_from = examples(teacher, truth, y, 0)
-    everything = Terms(truth=0.1, adversarial=0.1, inverse=1.0, consistency=1.0)
-    student = distil(teacher, learned_from, everything, Schedule(steps=2, batch=4))
+    truth, y = make_patch_pool(SHORT, sources())
+    learned_from = make_targets(teacher, truth, y, 0)
+    everything = LossWeights(truth=0.1, adversarial=0.1, inverse=1.0, consistency=1.0)
+    student = distil(teacher, learned_from, everything, DistillationSettings(steps=2, batch=4))
     assert torch.isfinite(weights(student)).all()
     assert not torch.equal(weights(student), weights(teacher))
 
@@ -100,7 +108,7 @@ def test_the_command_trains_and_measures(tmp_path: Path, capsys: pytest.CaptureF
     pillow = pytest.importorskip("PIL.Image")
     folder = tmp_path / "images"
     folder.mkdir()
-    pillow.fromarray(leaves(1, 0, 50)).save(folder / "one.png")
+    pillow.fromarray(generate_leaves(1, 0, 50)).save(folder / "one.png")
     small = ["steps=2", "batch=2", "patches=4", "leaves=0", "size=16", "width=8"]
     options = [part for pair in small for part in ("--set", pair)]
     assert main(["train", str(tmp_path / "made"), "--images", str(folder), *options]) == 0

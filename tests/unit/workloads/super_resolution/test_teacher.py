@@ -10,10 +10,11 @@ from safetensors.torch import save_file
 
 from neurofed.errors import ConfigError, DataError
 from workloads import super_resolution
-from workloads.super_resolution.diffusion import Process
+from workloads.super_resolution.diffusion import DiffusionProcess
+from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE, embed_time, modulate
 from workloads.super_resolution.networks.latent import decode, encode
-from workloads.super_resolution.networks.unet import RESIDUAL_VARIANCE, UNet, modulate, sinusoids
-from workloads.super_resolution.teacher import SHIPPED, load_teacher, save_teacher
+from workloads.super_resolution.networks.unet import UNet
+from workloads.super_resolution.teacher import DEFAULT_FILE, load_teacher, save_teacher
 
 
 def about(path: Path) -> dict[str, object]:
@@ -29,7 +30,7 @@ def test_the_latent_loses_nothing_and_keeps_distances() -> None:
 
 
 def test_a_new_network_is_the_best_linear_estimate() -> None:
-    process = Process(kappa=0.4)
+    process = DiffusionProcess(kappa=0.4)
     network = UNet(process, width=8)
     x, y = torch.randn(2, 2, 48, 4, 4)
     t = torch.tensor([0, 9])
@@ -51,7 +52,7 @@ def test_the_time_matters_and_the_features_are_of_the_encoder(teacher: UNet) -> 
 def test_modulation_and_embedding_by_hand() -> None:
     x = torch.full((1, 2, 1, 1), 3.0)
     assert modulate(x, torch.tensor([[1.0, 0.0, 0.5, -1.0]])).flatten().tolist() == [6.5, 2.0]
-    assert sinusoids(torch.tensor([0.0]), 4).tolist() == [[0.0, 0.0, 1.0, 1.0]]
+    assert embed_time(torch.tensor([0.0]), 4).tolist() == [[0.0, 0.0, 1.0, 1.0]]
 
 
 def test_a_checkpoint_comes_back(teacher: UNet, tmp_path: Path) -> None:
@@ -83,7 +84,7 @@ def test_what_is_no_checkpoint_of_ours(teacher: UNet, tmp_path: Path) -> None:
 
 
 def test_the_shipped_teacher_is_small_and_says_where_it_comes_from() -> None:
-    path = Path(super_resolution.__path__[0]) / SHIPPED
+    path = Path(super_resolution.__path__[0]) / DEFAULT_FILE
     assert path.stat().st_size <= 3_000_000
     assert load_teacher().process.steps == 15
     assert {"recipe", "images", "command"} <= about(path).keys()

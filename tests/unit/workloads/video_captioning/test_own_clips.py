@@ -10,7 +10,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import Trainer
 from workloads import registry
 from workloads.base import CountsBatches
-from workloads.own_data import OwnData, TakesOwnData, listed
+from workloads.own_data import OwnData, TakesOwnData, list_examples
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.__main__ import main
 from workloads.video_captioning.datasets import captions_of
@@ -59,7 +59,7 @@ def clips(tmp_path_factory):
 
 
 def own(folder):
-    return OwnData(folder, listed(folder, WORKLOAD.presets["tiny"].takes))
+    return OwnData(folder, list_examples(folder, WORKLOAD.presets["tiny"].takes))
 
 
 def prepare(**settings):

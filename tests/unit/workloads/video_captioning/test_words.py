@@ -7,7 +7,7 @@ import unicodedata
 import numpy as np
 import pytest
 
-from workloads.data.captions import text_of, words_of
+from workloads.data.captions import join_words, split_words
 
 
 @pytest.mark.parametrize(
@@ -30,7 +30,7 @@ from workloads.data.captions import text_of, words_of
     ],
 )
 def test_words_keep_the_letters_of_every_language(caption, words):
-    assert words_of(caption) == tuple(words.split())
+    assert split_words(caption) == tuple(words.split())
 
 
 def test_captions_without_accents_have_the_words_that_stored_vocabularies_hold():
@@ -38,10 +38,10 @@ def test_captions_without_accents_have_the_words_that_stored_vocabularies_hold()
     for _ in range(200):
         caption = "".join(rng.choice(list(string.printable), 40))
         plain = tuple(re.findall("[a-z0-9]+", caption.lower()))
-        assert words_of(caption) == plain
-        assert words_of(f"{caption} é") == (*plain, "é")
+        assert split_words(caption) == plain
+        assert split_words(f"{caption} é") == (*plain, "é")
 
 
 @pytest.mark.parametrize("text", ["a man runs", "一个男人在骑马", "ที่นี่", "男が iphone を 2 台持つ"])
 def test_a_told_caption_has_spaces_where_its_script_has_them(text):
-    assert text_of(words_of(text)) == text
+    assert join_words(split_words(text)) == text

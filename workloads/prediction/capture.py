@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 
-def written(write: Callable[[Path], object], ending: str) -> bytes:
+def capture_file(write: Callable[[Path], object], ending: str) -> bytes:
     """The content that a function writes to a file with this ending."""
     with tempfile.TemporaryDirectory(prefix="neurofed-") as folder:
         path = Path(folder, f"result{ending}")
