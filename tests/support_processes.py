@@ -15,6 +15,7 @@ import sys
 import tempfile
 import threading
 import time
+import tomllib
 import traceback
 import types
 from collections.abc import Mapping, Sequence
@@ -113,6 +114,21 @@ def fork(
     parent.stdin.write(json.dumps(order) + "\n")
     parent.stdin.flush()
     return Fork(int(parent.stdout.readline()), arguments)
+
+
+def as_installed(project: Path, site: Path) -> dict[str, str]:
+    """Variables under which the project is found as if it had been installed: by what its pyproject.toml says."""
+    table = tomllib.loads((project / "pyproject.toml").read_text())["project"]
+    metadata = site / f"{table['name'].replace('-', '_')}-{table['version']}.dist-info"
+    metadata.mkdir(parents=True)
+    (metadata / "METADATA").write_text(f"Metadata-Version: 2.1\nName: {table['name']}\nVersion: {table['version']}\n")
+    points = "".join(
+        f"[{group}]\n" + "".join(f"{name} = {where}\n" for name, where in entries.items())
+        for group, entries in table["entry-points"].items()
+    )
+    (metadata / "entry_points.txt").write_text(points)
+    path = os.pathsep.join([str(site), str(project), *filter(None, [os.environ.get("PYTHONPATH")])])
+    return {**os.environ, "PYTHONPATH": path, "OMP_NUM_THREADS": "1"}
 
 
 @functools.cache

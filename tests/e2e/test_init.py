@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import json
-import os
-import tomllib
 from pathlib import Path
 
 import numpy as np
 import pytest
 from click.testing import CliRunner, Result
 from PIL import Image
-from support_processes import run
+from support_processes import as_installed, run
 
 from neurofed.cli import cli
 from neurofed.errors import ConfigError
@@ -19,21 +17,6 @@ from neurofed.errors import ConfigError
 
 def _init(*arguments: str) -> Result:
     return CliRunner().invoke(cli, ["init", *arguments])
-
-
-def _installed(project: Path, site: Path) -> dict[str, str]:
-    """Variables under which the project is found as if it had been installed: by what its pyproject.toml says."""
-    table = tomllib.loads((project / "pyproject.toml").read_text())["project"]
-    metadata = site / f"{table['name'].replace('-', '_')}-{table['version']}.dist-info"
-    metadata.mkdir(parents=True)
-    (metadata / "METADATA").write_text(f"Metadata-Version: 2.1\nName: {table['name']}\nVersion: {table['version']}\n")
-    points = "".join(
-        f"[{group}]\n" + "".join(f"{name} = {where}\n" for name, where in entries.items())
-        for group, entries in table["entry-points"].items()
-    )
-    (metadata / "entry_points.txt").write_text(points)
-    path = os.pathsep.join([str(site), str(project), *filter(None, [os.environ.get("PYTHONPATH")])])
-    return {**os.environ, "PYTHONPATH": path, "OMP_NUM_THREADS": "1"}
 
 
 def test_a_new_project_trains_with_its_workload_and_its_chip(tmp_path: Path) -> None:
@@ -52,7 +35,7 @@ def test_a_new_project_trains_with_its_workload_and_its_chip(tmp_path: Path) -> 
     }
     assert "bird_songs.task:Classifier" in (project / "bird_songs" / "__init__.py").read_text()
     command = ("run", "run.toml", "--workers", "2", "--http", "off", "--json", "--preset", "tiny")
-    done = run(*command, folder=project, environment=_installed(project, tmp_path / "site"))
+    done = run(*command, folder=project, environment=as_installed(project, tmp_path / "site"))
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)
     assert (report["workload"], report["preset"], report["workers"]) == ("bird-songs", "tiny", 2)
@@ -75,7 +58,7 @@ def test_a_new_project_trains_on_folders_and_passes_its_tests(tmp_path: Path) ->
                 level = {"dark": 40, "grey": 128, "light": 210}[name]
                 pixels = np.clip(rng.normal(level, 20, (20, 24)), 0, 255).astype(np.uint8)
                 Image.fromarray(pixels).save(folder / f"{number}.png")
-    environment = _installed(project, tmp_path / "site")
+    environment = as_installed(project, tmp_path / "site")
     tests = run("-q", "-p", "no:cacheprovider", module="pytest", folder=project, environment=environment)
     assert tests.returncode == 0, tests.stdout + tests.stderr
     command = ("run", "--workload", "bird-songs", "--preset", "tiny", "--workers", "2", "--http", "off", "--json")

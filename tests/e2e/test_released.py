@@ -1,32 +1,41 @@
-"""What people stored with the released version opens, is reported and goes on."""
+"""What people stored with the released versions opens, is reported and goes on."""
 
 from __future__ import annotations
 
 import json
 import os
 import shutil
+import stat
 from pathlib import Path
 from typing import Any
 
 import pytest
+import torch
+from safetensors.torch import load_file
+from support_processes import as_installed, run
+
+import neurofed
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
 
-RELEASED = Path(os.environ.get("NEUROFED_DATA", "../shared/data")).parent / "released" / "bbfda05"
+RELEASED = Path(os.environ.get("NEUROFED_DATA", "../shared/data")).parent / "released"
 
 
 @pytest.fixture
-def stored(federation: Any) -> Any:
-    if not RELEASED.is_dir():
+def stored(federation: Any, commit: str) -> Any:
+    """A folder with a copy of all samples of a commit."""
+    if not (RELEASED / commit).is_dir():
         pytest.skip("needs the samples of stored runs beside the folder of NEUROFED_DATA")
-    shutil.copytree(RELEASED / "runs", federation.runs)
-    shutil.copy(RELEASED / "run.toml", federation.folder)
+    shutil.copytree(RELEASED / commit, federation.folder, dirs_exist_ok=True)
+    for path in (federation.folder, *federation.folder.rglob("*")):  # the samples may be read-only
+        path.chmod(path.stat().st_mode | stat.S_IWUSR)
     return federation
 
 
-def test_a_stored_run_is_reported_as_it_was(stored: Any) -> None:
-    before = json.loads((stored.runs / "done-plain" / "report.json").read_text())
-    done = stored.command("report", "done-plain", "--json")
+@pytest.mark.parametrize(("commit", "name"), [("bbfda05", "done-plain"), ("56632f8", "done-images")])
+def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
+    before = json.loads((stored.runs / name / "report.json").read_text())
+    done = stored.command("report", name, "--json")
     assert done.returncode == 0, done.stderr
     now = json.loads(done.stdout)
     for figure in ("run_id", "state", "rounds_planned", "settings", "parameters", "headline"):
@@ -37,15 +46,62 @@ def test_a_stored_run_is_reported_as_it_was(stored: Any) -> None:
         }.items() <= then.items()
 
 
-def test_a_stored_run_goes_on_to_its_end(stored: Any) -> None:
-    done = stored.command("run", "--resume", "cut-adam", "--json")
+@pytest.mark.parametrize(
+    ("commit", "arguments", "rounds"),
+    [("bbfda05", ["cut-adam"], 6), ("56632f8", ["cut-replay", "--data", "camera=parts"], 8)],
+)
+def test_a_stored_run_goes_on_to_its_end(stored: Any, arguments: list[str], rounds: int) -> None:
+    done = stored.command("run", "--resume", *arguments, "--json")
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)
-    assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [1, 2, 3, 4, 5, 6])
+    assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [*range(1, rounds + 1)])
 
 
+@pytest.mark.parametrize("commit", ["bbfda05"])
 def test_a_stored_run_file_is_taken(stored: Any) -> None:
     done = stored.command("run", "run.toml", "--json")
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)
     assert (report["codec"], report["strategy"], report["workers"]) == ("int8", "norm-clipping", 2)
+
+
+@pytest.mark.parametrize("commit", ["56632f8"])
+@pytest.mark.parametrize(("name", "state", "rounds"), [("done-images", "completed", 4), ("cut-replay", "stopped", 2)])
+def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, rounds: int) -> None:
+    opened = neurofed.open_run(stored.runs / name)
+    assert (opened.run_id, opened.state, opened.report["final"]["rounds"]) == (name, state, rounds)
+    weights, saved = opened.model().state_dict(), load_file(max((stored.runs / name / "checkpoints").iterdir()))
+    assert all(torch.equal(value, saved[key]) for key, value in weights.items())
+
+
+@pytest.mark.parametrize("commit", ["56632f8"])
+@pytest.mark.parametrize("source", ["--model=digits.safetensors", "--run=done-images"])
+def test_a_stored_model_predicts_as_it_did(stored: Any, source: str) -> None:
+    done = stored.command("predict", "new", source, "--json")
+    assert done.returncode == 0, done.stderr
+    answers = (stored.folder / "answers.json").read_text().splitlines()
+    for now, then in zip(map(json.loads, done.stdout.splitlines()), map(json.loads, answers), strict=True):
+        assert now["file"] == then["file"]
+        # Another processor adds in another order, and so a few spikes differ
+        assert now["classes"] == [pytest.approx(entry, abs=0.01) for entry in then["classes"]]
+        assert now["modelled"].pop("chip") == then["modelled"].pop("chip")
+        assert now["modelled"] == pytest.approx(then["modelled"], rel=0.02)
+
+
+@pytest.mark.parametrize(
+    ("commit", "name", "options"),
+    [
+        ("bbfda05", "my-digits", []),
+        ("56632f8", "my-folder", []),
+        ("56632f8", "my-folder", ["--data", "camera=../parts"]),
+    ],
+)
+def test_a_project_of_a_released_init_trains(stored: Any, name: str, options: list[str]) -> None:
+    project = stored.folder / name
+    command = ("run", "run.toml", "--workers", "2", "--http", "off", "--json", *options)
+    done = run(*command, folder=project, environment=as_installed(project, stored.folder / "site"))
+    assert done.returncode == 0, done.stderr
+    report = json.loads(done.stdout)
+    assert (report["workload"], report["state"], report["settings"]["hidden"]) == (name, "completed", 64)
+    assert {worker["chip"] for worker in report["fleet"]} == {"my_chip"}
+    assert report["final"]["accuracy"] > 0.6
