@@ -1,7 +1,7 @@
 """The HTTP port of a worker's predictions.
 
 POST /predict   the content of a picture, clip or recording; the answer is JSON
-GET /health     200 and the model in use, or 503 and why there is none
+GET /health     200 and the model in use, or 503 and why there is none; HEAD gives the same without content
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ _MAX_CONNECTIONS: Final = 32
 _PAUSE_S, _UPLOAD_S = 10.0, 60.0
 """The longest pause within a request, and the longest upload."""
 _PART_BYTES: Final = 1 << 16
+_METHODS: Final = {"/predict": ("POST",), "/health": ("GET", "HEAD")}
 
 
 class _Server(ThreadingTCPServer):
@@ -73,12 +74,14 @@ class _Request(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         """Answer /health."""
-        if urlsplit(self.path).path != "/health":
-            self._answer(HTTPStatus.NOT_FOUND, {"error": "expected POST /predict or GET /health"})
+        if refused := self._wrong_route():
+            self._answer(refused.status, {"error": str(refused)})
         elif model := self.server.model.in_use:
             self._answer(HTTPStatus.OK, {"model": _named(model)})
         else:
             self._answer(HTTPStatus.SERVICE_UNAVAILABLE, {"error": self.server.model.missing})
+
+    do_HEAD = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = do_GET  # noqa: N815 (the names that http.server looks for)
 
     def do_POST(self) -> None:
         """Answer /predict."""
@@ -100,15 +103,20 @@ class _Request(BaseHTTPRequestHandler):
     def log_message(self, format: str, *args: Any) -> None:
         """Log nothing, because a camera may ask often."""
 
+    def _wrong_route(self) -> Refused | None:
+        """The refusal of an unknown path, or of a method that the path does not have."""
+        methods = _METHODS.get(urlsplit(self.path).path, ())
+        status = HTTPStatus.METHOD_NOT_ALLOWED if methods else HTTPStatus.NOT_FOUND
+        return None if self.command in methods else Refused(status, "expected POST /predict or GET /health")
+
     def _checked(self) -> tuple[str, int]:
         """The ending of the file, and the number of classes to return.
 
         Raises:
             Refused: if the request is wrong, or there is no model.
         """
-        url = urlsplit(self.path)
-        if url.path != "/predict":
-            raise Refused(HTTPStatus.NOT_FOUND, "expected POST /predict or GET /health")
+        if refused := self._wrong_route():
+            raise refused
         if "Origin" in self.headers:
             raise Refused(HTTPStatus.FORBIDDEN, "expected a program, got a request from a web page")
         size = self.headers.get("Content-Length", "")
@@ -117,7 +125,7 @@ class _Request(BaseHTTPRequestHandler):
         if len(size) > len(str(MAX_BYTES)) or int(size) > MAX_BYTES:
             raise Refused(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, TOO_LARGE)
         self._left = int(size)
-        asked = {name: values[-1] for name, values in parse_qs(url.query).items()}
+        asked = {name: values[-1] for name, values in parse_qs(urlsplit(self.path).query).items()}
         top, ending = asked.get("top", "1"), checked_ending(self.server.model, asked.get("ending", ""))
         if not top.isascii() or not top.isdecimal() or not int(top[:9]) > 0:
             raise Refused(HTTPStatus.BAD_REQUEST, "top: expected a number of classes, such as 5")
@@ -150,8 +158,11 @@ class _Request(BaseHTTPRequestHandler):
             ("Connection", "close"),
         ):
             self.send_header(name, value)
+        if status == HTTPStatus.METHOD_NOT_ALLOWED:
+            self.send_header("Allow", ", ".join(_METHODS[urlsplit(self.path).path]))
         self.end_headers()
-        self.wfile.write(body)
+        if self.command != "HEAD":
+            self.wfile.write(body)
 
 
 def _named(model: InUse) -> dict[str, Any]:

@@ -127,6 +127,23 @@ def test_a_wrong_request_gets_a_reason(board, status, reason, request_):
     assert "/tmp" not in answer["error"]
 
 
+@pytest.mark.parametrize(
+    ("method", "path", "status", "allowed"),
+    [
+        ("HEAD", "/health", 200, None),
+        ("GET", "/predict", 405, "POST"),
+        ("PUT", "/predict", 405, "POST"),
+        ("POST", "/health", 405, "GET, HEAD"),
+    ],
+)
+def test_methods_are_answered_as_http_defines(board, method, path, status, allowed):
+    connection = http.client.HTTPConnection(urlsplit(board.url).netloc, timeout=30)
+    connection.request(method, path)
+    with connection.getresponse() as answer:
+        assert (answer.status, answer.getheader("Allow")) == (status, allowed)
+        assert bool(answer.fp.read()) == (method != "HEAD")
+
+
 def test_more_files_at_once_than_allowed_are_refused(board, monkeypatch):
     """The files that are being read hold their places until they are complete."""
     slow = []
