@@ -8,6 +8,7 @@ with discrete time steps become neurons in continuous time.
 from __future__ import annotations
 
 import copy
+import logging
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
@@ -18,7 +19,7 @@ from torch import Tensor, nn
 
 from neuro_engine.engines.storage import widened
 from neuro_engine.interop.nir_import import from_nir
-from neuro_engine.interop.nir_neuron import DT, Population, to_node
+from neuro_engine.interop.nir_neuron import DT, Population, node_reset, to_node
 from neuro_engine.layers import (
     AvgPool2d,
     BatchNorm,
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
     import nir
 
 __all__ = ["DT", "from_nir", "to_nir"]
+_LOG = logging.getLogger(__name__)
 
 
 def _import_nir() -> Any:
@@ -63,7 +65,7 @@ def to_nir(network: SpikingNetwork, input_shape: Sequence[int], dt: float = DT) 
 
     Each layer becomes two nodes: a synapse with the layer's name, in which _ replaces dots, and a neuron NAME_neuron.
     The norm is folded into the weights. Dropout is left out. The layer after a residual block has edges from both of
-    its branches.
+    its branches. The log has a warning if other libraries would reset the neurons differently.
 
     Args:
         network: the network. It is not changed.
@@ -82,6 +84,13 @@ def to_nir(network: SpikingNetwork, input_shape: Sequence[int], dt: float = DT) 
     y, last = exporter.layer("", frozen.layers, like.new_zeros(1, 1, *input_shape), ["input"])
     of_steps = y.dim() > 2  # a readout returns the mean over time (B, O)
     exporter.add("output", exporter.nir.Output({"output": np.array(y.shape[1 + of_steps :])}), last)
+    for reset, meant in sorted(exporter.lost_resets):
+        _LOG.warning(
+            "NIR has no field for the neurons' reset %r: only NeuroFed reads it from the metadata. Libraries that "
+            "follow this version of nir use a %r reset and get other spikes; set the reset there after the import",
+            reset,
+            meant,
+        )
     return exporter.nir.NIRGraph(exporter.nodes, exporter.edges)
 
 
@@ -92,6 +101,7 @@ class _Exporter:
         self.nir, self.dt, self.dtype = _import_nir(), dt, dtype
         self.nodes: dict[str, Any] = {"input": self.nir.Input({"input": np.array(input_shape)})}
         self.edges: list[tuple[str, str]] = []
+        self.lost_resets: set[tuple[str, str]] = set()
 
     def add(self, name: str, node: Any, sources: Sequence[str]) -> list[str]:
         key = name.replace(".", "_")
@@ -183,7 +193,12 @@ class _Exporter:
 
     def neuron(self, layer: SpikingLayer | Readout | Neurons, shape: Sequence[int]) -> Any:
         population = Population(_fixed(layer), layer.surrogate, layer.analog_input)
-        return to_node(self.nir, population, tuple(shape), self.dtype, self.dt)
+        node = to_node(self.nir, population, tuple(shape), self.dtype, self.dt)
+        neuron = population.neuron
+        reset = "subtract" if neuron.reset == "soft" and neuron.drop != neuron.threshold else neuron.reset
+        if layer.surrogate and reset != node_reset(node):
+            self.lost_resets.add((reset, node_reset(node)))
+        return node
 
 
 def _effective(layer: SpikingLayer | Readout) -> tuple[Tensor, Tensor]:

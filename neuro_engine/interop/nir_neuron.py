@@ -159,7 +159,12 @@ def _euler(node: Any, dt: float, reset: Reset | None) -> LIF:
         reset="none",
         synapse_leak=1.0 - synapse,
     )
-    return neuron if kind in SILENT else _resetting(neuron, reset or ("hard" if hasattr(node, "v_reset") else "soft"))
+    return neuron if kind in SILENT else _resetting(neuron, reset or node_reset(node))
+
+
+def node_reset(node: Any) -> Reset:
+    """The reset in the equations of the installed nir. Up to 1.0.4 it subtracts; later versions reset to `v_reset`."""
+    return "hard" if hasattr(node, "v_reset") else "soft"
 
 
 def _resetting(neuron: LIF, reset: Reset) -> LIF:

@@ -435,3 +435,13 @@ def test_metadata_that_disagree_with_the_constants_are_refused() -> None:
     graph.nodes["a_neuron"].v_threshold *= 2
     with pytest.raises(ValueError, match="delete the metadata"):
         from_nir(graph)
+
+
+@pytest.mark.parametrize(
+    ("reset", "neuron"),
+    [("hard", LIF(reset="hard")), ("soft", LIF(reset="soft")), ("none", LIF(reset="none")), ("subtract", leaky(0.9))],
+)
+def test_the_export_warns_once_if_other_libraries_reset_differently(caplog, reset: str, neuron: LIF) -> None:
+    graph = to_nir(convolutional(neuron=neuron), (2, 8, 8))
+    meant = "hard" if hasattr(graph.nodes["hidden_neuron"], "v_reset") else "soft"
+    assert caplog.text.count(f"no field for the neurons' reset {reset!r}") == len(caplog.records) == (reset != meant)
