@@ -28,7 +28,7 @@ def choose(name: str = "auto") -> torch.device:
         name: `cpu`; `cuda:N` for GPU number N; `cuda` for GPU 0; `auto` for GPU 0, or for the CPU if there is no GPU.
 
     Returns:
-        The device. A GPU has been started.
+        The device. A GPU has run an operation.
 
     Raises:
         DeviceError: if there is no such device. The CPU never takes the place of a missing GPU.
@@ -44,11 +44,19 @@ def choose(name: str = "auto") -> torch.device:
         raise DeviceError(f"expected the GPU cuda:{number}, got {_what_is_there(count)}, or use cpu")
     device = torch.device("cuda", number)
     try:
-        torch.cuda.get_device_properties(device)
+        _run_operation(device)
     except (AssertionError, RuntimeError) as error:
         reason = str(error).partition("\n")[0]
-        raise DeviceError(f"expected the GPU {device} to start, got an error: {reason}: check its driver") from None
+        raise DeviceError(
+            f"torch cannot compute on the GPU {device}: {reason.rstrip('.')}; check the driver, and that this torch "
+            f"supports the card"
+        ) from None
     return device
+
+
+def _run_operation(device: torch.device) -> None:
+    """Start a kernel and wait for it. Torch also lists cards for which it has no code."""
+    torch.ones(1, device=device).add_(1).item()
 
 
 def title(device: torch.device) -> str:
@@ -64,7 +72,10 @@ def make_deterministic() -> None:
     """
     os.environ.setdefault("CUBLAS_WORKSPACE_CONFIG", ":4096:8")  # read when the GPU does its first matrix product
     torch.backends.cudnn.benchmark = False
+    # Torch has an old flag and two new ones for cuDNN. If they differ, reading them raises, as in `torch.export`
+    torch.backends.cudnn.allow_tf32 = False
     torch.backends.cudnn.conv.fp32_precision = "ieee"  # type: ignore[attr-defined]
+    torch.backends.cudnn.rnn.fp32_precision = "ieee"  # type: ignore[attr-defined]
     torch.backends.cuda.matmul.fp32_precision = "ieee"
     torch.use_deterministic_algorithms(True, warn_only=True)
     # The engines never read memory before they write it, so it need not be filled

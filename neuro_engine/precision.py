@@ -5,6 +5,9 @@ weights, input, membrane, spikes and gradients. The engines accumulate in binary
 numbers are exact. Weight gradients, the optimizer's copy of the weights and its moments stay in binary32. Tensors
 between layers have the type torch.float16.
 
+A GPU differs in convolutions: cuDNN rounds each sum to binary16, also that of a weight gradient. If one overflows, the
+step is skipped like any other.
+
 Gradients in binary16 need a loss scale (`LossScaler`). Without it small gradients become zero, and would be counted as
 sparsity.
 """

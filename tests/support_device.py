@@ -160,6 +160,8 @@ def use_gpu_kernels(monkeypatch: Any) -> None:
 
     start = launch.run
     monkeypatch.setattr("neuro_engine.replay.cuda.Capturer", Capturer)
+    # Views share their storage, as on a GPU. The bits of spikes are kept with it
+    monkeypatch.setattr(Pretended, "untyped_storage", lambda x: x.held.untyped_storage())
 
     def run(kernel: Any, grid: Any, *arguments: Any, **constants: Any) -> None:
         strangers = [x for x in arguments if isinstance(x, Tensor) and not isinstance(x, Pretended)]

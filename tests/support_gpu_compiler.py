@@ -1,4 +1,4 @@
-"""Compiles the kernels for an H200, which needs no GPU. Run it as a program.
+"""Compiles the kernels for a GPU, which it does not need. Run it with the compute capability, such as 90.
 
 It calls the kernels' functions. Triton compiles what they start, but starts nothing. Prints the 16-byte loads and
 stores of each kernel.
@@ -24,7 +24,7 @@ class _Driver:
     """What Triton asks a GPU's driver while it compiles."""
 
     def get_current_target(self):
-        return GPUTarget("cuda", 90, 32)
+        return GPUTarget("cuda", int(sys.argv[1]), 32)
 
     def get_current_device(self):
         return 0

@@ -11,9 +11,12 @@ import sysconfig
 from pathlib import Path
 from types import ModuleType
 
+import torch
 from torch import Tensor
 
 from neuro_engine.kernels import build, native
+from neuro_engine.neuron import LIF
+from neuro_engine.surrogate import triangle
 
 _LOG = logging.getLogger(__name__)
 
@@ -25,7 +28,7 @@ def kernels_of(x: Tensor) -> ModuleType | None:
     """
     if x.is_cpu and not _interpreted():
         return native if native.library() is not None else None
-    return _fused() if as_on_gpu(x) else None
+    return _fused(x.device) if as_on_gpu(x) else None
 
 
 def as_on_gpu(x: Tensor) -> bool:
@@ -47,14 +50,23 @@ def _interpreted() -> bool:
 
 
 @functools.cache
-def _fused() -> ModuleType | None:
+def _fused(device: torch.device) -> ModuleType | None:
+    """The Triton kernels, if one of them starts on this device. Otherwise None, with one warning."""
     if os.environ.get("NEUROFED_KERNELS") == "reference":
         return None
-    missing = _missing()
-    if missing:
-        _LOG.warning("the GPU trains slower, with torch's own operations for the neurons: %s", missing)
-        return None
-    return importlib.import_module("neuro_engine.kernels.fused")
+    if not (problem := _missing()):
+        try:
+            fused = importlib.import_module("neuro_engine.kernels.fused")
+            fused.neuron_forward(torch.zeros(2, 8, device=device), 2, LIF(), triangle(), torch.float32)
+        except torch.OutOfMemoryError:
+            raise  # no fault of Triton, and it may pass
+        except Exception as error:  # Triton passes on the errors of its compilers, the loader and the driver
+            reason = str(error).strip().partition("\n")[0]
+            problem = f"triton cannot start a kernel on {device}: {type(error).__name__}: {reason}"
+        else:
+            return fused
+    _LOG.warning("the GPU trains slower, with torch's own operations for the neurons: %s", problem)
+    return None
 
 
 def _missing() -> str:

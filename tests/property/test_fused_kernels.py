@@ -255,10 +255,11 @@ def test_layers_keep_few_bytes(monkeypatch):
 
 
 @pytest.mark.skipif(not INTERPRETED, reason="the other tests compile the kernels for this machine's GPU")
-def test_the_kernels_compile_for_a_gpu(tmp_path):
+@pytest.mark.parametrize("capability", ["90", "87"], ids=["H200", "Jetson Orin"])
+def test_the_kernels_compile_for_a_gpu(tmp_path, capability):
     environment = {k: v for k, v in os.environ.items() if k != "TRITON_INTERPRET"}
     done = subprocess.run(
-        [sys.executable, Path(__file__).parents[1] / "support_gpu_compiler.py"],
+        [sys.executable, Path(__file__).parents[1] / "support_gpu_compiler.py", capability],
         env=environment | {"TRITON_CACHE_DIR": str(tmp_path), "PYTHONPATH": str(Path(__file__).parents[2])},
         capture_output=True,
         check=False,
@@ -294,8 +295,8 @@ def test_a_gpu_without_triton_is_served_by_torch(monkeypatch, caplog):
     monkeypatch.setattr(choice, "_missing", lambda: "triton is not installed")
     choice._fused.cache_clear()
     try:
-        assert choice._fused() is None
-        assert choice._fused() is None
+        assert choice._fused(DEVICE) is None
+        assert choice._fused(DEVICE) is None
         assert [record.getMessage() for record in caplog.records] == [
             "the GPU trains slower, with torch's own operations for the neurons: triton is not installed"
         ]
@@ -307,7 +308,7 @@ def test_the_kernels_can_be_switched_off(monkeypatch, caplog):
     monkeypatch.setenv("NEUROFED_KERNELS", "reference")
     choice._fused.cache_clear()
     try:
-        assert choice._fused() is None
+        assert choice._fused(DEVICE) is None
         assert not caplog.records
     finally:
         choice._fused.cache_clear()

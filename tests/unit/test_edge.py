@@ -349,6 +349,10 @@ def _tree(kind: type[errors.NeuroFedError]) -> list[type[errors.NeuroFedError]]:
     return [kind, *(grandchild for child in kind.__subclasses__() for grandchild in _tree(child))]
 
 
+def test_compiled_kernels_can_be_loaded_from_the_cache() -> None:
+    assert _value("ExecPaths") == f"-/var/cache/{_value('CacheDirectory')}"
+
+
 def test_the_unit_is_what_systemd_understands() -> None:
     need_program("systemd-analyze")
     command = ["systemd-analyze", "verify", "--man=no", str(EDGE / "neurofed-worker.service")]

@@ -17,12 +17,15 @@ from neuro_engine.kernels.native.events import Spikes
 
 
 def remember(x: Tensor, spikes: Spikes) -> None:
-    """Keep the bits of a map as long as its memory lives."""
-    x.untyped_storage().neuro_engine_spikes = x._version, spikes  # type: ignore[attr-defined]
+    """Keep the bits of a map as long as its memory lives. Not in inference mode, where torch does not track changes."""
+    if not x.is_inference():
+        x.untyped_storage().neuro_engine_spikes = x._version, spikes  # type: ignore[attr-defined]
 
 
 def remembered(x: Tensor) -> Spikes | None:
     """The bits of a map, or None if they are not known or the map was changed since."""
+    if x.is_inference():
+        return None
     version, spikes = getattr(x.untyped_storage(), "neuro_engine_spikes", (0, None))
     same = spikes is not None and spikes.shape == x.shape and x.storage_offset() == 0 and x._version == version
     return spikes if same else None

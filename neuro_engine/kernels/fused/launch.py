@@ -61,4 +61,8 @@ def run(kernel: Any, grid: tuple[int, ...], *arguments: Any, **constants: Any) -
     if 0 in grid:
         return
     with torch.cuda.device_of(next(x for x in arguments if isinstance(x, Tensor))):
-        kernel[grid](*arguments, **constants, num_warps=4, enable_fp_fusion=False)
+        try:
+            kernel[grid](*arguments, **constants, num_warps=4, enable_fp_fusion=False)
+        except Exception as error:
+            error.add_note("NEUROFED_KERNELS=reference trains without Triton")
+            raise

@@ -12,7 +12,7 @@ from neuro_engine.device import DeviceError, choose, title
 @pytest.fixture
 def two_gpus(monkeypatch):
     monkeypatch.setattr(torch.cuda, "device_count", lambda: 2)
-    monkeypatch.setattr(torch.cuda, "get_device_properties", lambda device: None)
+    monkeypatch.setattr("neuro_engine.device._run_operation", lambda device: None)
     monkeypatch.setattr(torch.cuda, "get_device_name", lambda device: f"GPU {device.index}")
 
 
@@ -44,8 +44,16 @@ def test_what_is_wrong_with_a_device_is_told(two_gpus, monkeypatch):
     def fail(device):
         raise RuntimeError("The driver is too old.\nSee a long page")
 
-    monkeypatch.setattr(torch.cuda, "get_device_properties", fail)
-    with pytest.raises(DeviceError, match=r"expected the GPU cuda:0 to start, got an error: The driver is too old.: "):
+    monkeypatch.setattr("neuro_engine.device._run_operation", fail)
+    with pytest.raises(DeviceError, match=r"cannot compute on the GPU cuda:0: The driver is too old; check"):
+        choose("auto")
+
+
+@pytest.mark.skipif(torch.cuda.device_count() > 0, reason="this machine has a GPU")
+def test_a_listed_gpu_that_runs_no_operation_is_refused(monkeypatch):
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: 1)
+    monkeypatch.setattr(torch.cuda, "get_device_properties", lambda device: None)
+    with pytest.raises(DeviceError, match="cannot compute on the GPU cuda:0"):
         choose("auto")
 
 
@@ -59,5 +67,9 @@ make_deterministic()
 assert torch.are_deterministic_algorithms_enabled() and not torch.backends.cudnn.benchmark
 assert torch.backends.cudnn.conv.fp32_precision == torch.backends.cuda.matmul.fp32_precision == "ieee"
 assert SpikingConv2d(2, 3, 3)(torch.ones(2, 1, 2, 5, 5)).shape == (2, 1, 3, 3, 3)
+torch.export.export(torch.nn.Linear(2, 2), (torch.ones(1, 2),))
+with torch.backends.cudnn.flags(enabled=False):
+    pass
+assert not torch.backends.cudnn.allow_tf32 and not torch.backends.cuda.matmul.allow_tf32
 """
     subprocess.run([sys.executable, "-W", "error", "-c", program], check=True)

@@ -12,7 +12,7 @@ from torch.nn import functional
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.encoding import rate
-from neuro_engine.kernels import native
+from neuro_engine.kernels import choice, native
 from neuro_engine.layers import (
     Dropout,
     Flatten,
@@ -202,3 +202,72 @@ def test_a_step_on_the_kernels_for_gpus_stays_on_the_device(monkeypatch, norm):
         assert len(host_reads) - before <= 4, host_reads[before:]
     assert list(found.trace) == list(expected.trace)
     torch.testing.assert_close(found.outputs.cpu(), expected.outputs, rtol=2e-3, atol=2e-3)
+
+
+@pytest.fixture
+def gpu(monkeypatch):
+    """The imitated device with the kernels for GPUs, which are chosen anew."""
+    if not INTERPRETED:
+        pytest.skip("without Triton's interpreter, its kernels need a real GPU")
+    use_gpu_kernels(monkeypatch)
+    torch.manual_seed(0)
+    choice._fused.cache_clear()
+    with pretend() as device:
+        yield device
+    choice._fused.cache_clear()
+
+
+def _break_triton(monkeypatch):
+    def fail(*_, **__):
+        raise ImportError("cuda_utils.so: failed to map segment from shared object")
+
+    monkeypatch.setattr("triton.runtime.interpreter.InterpretedFunction.run", fail)
+
+
+def _convolutions(norm="weight"):
+    first = SpikingConv2d(2, 8, 1, analog_input=True, norm=norm)
+    return torch.nn.Sequential(first, MaxPool2d(2), SpikingConv2d(8, 4, 1, norm=norm, neuron=LIF(threshold=0.1)))
+
+
+@pytest.mark.parametrize("norm", ["weight", "batch"])
+def test_a_gpu_trains_with_one_warning_if_triton_cannot_start(gpu, monkeypatch, caplog, norm):
+    _break_triton(monkeypatch)
+    expected, x = _convolutions(norm), torch.randn(2, 3, 2, 4, 4) * 3
+    found = copy.deepcopy(expected).to(gpu)
+    expected(x).sum().backward()
+    found(x.to(gpu)).sum().backward()
+    assert expected[0].weight.grad.any()
+    torch.testing.assert_close(found[0].weight.grad.cpu(), expected[0].weight.grad, rtol=1e-3, atol=1e-4)
+    assert caplog.text.count("triton cannot start a kernel on meta: ImportError: cuda_utils.so") == 1
+
+
+def test_a_later_error_of_triton_names_the_way_out(gpu, monkeypatch):
+    layer, x = SpikingLinear(8, 8).to(gpu), torch.ones(2, 3, 8).to(gpu)
+    layer(x)
+    _break_triton(monkeypatch)
+    with pytest.raises(ImportError, match="NEUROFED_KERNELS=reference"):
+        layer(x)
+
+
+@pytest.mark.skipif(not INTERPRETED, reason="without Triton's interpreter, its kernels need a real GPU")
+def test_the_kernels_for_gpus_run_in_inference_mode(monkeypatch):
+    monkeypatch.setattr(choice, "_interpreted", lambda: True)
+    torch.manual_seed(0)
+    network, x = _convolutions(), torch.randn(2, 3, 2, 4, 4) * 3
+    with torch.no_grad():
+        expected = network(x)
+    with torch.inference_mode():
+        assert torch.equal(network(x), expected)
+    assert expected.any()
+
+
+def test_a_gpu_rounds_the_weight_gradients_of_convolutions_to_binary16(gpu):
+    layers = {"conv": SpikingConv2d(2, 4, 1, analog_input=True, norm="none"), "flatten": Flatten()}
+    network = SpikingNetwork({**layers, "readout": Readout(64, 3)})
+    network.set_precision("fp16")
+    x, on_gpu = torch.randn(3, 4, 2, 4, 4) * 3, copy.deepcopy(network).to(gpu)
+    network(x).square().sum().backward()
+    on_gpu(x.to(gpu)).square().sum().backward()
+    exact, rounded = (model.layers["conv"].weight.grad.cpu() for model in (network, on_gpu))
+    assert torch.equal(rounded, rounded.half().float())
+    assert not torch.equal(exact, exact.half().float())

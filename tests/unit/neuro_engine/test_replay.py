@@ -77,6 +77,16 @@ def test_all_replayable_layers_train_as_without_graphs(device, precision, consta
     assert replays(network, device, constant=constant, precision=precision) == 2
 
 
+def test_graphs_keep_spikes_as_bits_for_the_backward_pass(device, monkeypatch):
+    from neuro_engine.kernels import fused
+
+    unpack, unpacked = fused.unpack, []
+    monkeypatch.setattr(fused, "unpack", lambda *given: unpacked.append(unpack(*given)) or unpacked[-1])
+    network = small(first=layers.SpikingConv2d(2, 8, 1, analog_input=True), second=layers.SpikingConv2d(8, 2, 1))
+    assert replays(network, device) == 2
+    assert unpacked[0].any()
+
+
 @pytest.mark.parametrize("tracing", [True, False])
 def test_each_shape_has_its_graphs_up_to_a_limit(device, monkeypatch, tracing):
     monkeypatch.setattr(replay, "MOST_GRAPHS", 2)
