@@ -18,27 +18,22 @@ from __future__ import annotations
 import statistics
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import cached_property, partial
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-import torch
-
 from benchmarks.support.common import finish
 from benchmarks.support.datasets import nmnist
 from benchmarks.support.ledger import Row, in_parallel, parser
-from neuro_engine.network import SpikingNetwork
-from neurofed import metrics, spec
-from neurofed.transport.record_names import PROXIMAL_MU
+from benchmarks.support.rounds import LocalFederation
+from neurofed import metrics
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import rule
-from server.aggregation.base import NOTHING, Memory, Model, Rule, Update
-from worker.gradient_correction import Controlled, add_proximal_term
-from worker.trainer import LocalResult, Trainer
+from server.aggregation.base import Model, Rule
 from workloads import registry
 from workloads.base import FederatedTask
-from workloads.parameters import load_state, state_arrays
+from workloads.parameters import load_state
 
 CENTRALISED, LOCAL = "centralised", "local-only"
 PARTITIONS: Mapping[str, Mapping[str, str]] = {
@@ -96,11 +91,7 @@ QUICK = Scale("tiny", 3, 2, ("two-classes",), (0,), {"train_clips": "48", "test_
 QUICK_RECORDINGS = Scale("nmnist", 5, 1, ("two-classes",), (0,), {"schedule": "together", "frames": "2"})
 
 
-def _ignore(_done: int, _steps: int, _numbers: Mapping[str, float]) -> None:
-    """Ignore the progress."""
-
-
-class Federation:
+class Federation(LocalFederation[FederatedTask]):
     """Workers in this process.
 
     Args:
@@ -113,64 +104,27 @@ class Federation:
     def __init__(
         self, scale: Scale, partition: str, seed: int, settings: Mapping[str, str] = MappingProxyType({})
     ) -> None:
-        self.workers, self._rounds, self._seed = scale.workers, scale.rounds, seed
-        run = spec.default_spec()
-        run.MergeFrom(RunSpec(preset=scale.preset, workers=scale.workers, seed=seed))
+        run = RunSpec(workload="video-classification", preset=scale.preset, workers=scale.workers, seed=seed)
         run.settings.update({**scale.settings, **PARTITIONS[partition], **settings})
         if scale.folds:
             run.workload, run.settings["folder"] = "tclsta", str(scale.folds[seed])
-        run.trace = False
         workload = registry.load(run.workload)
-        self._task: FederatedTask = workload.prepare(workload.settings(run.preset, dict(run.settings)), seed)
-        self._trainer = Trainer(spec.to_run_config(run), run.chip)
-
-    @cached_property
-    def initial(self) -> Model:
-        """The calibrated initial model."""
-        model = self._task.build_model()
-        self._task.calibrate(model)
-        return state_arrays(model)
+        task = workload.prepare(workload.settings(run.preset, dict(run.settings)), seed)
+        super().__init__(run, task, scale.rounds, scale.workers)
 
     def accuracy(self, model: Model) -> float:
         """Accuracy on the test clips."""
-        network = self._task.build_model()
+        network = self.task.build_model()
         load_state(network, model)
-        return self._task.evaluate(network)[metrics.ACCURACY]
+        return self.task.evaluate(network)[metrics.ACCURACY]
 
     def alone(self, part: int, parts: int) -> float:
         """Accuracy of a worker that trains on one part and never sends anything."""
-        model = dict(self.initial)
-        for number in range(1, self._rounds + 1):
-            model = self._trainer.train(model, part, parts, number, _ignore).arrays
-        return self.accuracy(model)
+        return self.accuracy(self.train_alone(part, parts))
 
     def together(self, strategy: Rule[Any]) -> float:
         """Accuracy of the global model of a federation with this aggregation rule."""
-        model, memory = self.initial, NOTHING
-        kept: list[Mapping[str, Any]] = [{} for _ in range(self.workers)]
-        for number in range(1, self._rounds + 1):
-            state = strategy.init(model, self.workers, memory)
-            sent = memory or strategy.memory(state)
-            for part in range(self.workers):
-                state = strategy.add(state, self._update(strategy, model, sent, kept, part, number))
-            model, memory = strategy.finish(state), strategy.memory(state)
-        return self.accuracy(model)
-
-    def _update(
-        self, strategy: Rule[Any], model: Model, memory: Memory, kept: list[Mapping[str, Any]], part: int, number: int
-    ) -> Update:
-        controlled = Controlled(memory, kept[part]) if strategy.sends_memory else None
-
-        def prepare(network: SpikingNetwork, optimizer: torch.optim.Optimizer) -> None:
-            if controlled:
-                controlled.attach(network, optimizer)
-            add_proximal_term(optimizer, strategy.client.get(PROXIMAL_MU, 0.0))
-
-        result: LocalResult = self._trainer.train(dict(model), part, self.workers, number, _ignore, prepare=prepare)
-        change: Model = {}
-        if controlled:
-            change, kept[part] = controlled.result()
-        return Update(result.arrays, int(result.numbers[metrics.NUM_EXAMPLES]), change)
+        return self.accuracy(self.train(self.initial, rule=strategy))
 
 
 def accuracy(scale: Scale, partition: str, variant: str, seed: int) -> Row:

@@ -25,12 +25,10 @@ from torch import Tensor
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.energy import energy_ratios
 from benchmarks.support.ledger import Ledger, Row, gap, mean_of, parser, summary
-from benchmarks.support.rounds import federated_round
+from benchmarks.support.rounds import LocalFederation
 from neuro_engine.trace import Trace
-from neurofed import spec
 from neurofed.v1.control_pb2 import RunSpec
-from worker.trainer import Trainer
-from workloads.parameters import load_state, state_arrays
+from workloads.parameters import load_state
 from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.__main__ import main as command
 from workloads.super_resolution.__main__ import score_method
@@ -193,17 +191,13 @@ def spiking(bench: Bench, seed: int, workers: int, steps: int, method: Upsampler
     settings = {**SPIKING, "steps": str(steps), "upsampler": method}
     if bench.quick:
         settings |= {"width": "8", "patches": "2", "rounds": "1", "local_epochs": "1"}
-    run = spec.default_spec()
-    run.MergeFrom(RunSpec(workload="super-resolution", seed=seed, settings=settings))
-    run.trace = False
-    trainer = Trainer(spec.to_run_config(run), run.chip)
-    task = SuperResolution(WORKLOAD.settings("small", settings), seed)
-    model = task.build_model()
-    task.calibrate(model)
-    arrays = state_arrays(model)
-    for number in range(1, WORKLOAD.settings("small", settings).rounds + 1):
-        arrays = federated_round(trainer, arrays, workers, number)
-    load_state(model, arrays)
+    run, chosen = (
+        RunSpec(workload="super-resolution", seed=seed, settings=settings),
+        WORKLOAD.settings("small", settings),
+    )
+    federation = LocalFederation(run, SuperResolution(chosen, seed), chosen.rounds, workers)
+    model = federation.task.build_model()
+    load_state(model, federation.train(federation.initial))
     model.eval()
     low, began_s = np.zeros((128, 128, 3), np.uint8), time.process_time()
     enlarge_image(lambda noise, y: model(student_input(noise, y, steps)), low)

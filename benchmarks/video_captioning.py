@@ -22,11 +22,9 @@ import torch
 
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, gap, mean_of, parser, summary
-from benchmarks.support.rounds import ROUND, federated_round, round_wall
-from neurofed import spec
+from benchmarks.support.rounds import ROUND, LocalFederation, round_wall
 from neurofed.v1.control_pb2 import RunSpec
-from worker.trainer import Trainer
-from workloads.parameters import load_state, state_arrays
+from workloads.parameters import load_state
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.clips.loaders import read_sentences
 from workloads.video_captioning.datasets import Moving
@@ -66,16 +64,10 @@ PUBLISHED = {"bleu-4": 56.86, "cider": 90.24, "meteor-java": 36.35}
 
 def run(preset: str, seed: int, settings: Mapping[str, str]) -> Row:
     """Run a federated training. Returns the scores after its last round, and the time for a caption."""
-    asked = spec.default_spec()
-    asked.MergeFrom(RunSpec(workload="video-captioning", preset=preset, seed=seed, settings=dict(settings)))
-    asked.trace = False
-    trainer = Trainer(spec.to_run_config(asked), asked.chip)
+    run_spec = RunSpec(workload="video-captioning", preset=preset, seed=seed, settings=dict(settings))
     task = VideoCaptioning(WORKLOAD.settings(preset, settings), seed)
-    model = task.build_model()
-    task.calibrate(model)
-    arrays = state_arrays(model)
-    for number in range(1, task.settings.rounds + 1):
-        arrays = federated_round(trainer, arrays, WORKERS, number)
+    federation = LocalFederation(run_spec, task, task.settings.rounds, WORKERS)
+    model, arrays = task.build_model(), federation.train(federation.initial)
     load_state(model, arrays)
     scores = {name: value for name, value in task.evaluate(model).items() if not name.startswith("host-macs")}
     return {**scores, "caption_cpu_ms": caption_ms(task, arrays)}

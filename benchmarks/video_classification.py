@@ -18,12 +18,12 @@ from benchmarks.support.common import finish, must
 from benchmarks.support.datasets import nmnist
 from benchmarks.support.energy import energy_ratios
 from benchmarks.support.ledger import Ledger, Row, gap, mean_of, parser, summary
-from benchmarks.support.rounds import ROUND, federated_round, quiet, round_wall
+from benchmarks.support.rounds import ROUND, LocalFederation, ignore_progress, round_wall
 from neuro_engine.trace import Trace
-from neurofed import metrics, spec
+from neurofed import metrics
 from neurofed.v1.control_pb2 import RunSpec
-from worker.trainer import Arrays, Trainer
-from workloads.parameters import load_state, state_arrays
+from server.aggregation.base import Model
+from workloads.parameters import load_state
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.model import TwoStreams
 from workloads.tclsta.stages import stage_of
@@ -63,7 +63,7 @@ LONG: Settings = {
 _SHORT: Settings = {"rounds": "1", "frames": "2"}
 
 
-class Federation:
+class Federation(LocalFederation[Tclsta]):
     """A run in this process.
 
     Args:
@@ -76,32 +76,13 @@ class Federation:
     def __init__(
         self, preset: str, seed: int, settings: Settings, workers: int = WORKERS, *, trace: bool = False
     ) -> None:
-        run = spec.default_spec()
-        run.MergeFrom(RunSpec(workload="tclsta", preset=preset, seed=seed, settings=dict(settings)))
-        run.trace = trace
-        self.trainer, self.workers = Trainer(spec.to_run_config(run), run.chip), workers
-        self.task = Tclsta(WORKLOAD.settings(preset, settings), seed)
-        self.model = self.task.build_model()
-        self.task.calibrate(self.model)
+        run = RunSpec(workload="tclsta", preset=preset, seed=seed, settings=dict(settings))
+        task = Tclsta(WORKLOAD.settings(preset, settings), seed)
+        super().__init__(run, task, task.settings.rounds, workers, trace=trace)
+        self.model = task.build_model()
+        task.calibrate(self.model)
 
-    @property
-    def initial(self) -> Arrays:
-        """The calibrated initial model, also after other models were loaded."""
-        model = self.task.build_model()
-        self.task.calibrate(model)
-        return state_arrays(model)
-
-    def round(self, arrays: Arrays, number: int) -> Arrays:
-        """Run one round of all workers."""
-        return federated_round(self.trainer, arrays, self.workers, number)
-
-    def train(self, arrays: Arrays, first: int = 1, last: int | None = None) -> Arrays:
-        """Run the rounds `first` to `last`, by default to the last round of the preset."""
-        for number in range(first, (last or self.task.settings.rounds) + 1):
-            arrays = self.round(arrays, number)
-        return arrays
-
-    def scores(self, arrays: Arrays) -> Row:
+    def scores(self, arrays: Model) -> Row:
         """Accuracy of the final result and of both streams, and of the static stream on pairs with reversed frames."""
         load_state(self.model, arrays)
         scores = self.task.evaluate(self.model)
@@ -130,7 +111,7 @@ def main_table(ledger: Ledger, preset: str, seed: int) -> None:
     joined = settings.spatial_rounds + settings.temporal_rounds + settings.joint_rounds
 
     @functools.cache
-    def streams() -> Arrays:
+    def streams() -> Model:
         return base.train(base.initial, last=joined)
 
     ledger.once({"variant": "fixed 0.5 / 0.5", "seed": seed}, lambda: base.scores(base.train(streams(), joined + 1)))
@@ -152,12 +133,7 @@ def whole_run(preset: str, seed: int, settings: Settings, workers: int = WORKERS
 def local_only(preset: str, seed: int, settings: Settings) -> Row:
     """Train each worker alone, with as many passes over its clips as in the federation. Means over the workers."""
     federation = Federation(preset, seed, settings)
-    rows = []
-    for part in range(WORKERS):
-        arrays = federation.initial
-        for number in range(1, federation.task.settings.rounds + 1):
-            arrays = federation.trainer.train(arrays, part, WORKERS, number, quiet).arrays
-        rows.append(federation.scores(arrays))
+    rows = [federation.scores(federation.train_alone(partition, WORKERS)) for partition in range(WORKERS)]
     return {name: statistics.mean(row[name] for row in rows) for name in rows[0]}
 
 
@@ -170,7 +146,7 @@ def bills(preset: str) -> Row:
     for number in range(1, settings.rounds + 1):
         stage = stage_of(settings, number).value
         if f"chip_uj_a_clip_modelled/{stage}" not in row:
-            numbers = federation.trainer.train(arrays, 0, WORKERS, number, quiet, 0.05).numbers
+            numbers = federation.trainer.train(dict(arrays), 0, WORKERS, number, ignore_progress, 0.05).numbers
             clips = numbers[metrics.STEPS] * settings.batch_size
             row[f"chip_uj_a_clip_modelled/{stage}"] = 1e6 * numbers[metrics.ENERGY_J] / clips
             row[f"host_macs_a_clip_counted/{stage}"] = macs[f"{HOST_MACS}/{stage}"]

@@ -9,45 +9,97 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Mapping
+from functools import cached_property, partial
+from typing import Any, Generic, TypeVar
+
+from torch.optim import Optimizer
 
 from benchmarks.support.ledger import Row
-from neurofed import metrics
-from server.aggregation.base import Update
+from neuro_engine.network import SpikingNetwork
+from neurofed import metrics, spec
+from neurofed.transport.record_names import PROXIMAL_MU
+from neurofed.v1.control_pb2 import RunSpec
+from server.aggregation.base import NOTHING, Model, Rule, Update
 from server.aggregation.fedavg import FEDAVG
-from worker.trainer import Arrays, Trainer
+from worker.gradient_correction import Controlled, add_proximal_term
+from worker.trainer import Trainer
+from workloads.base import FederatedTask
+from workloads.parameters import state_arrays
 
 ROUND = "one round of neurofed run"
 """Name of the row of `round_wall`."""
 
 
-def quiet(_done: int, _steps: int, _numbers: Mapping[str, float]) -> None:
+TaskT = TypeVar("TaskT", bound=FederatedTask)
+
+
+def ignore_progress(_done: int, _steps: int, _metrics: Mapping[str, float]) -> None:
     """Ignore the progress."""
 
 
-def federated_round(trainer: Trainer, arrays: Arrays, workers: int, number: int) -> Arrays:
-    """Run one round of all workers.
+class LocalFederation(Generic[TaskT]):
+    """The workers and the aggregator of a run, in this process. All workers use the same trainer.
 
     Args:
-        trainer: trainer of the run. All workers use the same one.
-        arrays: the global model.
-        workers: number of parts into which the training set is divided.
-        number: number of the round, from 1.
-
-    Returns:
-        The next global model.
+        run: the fields of the run that differ from the defaults.
+        task: the run's task, which builds and evaluates the model.
+        rounds: the number of rounds.
+        workers: the number of partitions of the training set.
+        trace: whether the workers count operations.
     """
-    state = FEDAVG.init(arrays, workers)
-    for part in range(workers):
-        result = trainer.train(arrays, part, workers, number, quiet)
-        state = FEDAVG.add(state, Update(result.arrays, int(result.numbers[metrics.NUM_EXAMPLES])))
-    return dict(FEDAVG.finish(state))
+
+    def __init__(self, run: RunSpec, task: TaskT, rounds: int, workers: int, *, trace: bool = False) -> None:
+        complete = spec.default_spec()
+        complete.MergeFrom(run)
+        complete.trace = trace
+        self.trainer = Trainer(spec.to_run_config(complete), complete.chip)
+        self.task, self.rounds, self.workers = task, rounds, workers
+
+    @cached_property
+    def initial(self) -> Model:
+        """The calibrated initial model."""
+        network = self.task.build_model()
+        self.task.calibrate(network)
+        return state_arrays(network)
+
+    def train(self, model: Model, first: int = 1, last: int | None = None, rule: Rule[Any] = FEDAVG) -> Model:
+        """Run the rounds `first` to `last`, by default to the end. Returns the global model."""
+        memory, controls = NOTHING, [NOTHING] * self.workers
+        for round_number in range(first, (last or self.rounds) + 1):
+            state = rule.init(model, self.workers, memory)
+            sent = memory or rule.memory(state)
+            for partition in range(self.workers):
+                correction = Controlled(sent, controls[partition]) if rule.sends_memory else None
+                prepare = partial(_correct_gradients, correction, rule.client.get(PROXIMAL_MU, 0.0))
+                result = self.trainer.train(
+                    dict(model), partition, self.workers, round_number, ignore_progress, prepare=prepare
+                )
+                change = NOTHING
+                if correction:
+                    change, controls[partition] = correction.result()
+                state = rule.add(state, Update(result.arrays, int(result.numbers[metrics.NUM_EXAMPLES]), change))
+            model, memory = rule.finish(state), rule.memory(state)
+        return model
+
+    def train_alone(self, partition: int, partitions: int) -> Model:
+        """The last model of a worker that trains on one partition and never sends anything."""
+        model = dict(self.initial)
+        for round_number in range(1, self.rounds + 1):
+            model = self.trainer.train(model, partition, partitions, round_number, ignore_progress).arrays
+        return model
+
+
+def _correct_gradients(correction: Controlled | None, mu: float, network: SpikingNetwork, optimizer: Optimizer) -> None:
+    if correction:
+        correction.attach(network, optimizer)
+    add_proximal_term(optimizer, mu)
 
 
 def round_wall(workload: str, preset: str, workers: int = 5) -> Row:
     """Duration of a round of `neurofed run` on this machine, with evaluation: the median of the first three."""
     with tempfile.TemporaryDirectory() as folder:
-        asked = ("--workload", workload, "--preset", preset, "--workers", str(workers), "--rounds", "3")
-        command = [sys.executable, "-m", "neurofed", "run", *asked, "--http", "off", "--out", folder, "--json"]
+        options = ("--workload", workload, "--preset", preset, "--workers", str(workers), "--rounds", "3")
+        command = [sys.executable, "-m", "neurofed", "run", *options, "--http", "off", "--out", folder, "--json"]
         done = subprocess.run(command, capture_output=True, text=True, check=True)
     walls = [view["wall_s"] for view in json.loads(done.stdout)["rounds"]]
     return {"round_wall_s": statistics.median(walls), "cores": os.cpu_count()}

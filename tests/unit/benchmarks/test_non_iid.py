@@ -44,7 +44,7 @@ def test_a_proximal_term_holds_workers_back_and_none_does_not(federation, monkey
 def test_scaffolds_first_round_is_that_of_fedavg_and_its_second_is_not(federation, monkeypatch):
     plain, scaffold = (_model(federation, rule(name), monkeypatch) for name in ("fedavg", "scaffold"))
     np.testing.assert_array_equal(plain, scaffold)
-    monkeypatch.setattr(federation, "_rounds", 2)
+    monkeypatch.setattr(federation, "rounds", 2)
     plain, scaffold = (_model(federation, rule(name), monkeypatch) for name in ("fedavg", "scaffold"))
     assert not np.array_equal(plain, scaffold)
 

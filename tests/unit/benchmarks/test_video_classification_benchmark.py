@@ -17,7 +17,7 @@ def test_the_gain_is_over_the_better_stream_and_what_was_not_measured_is_missed(
 def test_a_round_in_this_process_averages_what_workers_return():
     federation = Federation("tiny", 0, {"train_clips": "24"}, workers=3)
     before = federation.initial
-    after = federation.round(before, 2)
+    after = federation.train(before, 2, 2)
     changed = {name for name, value in after.items() if (value != before[name]).any()}
     assert {"heads.static.temporal.out.weight", "heads.motion.temporal.out.weight"} <= changed
     assert all(".temporal." in name for name in changed), "what all workers left alone keeps its bits in the mean"
