@@ -18,6 +18,7 @@ from neurofed.link.addresses import join_address, split_address
 from neurofed.prometheus import bounded, build_info, counter, gauge, single, split
 from neurofed.security.options import CA_FILE, Security
 from neurofed.transport.buffers import Buffer, Rope
+from neurofed.transport.record_names import EVALUATE
 from neurofed.v1 import records_pb2
 from worker import board
 from worker.jobs import Execute, RunningTask, TaskCancelled
@@ -44,7 +45,7 @@ class WorkerCollector(Collector):
             try:
                 content, blob = execute(running)
                 outcome = "done"
-                self._record(content)
+                self._record(running.task.kind, content)
             except TaskCancelled:
                 outcome = "withdrawn"
                 raise
@@ -72,15 +73,15 @@ class WorkerCollector(Collector):
         trained_s = sums.get(metrics.TRAIN_S, 0)
         yield counter("worker_train_seconds", "Time spent training, measured.", values=single(trained_s))
         yield from _cost_counters(sums)
-        yield gauge("worker_loss", "Loss of the last task, measured.", values=single(last.get(metrics.LOSS)))
+        yield gauge("worker_loss", "Loss of the last training task, measured.", values=single(last.get(metrics.LOSS)))
         rate = last.get(metrics.SPIKE_RATE)
-        yield gauge("worker_spike_rate_ratio", "Firing rate in the last task, measured.", values=single(rate))
+        yield gauge("worker_spike_rate_ratio", "Firing rate in the last training task, measured.", values=single(rate))
         heartbeat = board.heartbeat()
         temperature = heartbeat.temperature_c if heartbeat.HasField("temperature_c") else None
         description = "Temperature of the board's hottest zone, measured."
         yield gauge("worker_board_temperature_celsius", description, values=single(temperature))
 
-    def _record(self, content: records_pb2.Content) -> None:
+    def _record(self, kind: str, content: records_pb2.Content) -> None:
         reported = {
             name: float(getattr(value, str(value.WhichOneof("kind"))))
             for record in content.metrics.values()
@@ -88,7 +89,8 @@ class WorkerCollector(Collector):
             if value.WhichOneof("kind") in ("number", "integer")
         }
         with self._lock:
-            self._last = reported
+            if kind != EVALUATE and metrics.LOSS in reported:  # other tasks must not hide the training's metrics
+                self._last = reported
             for name, value in reported.items():
                 if name.partition("/")[0] in _SUMMED_METRICS:
                     self._sums[name] = self._sums.get(name, 0.0) + value

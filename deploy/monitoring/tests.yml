@@ -132,11 +132,11 @@ tests:
   - name: a round that stays unsafe is reported
     interval: 30s
     input_series:
-      - series: 'neurofed_rounds_total{instance="a"}'
+      - series: 'neurofed_evaluated_round{instance="a"}'
         values: "4 5 5 5 5"
       - series: 'neurofed_checkpoint_round{instance="a"}'
         values: "4 4 4 4 4"
-      - series: 'neurofed_rounds_total{instance="b"}'
+      - series: 'neurofed_evaluated_round{instance="b"}'
         values: "4 5 5 5 5"
       - series: 'neurofed_checkpoint_round{instance="b"}'
         values: "4 4 5 5 5"

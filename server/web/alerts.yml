@@ -64,7 +64,7 @@ groups:
           summary: "Accuracy fell to {{ $value | humanizePercentage }}, more than 10 points below its best"
           action: "Compare the workers' losses; a robust --strategy bounds what one of them can do."
       - alert: NeuroFedCheckpointFailing
-        expr: neurofed_rounds_total > on (instance) neurofed_checkpoint_round
+        expr: neurofed_evaluated_round > on (instance) neurofed_checkpoint_round
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -108,8 +108,10 @@ def _run_metrics(run: Data, rounds: list[Data], all_attempts: list[Data]) -> Ite
     yield gauge("round", "The newest round.", values=single(max((row["round"] for row in rounds), default=0)))
     saved_round = max((row["round"] for row in rounds if row["checkpointed"]), default=0)
     yield gauge("checkpoint_round", "The newest saved round.", values=single(saved_round))
+    evaluated = max((row["round"] for row in rounds if row["wall_s"] is not None), default=0)
+    yield gauge("evaluated_round", "The newest finished round.", values=single(evaluated))
     walls = [row["wall_s"] for row in all_attempts if row["wall_s"] is not None]
-    yield counter("rounds", "Rounds finished.", values=single(len(walls)))
+    yield counter("rounds", "Rounds finished, with repeated ones.", values=single(len(walls)))
     buckets = [(f"{limit:g}", sum(wall <= limit for wall in walls)) for limit in BUCKETS_S]
     yield HistogramMetricFamily(
         "neurofed_round_duration_seconds",

@@ -21,6 +21,7 @@ from neurofed.v1 import monitor_pb2 as m
 from server.fleet.service import FleetService
 from server.runs.queue import RunManager
 from server.runs.run import Run
+from server.web.attention import ALERTS_FILE
 from server.web.live_run import Feed
 from server.web.live_runs import Feeds
 from server.web.prometheus import exposition
@@ -168,6 +169,29 @@ def test_counters_never_fall_when_rounds_are_done_again(tmp_path: Path) -> None:
         assert all(after[key] >= value for key, value in before.items() if not key[0].startswith("process"))
     assert counters[-1]["update_bytes_total", (("direction", "up"),)] == 4 * 40
     assert counters[-1]["round_duration_seconds_count", ()] == 2
+
+
+def test_the_checkpoint_alert_ends_when_a_repeated_round_is_saved(tmp_path: Path) -> None:
+    left, right = re.search(
+        r"NeuroFedCheckpointFailing\s+expr: neurofed_(\w+) > on \(instance\) neurofed_(\w+)", ALERTS_FILE.read_text()
+    ).groups()
+    run = new_run(tmp_path)
+
+    def fires_after(*events: Message) -> bool:
+        for event in events:
+            run.log.emit(event)
+        run.log.sync()
+        found = parsed(scrape_of(run))
+        return found[left, ()] > found[right, ()]
+
+    first_round = (
+        m.RoundStarted(round=1, workers=["a"]),
+        m.RoundAggregated(round=1, updates=1),
+        m.ModelEvaluated(round=1, metrics={"loss": 1.0}, wall_s=1.0),
+    )
+    assert fires_after(*first_round)
+    assert not fires_after(m.RunStarted(first_round=1), *first_round, m.CheckpointWritten(round=1, file="x"))
+    run.log.close()
 
 
 def test_what_workers_say_makes_no_more_series_than_allowed(text: str) -> None:

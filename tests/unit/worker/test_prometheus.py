@@ -74,6 +74,20 @@ def test_numbers_of_two_tasks_done_one_withdrawn_one_failed(text: str) -> None:
     assert found["neurofed_worker_busy",] == 0
 
 
+@pytest.mark.parametrize(("kind", "reported"), [("evaluate", {"loss": 9.0}), ("query", {}), ("train", {})])
+def test_other_tasks_leave_the_metrics_of_the_last_training(kind: str, reported: dict[str, float]) -> None:
+    collector = WorkerCollector()
+    for task_kind, values in (("train", {"loss": 0.5, "spike-rate": 0.25}), (kind, reported)):
+        content = records_pb2.Content()
+        for name, value in values.items():
+            content.metrics["metrics"].values[name].number = value
+        collector.observe(lambda _, content=content: (content, b""))(
+            RunningTask(fleet_pb2.Task(kind=task_kind), b"", 1)
+        )
+    found = {sample.name: sample.value for family in collector.collect() for sample in family.samples}
+    assert (found["neurofed_worker_loss"], found["neurofed_worker_spike_rate_ratio"]) == (0.5, 0.25)
+
+
 def test_promtool_finds_nothing_to_complain_of(text: str) -> None:
     need_program("promtool")
     checked = subprocess.run(["promtool", "check", "metrics"], input=text, capture_output=True, text=True, check=False)
