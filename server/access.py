@@ -68,7 +68,7 @@ class AggregatorPorts:
             CredentialsError: if the authority cannot be read.
         """
         if self._credentials is None:
-            raise ConfigError("--enrol-dir: expected --tls-dir with it, got none: join tokens need TLS")
+            raise ConfigError("--enrol-dir needs TLS; add --tls-dir")
         from neurofed.security.pki import CaFolder
         from server.enrolment import GRPC_OPTIONS, MAX_CALLS, EnrolService
 

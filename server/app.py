@@ -139,12 +139,10 @@ async def serve(options: ServerOptions) -> None:
 
 def _create_web_server(options: ServerOptions) -> WebServer | None:
     if options.http_enrol and not (options.http and options.http_token_file and options.enrol_dir):
-        raise ConfigError(
-            "--http-enrol: expected --http, --http-token-file and --enrol-dir with it, got not all of them: add them"
-        )
+        raise ConfigError("--http-enrol needs --http, --http-token-file and --enrol-dir; add the missing ones")
     if options.http is None:
         if options.http_token_file:
-            raise ConfigError("--http-token-file: expected --http HOST:PORT with it, got none: add it")
+            raise ConfigError("--http-token-file needs the web page; add --http HOST:PORT")
         return None
     from server.web.serve import WebServer
 

@@ -74,9 +74,9 @@ def _read_request(csr: bytes) -> tuple[str, PublicKey]:
         (name,) = request.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
         valid = request.is_signature_valid
     except (ValueError, TypeError, UnsupportedAlgorithm):
-        raise DataError("expected a certificate signing request with one name, got another message") from None
+        raise DataError("not a certificate signing request with exactly one name") from None
     if not valid or not isinstance(key, ec.EllipticCurvePublicKey) or key.curve.name not in _CURVES:
-        raise DataError(f"expected a request signed with a key on {' or '.join(_CURVES)}, got another key or signature")
+        raise DataError(f"the request has no valid signature by a key on {' or '.join(_CURVES)}")
     return str(name.value), key
 
 

@@ -62,7 +62,7 @@ def estimate(run: RunSpec) -> Estimate:
         ConfigError: if the run has a wrong name or setting, or its cost cannot be modelled.
     """
     if run.data:
-        raise ConfigError("--data: expected a run on the workload's data, because private data are only on the workers")
+        raise ConfigError("cannot estimate a run with --data, because private data are only on the workers")
     settings = registry.settings_of(run)
     task = as_task(registry.load(run.workload).prepare(settings, run.seed))
     network = task.build_model()
@@ -75,7 +75,7 @@ def estimate(run: RunSpec) -> Estimate:
     steps, batch = training.steps, next(iter(training.batches))
     trace = group.train_step(batch.inputs, batch.targets, training.loss, training.optimizer).trace
     if trace is None:
-        raise ConfigError(f"workload {run.workload!r}: expected a model that counts its operations, got another one")
+        raise ConfigError(f"cannot estimate workload {run.workload!r}: its model does not count operations")
     cost = group.bill(trace)
     sent_bytes = _sent_bytes(run, before, _shared_arrays(task, network), activity(trace_numbers(trace), before))
     sizes = task.partition_sizes(run.workers)

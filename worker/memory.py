@@ -55,7 +55,7 @@ def require_cpu(device: str) -> None:
     """
     if device != "cpu":
         raise ConfigError(
-            f"--memory-limit-mib: expected --device cpu, got {device}: CUDA reserves more memory than it uses, so this "
+            f"--memory-limit-mib needs --device cpu, not {device}: CUDA reserves more memory than it uses, so this "
             "limit does not fit. Limit the memory of the service (MemoryMax) or of the container (mem_limit)"
         )
 
@@ -74,8 +74,7 @@ def explain_shortages(execute: Execute, limit_mib: int | None) -> Execute:
             else:
                 room, remedy = f"{limit_mib} MiB" if limit_mib else "memory", "a larger --memory-limit-mib"
             raise UnfitError(
-                f"expected a task that fits into {room}, got a larger one: use smaller batches, fewer time steps, or "
-                f"{remedy}"
+                f"the task does not fit into {room}; use smaller batches, fewer time steps, or {remedy}"
             ) from error
 
     return execute_or_explain

@@ -75,13 +75,13 @@ class MaskedWorker:
         """
         self._advance("letters", "mask")
         if len(roster) < self._threshold:
-            raise UpdateError(f"secure aggregation: expected at least {self._threshold} workers, got {len(roster)}")
+            raise UpdateError(f"secure aggregation needs at least {self._threshold} workers, but has {len(roster)}")
         own = roster.get(self._index)
         if own is None or own.masking != crypto.public_of(self._masking_key):
-            raise UpdateError(f"secure aggregation: expected the keys of worker {self._index} as it sent them")
+            raise UpdateError(f"secure aggregation: the keys of worker {self._index} are missing or were changed")
         public = [key for other in roster.values() for key in (other.sealing, other.masking)]
         if len(set(public)) != len(public):
-            raise UpdateError("secure aggregation: expected keys that differ, got one twice")
+            raise UpdateError("secure aggregation: a public key appears twice")
         self._roster = roster
         key_shares = shamir.split(self._masking_key, self._threshold, len(roster))
         seed_shares = shamir.split(self._seed, self._threshold, len(roster))
@@ -112,11 +112,11 @@ class MaskedWorker:
         self._advance("mask", "shares")
         if len(letters) + 1 < self._threshold:
             raise UpdateError(
-                f"secure aggregation: expected letters of {self._threshold - 1} workers, got {len(letters)}"
+                f"secure aggregation needs letters of {self._threshold - 1} workers, but has {len(letters)}"
             )
         for sender in letters:
             if sender == self._index or sender not in self._roster:
-                raise UpdateError(f"secure aggregation: expected letters of the round's other workers, got {sender}'s")
+                raise UpdateError(f"secure aggregation: sender {sender} is not one of the round's other workers")
         for sender, sealed in letters.items():
             letter = crypto.unseal(
                 self._sealing_key, self._roster[sender].sealing, self._session, sender, self._index, sealed
@@ -141,9 +141,14 @@ class MaskedWorker:
         self._advance("shares", "nothing")
         included = set(arrived)
         if len(included) < self._threshold:
-            raise UpdateError(f"secure aggregation: expected a sum of at least {self._threshold}, got {len(included)}")
+            raise UpdateError(
+                f"secure aggregation: the sum needs at least {self._threshold} updates, but has {len(included)}"
+            )
         if self._index not in included or not included <= self._shares.keys():
-            raise UpdateError(f"secure aggregation: expected a sum of {sorted(self._shares)}, got {sorted(included)}")
+            raise UpdateError(
+                f"secure aggregation: the sum of workers {sorted(included)} lacks this worker, "
+                f"or has one outside {sorted(self._shares)}"
+            )
         return Shares(
             seeds={other: seed for other, (_, seed) in self._shares.items() if other in included},
             keys={other: key for other, (key, _) in self._shares.items() if other not in included},
@@ -152,5 +157,5 @@ class MaskedWorker:
     def _advance(self, step: Step, then: Step) -> None:
         """Check that `step` is the next one, and set the step after it. A step that fails cannot be repeated."""
         if self._next != step:
-            raise UpdateError(f"secure aggregation: expected to be asked for {self._next}, got {step}")
+            raise UpdateError(f"secure aggregation: step {step!r} is out of order; the next step is {self._next!r}")
         self._next = then

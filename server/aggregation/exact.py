@@ -92,13 +92,11 @@ class ExactSum:
             UpdateError: if nothing was added, or statistics are too large for the upper word.
         """
         if not self.weight:
-            raise UpdateError("expected at least one update, got none")
+            raise UpdateError("there are no updates to aggregate")
         self._carry()
         high = self._upper().astype(np.int32, copy=False)
         if not np.array_equal(high, self._upper()):
-            raise UpdateError(
-                "expected examples times statistics of batch norms below 2^37, got more: lower the learning rate"
-            )
+            raise UpdateError("examples times the statistics of a batch norm exceed 2^37; lower the learning rate")
         return self._low, high
 
     def merge(self, low: npt.NDArray[np.int64], high: npt.NDArray[np.int32], weight: int) -> None:
@@ -116,7 +114,7 @@ class ExactSum:
             reach = weight * int(value_limit(name) / MAX_ABS)
             for words, least, most in ((low[place], 0, (1 << LOW_BITS) - 1), (high[place], -reach, reach)):
                 if words.size and not least <= int(words.min()) <= int(words.max()) <= most:
-                    raise UpdateError(f"expected sums with a total weight of {weight}, got larger values")
+                    raise UpdateError(f"the sums are too large for a total weight of {weight}")
         self._free_weight -= self._reserve_weight(1)  # the lower word is below 2^46, like one value of weight 1
         np.add(0 if self._empty else self._low, low, out=self._low)
         self._upper()[:] += high
@@ -130,7 +128,7 @@ class ExactSum:
             UpdateError: if nothing was added.
         """
         if not self.weight:
-            raise UpdateError("expected at least one update, got none")
+            raise UpdateError("there are no updates to aggregate")
         if self._high is not None:
             self._carry()  # makes the two words independent of the order
         used, places = 0, {}

@@ -40,7 +40,7 @@ def _init(model: Model, workers: int, memory: Memory = NOTHING) -> ScaffoldState
 def _add(state: ScaffoldState, update: Update) -> ScaffoldState:
     require_fit(update, state.models.model, state.workers)
     if state.changes.weight >= state.workers:
-        raise UpdateError(f"expected updates of at most {state.workers} workers, got more")
+        raise UpdateError(f"more updates than the round's {state.workers} workers")
     try:
         require_same(update.extra, state.control)
         state.changes.add(update.extra, 1)

@@ -25,8 +25,8 @@ def require_enough_workers(name: str, min_updates: MinUpdates, fraction: float, 
     attackers = count_attackers(fraction, workers)
     if workers < min_updates(attackers):
         raise ConfigError(
-            f"{name}: expected at least {min_updates(attackers)} workers to tolerate {attackers} attackers, "
-            f"got {workers}: use more workers per round, a lower strategy.attackers, or another strategy"
+            f"{name} needs at least {min_updates(attackers)} workers to tolerate {attackers} attackers, "
+            f"but a round has {workers}; use more workers per round, a lower strategy.attackers, or another strategy"
         )
 
 
@@ -38,9 +38,9 @@ def require_enough_updates(name: str, min_updates: MinUpdates, attackers: int, u
         NotEnoughWorkersError: if there are too few.
     """
     if not updates:
-        raise UpdateError("expected at least one update, got none")
+        raise UpdateError("there are no updates to aggregate")
     if updates < min_updates(attackers):
         raise NotEnoughWorkersError(
-            f"{name}: expected updates of at least {min_updates(attackers)} workers to tolerate {attackers} attackers, "
-            f"got {updates}: restart the missing workers, then resume the run"
+            f"{name} needs updates of at least {min_updates(attackers)} workers to tolerate {attackers} attackers, "
+            f"but only {updates} arrived; restart the missing workers, then resume the run"
         )

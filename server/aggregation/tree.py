@@ -35,7 +35,7 @@ def _add(state: AverageState, update: Update) -> AverageState:
     if not is_sum(update.model):
         return fedavg.add(state, update)
     if (words := _parse_words(update)) is None:
-        raise UpdateError("expected a sum of updates, got arrays with other types or shapes")
+        raise UpdateError("the arrays are not a sum of updates: their types or shapes are wrong")
     state.sums.merge(*words, update.examples)
     return state
 

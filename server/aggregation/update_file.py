@@ -87,7 +87,7 @@ class Spool:
             UpdateError: if there are no updates.
         """
         if not self._digests:
-            raise UpdateError("expected at least one update, got none")
+            raise UpdateError("there are no updates to aggregate")
         order = sorted(range(len(self)), key=self._digests.__getitem__)
         start = 0
         for name, like in self._templates.items():

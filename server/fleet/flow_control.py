@@ -70,7 +70,7 @@ class UploadWindow:
             DataError: if the chunk was not granted.
         """
         if not self.in_transit:
-            raise DataError("expected no chunk before it was requested, got one")
+            raise DataError("the worker sent a chunk before it was requested")
         self._arrived_bytes += size_bytes
         return self.in_transit.popleft()
 

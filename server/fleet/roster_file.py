@@ -34,7 +34,7 @@ def load_roster(path: Path, uploads: Path | None) -> dict[str, Worker]:
         rows = read_json(path)
         workers = [_parse_worker(name, row, uploads) for name, row in rows.items() if WORKER_NAME.fullmatch(name)]
     except (ConfigError, AttributeError, KeyError, TypeError, ValueError) as error:
-        _LOG.warning("%s: expected a list of workers, got a damaged file, which is not used: %s", path, error)
+        _LOG.warning("the list of workers in %s is damaged, and is ignored: %s", path, error)
         return {}
     return {worker.name: worker for worker in workers if time.monotonic() - worker.last_seen_s < _RETENTION_S}
 

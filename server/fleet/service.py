@@ -144,19 +144,26 @@ class FleetService(FleetServiceServicer):
         except VersionMismatchError as error:
             await context.abort(grpc.StatusCode.FAILED_PRECONDITION, str(error))
         if not WORKER_NAME.fullmatch(request.name):
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"worker name: {WORKER_NAME.pattern} expected")
+            await context.abort(
+                grpc.StatusCode.INVALID_ARGUMENT,
+                f"invalid worker name; choose a --name that matches {WORKER_NAME.pattern}",
+            )
         if max(len(text) for text in (request.instance, request.version, request.chip)) > _MAX_TEXT_CHARS:
             await context.abort(
-                grpc.StatusCode.INVALID_ARGUMENT, f"expected texts of at most {_MAX_TEXT_CHARS} characters"
+                grpc.StatusCode.INVALID_ARGUMENT,
+                f"instance, version or chip is longer than {_MAX_TEXT_CHARS} characters",
             )
         await require_name(context, request.name)
         known = self._workers.get(request.name)
         if known is None and len(self._workers) >= spec.MAX_WORKERS:
-            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"expected at most {spec.MAX_WORKERS} workers")
+            await context.abort(
+                grpc.StatusCode.RESOURCE_EXHAUSTED,
+                f"the aggregator is full: it takes at most {spec.MAX_WORKERS} workers",
+            )
         if known and known.connected and known.instance != request.instance:
             await context.abort(
                 grpc.StatusCode.ALREADY_EXISTS,
-                f"expected a name no other worker has, got {request.name!r} which is connected: choose another --name",
+                f"a worker named {request.name!r} is already connected; choose another --name",
             )
         try:
             offers = own_data.checked(request.data)
@@ -269,7 +276,7 @@ class FleetService(FleetServiceServicer):
         session = first.message.hello.session if isinstance(first, Frame) else ""
         worker = next((w for w in self._workers.values() if session and w.session == session), None)
         if worker is None:
-            await context.abort(grpc.StatusCode.UNAUTHENTICATED, "expected the session that Join returned")
+            await context.abort(grpc.StatusCode.UNAUTHENTICATED, "unknown session; call Join first")
         await require_name(context, worker.name)
         return worker
 

@@ -165,7 +165,7 @@ class WorkStream:
             yield frame
             del frame  # else a chunk of each worker stays in memory until the next frame arrives
             if len(self._outbox) > _MAX_QUEUED_FRAMES:
-                raise DataError(f"expected a worker that reads its stream, got {len(self._outbox)} frames unread")
+                raise DataError(f"the worker does not read its stream: {len(self._outbox)} frames are unread")
 
     def origin(self, task_id: str) -> tuple[str, int]:
         """The run and round of a task. If the task was not announced on this stream: an empty name and round 0."""
@@ -195,7 +195,7 @@ class WorkStream:
             DataError: if the chunk was not requested.
         """
         if self._upload is None:
-            raise DataError("expected no chunk before it was requested, got one")
+            raise DataError("the worker sent a chunk before it was requested")
         self._flow_control.arrive(self._upload, size_bytes)
 
     def close(self) -> None:
@@ -212,7 +212,7 @@ class WorkStream:
         """
         self._stray_bytes += size_bytes
         if self._stray_bytes > WINDOW_BYTES:
-            raise DataError(f"expected no more chunks, got {self._stray_bytes} bytes that were not requested")
+            raise DataError(f"the worker sent {self._stray_bytes} bytes that were not requested")
 
     def _close(self, task_id: str, state: ResultState) -> None:
         self._outbox.withdraw(task_id)

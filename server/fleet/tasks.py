@@ -134,7 +134,7 @@ def _handle_upload(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame
         refuse_result(fleet, worker, stream, task_id, str(error))
     except OSError as error:
         fault = StorageError(
-            f"expected the disk to take the update of {worker.name}, got: {error.strerror}: make room, then resume"
+            f"cannot store the update of {worker.name}: {error.strerror}; free disk space, then resume the run"
         )
         finish_task(worker, TaskOutcome(task_id, error="the aggregator has no room for the update", fault=fault))
 
@@ -154,9 +154,9 @@ def _start_upload(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame:
             fleet.quarantine.reject_late_result(worker.name, stream.origin(result.task_id), reason)
         return
     if state is ResultState.OFFERED:
-        raise DataError(f"expected one result for {_quote_task_id(result)}, got another")
+        raise DataError(f"the worker sent a second result for {_quote_task_id(result)}")
     if state is ResultState.UNKNOWN or assignment is None:
-        raise DataError(f"expected a result for the current task, got one for {_quote_task_id(result)}")
+        raise DataError(f"the result is for {_quote_task_id(result)}, which is not the current task")
     if result.WhichOneof("outcome") != "content":
         reason = result.error.reason[:_MAX_REASON] or "the worker gave no reason"
         finish_task(worker, TaskOutcome(result.task_id, error=reason))

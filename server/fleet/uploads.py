@@ -118,14 +118,14 @@ class UploadReceiver:
         """
         upload = self._upload
         if upload is None:
-            raise DataError("expected a result before its chunks")
+            raise DataError("the worker sent chunks before it announced a result")
         upload.bytes_up += frame_bytes
         try:
             return upload.receiver.add(chunk)
         except DamagedError:
             upload.damaged += 1
             if upload.damaged > _MAX_DAMAGED_CHUNKS:
-                raise DataError(f"expected chunks with the right CRC-32C, got {upload.damaged} damaged ones") from None
+                raise DataError(f"{upload.damaged} chunks arrived damaged (wrong CRC-32C)") from None
             raise
 
     def take(self) -> CompleteUpload | None:
@@ -175,6 +175,6 @@ class UploadReceiver:
             return
         earlier, earlier_model = self._delivered.setdefault((task.run_id, checksum), (task.task_id, model))
         if earlier_model != model:
-            raise DataError(f"expected a new update, got that of {earlier} again")
+            raise DataError(f"the worker sent the update of {earlier} again")
         while len(self._delivered) > _MAX_REMEMBERED_UPDATES:
             self._delivered.popitem(last=False)

@@ -107,7 +107,7 @@ def _agree_on_data(run: Run) -> None:
         return
     if lacks_classes(run_spec):
         raise ConfigError(
-            "classes: expected those of the nodes' data in the run's settings, as Flower's nodes do not tell them: "
+            "Flower's nodes do not report their classes; name them in the run's settings: "
             """settings='{"classes": "A,B"}'"""
         )
     run.log.emit(agree(run_spec, ()))

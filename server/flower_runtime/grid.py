@@ -108,7 +108,7 @@ class ObservedGrid(Grid):
             self._emit_reply(request, reply)
             yield reply
         for node_id, request in unanswered.items():
-            reason = "expected an answer in the round's time, got none"
+            reason = "no answer within the round's time limit"
             is_evaluation = request.metadata.message_type == EVALUATE  # missing scores are no failure
             event = monitor_pb2.TaskWithdrawn if is_evaluation else monitor_pb2.TaskFailed
             self._emit(event(worker=self._worker_name(node_id), round=round_of(request), reason=reason))

@@ -34,7 +34,7 @@ class _SingleRunSource:
 
     def get(self, run_id: str = "") -> Run:
         if run_id not in ("", self._run.run_id):
-            raise RunNotFoundError(f"no run {run_id!r}: there is only {self._run.run_id}")
+            raise RunNotFoundError(f"no run named {run_id!r}; there is only {self._run.run_id}")
         return self._run
 
     def entries(self) -> list[RunEntry]:
@@ -45,15 +45,15 @@ class _SingleRunSource:
         self.get(run_id).stop()
 
     def submit(self, spec: RunSpec, run_id: str = "") -> NoReturn:
-        raise RunStateError("expected an aggregator of NeuroFed, this process does one run and no other")
+        raise RunStateError("this process does only one run; submit others to a `neurofed server`")
 
     def pause(self, run_id: str) -> NoReturn:
-        raise RunStateError("expected an aggregator of NeuroFed, a run on another engine cannot rest: stop it")
+        raise RunStateError("a run on Flower's engines cannot pause or resume; stop it instead")
 
     resume = pause
 
     def use_model(self, run_id: str, model_round: int) -> NoReturn:
-        raise RunStateError("expected a run that waits or has ended, got one that trains on another engine: stop it")
+        raise RunStateError("the run is training on Flower's engines; stop it first")
 
 
 @contextlib.contextmanager

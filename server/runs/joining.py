@@ -65,8 +65,8 @@ def await_run(
         names = await_workers(enough, math.inf, log_joined, pause)
     if len(names) < enough:
         raise NotEnoughWorkersError(
-            f"expected {spec.workers} workers within {spec.join_timeout_s:g} s, got {len(names)} "
-            f"({', '.join(names) or 'none'}): start the others, or train without them with --min-workers"
+            f"only {len(names)} of {spec.workers} workers joined within {spec.join_timeout_s:g} s "
+            f"({', '.join(names) or 'none'}); start the others, or train without them with --min-workers"
         )
 
 

@@ -95,9 +95,7 @@ class RunManager:
         with self._changed:
             run_id = spec.require_run_id(run_id) if run_id else reserve_run_id(self._folder)
             if _has_events(self._folder / run_id / EVENTS_FILE):
-                raise ConfigError(
-                    f"expected a new run id, got {run_id!r}, which exists: choose another, or resume that run"
-                )
+                raise ConfigError(f"a run named {run_id!r} already exists; choose another name, or resume that run")
             run = self._open(run_id)
             try:
                 payload = monitor_pb2.RunSubmitted(run_id=run_id, spec=run_spec, version=version(), commit=commit())
@@ -120,7 +118,7 @@ class RunManager:
         if not run_id:
             self.recover()
             if all(run.finished for run in self._runs.values()):
-                raise RunNotFoundError(f"expected an unfinished run in {self._folder}, got none")
+                raise RunNotFoundError(f"no unfinished run in {self._folder}; name a run to resume it anyway")
             return
         with self._read_locks[run_id]:
             run = self.get(run_id)
@@ -156,7 +154,7 @@ class RunManager:
         run = self.get(run_id)
         with self._changed:
             if run.log.closed:
-                raise RunStateError(f"expected a waiting or running run, got {run_id!r}, which is neither")
+                raise RunStateError(f"cannot pause run {run_id!r}: it is neither waiting nor running")
             run.pause(training=run is self._training)
 
     def stop(self, run_id: str) -> None:
@@ -185,9 +183,7 @@ class RunManager:
             # A run that has just paused or ended still writes its report.
             self._changed.wait_for(lambda: run is not self._training, _POLL_S)
             if run is self._training:
-                raise RunStateError(
-                    f"expected a run that waits or has ended, got one that trains: first `neurofed pause {run_id}`"
-                )
+                raise RunStateError(f"run {run_id!r} is training; first run `neurofed pause {run_id}`")
             if ended := run.log.closed:
                 run = self._open(run_id)
             try:
@@ -210,8 +206,10 @@ class RunManager:
         rows = [row.entry.run_id for row in self._store.rows()]
         run_id = run_id or (rows[-1] if rows else "")
         if run_id not in rows:
+            if not run_id:
+                raise RunNotFoundError("this aggregator has no runs yet; start one with `neurofed submit`")
             known = ", ".join(rows[-10:]) or "none"
-            raise RunNotFoundError(f"expected one of this aggregator's runs ({known}), got {run_id or 'no name'!r}")
+            raise RunNotFoundError(f"no run named {run_id!r} (the newest: {known}); see `neurofed runs`")
         with self._read_locks[run_id]:
             if run_id in self._runs:
                 return self._runs[run_id]

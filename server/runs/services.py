@@ -139,7 +139,9 @@ class ControlService(ControlServiceServicer):
     ) -> control_pb2.DrainWorkerResponse:
         """Ask a worker to leave after its task."""
         if not request.name or not self._fleet.drain(one_line(request.reason) or DRAIN_REASON, request.name):
-            await context.abort(grpc.StatusCode.NOT_FOUND, f"expected a connected worker, got {request.name!r}")
+            await context.abort(
+                grpc.StatusCode.NOT_FOUND, f"no connected worker named {request.name!r}; see `neurofed workers`"
+            )
         return control_pb2.DrainWorkerResponse()
 
 
@@ -165,7 +167,7 @@ class MonitorService(MonitorServiceServicer):
         except TimeoutError:
             await context.abort(
                 grpc.StatusCode.ABORTED,
-                f"expected the client to read events, got no reading for {STALL_S:g} s: reconnect after event {seq}",
+                f"the client read no events for {STALL_S:g} s; reconnect after event {seq}",
             )
         except LogClosedError as error:
             await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))

@@ -83,7 +83,7 @@ async def watch_events(run: Run, after_seq: int = 0) -> AsyncIterator[Event]:
                         seq = event.seq
                         yield event
                 if run.log.closed and seq >= run.log.seq and not run.finished:
-                    raise LogClosedError(f"expected run {run.run_id} to continue in this process, got a closed log")
+                    raise LogClosedError(f"run {run.run_id} does not continue in this process; connect again")
                 if run.finished and seq >= run.log.seq:
                     return
                 if not buffer.missed:

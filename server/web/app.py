@@ -144,7 +144,7 @@ class _Handlers:
         body = await _read_body(request, _MAX_TOKEN_BYTES)
         found = request.state.gate.cookie_for(body.decode(errors="replace").strip())
         if found is None:
-            return JSONResponse({"error": "expected a valid token, got another one"}, 401)
+            return JSONResponse({"error": "the token is not valid"}, 401)
         response = JSONResponse({"role": found[1], "version": version()})
         response.set_cookie(
             COOKIE, found[0], httponly=True, samesite="strict", secure=request.url.scheme == "https", path="/"
@@ -188,20 +188,20 @@ class _Handlers:
         """Stream a run's events and changes."""
         feed = await self._feeds.get(request.path_params["run_id"])
         if self._feeds.viewers >= MAX_VIEWERS:
-            return JSONResponse({"error": f"expected at most {MAX_VIEWERS} viewers, got one more: try later"}, 503)
+            return JSONResponse({"error": f"too many viewers (at most {MAX_VIEWERS}); try again later"}, 503)
         text = request.headers.get("last-event-id") or request.query_params.get("after", "")
         after = StreamPosition.parse(text)
         if text and after is None:
-            return JSONResponse({"error": "expected the id of a frame or event, got another text"}, 400)
+            return JSONResponse({"error": "`after` or Last-Event-ID is not the id of a frame or event"}, 400)
         return EventStream(feed, after)
 
     async def sample(self, request: Request) -> Response:
-        """A picture of a recent evaluation."""
+        """An image of a recent evaluation."""
         feed = await self._feeds.get(request.path_params["run_id"])
         name = request.path_params["name"]
         path = feed.run.folder / samples.FOLDER / name
         if not samples.NAME.fullmatch(name) or not path.is_file():
-            return JSONResponse({"error": "expected a picture of a recent evaluation, got another name"}, 404)
+            return JSONResponse({"error": "no such image in a recent evaluation"}, 404)
         return FileResponse(path, media_type=f"image/{path.suffix[1:]}")
 
     async def control(self, request: Request) -> Response:
@@ -209,7 +209,7 @@ class _Handlers:
         actions = {"pause": self._runs.pause, "resume": self._runs.resume, "stop": self._runs.stop}
         action = actions.get(request.path_params["action"])
         if action is None:
-            return JSONResponse({"error": f"expected one of {', '.join(actions)}"}, 404)
+            return JSONResponse({"error": f"unknown action; use one of {', '.join(actions)}"}, 404)
         feed = await self._feeds.get(request.path_params["run_id"])
         await asyncio.to_thread(action, feed.run.run_id)
         return JSONResponse({"done": True})
@@ -218,21 +218,21 @@ class _Handlers:
         """Ask a worker to leave after its task."""
         name = request.path_params["name"]
         if not self._fleet.drain(DRAIN_REASON, name):
-            return JSONResponse({"error": f"expected a connected worker, got {name!r}"}, 404)
+            return JSONResponse({"error": f"no connected worker named {name!r}"}, 404)
         return JSONResponse({"done": True})
 
     async def forget(self, request: Request) -> Response:
         """Remove a worker that will not come back from the list."""
         name = request.path_params["name"]
         if not self._fleet.forget(name):
-            return JSONResponse({"error": f"expected a worker that is not connected, got {name!r}"}, 404)
+            return JSONResponse({"error": f"no disconnected worker named {name!r}"}, 404)
         return JSONResponse({"done": True})
 
     async def invite(self, request: Request) -> Response:
         """The commands with which a new worker joins, with a join token if the page may make one."""
         name = request.path_params["name"]
         if any(worker.name == name and worker.connected for worker in self._fleet.roster()):
-            return JSONResponse({"error": f"expected the name of a new board, got {name!r}, which is connected"}, 409)
+            return JSONResponse({"error": f"a worker named {name!r} is already connected; choose another name"}, 409)
         steps = await asyncio.to_thread(self._endpoint.invite, name)
         return JSONResponse({"steps": [step._asdict() for step in steps]})
 
@@ -247,7 +247,7 @@ async def _read_body(request: Request, limit: int) -> bytes:
     async for piece in request.stream():
         body += piece
         if len(body) > limit:
-            raise HTTPException(413, f"expected at most {limit} bytes, got more")
+            raise HTTPException(413, f"the request is larger than {limit} bytes")
     return body
 
 

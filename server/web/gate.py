@@ -60,12 +60,12 @@ def read_tokens(path: Path) -> dict[str, Role]:
             continue
         if role not in (Role.OPERATOR, Role.VIEWER) or not token.isascii() or len(token) < _MIN_TOKEN_CHARS:
             raise CredentialsError(
-                f"{path}, line {line_number}: expected `operator TOKEN` or `viewer TOKEN` with a token of at least "
-                f"{_MIN_TOKEN_CHARS} ASCII characters, got another text"
+                f"{path}, line {line_number}: invalid line; write `operator TOKEN` or `viewer TOKEN`, with at least "
+                f"{_MIN_TOKEN_CHARS} ASCII characters in the token"
             )
         tokens[token.strip()] = Role(role)
     if not tokens:
-        raise CredentialsError(f"expected a line `operator TOKEN` or `viewer TOKEN` in {path}, got none: add one")
+        raise CredentialsError(f"{path} has no tokens; add a line `operator TOKEN` or `viewer TOKEN`")
     return tokens
 
 
@@ -126,19 +126,15 @@ class AccessControl:
     def _check_request(self, scope: Scope, headers: Headers, role: Role | None) -> JSONResponse | None:
         host = headers.get("host", "")
         if not self._roles and not self._is_known_host(host):
-            return _error_response(421, f"expected the host {' or '.join(sorted(self._hosts))}, got another one")
+            return _error_response(421, f"unknown host name; use {' or '.join(sorted(self._hosts))}")
         if scope["method"] not in ("GET", "HEAD"):
             origin = headers.get("origin")
             if headers.get(CONTROL_HEADER) is None or (origin and origin.partition("://")[2] != host):
-                return _error_response(
-                    403, f"expected the header {CONTROL_HEADER} and the same origin, got another request"
-                )
+                return _error_response(403, f"this request needs the header {CONTROL_HEADER} and the page's own origin")
             if role is not Role.OPERATOR and scope["path"] != "/api/session":
-                return _error_response(403 if role else 401, "expected a token with the role operator, got another one")
+                return _error_response(403 if role else 401, "this request needs a token with the role operator")
         if role is None and not _PUBLIC_PATHS.fullmatch(scope["path"]):
-            return _error_response(
-                401, "expected a token, got none: log in at the web page, or send `Authorization: Bearer TOKEN`"
-            )
+            return _error_response(401, "no valid token; log in at the web page, or send `Authorization: Bearer TOKEN`")
         return None
 
     def _is_known_host(self, host: str) -> bool:

@@ -89,7 +89,7 @@ class JoinEndpoint:
             ConfigError: if the name is not valid.
         """
         if not NAME.fullmatch(name):
-            raise ConfigError(f"expected a name like board-1 ({NAME.pattern}), got {name!r}")
+            raise ConfigError(f"invalid worker name {name!r}; use a name like board-1 ({NAME.pattern})")
         if not self.tls:
             return self._steps_without_tls(name)
         if self.ca_folder is None:

@@ -57,7 +57,7 @@ class Feeds:
         async with self._lock:
             entry = next((entry for entry in self._runs.entries() if entry.run_id == run_id), None)
             if entry is None:
-                raise RunNotFoundError(f"expected a run of this aggregator, got {run_id!r}")
+                raise RunNotFoundError(f"no run named {run_id!r}; see `neurofed runs`")
             feed = self._feeds.pop(run_id, None)
             if feed is None or _is_stale(feed, entry):
                 run, latest = await asyncio.to_thread(self._open, run_id)

@@ -73,7 +73,7 @@ class WebServer:
         credentials = security.credentials(self._host)
         if token_file is None and not is_loopback(self._host):
             raise ConfigError(
-                f"--http {listen}: expected --http-token-file, because other machines can reach it, got none: "
+                f"--http {listen} needs --http-token-file, because other machines can reach it; "
                 "write a file with a line `operator TOKEN` and mode 600"
             )
         self._tokens = read_tokens(token_file) if token_file else {}

@@ -38,7 +38,7 @@ def read_spec(body: bytes) -> RunSpec:
             raise TypeError(type(fields).__name__)
         run = ParseDict(fields, spec.default_spec())
     except (ValueError, RecursionError, AttributeError, TypeError, ParseError) as error:
-        raise ConfigError(f"expected a JSON object with fields of RunSpec, got another text: {error}") from None
+        raise ConfigError(f"the request is not a JSON object with fields of RunSpec: {error}") from None
     spec.validate(run)
     return run
 
@@ -108,12 +108,12 @@ class Estimator:
                 output, _ = await process.communicate(json.dumps(spec.to_run_config(run)).encode())
         except TimeoutError:
             process.kill()
-            raise RunStateError(f"expected an estimate within {_ESTIMATE_TIMEOUT_S:g} s, got none") from None
+            raise RunStateError(f"the estimate took longer than {_ESTIMATE_TIMEOUT_S:g} s") from None
         finally:
             if self._process is process:
                 self._process = None
         if process.returncode:
-            raise RunStateError("expected an estimate, but its process ended early")
+            raise RunStateError("the estimate was interrupted; try again")
         answer: dict[str, Any] = json.loads(output)
         if "error" in answer:
             raise ConfigError(answer["error"])

@@ -128,7 +128,7 @@ def test_a_board_is_added(look: Look, federation: LocalFleet) -> None:
     page.get_by_text(f"neurofed worker join {federation.address} --name attic").wait_for()
     page.get_by_role("textbox", name="Name").fill("worker-0")
     page.get_by_role("button", name="Show the commands").click()
-    page.get_by_role("alert").filter(has_text="which is connected").wait_for()
+    page.get_by_role("alert").filter(has_text="is already connected").wait_for()
     look.complaints = [heard for heard in look.complaints if "409" not in heard]
 
 
@@ -235,7 +235,7 @@ def test_a_token_opens_the_page_and_a_viewers_no_door_more(look: Look, tmp_path:
         page = look.at(url)
         page.get_by_label("Token").fill("not-a-token-of-anybody")
         page.get_by_role("button", name="Log in").click()
-        page.get_by_role("alert").filter(has_text="expected a valid token").wait_for()
+        page.get_by_role("alert").filter(has_text="the token is not valid").wait_for()
         assert not page.locator("#run, #history").locator("visible=true").count()
         page.get_by_label("Token").fill(VIEWER)
         page.keyboard.press("Enter")

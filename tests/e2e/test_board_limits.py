@@ -23,7 +23,7 @@ def test_a_task_that_does_not_fit_fails_and_the_worker_stays(federation: Any) ->
     assert federation.wait_for("large", "run_finished").run_finished.exit_code == 31
     (failed,) = federation.events("large", "task_failed")
     assert failed.task_failed.worker == "board"
-    assert f"expected a task that fits into {_LIMIT_MIB} MiB" in failed.task_failed.reason
+    assert f"the task does not fit into {_LIMIT_MIB} MiB" in failed.task_failed.reason
     federation.command(*run, "little", "--preset", "tiny")
     assert federation.wait_for("little", "run_finished").run_finished.exit_code == 0
     assert worker.poll() is None

@@ -71,7 +71,7 @@ def test_too_few_workers_is_one_clear_line(federation: Any) -> None:
     watched = federation.command("monitor", "r", "--address", federation.address)
     assert watched.returncode == 31
     reason = federation.report("r")["reason"]
-    assert reason.startswith("expected 5 workers within 3 s, got 3 (worker-0, worker-1, worker-2)")
+    assert reason.startswith("only 3 of 5 workers joined within 3 s (worker-0, worker-1, worker-2)")
 
 
 def test_monitor_says_why_a_run_failed(federation: Any) -> None:
@@ -79,7 +79,7 @@ def test_monitor_says_why_a_run_failed(federation: Any) -> None:
     wish = ("--workers", "2", "--join-timeout-s", "1", "--run-id", "r")
     assert federation.command("submit", "--address", federation.address, *TINY, *wish).returncode == 0
     watched = federation.command("monitor", "r", "--address", federation.address)
-    assert "expected 2 workers within 1 s, got 0 (none)" in watched.stderr
+    assert "only 0 of 2 workers joined within 1 s (none)" in watched.stderr
     followed = federation.command("monitor", "r", "--address", federation.address, "--json")
     assert followed.returncode == watched.returncode == 31
 

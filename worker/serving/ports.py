@@ -43,7 +43,7 @@ def serve(model: ModelAtWork, listen: str, security: Security) -> Ports:
     """
     host, port = split_address(f"127.0.0.1:{listen}" if listen.isdecimal() else listen)
     if port == _LAST_PORT:
-        raise ConfigError(f"--serve: expected a port below {_LAST_PORT}, because gRPC takes the next one, got {port}")
+        raise ConfigError(f"--serve cannot use port {port}, because gRPC takes the next one; choose a lower port")
     credentials, next_port = None if is_loopback(host) else security.credentials(host), port and port + 1
     for each in (port, next_port):
         channels.require_free(host, each, "--serve")

@@ -15,7 +15,7 @@ from worker.serving.model import InUse, ModelAtWork
 from workloads.prediction import Prediction
 
 _LOG = logging.getLogger(__name__)
-TOO_LARGE = f"expected a file of at most {MAX_BYTES >> 20} MiB, got a larger one"
+TOO_LARGE = f"the file is larger than {MAX_BYTES >> 20} MiB"
 
 
 class Refused(Exception):  # noqa: N818 (not an error of this process)
@@ -37,7 +37,9 @@ def checked_ending(model: ModelAtWork, ending: str) -> str:
     endings = model.in_use.predictor.reading.endings
     ending = ending.lower() or (".mp4" if ".mp4" in endings else "")
     if ending and ending not in endings:
-        raise Refused(HTTPStatus.BAD_REQUEST, f"ending: expected one of {', '.join(sorted(endings))}")
+        raise Refused(
+            HTTPStatus.BAD_REQUEST, f"the model cannot read this file ending; use one of {', '.join(sorted(endings))}"
+        )
     return ending
 
 
@@ -66,7 +68,7 @@ def _predicted(model: ModelAtWork, file: Path) -> tuple[Prediction, InUse]:
         return model.predict(file)
     except Exception as error:
         if is_shortage(error):
-            reason = "expected a file that fits into memory beside the training, got a larger one"
+            reason = "the file does not fit into memory beside the training; send a smaller one"
             raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
         _LOG.exception("a prediction failed")
         raise Refused(HTTPStatus.INTERNAL_SERVER_ERROR, "the prediction failed: see the worker's log") from None

@@ -128,7 +128,7 @@ def test_a_sum_that_is_settled_is_spent():
     total = ExactSum({"w": _values(0)})
     total.add({"w": _values(1)}, 3)
     total.settle()
-    with pytest.raises(UpdateError, match="at least one"):
+    with pytest.raises(UpdateError, match="no updates"):
         total.settle()
     with pytest.raises(ValueError, match="one for each sum"):
         total.add({"w": _values(1)}, 3)

@@ -176,7 +176,7 @@ def test_a_bad_update_is_refused_and_leaves_no_mark(name):
 @pytest.mark.parametrize("name", [*ROBUST, "bulyan"])
 def test_nothing_added_is_an_error(name):
     strategy = rule(name)
-    with pytest.raises(UpdateError, match="at least one update"):
+    with pytest.raises(UpdateError, match="no updates"):
         strategy.finish(strategy.init({"w": np.zeros(2, np.float32)}, 20))
 
 
@@ -188,12 +188,12 @@ def test_at_least_one_attacker_is_withstood():
 
 @pytest.mark.parametrize(("name", "workers", "needed"), [("krum", 4, 5), ("bulyan", 10, 11), ("trimmed-mean", 2, 3)])
 def test_too_few_workers_are_an_error_at_once(name, workers, needed):
-    with pytest.raises(ConfigError, match=f"^{name}: expected at least {needed} workers"):
+    with pytest.raises(ConfigError, match=f"^{name} needs at least {needed} workers"):
         rule(name).init({"w": np.zeros(2, np.float32)}, workers)
 
 
 def test_more_attackers_need_more_honest_workers():
-    with pytest.raises(ConfigError, match=r"^krum: expected at least 7 workers"):
+    with pytest.raises(ConfigError, match=r"^krum needs at least 7 workers"):
         rule("krum", {"attackers": 0.4}).init({"w": np.zeros(2, np.float32)}, 6)
 
 
@@ -202,7 +202,7 @@ def test_too_few_updates_are_an_error_in_the_end():
     state = strategy.init(model, 5)
     for _ in range(4):
         state = strategy.add(state, Update(model, 1))
-    with pytest.raises(NotEnoughWorkersError, match=r"^krum: expected updates of at least 5 workers"):
+    with pytest.raises(NotEnoughWorkersError, match=r"^krum needs updates of at least 5 workers"):
         strategy.finish(state)
 
 

@@ -106,5 +106,5 @@ def test_a_sum_is_judged_by_the_mean_it_stands_for():
 
 
 def test_nothing_added_is_no_sum():
-    with pytest.raises(UpdateError, match="at least one"):
+    with pytest.raises(UpdateError, match="no updates"):
         PARTIAL.finish(PARTIAL.init(BASE, 2))

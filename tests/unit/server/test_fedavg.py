@@ -140,7 +140,7 @@ def test_the_most_examples_are_shared_among_the_workers():
 
 
 def test_nothing_added_is_an_error():
-    with pytest.raises(UpdateError, match="at least one update"):
+    with pytest.raises(UpdateError, match="no updates"):
         FEDAVG.finish(FEDAVG.init(_updates(1)[0].model, 2))
 
 

@@ -490,7 +490,7 @@ def test_a_result_twice_is_refused_whole_and_counted_never(aggregator, join):
     content, _ = content_of(model, num_examples=3)
     worker.offer(task.task_id, content)
     worker.offer(task.task_id, content)
-    assert "expected one result" in worker.receive("verdict").reason
+    assert "a second result" in worker.receive("verdict").reason
     assert aggregator.outcome().rejected
 
 
@@ -647,7 +647,7 @@ def test_a_full_disk_is_no_fault_of_the_worker(aggregator, join, monkeypatch):
     monkeypatch.setattr("os.pwrite", full)
     assert worker.answer(task, model).accepted
     outcome = aggregator.outcome()
-    assert "the update of w, got: No space left on device" in str(outcome.fault)
+    assert "the update of w: No space left on device" in str(outcome.fault)
     assert not outcome.rejected
     assert aggregator.of(monitor_pb2.WorkerQuarantined) == []
 

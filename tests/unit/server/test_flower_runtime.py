@@ -65,7 +65,7 @@ def test_every_message_and_what_became_of_it_is_told():
     failed = {event.worker: event.reason for event in of(monitor_pb2.TaskFailed)}
     assert failed["node-3"] == "out of memory"
     assert failed["node-4"] == "Node Unavailable"
-    assert failed["node-5"].startswith("expected an answer")
+    assert failed["node-5"].startswith("no answer")
 
 
 def test_scores_that_never_come_are_no_failure():

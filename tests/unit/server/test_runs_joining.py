@@ -52,7 +52,7 @@ def test_a_run_that_has_begun_waits_for_as_many_as_it_needs(log: EventLog, monke
 def test_before_its_start_or_with_a_limit_of_the_users_it_gives_up(
     log: EventLog, monkeypatch: pytest.MonkeyPatch, limit_s: float, begun: bool
 ) -> None:
-    with pytest.raises(NotEnoughWorkersError, match="expected 3 workers"):
+    with pytest.raises(NotEnoughWorkersError, match="only 0 of 3 workers"):
         _wait(log, monkeypatch, limit_s, begun=begun)
 
 

@@ -208,9 +208,9 @@ def test_what_is_not_there_is_said(aggregator: Callable[[], RunManager]) -> None
     manager = aggregator()
     manager.submit(_spec(), "r")
     for wish in (manager.get, manager.resume, manager.pause, manager.stop):
-        with pytest.raises(RunNotFoundError, match=r"\(r\), got 'x'"):
+        with pytest.raises(RunNotFoundError, match=r"no run named 'x' \(the newest: r\)"):
             wish("x")
-    with pytest.raises(ConfigError, match="expected a new run id, got 'r'"):
+    with pytest.raises(ConfigError, match="a run named 'r' already exists"):
         manager.submit(_spec(), "r")
     manager.stop("r")
     with pytest.raises(RunNotFoundError, match="unfinished"):

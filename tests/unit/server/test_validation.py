@@ -44,8 +44,12 @@ def test_names_that_are_empty_are_defaults():
         ({"strategy": "tree", "privacy": "dp"}, ConfigError, "--strategy tree needs single updates"),
         ({"strategy": "tree", "buffer": 2}, ConfigError, "tree .* cannot be used with --buffer"),
         ({"strategy": "krum", "codec": "top-k"}, ConfigError, "a strategy that averages"),
-        ({"strategy": "bulyan"}, ConfigError, "bulyan: expected at least 7 workers to tolerate 1 attackers, got 5"),
-        ({"strategy": "krum", "updates": 3}, ConfigError, "krum: expected at least 5 workers .* got 3"),
+        (
+            {"strategy": "bulyan"},
+            ConfigError,
+            "bulyan needs at least 7 workers to tolerate 1 attackers, but a round has 5",
+        ),
+        ({"strategy": "krum", "updates": 3}, ConfigError, "krum needs at least 5 workers .* has 3"),
         ({"privacy_settings": {"noise": "1"}}, UnknownSettingError, "privacy 'none': unknown setting 'noise'"),
     ],
 )

@@ -65,7 +65,7 @@ def test_boards_need_certificates_where_no_token_is_taken_and_nothing_on_this_ma
 
 
 def test_a_name_is_no_command(pki: Path) -> None:
-    with pytest.raises(ConfigError, match="expected a name like board-1"):
+    with pytest.raises(ConfigError, match="use a name like board-1"):
         entrance(pki, makes_tokens=True).invite("x; reboot")
 
 

@@ -41,7 +41,7 @@ for hold in (
     done = subprocess.run([sys.executable, "-c", text], capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode == 0, done.stderr
     lines = done.stdout.splitlines()
-    assert [line.startswith("expected a task that fits into ") for line in lines[::2]] == [True] * 3
+    assert [line.startswith("the task does not fit into ") for line in lines[::2]] == [True] * 3
     assert lines[1::2] == [str(100 << 20)] * 3, "what fits is given"
 
 
@@ -59,15 +59,13 @@ def test_a_gpu_without_free_memory_is_told_apart(text):
     def fail(_):
         raise torch.OutOfMemoryError(text)
 
-    with pytest.raises(
-        UnfitError, match=r"fits into the GPU's memory, got a larger one: .* or fewer workers on this GPU"
-    ):
+    with pytest.raises(UnfitError, match=r"does not fit into the GPU's memory; .* or fewer workers on this GPU"):
         memory.explain_shortages(fail, None)(None)
 
 
 def test_a_limit_is_only_for_workers_on_the_cpu():
     memory.require_cpu("cpu")
-    with pytest.raises(ConfigError, match=r"--memory-limit-mib: expected --device cpu, got cuda:0 \(NVIDIA H200\)"):
+    with pytest.raises(ConfigError, match=r"--memory-limit-mib needs --device cpu, not cuda:0 \(NVIDIA H200\)"):
         memory.require_cpu("cuda:0 (NVIDIA H200)")
 
 

@@ -114,9 +114,9 @@ def test_training_has_the_same_bits_without_predictions(board):
         (404, "expected POST /predict", {"path": "/other", "method": "GET"}),
         (403, "from a web page", {"Origin": "http://page.example"}),
         (411, "Content-Length", {"Content_Length": "many"}),
-        (413, "at most 32 MiB", {"Content_Length": str(serving.MAX_BYTES + 1)}),
+        (413, "larger than 32 MiB", {"Content_Length": str(serving.MAX_BYTES + 1)}),
         (400, "top: expected a number", {"path": "/predict?top=0"}),
-        (400, "ending: expected one of .bmp", {"path": "/predict?ending=/../x.png"}),
+        (400, "file ending; use one of .bmp", {"path": "/predict?ending=/../x.png"}),
         (422, "", {"body": b"no picture"}),
     ],
 )
@@ -178,7 +178,10 @@ def test_a_model_that_reads_no_files_is_trained_all_the_same(tmp_path, monkeypat
 def test_grpc_has_the_same_answer_and_reasons(board, tmp_path):
     expected, used = board.model.predict(board.picture)
     assert remote.ask(board.address, Security(), board.picture, 2) == (expected, used.predictor.chip.name)
-    for name, size, reason in (("a.avi", 1, "ending: expected"), ("a.png", serving.MAX_BYTES + 9, "at most 32 MiB")):
+    for name, size, reason in (
+        ("a.avi", 1, "cannot read this file ending"),
+        ("a.png", serving.MAX_BYTES + 9, "larger than 32 MiB"),
+    ):
         (tmp_path / name).write_bytes(bytes(size))
         assert reason in remote.ask(board.address, Security(), tmp_path / name, 1)[0].error
 

@@ -134,10 +134,10 @@ def test_each_step_is_taken_once_and_in_order():
         lambda: worker.mask({}, np.zeros(1, np.uint64)),
         lambda: worker.shares([]),
     ):
-        with pytest.raises(UpdateError, match="expected to be asked for keys"):
+        with pytest.raises(UpdateError, match="the next step is 'keys'"):
             early()
     worker.keys()
-    with pytest.raises(UpdateError, match="expected to be asked for letters, got keys"):
+    with pytest.raises(UpdateError, match="step 'keys' is out of order; the next step is 'letters'"):
         worker.keys()
 
 
@@ -145,7 +145,7 @@ def test_shares_are_given_away_once():
     rounds = Round(MODELS, THRESHOLD)
     arrived = rounds.send_vectors(rounds.exchange_letters(rounds.exchange_keys()))
     rounds.workers[1].shares(arrived)
-    with pytest.raises(UpdateError, match="asked for nothing"):
+    with pytest.raises(UpdateError, match="the next step is 'nothing'"):
         rounds.workers[1].shares(arrived[:-1])
 
 
@@ -155,7 +155,7 @@ def test_shares_are_given_away_once():
 def test_shares_for_a_sum_that_is_none_are_refused(arrived):
     rounds = Round(MODELS, THRESHOLD)
     rounds.send_vectors(rounds.exchange_letters(rounds.exchange_keys()))
-    with pytest.raises(UpdateError, match="expected a sum of"):
+    with pytest.raises(UpdateError, match="the sum needs at least 4 updates|lacks this worker, or has one outside"):
         rounds.workers[1].shares(arrived)
 
 
@@ -168,7 +168,7 @@ def test_a_roster_that_is_too_short_or_false_is_refused():
         workers[2].letters({n: roster[n] for n in (1, 3, 4)})
     with pytest.raises(UpdateError, match="keys of worker 3"):
         workers[3].letters({**roster, 3: MaskedWorker(3, 3, SESSION).keys()})
-    with pytest.raises(UpdateError, match="one twice"):
+    with pytest.raises(UpdateError, match="appears twice"):
         workers[4].letters({**roster, 1: roster[2]})
 
 
@@ -191,11 +191,11 @@ def test_letters_that_were_changed_or_are_of_another_round_or_worker_cannot_be_o
     for change in (flipped, swapped, replayed):
         with pytest.raises(UpdateError, match="cannot be decrypted"):
             masked(change)
-    with pytest.raises(UpdateError, match="letters of 3 workers, got 2"):
+    with pytest.raises(UpdateError, match="letters of 3 workers, but has 2"):
         masked(lambda _, letters: {n: letters[n] for n in (2, 5)})
-    with pytest.raises(UpdateError, match="other workers, got 1's"):
+    with pytest.raises(UpdateError, match="sender 1 is not one of"):
         masked(lambda _, letters: {**letters, 1: letters[2]})
-    with pytest.raises(UpdateError, match="other workers, got 99's"):
+    with pytest.raises(UpdateError, match="sender 99 is not one of"):
         masked(lambda _, letters: {**letters, 99: letters[2]})
 
 
