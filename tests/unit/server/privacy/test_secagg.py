@@ -155,7 +155,7 @@ def test_shares_are_given_away_once():
 def test_shares_for_a_sum_that_is_none_are_refused(arrived):
     rounds = Round(MODELS, THRESHOLD)
     rounds.send_vectors(rounds.exchange_letters(rounds.exchange_keys()))
-    with pytest.raises(UpdateError, match="the sum needs at least 4 updates|lacks this worker, or has one outside"):
+    with pytest.raises(UpdateError, match=r"the sum needs at least 4 updates|lacks this worker, or has one outside"):
         rounds.workers[1].shares(arrived)
 
 
