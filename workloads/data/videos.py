@@ -1,6 +1,6 @@
 """Reads the frames of video files, upright and at evenly spaced times.
 
-PyAV decodes them (extra `video`). Frames become grey and are scaled to a square.
+PyAV decodes them (extra `video`). Frames become grey or RGB, and are scaled to a square.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Video(NamedTuple):
     """All frames of a file. N is at least 1."""
 
     frames: Bytes
-    """(N, side, side)."""
+    """(N, side, side), or in colour (N, side, side, 3)."""
     times_s: NDArray[np.float64]
     """(N,): the time at which each frame is shown."""
 
@@ -38,14 +38,14 @@ class Video(NamedTuple):
         return _select_evenly(self.times_s, count)
 
     def sample_frames(self, count: int, following: int = 0) -> Bytes:
-        """The frames at evenly spaced times, from the first frame to the last. A short film repeats some frames.
+        """The frames at evenly spaced times, from the first frame to the last. A short video repeats some frames.
 
         Args:
             count: number of frames, T.
-            following: number of further frames to return after each of them. The film must have more frames than that.
+            following: number of further frames to return after each of them. The video must have more frames than that.
 
         Returns:
-            (T, side, side), or with `following` (T, 1 + following, side, side).
+            (T, side, side), or with `following` (T, 1 + following, side, side). Colour is one more axis.
         """
         indices = _select_evenly(self.times_s[: len(self.times_s) - following], count)
         return self.frames[indices[:, None] + np.arange(1 + following)] if following else self.frames[indices]
@@ -94,8 +94,8 @@ def frame_size(path: Path) -> tuple[int, int]:
     return columns, rows
 
 
-def read_video(path: Path, side: int) -> Video:
-    """Read all frames of a file. Damaged frames are left out.
+def read_video(path: Path, side: int, *, colour: bool = False) -> Video:
+    """Read all frames of a file, in grey or in RGB. Damaged frames are left out.
 
     Raises:
         ConfigError: if PyAV is not installed.
@@ -110,7 +110,7 @@ def read_video(path: Path, side: int) -> Video:
                 if len(scaled_frames) >= _MAX_FRAMES:
                     warn_once(f"{path}: only the first {_MAX_FRAMES} frames are used")
                     break
-                small = reformatter.reformat(frame, width=side, height=side, format="gray")
+                small = reformatter.reformat(frame, width=side, height=side, format="rgb24" if colour else "gray")
                 scaled_frames.append(_apply_orientation(frame, small.to_ndarray()))
                 times_s.append(frame.time)
     except DataError as error:
@@ -141,14 +141,14 @@ def _select_evenly(times_s: NDArray[np.float64], count: int) -> NDArray[np.int64
 
 
 def _apply_orientation(frame: Any, pixels: Bytes) -> Bytes:
-    """A frame's picture, turned and mirrored as the file says."""
+    """A frame's pixels, turned and mirrored as the file says."""
     for data in frame.side_data:
         if data.type.name != "DISPLAYMATRIX":
             continue
         # A pixel at (column, row) is shown at column a column + c row, and row b column + d row.
         a, b, _, c, d = np.frombuffer(bytes(data), np.int32)[:5].tolist()
         if abs(b) > abs(a):
-            pixels, a, d = pixels.T, c, b
+            pixels, a, d = pixels.swapaxes(0, 1), c, b
         return np.ascontiguousarray(pixels[:: -1 if d < 0 else 1, :: -1 if a < 0 else 1])
     return pixels
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from workloads.backbones import BackbonePlugin
 from workloads.base import Workload
 from workloads.image_classification.settings import PRESETS, Settings
-from workloads.plugin import Plugin
 
-WORKLOAD: Workload[Settings] = Plugin(
+WORKLOAD: Workload[Settings] = BackbonePlugin(
     "image-classification",
     "images by class: each worker's own folder (--data), or handwritten digits",
     PRESETS,

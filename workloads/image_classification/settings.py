@@ -29,8 +29,8 @@ class Settings(ClassificationSettings):
     """Rows and columns to which images are scaled, in pixels."""
     steps: Count = 4
     """Number of time steps for which the network sees an image."""
-    model: Literal["conv3", "vgg9", "vgg11", "sew_resnet18", "dvs_gesture", "nmnist", "transformer"] = "conv3"
-    """The network. `conv3` has three convolutions; the others are those of `neuro_engine.models`."""
+    model: str = "conv3"
+    """The network, one of `neuro_engine.models.backbone_names()`. `conv3` has three convolutions."""
     channels: Count = 32
     """For the model `conv3`: channels of the first convolution. The second has twice as many, the third three times."""
     width: Annotated[float, Range(0.01)] = 1.0

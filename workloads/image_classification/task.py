@@ -8,15 +8,12 @@ from dataclasses import replace
 import numpy as np
 import torch
 
-from neuro_engine import models
-from neuro_engine.calibration import calibrate
-from neuro_engine.network import SpikingNetwork
-from neurofed.errors import ConfigError
+from neuro_engine.models import BuildOptions, Classifier, build_classifier, find_backbone, prepare_input
+from workloads.backbones import blame_setting, choose_channels, choose_width
 from workloads.data.dataset import Labelled, Splits, file_splits
 from workloads.data.transforms import CenterCrop, Pixels, augment, encode
 from workloads.dataset_task import ClassificationTask, parse_classes
 from workloads.image_classification.datasets import generate_calibration_images, load_digits
-from workloads.image_classification.model import build
 from workloads.image_classification.settings import Settings
 from workloads.own_data import KINDS, OwnData, format_class_names, list_examples
 from workloads.prediction import FileInput
@@ -30,7 +27,7 @@ _SAMPLE_SIDE = 96
 """Least number of rows and columns of a published sample, in pixels."""
 
 
-class ImageClassification(ClassificationTask[Settings, SpikingNetwork]):
+class ImageClassification(ClassificationTask[Settings, Classifier]):
     """Classifies images."""
 
     def __init__(self, settings: Settings, seed: int) -> None:
@@ -53,29 +50,29 @@ class ImageClassification(ClassificationTask[Settings, SpikingNetwork]):
         return file_splits(shared, classes, crop, partitioned=True)
 
     def encode(self, arrays: Pixels, rng: np.random.Generator | None = None) -> torch.Tensor:
-        """Standardise images (B, S, S, 3), and repeat them in each time step."""
+        """Scale images (B, S, S, 3) as the network needs them, and repeat them in each time step."""
         s = self.settings
         if rng and s.augment:
             arrays = augment(arrays, rng, mirror=s.mirror and s.data != "digits")
-        return encode(arrays, s.steps)
+        spec = find_backbone(s.model).input
+        if not spec.fixed:
+            return encode(arrays, s.steps)
+        images = prepare_input(torch.tensor(arrays).movedim(3, 1) / 255, spec)
+        return images.expand(s.steps, *images.shape)
 
-    def create_model(self) -> SpikingNetwork:
+    def create_model(self) -> Classifier:
         """The network of the setting `model`."""
-        s, classes = self.settings, len(self.classes)
-        if s.model == "conv3":
-            return build(classes=classes, size=s.size, channels=s.channels, leak=s.leak, norm=s.norm)
-        try:
-            return models.build(
-                s.model, classes=classes, channels=3, side=s.size, width=s.width, norm=s.norm, leak=s.leak
-            )
-        except ValueError as error:
-            raise ConfigError(f"setting 'size': {error}") from None
+        s, channels = self.settings, choose_channels(self.settings.model, usual=3)
+        options = BuildOptions(width=choose_width(s.model, s.channels, s.width), norm=s.norm, leak=s.leak)
+        with blame_setting("size"):
+            return build_classifier(s.model, len(self.classes), in_channels=channels, size=s.size, options=options)
 
-    def calibrate(self, model: SpikingNetwork) -> None:
-        """Set the gains of the layers in place, on generated images."""
-        calibrate(model, self.encode(generate_calibration_images(self.seed, self.settings.size)))
+    def calibrate(self, model: Classifier) -> None:
+        """Load pretrained weights, and set the gains of all other layers on generated images."""
+        with blame_setting("model"):
+            model.initialize(self.encode(generate_calibration_images(self.seed, self.settings.size)))
 
-    def samples(self, model: SpikingNetwork) -> list[Sample]:
+    def samples(self, model: Classifier) -> list[Sample]:
         """A few test images, with the predicted class and the true one."""
         chosen = np.random.default_rng(0).permutation(len(self.data.test))[:_SAMPLES]
         examples = self.data.test.read(sorted(chosen))

@@ -3,7 +3,6 @@ import shutil
 import subprocess
 from itertools import pairwise
 from pathlib import Path
-from typing import get_args, get_type_hints
 
 import numpy as np
 import pytest
@@ -12,7 +11,7 @@ import torch
 from PIL import Image
 
 from neuro_engine.layers import SpikingLayer
-from neuro_engine.models import MODELS
+from neuro_engine.models import backbone_names
 from neurofed import metrics
 from neurofed.errors import ConfigError
 from workloads.base import CountsBatches
@@ -21,7 +20,6 @@ from workloads.data.images import read_image
 from workloads.data.transforms import CenterCrop, augment, center_crop, encode
 from workloads.image_classification import WORKLOAD
 from workloads.image_classification.datasets import load_digits
-from workloads.image_classification.settings import Settings
 from workloads.own_data import OwnData, TakesOwnData, list_examples
 from workloads.samples import ShowsSamples
 from workloads.samples import encoded as encoded_picture
@@ -171,14 +169,14 @@ def test_without_data_there_is_a_model_but_nothing_to_learn():
 
 
 def test_every_named_model_can_be_chosen():
-    assert set(get_args(get_type_hints(Settings)["model"])) == {"conv3", *MODELS}
+    assert [prepare(model=name).settings.model for name in backbone_names()] == list(backbone_names())
     task = prepare(model="sew_resnet18", norm="batch", data="own", classes="red,blue")
     model = task.build_model()
     task.calibrate(model)
     assert model(torch.zeros(2, 1, 3, 16, 16)).shape == (1, 2)
     with pytest.raises(ConfigError, match="setting 'size': vgg11: expected an input of at least 32"):
         prepare(model="vgg11").build_model()
-    with pytest.raises(ConfigError, match="conv3, vgg9, vgg11, sew_resnet18"):
+    with pytest.raises(ConfigError, match="no network named 'vgg'; choose one of conv3, vgg9"):
         prepare(model="vgg")
 
 
