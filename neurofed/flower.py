@@ -81,7 +81,7 @@ def records_of(content: pb.Content, blob: Buffer) -> RecordDict:
 def _array_order(content: pb.Content) -> Iterable[str]:
     if sorted(content.array_order) != sorted(content.arrays):
         raise ManifestError(
-            f"expected an order of the arrays {sorted(content.arrays)}, got {sorted(content.array_order)}"
+            f"the header orders the arrays {sorted(content.array_order)}, but declares {sorted(content.arrays)}"
         )
     return content.array_order
 
@@ -121,7 +121,7 @@ def unpacked(records: RecordDict) -> RecordDict:
         return records
     data = config.get(NUMBERS)
     if not isinstance(data, bytes):
-        raise DataError(f"expected packed numbers as bytes, got {type(data).__name__}")
+        raise DataError(f"expected packed metrics as bytes, got {type(data).__name__}")
     rest = {name: record for name, record in records.items() if name != NUMBERS}
     return RecordDict({**rest, METRICS: MetricRecord(dict(unpack(data)))})
 
@@ -210,7 +210,7 @@ def _write_record(target: pb.Record, values: Mapping[str, Any]) -> None:
 def _plain(value: pb.Value) -> Any:
     kind = value.WhichOneof("kind")
     if kind is None:
-        raise DataError("expected a value in every record entry, got an empty one")
+        raise DataError("a message has a record entry without a value")
     content = getattr(value, kind)
     if kind in ("numbers", "integers"):
         if len(content.values) > MAX_LIST_LENGTH:

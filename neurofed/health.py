@@ -60,7 +60,7 @@ def require_serving(address: str, security: Security, service: str = "", timeout
             raise channels.as_error(error, address, credentials) from None
     if status != health_pb2.HealthCheckResponse.SERVING:
         got = health_pb2.HealthCheckResponse.ServingStatus.Name(status)
-        raise LinkError(f"expected {service or 'the aggregator'} at {address} to serve, got {got}")
+        raise LinkError(f"{service or 'the aggregator'} at {address} is not ready: its health status is {got}")
 
 
 def main() -> None:

@@ -63,8 +63,8 @@ def folders_of(name: str, folder: Path, workers: int) -> LocalData:
     missing = [f"worker-{n}" for n in range(workers) if not (folder / f"worker-{n}").is_dir()]
     if missing:
         raise ConfigError(
-            f"--data: expected a folder for each of the {workers} workers in {folder}, got none for {missing[0]}: "
-            f"to split a folder of classes, use `neurofed data split {folder} PARTS --workers {workers}`"
+            f"--data: {folder} has no folder {missing[0]}, but each of the {workers} workers needs one: to split a "
+            f"folder of classes, use `neurofed data split {folder} PARTS --workers {workers}`"
         )
     return LocalData(name, folder)
 
@@ -77,9 +77,11 @@ def require_data_of(recorded: RunSpec, name: str) -> None:
     """
     if name != recorded.data:
         wanted = (
-            f"{recorded.data}=FOLDER, the data of the resumed run" if recorded.data else "no private data, as before"
+            f"was trained on the private data {recorded.data!r}: add --data {recorded.data}=FOLDER"
+            if recorded.data
+            else "was not trained on private data: remove --data"
         )
-        raise ConfigError(f"--data: expected {wanted}, got {name or 'none'}")
+        raise ConfigError(f"the run to resume {wanted}")
 
 
 def device_names(text: str, *, several: bool) -> tuple[str, ...]:
@@ -233,9 +235,7 @@ class LocalFleet:
             self._forks.stdin.write(json.dumps(order).encode() + b"\n")
         answer = self._forks.stdout.readline()
         if not answer:
-            raise LinkError(
-                "expected aggregator and workers to start, but the process that starts them ended: see its messages"
-            )
+            raise LinkError("the process that starts the aggregator and the workers has ended: see its messages above")
         found: int | None = json.loads(answer)
         return found
 
@@ -246,8 +246,7 @@ class LocalFleet:
                 raise _as_error(code, self._logs / "aggregator.log", log_start)
             if time.monotonic() > deadline:
                 raise LinkError(
-                    f"expected the aggregator to start within {_START_TIMEOUT_S:g} s, got no answer: "
-                    f"see the logs in {self._logs}"
+                    f"the aggregator did not start within {_START_TIMEOUT_S:g} s: see the logs in {self._logs}"
                 )
             time.sleep(0.05)
         address = address_file.read_text()

@@ -27,7 +27,7 @@ def require_data_name(name: str) -> str:
         ConfigError: if the name has other characters or is too long.
     """
     if not _NAME.fullmatch(name):
-        raise ConfigError(f"data: expected a name with 1 to 40 letters, digits, '_' or '-', got {name!r}")
+        raise ConfigError(f"data: invalid name {name!r}: use 1 to 40 letters, digits, '_' or '-'")
     return name
 
 
@@ -52,16 +52,22 @@ def checked(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb2.DataOf
     offers = list(offers)
     if len(offers) > MAX_OFFERS or sum(offer.ByteSize() for offer in offers) > MAX_OFFERS_BYTES:
         raise DataError(
-            f"data: expected at most {MAX_OFFERS} data sets, described in {MAX_OFFERS_BYTES} bytes, got {len(offers)}"
+            f"a worker may offer at most {MAX_OFFERS} data sets, described in {MAX_OFFERS_BYTES} bytes, but offers "
+            f"{len(offers)}: remove some of its --data options"
         )
     for offer in offers:
         classes = list(offer.classes)
         if not _NAME.fullmatch(offer.name) or not 0 <= offer.examples < _MOST_EXAMPLES or len(offer.kind) > 40:
-            raise DataError(f"data: expected a name, a kind and a number of examples, got {offer.name[:40]!r}")
+            raise DataError(f"the offered data set {offer.name[:40]!r} has an invalid name, kind or number of examples")
         if not 0 <= offer.deleted < _MOST_EXAMPLES:
-            raise DataError(f"data {offer.name!r}: expected a number of deleted examples, got {offer.deleted}")
+            raise DataError(
+                f"the offered data set {offer.name!r} has an invalid number of deleted examples: {offer.deleted}"
+            )
         if len(classes) > MAX_CLASSES or classes != sorted(set(classes)) or not all(map(is_class_name, classes)):
-            raise DataError(f"data {offer.name!r}: expected at most {MAX_CLASSES} classes, sorted, got {len(classes)}")
+            raise DataError(
+                f"the offered data set {offer.name!r} has an invalid list of {len(classes)} classes: it must be "
+                f"sorted, with at most {MAX_CLASSES} distinct, printable names"
+            )
     return {offer.name: offer for offer in offers}
 
 

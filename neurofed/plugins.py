@@ -35,7 +35,9 @@ def load(group: str, kind: str, name: str, wanted: type[Any], others: Iterable[s
     try:
         found = point.load()
     except (ImportError, AttributeError) as error:
-        raise ConfigError(f"{kind} {name!r}: expected {point.value} to be importable, got an error: {error}") from error
+        raise ConfigError(
+            f"{kind} {name!r}: cannot import {point.value} ({error}): install its package again"
+        ) from error
     if not isinstance(found, wanted):
         expected = f"{wanted.__module__}.{wanted.__name__}"
         raise ConfigError(

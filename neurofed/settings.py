@@ -82,7 +82,7 @@ def override(settings: S, overrides: Mapping[str, object]) -> S:
             raise UnknownSettingError(f"unknown setting {key!r}: {nearest(key, types)}")
         require(
             name not in values,
-            f"setting {key!r}: expected one value, got two, one with '-' and one with '_' in the name",
+            f"setting {key!r} is given twice, with '-' and with '_' in its name: remove one",
         )
         values[name] = parse(key, types[name], value)
     return dataclasses.replace(settings, **values)

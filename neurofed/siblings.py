@@ -32,7 +32,7 @@ def claim(*names: str) -> None:
             _load(name)
         elif _ROOT / name not in (Path(folder).resolve() for folder in getattr(found, "__path__", ())):
             where = getattr(found, "__file__", None) or "a module without a file"
-            raise ConfigError(f"expected NeuroFed's package {name!r}, got {where}: rename that file")
+            raise ConfigError(f"{where} shadows NeuroFed's package {name!r}: rename that file")
 
 
 def _load(name: str) -> None:

@@ -284,7 +284,7 @@ def require_run_id(run_id: str, option: str = "run id") -> str:
         ConfigError: if the name has other characters or is too long.
     """
     if not _RUN_ID.fullmatch(run_id):
-        raise ConfigError(f"{option}: expected a name with 1 to 100 letters, digits, '.', '_' or '-', got {run_id!r}")
+        raise ConfigError(f"{option}: invalid name {run_id!r}: use 1 to 100 letters, digits, '.', '_' or '-'")
     return run_id
 
 
@@ -306,7 +306,7 @@ def parse_settings(pairs: Iterable[str]) -> dict[str, str]:
         if kind not in CHOICES:
             raise UnknownNameError(f"--set {pair}: unknown KIND {kind!r}: {nearest(kind, CHOICES)}")
         if name in settings:
-            raise ConfigError(f"--set: expected {name} once, got it twice: remove one")
+            raise ConfigError(f"--set: {name} is given twice: remove one")
         settings[name] = value
     return settings
 
@@ -358,7 +358,10 @@ def from_run_config(config: Mapping[str, object]) -> RunSpec:
                 raise TypeError  # `RunSpec` would accept true as 1
             setattr(spec, field, values[key])
         except (TypeError, ValueError, OverflowError):
-            raise ConfigError(f"{key}: expected another type, got {values[key]!r}: see `neurofed run --help`") from None
+            raise ConfigError(
+                f"{key}: expected a value of type {type(defaults[key]).__name__}, got {values[key]!r}: see `neurofed "
+                "run --help`"
+            ) from None
     for field, key in _TABLES.items():
         try:
             getattr(spec, field).update(json.loads(str(values[key])))

@@ -138,5 +138,7 @@ def _chips(snapshot: Snapshot) -> tuple[str, ...]:
 def _recorded(folder: Path) -> Snapshot:
     events = folder / "events.jsonl"
     if not events.exists():
-        raise RunNotFoundError(f"expected a run in {folder}, found no {events.name}")
+        raise RunNotFoundError(
+            f"there is no run to resume in {folder}: it has no {events.name}; check the name and --out"
+        )
     return fold_log(events)

@@ -121,8 +121,8 @@ def require_sendable(chip: str) -> None:
     """
     if chip.lower().endswith(".toml") and not Path(chip).is_absolute():
         raise ConfigError(
-            f"chip: expected a shipped chip, or a file by a full path that all workers have, got {chip!r}: no file is "
-            "sent; an empty name takes the chips that the workers were started with"
+            f"chip: the workers cannot find {chip!r}, because chip files are not sent: give a shipped chip, an "
+            "absolute path that all workers have, or '' for each worker's own chip"
         )
 
 
@@ -152,14 +152,14 @@ def _texts(settings: Settings) -> dict[str, str]:
         ConfigError: if a key is not `KIND.KEY`.
     """
     if not isinstance(settings, Mapping):
-        raise ConfigError(f"settings: expected a table, as {{'workload.frames': 8}}, got {settings!r}")
+        raise ConfigError(f"settings: expected a dict, such as {{'workload.frames': 8}}, got {settings!r}")
     texts = {}
     for name, value in settings.items():
         kind, _, key = str(name).partition(".")
         if kind not in spec.CHOICES or not key:
             raise ConfigError(
-                f"settings: expected keys KIND.KEY with KIND one of {', '.join(spec.CHOICES)}, such as "
-                f"'workload.{key or kind}', got {name!r}"
+                f"settings: invalid key {name!r}: write KIND.KEY, such as 'workload.{key or kind}'; KIND is one of "
+                f"{', '.join(spec.CHOICES)}"
             )
         texts[name] = str(value).lower() if isinstance(value, bool) else str(_plain(value))
     return texts

@@ -52,7 +52,7 @@ def open_predictor(run: str, model: str, out: Path, chip: str = "") -> Predictor
     from neurofed.api import trained_model
 
     if bool(run) == bool(model):
-        raise ConfigError(f"expected a run or a model file, got {'both' if run else 'none'}")
+        raise ConfigError(f"give either a run or a model file{', not both' if run else ''}")
     return (trained_model.read(Path(model)) if model else trained_model.of_run(run, out)).predictor(chip)
 
 

@@ -29,7 +29,7 @@ def events_of(out: Path, run: str) -> Path:
         if run and (folder / EVENTS).is_file():
             return folder / EVENTS
     known = ", ".join(sorted(path.parent.name for path in out.glob(f"*/{EVENTS}"))) or "none"
-    raise RunNotFoundError(f"expected a run in {out}, which has {known}, got {run!r}")
+    raise RunNotFoundError(f"no run named {run!r} in {out} (known: {known})")
 
 
 def begun(events: Path) -> Snapshot:
@@ -60,5 +60,5 @@ def trained(folder: Path) -> Checkpoint:
 
     checkpoint = CheckpointStore(folder / "checkpoints").newest()
     if checkpoint is None:
-        raise CheckpointError(f"expected a checkpoint in {folder}, got none: wait until the run has finished a round")
+        raise CheckpointError(f"{folder} has no checkpoint yet: wait until the run has finished a round")
     return checkpoint

@@ -120,8 +120,8 @@ class Run:
             load_state(model, checkpoint.model)
         except RuntimeError as error:
             raise CheckpointError(
-                f"expected the network that {self.folder} has trained, got another from the workload "
-                f"{self._snapshot.spec.workload!r}: {error}"
+                f"the checkpoint in {self.folder} does not fit the network that the workload "
+                f"{self._snapshot.spec.workload!r} now builds: {error}"
             ) from None
         return model.eval()
 

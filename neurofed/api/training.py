@@ -102,7 +102,9 @@ def _named_folder(data: Mapping[str, StrPath] | None) -> tuple[str, Path | None]
     if not data:
         return "", None
     if not isinstance(data, Mapping) or len(data) != 1:
-        raise ConfigError(f"data: expected one name and its folder, as {{'camera': 'parts'}}, got {data!r}")
+        raise ConfigError(
+            f"data: expected a dict with one name and its folder, such as {{'camera': 'parts'}}, got {data!r}"
+        )
     ((name, folder),) = data.items()
     return name, Path(folder).expanduser().absolute()
 
@@ -113,7 +115,9 @@ def _require_alone(asked: RunSpec, run_id: str) -> None:
     options = [field.name for field in RunSpec.DESCRIPTOR.fields if field.name != "data"]
     given = [name for name in options if getattr(asked, name) != getattr(usual, name)] + ["run_id"] * bool(run_id)
     if given:
-        raise ConfigError(f"{given[0]}: expected none beside resume, as a run goes on as it began: leave it out")
+        raise ConfigError(
+            f"{given[0]}: cannot be used with resume, because a resumed run keeps its settings: remove it"
+        )
 
 
 def _train(planned: LocalRun, http: str, devices: Sequence[str], progress: Progress) -> Run:
@@ -182,4 +186,4 @@ def _ended(planned: LocalRun, progress: Progress) -> Run:
 
 def _what_is_kept(planned: LocalRun) -> str:
     folder = str(planned.folder)
-    return f"neurofed.open_run({folder!r}) has what is trained, neurofed.run(resume={folder!r}) goes on"
+    return f"load its model with neurofed.open_run({folder!r}), or continue it with neurofed.run(resume={folder!r})"

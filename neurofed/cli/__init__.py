@@ -115,7 +115,10 @@ def _by_parameter(ctx: click.Context, table: dict[str, Any], where: str) -> dict
         name = key.replace("_", "-")
         if isinstance(command, click.Group) and (subcommand := command.get_command(ctx, name)):
             if not isinstance(value, dict):
-                raise ConfigError(f"{where}: expected a table [{name}] of OPTION = VALUE, got {value!r}")
+                raise ConfigError(
+                    f"{where}: {name!r} is a command and cannot be set to {value!r}: write its options in a table "
+                    f"[{name}]"
+                )
             found[name] = _by_parameter(click.Context(subcommand), value, f"{where}: [{name}]")
         elif name in options:
             found[str(options[name].name)] = as_default(options[name], value, f"{where}: {key}")

@@ -153,7 +153,7 @@ def _split_target(target: tuple[str, ...], address: str) -> tuple[str, str]:
     if words and ":" in words[0]:
         address = words.pop(0)
     if len(words) > 1:
-        raise click.UsageError(f"expected [HOST:PORT] [RUN], got {' '.join(target)}")
+        raise click.UsageError(f"too many arguments: {' '.join(target)}; give at most HOST:PORT and one RUN")
     return address, words[0] if words else ""
 
 

@@ -23,7 +23,7 @@ WORKLOAD = "video-captioning"
 @click.option(
     "--picture",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="PNG file for the clip with its trajectories. Default: captions/NAME.png in the run's folder.",
+    help="PNG file for the video's frames with their trajectories. Default: captions/NAME.png in the run's folder.",
 )
 @click.option(
     "--boxes",
@@ -44,7 +44,9 @@ def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Pat
     snapshot = fold_log(folder / "events.jsonl")
     run = snapshot.spec
     if run.workload != WORKLOAD:
-        raise ConfigError(f"--run: expected a run of the workload {WORKLOAD!r}, got one of {run.workload!r}")
+        raise ConfigError(
+            f"--run: {run_id!r} is a run of {run.workload!r}, which makes no captions: choose a run of {WORKLOAD!r}"
+        )
     checkpoint = trained(folder)
     with uncollected():
         task = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)

@@ -58,9 +58,7 @@ def doctor(
     if as_json:
         click.echo(json.dumps({"fit": not failures, "findings": [asdict(finding) for finding in findings]}))
     if failures:
-        raise UnfitError(
-            f"expected no failed check, got {len(failures)}: {', '.join(failures)}: see the lines marked failure"
-        )
+        raise UnfitError(f"these checks failed: {', '.join(failures)}; see the lines marked failure")
 
 
 def _findings(

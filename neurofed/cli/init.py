@@ -29,10 +29,11 @@ def init(folder: Path, as_json: bool) -> None:
     name = re.sub(r"[-_. ]+", "-", folder.resolve().name).lower()
     if not re.fullmatch(r"[a-z][a-z0-9]*(-[a-z0-9]+)*", name):
         raise ConfigError(
-            f"{folder}: expected a folder name of letters, digits and dashes, got {folder.resolve().name!r}"
+            f"cannot name a workload after the folder {folder.resolve().name!r}: use letters, digits and dashes, and "
+            "begin with a letter"
         )
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        raise ConfigError(f"{folder}: expected a new or empty folder, got one with files: choose another folder")
+        raise ConfigError(f"{folder} exists and is not an empty folder: choose another folder")
     written = sorted(_copy(files("neurofed.cli") / "template", folder, name))
     if as_json:
         click.echo(json.dumps({"workload": name, "files": [str(path) for path in written]}))

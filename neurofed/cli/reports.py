@@ -168,9 +168,7 @@ def export(
     """Export the model of RUN, or its metrics and traces to other tools."""
     tools = (tensorboard, mlflow, jsonl, otlp)
     if all(target is None for target in (*tools, model)):
-        raise click.UsageError(
-            "expected one of --tensorboard, --mlflow, --jsonl, --otlp and --model, got none: add one"
-        )
+        raise click.UsageError("nothing to export: add --model, --tensorboard, --mlflow, --jsonl or --otlp")
     if model is not None:
         from neurofed.api import trained_model
 

@@ -188,9 +188,7 @@ def join(
 
 def _enrol(security: Security, token_file: Path, address: str, give_up_after_s: float | None) -> None:
     if security.folder is None:
-        raise ConfigError(
-            "--token-file: expected --tls-dir with it, got none: add --tls-dir, a folder for the certificate"
-        )
+        raise ConfigError("--token-file needs --tls-dir, the folder for the certificate")
     from neurofed.link.enrolment import enrol
 
     enrol(address, token_file, security.folder, give_up_after_s)

@@ -106,9 +106,7 @@ def _new_folder(out: Path, run_id: str) -> Path:
         return out / reserve_run_id(out)
     folder = out / spec.require_run_id(run_id)
     if (folder / "events.jsonl").exists():
-        raise RunStateError(
-            f"expected a new name, but the run {folder.name!r} exists: choose another --run-id, or use --resume"
-        )
+        raise RunStateError(f"the run {folder.name!r} already exists: choose another --run-id, or use --resume")
     return folder
 
 

@@ -26,14 +26,14 @@ def connect() -> DockerClient:
     try:
         import docker
     except ImportError:
-        raise EngineError("expected the package `docker`, got none: pip install 'neurofed[docker]'") from None
+        raise EngineError("the package `docker` is not installed: pip install 'neurofed[docker]'") from None
     try:
         _knock(os.environ.get("DOCKER_HOST") or _USUAL)
         client = docker.from_env(timeout=_TIMEOUT_S)
     except (docker.errors.DockerException, OSError) as error:
         raise EngineError(
-            f"expected a container engine, got no answer ({_reason(error)}): start Docker, or set DOCKER_HOST, and "
-            "check that this user may use it"
+            f"cannot reach a container engine ({_reason(error)}): start Docker, or set DOCKER_HOST, and check that "
+            "this user may use it"
         ) from None
     return client
 
@@ -63,8 +63,8 @@ def engine_errors(what: str) -> Iterator[None]:
         yield
     except docker.errors.ImageNotFound as error:
         raise EngineError(
-            f"{what}: expected a container image, got an error: {_reason(error)}: build it with "
-            "`docker compose -f deploy/compose.yaml build`, or choose another with --server-image and --worker-image"
+            f"{what}: the container image is missing ({_reason(error)}): build it with `docker compose -f "
+            "deploy/compose.yaml build`, or choose another with --server-image and --worker-image"
         ) from None
     except (docker.errors.DockerException, OSError) as error:
         raise EngineError(f"{what}: the container engine reported an error: {_reason(error)}") from None

@@ -111,9 +111,7 @@ def _shape(client: DockerClient, container: Container, command: str) -> None:
             remove=True,
         )
     except docker.errors.ContainerError as error:
-        raise EngineError(
-            f"limiting the network of {container.name}: expected `tc` to succeed, got an error: {error}"
-        ) from None
+        raise EngineError(f"limiting the network of {container.name}: the command `tc` failed: {error}") from None
     except docker.errors.APIError as error:
         raise EngineError(
             f"limiting the network of {container.name}: the container engine reported an error: {error.explanation}"

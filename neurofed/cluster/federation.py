@@ -99,9 +99,7 @@ class Federation:
         """
         workers = self._containers("worker")
         if not workers:
-            raise EngineError(
-                f"expected a federation {self._name!r} with workers, got none: start one with `neurofed cluster up`"
-            )
+            raise EngineError(f"no federation named {self._name!r} has workers: start one with `neurofed cluster up`")
         with engine_errors(f"scaling {self._name}"):
             for container in workers:
                 if _number(container) > plan.workers:
@@ -148,7 +146,7 @@ class Federation:
         """
         containers = self._containers("aggregator") + self._containers("worker")
         if not containers:
-            raise EngineError(f"expected a federation {self._name!r}, got none: start one with `neurofed cluster up`")
+            raise EngineError(f"no federation named {self._name!r}: start one with `neurofed cluster up`")
         seen = self._seen()
         return [self._row(container, seen) for container in containers]
 
@@ -198,7 +196,9 @@ class Federation:
         container = self._client.containers.run(**options, network=plan.network, detach=True)
         try:
             if code := container.wait(timeout=_PATIENCE_S)["StatusCode"]:
-                raise EngineError(f"{options['command'][0]}: expected exit code 0, got {code}: {_last_line(container)}")
+                raise EngineError(
+                    f"the container `{options['command'][0]}` failed with exit code {code}: {_last_line(container)}"
+                )
         finally:
             container.remove(force=True)
 
@@ -209,8 +209,8 @@ class Federation:
             if dead or time.monotonic() > deadline:
                 container = dead or waiting[0]
                 raise EngineError(
-                    f"expected {container.name} to become healthy, got {container.status}, {_health(container)}: "
-                    f"{_last_line(container)}"
+                    f"the container {container.name} did not become healthy ({container.status}, "
+                    f"{_health(container)}): {_last_line(container)}"
                 )
             time.sleep(_POLL_S)
 

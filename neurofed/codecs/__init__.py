@@ -124,7 +124,9 @@ def choose(name: str, settings: Mapping[str, str], workers: int = 1) -> Codecs:
         if field in _OF_ONE_DOWN:
             needed, got = _OF_ONE_DOWN[field], chosen.down
         if needed != got:
-            raise UnknownSettingError(f"setting {key!r}: expected the codec {needed!r}, got {got!r}")
+            raise UnknownSettingError(
+                f"setting {key!r} belongs to the codec {needed!r}, but the run uses {got!r}: remove it"
+            )
     up, down = _UP[name](chosen, workers), _DOWN[chosen.down](chosen)
     feedback = chosen.feedback if "feedback" in settings or up.turns == 1 else _FEEDBACK_OF_TURNS
     return Codecs(up, down, 0.0 if up.lossless else feedback, up.lossless and down is None)
@@ -154,7 +156,8 @@ def read(codec: Codec, data: Bytes, model: Model, round_number: int) -> Change:
     code, number = _HEAD.unpack(data[: _HEAD.size].tobytes())
     if (code, number) != (codec.code, round_number):
         raise UpdateError(
-            f"expected an update of codec {codec.code} and round {round_number}, got codec {code} and round {number}"
+            f"the update is of codec {code} and round {number}, but the run is at codec {codec.code} and round "
+            f"{round_number}"
         )
     return codec.decode(data[_HEAD.size :], model)
 

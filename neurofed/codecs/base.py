@@ -97,7 +97,7 @@ def difference(after: Model, before: Model) -> Change:
     for name, array in floating(before).items():
         change[name] = after[name].astype(np.float32) - array.astype(np.float32)
         if not np.isfinite(change[name]).all():
-            raise DataError(f"tensor {name!r}: expected a finite change, got NaN or infinity: lower the learning rate")
+            raise DataError(f"tensor {name!r} is not finite after training (NaN or infinity): lower the learning rate")
     return change
 
 
@@ -132,7 +132,7 @@ def require_finite(values: npt.NDArray[Any]) -> None:
         UpdateError: if one is NaN or infinite.
     """
     if not np.isfinite(values).all():
-        raise UpdateError("expected finite values in an encoded update, got NaN or infinity")
+        raise UpdateError("an encoded update has values that are not finite (NaN or infinity)")
 
 
 def bytes_of(array: npt.NDArray[Any]) -> Bytes:

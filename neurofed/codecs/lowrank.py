@@ -74,7 +74,7 @@ class LowRank:
         tensors = floating(model)
         require_length(body, 1 + sum(2 * self._sent(array) for array in tensors.values()))
         if body[0] != self.rank:
-            raise UpdateError(f"expected factors of rank {self.rank}, got {body[0]}")
+            raise UpdateError(f"expected factors of rank {self.rank} in a low-rank update, got {body[0]}")
         change, values, start = {}, numbers_of(body[1:], "<f2").astype(np.float32), 0
         require_finite(values)
         for name, like in tensors.items():

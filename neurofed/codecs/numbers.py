@@ -49,7 +49,10 @@ def pack(numbers: Numbers) -> bytes:
         DataError: if it has too many names, or a name contains a zero byte.
     """
     if len(numbers) > MAX_NUMBERS or any("\0" in name for name in numbers):
-        raise DataError(f"expected at most {MAX_NUMBERS} numbers, with names without zero bytes, got {len(numbers)}")
+        raise DataError(
+            f"cannot pack {len(numbers)} metrics: at most {MAX_NUMBERS} are allowed, and no name may contain a zero "
+            "byte"
+        )
     whole = [type(value) is int for value in numbers.values()]
     with np.errstate(over="ignore"):
         text = b"".join(
@@ -71,24 +74,24 @@ def unpack(data: bytes) -> dict[str, float | int]:
         DataError: if the bytes are not a valid table.
     """
     if len(data) < _HEAD.size:
-        raise DataError(f"expected packed numbers of at least {_HEAD.size} bytes, got {len(data)}")
+        raise DataError(f"expected packed metrics of at least {_HEAD.size} bytes, got {len(data)}")
     (count,) = _HEAD.unpack_from(data)
     text = _inflated(data[_HEAD.size :])
     names = text.split(b"\0", count)
     if count > MAX_NUMBERS or len(names) != count + 1:
-        raise DataError(f"expected {count} packed names, at most {MAX_NUMBERS}, got {len(names) - 1}")
+        raise DataError(f"expected {count} names of packed metrics, at most {MAX_NUMBERS}, got {len(names) - 1}")
     whole, values = names[count][:count], names[count][count:]
     integers = sum(whole)
     if len(whole) != count or set(whole) - {0, 1} or len(values) != 8 * integers + 4 * (count - integers):
-        raise DataError(f"expected {count} packed numbers, got {len(values)} bytes of them")
+        raise DataError(f"the packed metrics are malformed: {len(values)} bytes do not hold {count} values")
     read = iter(np.frombuffer(values[: 8 * integers], "<i8").tolist())
     rest = iter(np.frombuffer(values[8 * integers :], "<f4").tolist())
     try:
         table = {n.decode(): next(read) if w else next(rest) for n, w in zip(names[:count], whole, strict=True)}
     except UnicodeDecodeError:
-        raise DataError("expected packed names in UTF-8, got other bytes") from None
+        raise DataError("the name of a packed metric is not valid UTF-8") from None
     if len(table) != count:
-        raise DataError("expected different packed names, got one twice")
+        raise DataError("the packed metrics contain a name twice")
     return table
 
 
@@ -102,9 +105,7 @@ def _inflated(data: bytes) -> bytes:
     try:
         text = inflate.decompress(data, _MAX_BYTES)
     except zlib.error as error:
-        raise DataError(f"expected packed numbers, got an error while inflating: {error}") from None
+        raise DataError(f"cannot decompress the packed metrics: {error}") from None
     if not inflate.eof or inflate.unused_data:
-        raise DataError(
-            f"expected complete packed numbers of at most {_MAX_BYTES} bytes, got too many or incomplete ones"
-        )
+        raise DataError(f"the packed metrics are incomplete, or larger than {_MAX_BYTES} bytes")
     return text

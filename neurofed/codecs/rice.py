@@ -53,10 +53,12 @@ def read_quotients(section: Bytes, count: int, most: int) -> Indices:
         UpdateError: if the bytes do not match. `count` and `most` limit the memory.
     """
     if section.size > -(-(count + most) // 8):
-        raise UpdateError(f"expected indices within a model, got {section.size} bytes of quotients")
+        raise UpdateError(
+            f"a top-k update has indices beyond the model: {section.size} bytes of quotients are too many"
+        )
     ends = np.flatnonzero(np.unpackbits(section))
     if ends.size != count or (count and section.size != int(ends[-1]) // 8 + 1) or (not count and section.size):
-        raise UpdateError(f"expected {count} indices, got {ends.size} in {section.size} bytes")
+        raise UpdateError(f"expected {count} indices in a top-k update, got {ends.size} in {section.size} bytes")
     return np.diff(ends, prepend=-1) - 1
 
 
@@ -85,10 +87,10 @@ def read_columns(section: Bytes, count: int, bits: int) -> npt.NDArray[np.uint8]
         UpdateError: if the number of bytes is wrong, or a padding bit is not zero.
     """
     if section.size != -(-count * bits // 8):
-        raise UpdateError(f"expected {count} times {bits} bits, got {section.size} bytes")
+        raise UpdateError(f"expected {count} times {bits} bits at the end of a top-k update, got {section.size} bytes")
     row = np.unpackbits(section)
     if row[count * bits :].any():
-        raise UpdateError("expected zeros as padding at the end of an encoded update, got ones")
+        raise UpdateError("the padding at the end of a top-k update is not zero")
     return row[: count * bits].reshape(count, bits)
 
 

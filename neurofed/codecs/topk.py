@@ -97,8 +97,9 @@ class TopK:
         seen = len(range(first, size, self.turns))
         if first >= self.turns or count != self._count(seen) or bits >= rice.MAX_BITS:
             raise UpdateError(
-                f"expected {self._count(seen)} of {seen} elements, the first below {self.turns}, got {count}, "
-                f"the first at {first}, with {bits} bits for a gap"
+                f"the header of a top-k update does not fit the run's settings: it has {count} elements from {first} "
+                f"on, with {bits} bits per gap, instead of {self._count(seen)} of {seen} elements from below "
+                f"{self.turns}"
             )
         means = numbers_of(body[_HEAD.size : middle], "<u2").view(BFLOAT16).astype(np.float32)
         require_finite(means)
@@ -144,7 +145,7 @@ def _places(section: Bytes, count: int, bits: int, size: int) -> tuple[rice.Indi
     columns = rice.read_columns(section[tail:], count, 1 + bits)
     chosen = rice.indices_of((quotients << bits) | rice.number_of(columns[:, 1:]))
     if count and not 0 <= chosen[-1] < size:
-        raise UpdateError(f"expected indices below {size}, got {chosen[-1]}")
+        raise UpdateError(f"expected indices below {size} in a top-k update, got {chosen[-1]}")
     return chosen, columns[:, 0]
 
 

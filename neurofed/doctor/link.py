@@ -46,7 +46,7 @@ def check_name(address: str) -> Finding:
     except OSError as error:
         return failure(
             "name",
-            f"expected an IP address for {host!r}, got an error: {error.strerror or error}: check name and DNS",
+            f"cannot resolve {host!r} ({error.strerror or error}): check name and DNS",
         )
     return ok("name", f"{host} is {', '.join(found)}")
 
@@ -60,7 +60,7 @@ def check_port(address: str) -> Finding:
         reason = "no answer" if isinstance(error, TimeoutError) else (error.strerror or error)
         return failure(
             "port",
-            f"expected an aggregator at {address}, got: {reason}: start the aggregator, or open its firewall",
+            f"cannot connect to {address} ({reason}): start the aggregator, or open its firewall",
         )
 
 
@@ -97,13 +97,13 @@ def check_certificate(folder: Path | None, now: datetime | None = None) -> Findi
         late = duration((begin - now).total_seconds())
         return failure(
             "certificate",
-            f"expected a valid certificate, got one that is valid in {late}: this machine's clock is behind: set it",
+            f"the certificate only becomes valid in {late}: this machine's clock is behind: set it",
         )
     if now > end:
         return failure(
             "certificate",
-            f"expected a valid certificate, got one that expired on {end:%F}: renew it with "
-            "`neurofed provision issue --renew`, or set this machine's clock if it is ahead",
+            f"the certificate expired on {end:%F}: renew it with `neurofed provision issue --renew`, or set this "
+            "machine's clock if it is ahead",
         )
     if (left := end - now).days < 14:
         return warning("certificate", f"expires in {left.days} days: renew it with `neurofed provision issue --renew`")
@@ -126,18 +126,18 @@ def check_clock(references: Sequence[str] = ()) -> Finding:
         if abs(ahead_s) > _SKEW_S:
             return failure(
                 "clock",
-                f"expected the time of {reference} within {duration(_SKEW_S)}, got {duration(abs(ahead_s))} {where}: "
-                "set the clock, for example with `timedatectl set-ntp true`",
+                f"the clock is {duration(abs(ahead_s))} {where}, compared with {reference}: set the clock, for example "
+                "with `timedatectl set-ntp true`",
             )
         return ok("clock", f"{duration(abs(ahead_s))} {where}, compared with {reference}")
     if references:
-        return warning("clock", f"expected an answer from {', '.join(references)}, got none: check the clock by hand")
+        return warning("clock", f"no answer from {', '.join(references)}: check the clock by hand")
     if _follows_reference():
         return ok("clock", "synchronized")
     return warning(
         "clock",
-        f"expected a synchronized clock, got one that shows {datetime.now(UTC):%F %T} UTC: check it, or use --ntp; "
-        "with a wrong time, valid certificates are refused",
+        f"the clock is not synchronized, and shows {datetime.now(UTC):%F %T} UTC: check it, or use --ntp; with a wrong "
+        "time, valid certificates are refused",
     )
 
 
@@ -152,7 +152,7 @@ def _ahead_s(reference: str) -> float:
         answer = connection.recv(512)
         got_s = time.time()
     if len(answer) < 48 or answer[0] & 0b111 != 4 or not answer[1]:
-        raise OSError("expected an NTP answer with a time, got another one")
+        raise OSError("the NTP server's answer contains no time")
     received, sent = (struct.unpack_from("!II", answer, offset) for offset in (32, 40))
     theirs_s: float = sum(seconds + fraction / 2**32 - _NTP_EPOCH_S for seconds, fraction in (received, sent)) / 2
     return (asked_s + got_s) / 2 - theirs_s

@@ -39,7 +39,7 @@ def check_python(version: tuple[int, ...] = sys.version_info[:3]) -> Finding:
     got = ".".join(map(str, version))
     if version < OLDEST_PYTHON:
         expected = ".".join(map(str, OLDEST_PYTHON))
-        return failure("python", f"expected Python {expected} or newer, got {got}: install a newer one")
+        return failure("python", f"Python {got} is too old: install {expected} or newer")
     return ok("python", got)
 
 
@@ -50,13 +50,13 @@ def check_processor(machine: str | None = None, pointer_bytes: int = struct.calc
         kind = "32-bit ARM" if machine.lower().startswith("arm") else machine
         return failure(
             "processor",
-            f"expected x86-64 or 64-bit ARM, got {kind} ({machine}), which torch does not support: "
-            "if the processor has 64 bits, install a 64-bit system",
+            f"torch does not support {kind} ({machine}), only x86-64 and 64-bit ARM: if the processor has 64 bits, "
+            "install a 64-bit system",
         )
     if pointer_bytes < 8:
         return failure(
             "processor",
-            f"expected a 64-bit system, got a 32-bit one on {machine}: install a 64-bit system, because torch needs it",
+            f"this is a 32-bit system on {machine}: install a 64-bit system, because torch needs it",
         )
     return ok("processor", machine)
 
@@ -70,19 +70,19 @@ def check_torch(program: str = "import torch; print(torch.__version__)") -> Find
     except subprocess.TimeoutExpired:
         return failure(
             "torch",
-            f"expected torch to load within {_TORCH_TIMEOUT_S:g} s, got no answer: the disk may be slow or damaged",
+            f"torch did not load within {_TORCH_TIMEOUT_S:g} s: the disk may be slow or damaged",
         )
     if done.returncode < 0:
         return failure(
             "torch",
-            f"expected torch to load, got signal {-done.returncode}: this version of torch needs a newer processor: "
+            f"importing torch crashed with signal {-done.returncode}: this version of torch needs a newer processor: "
             "install an older version, from 2.9 on",
         )
     if done.returncode:
         reason = (done.stderr.strip().splitlines() or ["no message"])[-1]
         return failure(
             "torch",
-            f"expected torch to load, got an error: {reason}: install it again, as deploy/edge/install.sh does",
+            f"cannot import torch ({reason}): install it again, as deploy/edge/install.sh does",
         )
     return ok("torch", done.stdout.strip())
 
@@ -116,13 +116,13 @@ def check_kernels(library: Path | None, why: str) -> Finding:
     """
     slow = "training works without them, but is slower, and results differ in the last bits"
     if library is None:
-        return warning("kernels", f"expected compiled kernels, got none ({why}): install gcc; {slow}")
+        return warning("kernels", f"no compiled kernels ({why}): install gcc; {slow}")
     try:
         ctypes.CDLL(str(library))
     except OSError as error:
         return warning(
             "kernels",
-            f"expected kernels to load, got an error: {error}: install the missing library, such as libgomp1; {slow}",
+            f"cannot load the kernels ({error}): install the missing library, such as libgomp1; {slow}",
         )
     return ok("kernels", why)
 
@@ -134,7 +134,7 @@ def check_memory(meminfo: Path = Path("/proc/meminfo"), groups: Path = Path("/sy
         available = int(lines["MemAvailable"].split()[0]) * 1024
     except (OSError, KeyError, ValueError, IndexError):
         return warning(
-            "memory", f"expected the free memory in {meminfo}, got none: check it by hand, for example with `free`"
+            "memory", f"cannot read the free memory from {meminfo}: check it by hand, for example with `free`"
         )
     limits = []
     for name in _LIMITS:
@@ -143,7 +143,9 @@ def check_memory(meminfo: Path = Path("/proc/meminfo"), groups: Path = Path("/sy
     most = min([available, *limits])
     got = f"{data(most)} {'as the limit' if most < available else 'free'}"
     if most < IDLE_BYTES:
-        return failure("memory", f"expected {data(IDLE_BYTES)}, got {got}: close other programs, or raise the limit")
+        return failure(
+            "memory", f"only {got}, but a worker needs {data(IDLE_BYTES)}: close other programs, or raise the limit"
+        )
     if most < GOOD_BYTES:
         return warning("memory", f"{got}, which is enough for small models: large ones need {data(GOOD_BYTES)} or more")
     return ok("memory", got)
@@ -166,11 +168,13 @@ def check_disk(folder: Path, free_bytes: int | None = None) -> Finding:
         reason = cause.strerror if isinstance(cause, OSError) else str(cause)
         return failure(
             "disk",
-            f"expected to write to {folder} as user {os.getuid()}, got an error: {reason}: change its owner, "
-            "delete files, or choose another folder with --state-dir",
+            f"cannot write to {folder} as user {os.getuid()} ({reason}): change its owner, delete files, or choose "
+            "another folder with --state-dir",
         )
     if free < FULL_BYTES:
-        return failure("disk", f"expected {data(FULL_BYTES)} free in {folder}, got {data(free)}: delete files")
+        return failure(
+            "disk", f"only {data(free)} free in {folder}, but a worker needs {data(FULL_BYTES)}: delete files"
+        )
     if free < ROOMY_BYTES:
         return warning("disk", f"{data(free)} free in {folder}: {data(ROOMY_BYTES)} or more is recommended")
     return ok("disk", f"{data(free)} free in {folder}")

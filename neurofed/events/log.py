@@ -121,9 +121,7 @@ class EventLog:
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise RunStateError(
-                f"expected no other writer of {self._path}, got another process: stop the other aggregator"
-            ) from None
+            raise RunStateError(f"another process is writing to {self._path}: stop the other aggregator") from None
         for number, line in enumerate(_complete_lines(self._path), start=1):
             self._history.fold(_parse(line, self._path, number))
             self._size += len(line)
@@ -257,7 +255,7 @@ class EventLog:
 
     def _append(self, line: bytes, *, durable: bool) -> None:
         if self._file.closed:
-            raise StorageError(f"expected {self._path} to be open, got a closed log: open it again")
+            raise StorageError(f"cannot write to {self._path}: the event log is closed")
         with storing(self._path):
             if self._torn:  # an incomplete line would damage this one
                 self._file.truncate(self._size)
@@ -289,7 +287,11 @@ def _parse(line: bytes, path: Path, number: int) -> Event:
     try:
         event = json_format.Parse(line, Event(), ignore_unknown_fields=True)
     except (json_format.ParseError, UnicodeDecodeError, RecursionError) as error:
-        raise DataError(f"{path}, line {number}: expected an event as JSON, got an error: {error}") from error
+        raise DataError(
+            f"{path}, line {number} is not an event in JSON ({error}): repair or delete the line"
+        ) from error
     if event.seq < 1:
-        raise DataError(f"{path}, line {number}: expected an event with a number from 1, got {event.seq}")
+        raise DataError(
+            f"{path}, line {number}: the event has the invalid number {event.seq}: repair or delete the line"
+        )
     return event

@@ -32,7 +32,7 @@ def split_address(address: str, default_port: int = DEFAULT_PORT) -> tuple[str, 
         return host.strip("[]"), int(port)
     if _is_host(address):
         return address.strip("[]"), default_port
-    raise ConfigError(f"expected an address HOST:PORT, such as 127.0.0.1:{default_port}, got {address!r}")
+    raise ConfigError(f"invalid address {address!r}: write HOST:PORT, such as 127.0.0.1:{default_port}")
 
 
 def _is_host(text: str) -> bool:

@@ -90,11 +90,10 @@ def require_free(host: str, port: int, option: str = "--listen") -> None:
     except OSError as error:
         if error.errno == 98:
             raise errors.AddressInUseError(
-                f"expected a free port, got {where}, which another process uses: "
-                f"stop that process, or choose another port with {option}"
+                f"{where} is in use by another process: stop that process, or choose another port with {option}"
             ) from None
         raise ConfigError(
-            f"{option}: expected an address of this machine, got {where}: {error.strerror or error}"
+            f"{option}: cannot listen on {where} ({error.strerror or error}): choose an address of this machine"
         ) from None
 
 
@@ -108,12 +107,14 @@ def as_error(error: grpc.RpcError, address: str, credentials: Credentials | None
     host, port = split_address(address)
     where = join_address(host, port)  # with the default port, if it was left out
     if code == grpc.StatusCode.DEADLINE_EXCEEDED:
-        return errors.UnreachableError(f"expected an aggregator at {where}, got no answer in time")
+        return errors.UnreachableError(
+            f"the aggregator at {where} did not answer in time: check the network, and try again"
+        )
     if code == grpc.StatusCode.UNAVAILABLE:
         from neurofed.link.handshake import distrust
 
         return distrust(host, port, credentials) or errors.UnreachableError(
-            f"expected an aggregator at {where}, got no answer ({details})"
+            f"no aggregator answers at {where} ({details}): check the address, or start one with `neurofed server`"
         )
     return LinkError(f"{where}: {code.name.lower().replace('_', ' ')}: {details}")
 

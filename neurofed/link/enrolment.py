@@ -104,12 +104,16 @@ def _checked(pem: bytes, token: Token, key: PrivateKey) -> bytes:
         certificate = x509.load_pem_x509_certificate(pem)
         certificate.verify_directly_issued_by(x509.load_pem_x509_certificate(token.ca.encode()))
     except (ValueError, TypeError, InvalidSignature):
-        raise CredentialsError("expected a certificate of the join token's CA, got one of another CA") from None
+        raise CredentialsError(
+            "enrolment failed: the aggregator's answer is not a certificate of the join token's CA"
+        ) from None
     peer = peer_of(certificate)
     if (
         peer is None
         or (peer.role, peer.name) != (Role.WORKER, token.name)
         or certificate.public_key() != key.public_key()
     ):
-        raise CredentialsError(f"expected a certificate for the worker {token.name!r} and its key, got {peer}")
+        raise CredentialsError(
+            f"enrolment failed: the certificate for {peer} does not match the worker {token.name!r} or its key"
+        )
     return pem

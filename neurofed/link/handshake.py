@@ -57,9 +57,7 @@ def _of_plain_text(host: str, port: int, where: str) -> UntrustedError | None:
     context.set_alpn_protocols(["h2"])
     try:
         with socket.create_connection((host, port), _TIMEOUT_S) as connection, context.wrap_socket(connection):
-            return UntrustedError(
-                f"expected an aggregator without TLS at {where}, got one with TLS: use --tls-dir, or --token-file"
-            )
+            return UntrustedError(f"the aggregator at {where} requires TLS: use --tls-dir, or --token-file")
     except ssl.SSLError:
         return None
 
@@ -79,18 +77,14 @@ def _of_tls(host: str, port: int, where: str, credentials: Credentials) -> Untru
     except ssl.SSLCertVerificationError as error:
         reason = error.verify_message.rstrip(".")
         remedy = _REMEDIES.get(error.verify_code, "use folders from one `neurofed provision init`")
-        return UntrustedError(
-            f"expected an aggregator at {where} with a certificate of this CA, got an error: {reason}: {remedy}"
-        )
+        return UntrustedError(f"cannot verify the certificate of the aggregator at {where}: {reason}: {remedy}")
     except ssl.SSLError as error:
         if error.reason == "WRONG_VERSION_NUMBER":
-            return UntrustedError(
-                f"expected an aggregator with TLS at {where}, got one without TLS: start it with --tls-dir"
-            )
+            return UntrustedError(f"the aggregator at {where} does not use TLS: start it with --tls-dir")
         return None
     return UntrustedError(
-        f"expected {where} to accept this certificate, got a refusal: use a valid certificate of the same CA, for a "
-        "worker, an operator or a viewer"
+        f"{where} refused this certificate: use a valid certificate of the same CA, for a worker, an operator or a "
+        "viewer"
     )
 
 

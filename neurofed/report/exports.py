@@ -60,7 +60,7 @@ def to_tensorboard(run: Recorded, folder: Path) -> Path:
     event_pb2, summary_pb2 = protos
     target: Path = folder / require_run_id(run.report["run_id"])
     if any(target.glob("events.out.tfevents.*")):
-        raise DataError(f"expected no earlier export in {target}, got one: delete it, or choose another folder")
+        raise DataError(f"{target} already has an export of this run: delete it, or choose another folder")
     make_folder(target)
     with storing(target):
         writer = writers.EventFileWriter(str(target))
@@ -100,7 +100,7 @@ def to_mlflow(run: Recorded, target: str) -> str:
         names = _metric_names((number.tag for number in scalars(run)), as_files=target.startswith("file:"))
         return _record(run, mlflow.MlflowClient(tracking_uri=target), entities, names)
     except (mlflow.exceptions.MlflowException, ImportError, OSError) as error:  # a database needs more packages
-        raise DataError(f"expected MLflow at {target} to accept the run, got an error: {error}") from None
+        raise DataError(f"cannot record the run in MLflow at {target}: {error}") from None
 
 
 def _record(run: Recorded, client: Any, entities: Any, names: Mapping[str, str]) -> str:

@@ -52,7 +52,7 @@ def weighted(model: Mapping[str, Array], examples: int, workers: int) -> Words:
         UpdateError: without examples, with values that are NaN or too large, or if the sum could overflow.
     """
     if not 1 <= examples <= MAX_EXAMPLES:
-        raise UpdateError(f"expected 1 to {MAX_EXAMPLES} examples, got {examples}")
+        raise UpdateError(f"secure aggregation: expected 1 to {MAX_EXAMPLES} examples, got {examples}")
     vector, start, largest = np.empty(length(model), np.int64), 0, 0.0
     for name, array in averaged(model).items():
         flat = np.ascontiguousarray(array).reshape(-1)
@@ -68,8 +68,8 @@ def weighted(model: Mapping[str, Array], examples: int, workers: int) -> Words:
     most = ((1 << 63) - 1) // workers
     if int(np.rint(largest * 2.0**FRACTION_BITS)) * examples > most:
         raise UpdateError(
-            f"expected examples times largest value of at most {most >> FRACTION_BITS} for a sum of {workers} masked "
-            f"updates, got {examples} times {largest:.3g}: train on fewer examples per round"
+            f"the sum of {workers} masked updates could overflow: {examples} examples times the largest value "
+            f"{largest:.3g} exceed {most >> FRACTION_BITS}: train on fewer examples per round"
         )
     vector[:-1] *= examples
     vector[-1] = examples

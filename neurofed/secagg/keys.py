@@ -61,8 +61,8 @@ def unseal(private: bytes, public: bytes, session: bytes, sender: int, recipient
         return ChaCha20Poly1305(key).decrypt(_NONCE, sealed, session)
     except InvalidTag:
         raise UpdateError(
-            f"secure aggregation: expected a letter from worker {sender} to worker {recipient}, got one that cannot be "
-            "decrypted: it was changed, or belongs to another round"
+            f"secure aggregation: the secret shares from worker {sender} to worker {recipient} cannot be decrypted: "
+            "they were changed, or belong to another round"
         ) from None
 
 
@@ -71,6 +71,6 @@ def _derived(private: bytes, public: bytes, purpose: bytes, session: bytes, one:
     try:
         common = X25519PrivateKey.from_private_bytes(private).exchange(X25519PublicKey.from_public_bytes(public))
     except ValueError:
-        raise UpdateError("secure aggregation: expected a public key, got other bytes") from None
+        raise UpdateError("secure aggregation: a worker's public key is not valid") from None
     info = b"|".join([b"neurofed secagg 1", purpose, one.to_bytes(8), other.to_bytes(8), session])
     return HKDF(SHA256(), KEY_BYTES, salt=None, info=info).derive(common)

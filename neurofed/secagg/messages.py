@@ -101,7 +101,8 @@ def unpack(data: bytes, entry_bytes: int) -> dict[int, bytes]:
     table = {int.from_bytes(row[:_NUMBER_BYTES]): row[_NUMBER_BYTES:] for row in rows}
     if len(data) % step or len(table) != len(rows):
         raise UpdateError(
-            f"secure aggregation: expected {step} bytes for each worker and no worker twice, got {len(data)} bytes"
+            f"secure aggregation: a table of {len(data)} bytes is malformed: it must have {step} bytes for each "
+            "worker, and no worker twice"
         )
     return table
 

@@ -33,7 +33,7 @@ def split(secret: bytes, threshold: int, count: int) -> list[bytes]:
         ConfigError: unless 1 <= threshold <= count.
     """
     if not 1 <= threshold <= count <= MAX_SHARES:
-        raise ConfigError(f"shares: expected a threshold of 1 to {min(count, MAX_SHARES)}, got {threshold}")
+        raise ConfigError(f"secret sharing: expected a threshold of 1 to {min(count, MAX_SHARES)}, got {threshold}")
     if len(secret) != SECRET_BYTES:
         raise ValueError(f"expected a secret of {SECRET_BYTES} bytes, got {len(secret)}")
     terms = [int.from_bytes(secret), *(secrets.randbelow(PRIME) for _ in range(threshold - 1))]
@@ -56,7 +56,7 @@ class Joiner:
 
     def __init__(self, holders: Collection[int]) -> None:
         if len(set(holders)) != len(holders) or not all(1 <= x <= MAX_SHARES for x in holders):
-            raise UpdateError(f"shares: expected different holders with numbers from 1, got {sorted(holders)}")
+            raise UpdateError(f"secret sharing: the holders {sorted(holders)} must be distinct numbers from 1")
         self._factors = {x: _lagrange_at_zero(x, holders) for x in holders}
 
     def secret(self, shares: Mapping[int, bytes]) -> bytes:
@@ -70,12 +70,12 @@ class Joiner:
         """
         if shares.keys() != self._factors.keys():
             raise UpdateError(
-                f"shares: expected the shares of the workers {sorted(self._factors)}, got those of {sorted(shares)}"
+                f"secret sharing: the shares come from the workers {sorted(shares)} instead of {sorted(self._factors)}"
             )
         numbers = {x: number_of(share) for x, share in shares.items()}
         total = sum(numbers[x] * factor for x, factor in self._factors.items()) % PRIME
         if total >> (8 * SECRET_BYTES):
-            raise UpdateError("shares: expected shares of the same secret, got shares of different ones")
+            raise UpdateError("secret sharing: the shares do not belong to the same secret")
         return total.to_bytes(SECRET_BYTES)
 
 
@@ -87,7 +87,10 @@ def number_of(share: bytes) -> int:
     """
     number = int.from_bytes(share)
     if len(share) != SHARE_BYTES or number >= PRIME:
-        raise UpdateError(f"share: expected a number below 2^256 + 297 in {SHARE_BYTES} bytes, got {len(share)} bytes")
+        raise UpdateError(
+            f"secret sharing: a share of {len(share)} bytes is malformed: it must be a number below 2^256 + 297 in "
+            f"{SHARE_BYTES} bytes"
+        )
     return number
 
 

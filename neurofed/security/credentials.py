@@ -59,14 +59,13 @@ def load(ca: Path, cert: Path, key: Path) -> Credentials:
     now = datetime.now(UTC)
     if not certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc:
         raise CredentialsError(
-            f"expected a certificate that is valid at {now:%F %T} UTC, got {cert}, which is valid from "
-            f"{certificate.not_valid_before_utc:%F %T} to {certificate.not_valid_after_utc:%F %T}: "
-            "renew it with `neurofed provision issue --renew`, or join with a new token of `neurofed provision token`, "
-            "or set this machine's clock"
+            f"the certificate {cert} is valid from {certificate.not_valid_before_utc:%F %T} to "
+            f"{certificate.not_valid_after_utc:%F %T}, but it is {now:%F %T} UTC: renew it with `neurofed provision "
+            "issue --renew`, or join with a new token of `neurofed provision token`, or set this machine's clock"
         )
     private = read_key(key)
     if private.public_key() != certificate.public_key():
-        raise CredentialsError(f"expected the key of {cert}, got {key}, which belongs to another certificate")
+        raise CredentialsError(f"the key {key} does not belong to the certificate {cert}: use the files of one folder")
     return Credentials(ca_pem, _read_pem(cert, "a certificate"), key_pem(private), (cert, key))
 
 
@@ -83,7 +82,7 @@ def read_key(path: Path) -> PrivateKey:
         key = None
     if not isinstance(key, PrivateKey):
         raise CredentialsError(
-            f"expected an elliptic-curve key in PEM without a passphrase, got {path}, which has another format"
+            f"{path} is not an elliptic-curve key in PEM without a passphrase: create one with `neurofed provision`"
         )
     return key
 
@@ -106,4 +105,4 @@ def _require_certificate(path: Path, pem: bytes) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificate(pem)
     except ValueError:
-        raise CredentialsError(f"expected a certificate in PEM, got {path}, which has another format") from None
+        raise CredentialsError(f"{path} is not a certificate in PEM: create one with `neurofed provision`") from None

@@ -99,12 +99,12 @@ class Guard(grpc.aio.ServerInterceptor):
     async def _admit(self, service: str, context: Context) -> Peer:
         peer = caller(context)
         if peer is None:
-            complaint = "expected a certificate with a role and a name, got none: create one with `neurofed provision`"
+            complaint = "the caller's certificate has no role and name: create one with `neurofed provision`"
         else:
             complaint = self._complaint(peer)
             if not complaint and service not in ALLOWED[peer.role]:
                 roles = " or ".join(role for role, services in ALLOWED.items() if service in services) or "no role"
-                complaint = f"expected a certificate with the role {roles} for {service}, got {peer}"
+                complaint = f"{peer} may not call {service}: use a certificate with the role {roles}"
         if complaint or peer is None:
             _LOG.warning("refused a call of %s from %s: %s", service, context.peer(), complaint)
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, complaint)

@@ -105,5 +105,5 @@ async def require_name(context: grpc.aio.ServicerContext[Any, Any], name: str) -
     if peer is not None and peer.name != name:
         await context.abort(
             grpc.StatusCode.PERMISSION_DENIED,
-            f"expected {peer.name!r}, the name in this worker's certificate, got {name!r}: use --name {peer.name}",
+            f"the name {name!r} differs from {peer.name!r} in this worker's certificate: use --name {peer.name}",
         )

@@ -62,7 +62,7 @@ class Security:
         files = self._files()
         if self.insecure and any(files.values()):
             raise ConfigError(
-                "expected --insecure or --tls-..., got both: remove one, or NEUROFED_TLS_DIR or NEUROFED_INSECURE"
+                "--insecure cannot be used with --tls-...: remove one, or unset NEUROFED_TLS_DIR or NEUROFED_INSECURE"
             )
         if any(files.values()):
             return self._load(files)
@@ -74,8 +74,8 @@ class Security:
             )
             return None
         raise ConfigError(
-            f"expected TLS for {host}, because it is not on the loopback interface, got none: use "
-            f"{self.folder_option} with a folder of `neurofed provision`, or --insecure to do without TLS"
+            f"{host} needs TLS, because it is not on the loopback interface: use {self.folder_option} with a folder of "
+            "`neurofed provision`, or --insecure to do without TLS"
         )
 
     def own_name(self) -> str | None:
@@ -106,7 +106,7 @@ class Security:
 
         found = {option: path for option, path in files.items() if path}
         if missing := [option for option in files if option not in found]:
-            raise ConfigError(f"expected all TLS files, got no {' and no '.join(missing)}: add them, or use --tls-dir")
+            raise ConfigError(f"TLS also needs {' and '.join(missing)}: add what is missing, or use --tls-dir")
         return load(found["--tls-ca"], found["--tls-cert"], found["--tls-key"])
 
 

@@ -105,9 +105,9 @@ class Pki:
             StorageError: if the folder cannot be written.
         """
         if root.exists() and not (root.is_dir() and not any(root.iterdir())):
-            raise ConfigError(f"expected a new folder, got {root}, which has files: choose another folder")
+            raise ConfigError(f"{root} exists and is not an empty folder: choose another folder")
         if root.resolve() == Path.cwd():  # replacing it would leave the user's shell in a deleted folder
-            raise ConfigError(f"expected a new folder, got {root}, the current one: give the name of a new folder")
+            raise ConfigError(f"{root} is the current folder, which would be replaced: give the name of a new folder")
         parent = root.absolute().parent
         make_folder(parent)
         with storing(root), tempfile.TemporaryDirectory(prefix=f".{root.name}.", dir=parent) as temporary:
@@ -149,15 +149,15 @@ class Pki:
             ConfigError: if a name or host is not valid, or if there is a certificate without `renew`, or none with it.
         """
         if not NAME.fullmatch(name):
-            raise ConfigError(f"expected a name like board-1 ({NAME.pattern}), got {name!r}")
+            raise ConfigError(f"invalid name {name!r}: use up to 64 letters, digits, '.', '_' or '-', such as board-1")
         folder = self.folder_of(role, name)
         if renew and not (folder / CERT_FILE).exists():
             hint = "; a worker that joined with a token needs a new token" if role is Role.WORKER else ""
-            raise ConfigError(f"expected a certificate to renew, got none in {folder}: issue one without --renew{hint}")
+            raise ConfigError(f"{folder} has no certificate to renew: issue one without --renew{hint}")
         if not renew and (folder / CERT_FILE).exists():
-            raise ConfigError(f"expected a new folder, got {folder}, which has a certificate: renew it with --renew")
+            raise ConfigError(f"{folder} already has a certificate: renew it with --renew")
         if hosts and role is not Role.SERVER:
-            raise ConfigError(f"--host: expected it only for the role server, got the role {role}: remove --host")
+            raise ConfigError(f"--host is only for the role server, not for {role}: remove it")
         if role is Role.SERVER:
             hosts = _server_names(hosts, folder / CERT_FILE)
         key = read_key(folder / KEY_FILE) if renew else new_key()
@@ -174,9 +174,9 @@ class Pki:
             ConfigError: if the name is not valid, or the file exists already.
         """
         if not NAME.fullmatch(name):
-            raise ConfigError(f"expected a name like board-1 ({NAME.pattern}), got {name!r}")
+            raise ConfigError(f"invalid name {name!r}: use up to 64 letters, digits, '.', '_' or '-', such as board-1")
         if path.exists():
-            raise ConfigError(f"expected a new file, got {path}, which exists: choose another file")
+            raise ConfigError(f"{path} already exists: choose another file")
         self.ca.tokens.new(name, lifetime, self.ca.pem.decode()).write(path)
 
     def revoke(self, names: Iterable[str]) -> list[Peer]:
@@ -195,7 +195,7 @@ class Pki:
         for name in wanted:
             if not any(name in (peer.name, peer.serial) for peer in issued):
                 known = ", ".join(sorted({peer.name for peer in issued}))
-                raise ConfigError(f"expected the name (one of {known}) or serial number of a certificate, got {name!r}")
+                raise ConfigError(f"no certificate has the name or serial number {name!r} (known names: {known})")
         revoked = self.revoked()
         found = [p for p in issued if (p.name in wanted or p.serial in wanted) and p.serial not in revoked]
         path = self._root / "server" / REVOKED_FILE
@@ -214,7 +214,7 @@ def _server_names(hosts: Sequence[str], certificate: Path) -> list[str]:
     """The hosts for the server's certificate."""
     for host in hosts:
         if not _is_host(host):
-            raise ConfigError(f"expected a host name or an IP address without a port, got {host!r}")
+            raise ConfigError(f"invalid host {host!r}: give a host name or an IP address, without a port")
     if not hosts and certificate.exists():
         return hosts_of(cert_pem(read_certificate(certificate)))
     return list(dict.fromkeys((*hosts, *_LOOPBACK)))

@@ -40,7 +40,7 @@ def read_file(path: Path, what: str) -> bytes:
         with path.open("rb") as file:
             return file.read(_MAX_BYTES)
     except OSError as error:
-        raise CredentialsError(f"expected {what} in {path}, got an error: {error.strerror or error}") from None
+        raise CredentialsError(f"cannot read {what} from {path}: {error.strerror or error}") from None
 
 
 def read_secret(path: Path, what: str) -> bytes:
@@ -54,8 +54,8 @@ def read_secret(path: Path, what: str) -> bytes:
             mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
             if mode & 0o077:
                 raise CredentialsError(
-                    f"expected {what} that only its owner can read, got {path} with mode {mode:04o}: chmod 600 {path}"
+                    f"{path} holds {what}, but other users can access it with mode {mode:04o}: chmod 600 {path}"
                 )
             return file.read(_MAX_BYTES)
     except OSError as error:
-        raise CredentialsError(f"expected {what} in {path}, got an error: {error.strerror or error}") from None
+        raise CredentialsError(f"cannot read {what} from {path}: {error.strerror or error}") from None

@@ -64,6 +64,8 @@ def read_serials(path: Path | None) -> frozenset[str]:
     for number, line in lines:
         serial = line.partition("#")[0].strip().lower().replace(":", "").lstrip("0")
         if serial and not _SERIAL.fullmatch(serial):
-            raise CredentialsError(f"{path}, line {number}: expected a hexadecimal serial number, got {line!r}")
+            raise CredentialsError(
+                f"{path}, line {number}: {line!r} is not a hexadecimal serial number: correct or delete the line"
+            )
         serials.add(serial)
     return frozenset(serials - {""})

@@ -46,9 +46,7 @@ class Token:
         except (ValueError, TypeError, RecursionError):
             token = None
         if token is None or not all(isinstance(value, str) for value in asdict(token).values()):
-            raise CredentialsError(
-                f"expected a token file of `neurofed provision token`, got {path}, which has another format"
-            )
+            raise CredentialsError(f"{path} is not a token file: create one with `neurofed provision token`")
         return token
 
 
@@ -84,17 +82,16 @@ class TokenStore:
         try:
             entry: dict[str, str] = json.loads(path.read_bytes())
         except FileNotFoundError:
-            raise TokenError("expected a join token of this aggregator, got an unknown one") from None
-        if entry["name"] != name:
-            raise TokenError(f"expected the worker {entry['name']!r}, to whom the join token belongs, got {name!r}")
-        if entry["used_by"] not in ("", key):
             raise TokenError(
-                "expected an unused join token, got a used one: create a new one with `neurofed provision token`"
-            )
+                "the join token is unknown to this aggregator: create one with `neurofed provision token`"
+            ) from None
+        if entry["name"] != name:
+            raise TokenError(f"the join token belongs to the worker {entry['name']!r}, not to {name!r}")
+        if entry["used_by"] not in ("", key):
+            raise TokenError("the join token was already used: create a new one with `neurofed provision token`")
         if datetime.now(UTC) > datetime.fromisoformat(entry["expires"]):
             raise TokenError(
-                f"expected a valid join token, got one that expired at {entry['expires']}: create a new one with "
-                "`neurofed provision token`"
+                f"the join token expired at {entry['expires']}: create a new one with `neurofed provision token`"
             )
         if not entry["used_by"]:
             self._write(path, {**entry, "used_by": key})

@@ -92,4 +92,4 @@ def storing(path: Path) -> Iterator[None]:
         yield
     except OSError as error:
         remedy = _REMEDIES.get(error.errno or 0, "free space, then resume")
-        raise StorageError(f"expected to write to {path}, got an error: {error.strerror or error}: {remedy}") from error
+        raise StorageError(f"cannot write to {path}: {error.strerror or error}: {remedy}") from error

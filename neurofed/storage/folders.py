@@ -18,7 +18,7 @@ def expanded(path: str | Path) -> Path:
         return Path(path).expanduser()
     except RuntimeError:
         raise ConfigError(
-            f"expected a home folder for {str(path)!r}, got none: set HOME, or use the full path"
+            f"cannot expand {str(path)!r} without a home folder: set HOME, or use the full path"
         ) from None
 
 
@@ -34,5 +34,5 @@ def state_home() -> Path:
         return Path.home() / ".local" / "state"
     except RuntimeError:
         raise ConfigError(
-            "expected a home folder for the worker's state, got none: use --state-dir, or set XDG_STATE_HOME"
+            "there is no home folder for the worker's state: use --state-dir, or set XDG_STATE_HOME"
         ) from None

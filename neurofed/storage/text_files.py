@@ -49,7 +49,7 @@ def read_text(path: Path, what: str = "text", error: Error = ConfigError, max_by
                 data = file.read() if stat.S_ISREG(status.st_mode) else file.read(max_bytes + 1)  # a pipe has no size
                 size = len(data)
     except (OSError, ValueError) as problem:  # ValueError: a zero byte in the name
-        raise error(f"{path}: expected {what}, got: {getattr(problem, 'strerror', '') or problem}") from None
+        raise error(f"{path}: cannot read {what}: {getattr(problem, 'strerror', '') or problem}") from None
     if size > max_bytes:
         raise error(f"{path}: expected {what} of at most {max_bytes:,} bytes, got {size:,}")
     return decode(data, str(path), what, error)
@@ -66,7 +66,9 @@ def decode(data: bytes, where: str, what: str = "text", error: Error = ConfigErr
         got = f"the byte 0x{problem.object[problem.start]:02x}"
     if not is_text:
         line = _unified(before).count("\n") + 1
-        raise error(f"{where}, line {line}: expected {what} in UTF-8, got {got}: save the file as UTF-8")
+        raise error(
+            f"{where}, line {line}: cannot read {what}, because {got} is not UTF-8 text: save the file as UTF-8"
+        )
     return _unified(text)
 
 
@@ -104,7 +106,7 @@ def read_numbers(path: Path, what: str, error: Error = ConfigError) -> Iterator[
             if cells and not above:
                 yield rows.line_num, cells
     except csv.Error as problem:
-        raise error(f"{path}, line {rows.line_num}: expected {what}, got: {problem}") from None
+        raise error(f"{path}, line {rows.line_num}: cannot read {what}: {problem}") from None
 
 
 def _is_number(cell: str) -> bool:
@@ -124,6 +126,6 @@ def _parsed(parse: Callable[[str], T], text: str, path: Path, what: str, error: 
     try:
         return parse(text)
     except RecursionError:
-        raise error(f"{path}: expected {what}, got one that is nested too deeply") from None
+        raise error(f"{path}: cannot parse {what}: it is nested too deeply") from None
     except ValueError as problem:
-        raise error(f"{path}: expected {what}, got: {problem}") from None
+        raise error(f"{path}: cannot parse {what}: {problem}") from None

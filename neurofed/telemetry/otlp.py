@@ -67,7 +67,7 @@ def deliver(spans: Sequence[Span], service: str, endpoint: str | None = None) ->
         for start in range(0, len(spans), _BATCH):
             if exporter.export([translate(span) for span in spans[start : start + _BATCH]]) is not taken:
                 raise LinkError(
-                    f"expected a collector at {endpoint or 'the address of OTEL_*'}, got no answer: check the address"
+                    f"no OpenTelemetry collector answers at {endpoint or 'the address in OTEL_*'}: check the address"
                 )
     finally:
         exporter.shutdown()

@@ -98,14 +98,12 @@ def size_bytes(manifest: pb.Manifest, limit_bytes: int) -> int:
             )
         names.add(spec.name)
         if spec.dtype not in _DTYPES:
-            raise ManifestError(f"tensor {spec.name!r}: element type {spec.dtype} is not acceptable")
+            raise ManifestError(f"tensor {spec.name!r} has the unsupported element type {spec.dtype}")
         if len(spec.shape) > MAX_RANK or not all(0 <= extent <= MAX_EXTENT for extent in spec.shape):
-            raise ManifestError(f"tensor {spec.name!r}: shape {list(spec.shape)} is not acceptable")
+            raise ManifestError(f"tensor {spec.name!r} has the invalid shape {list(spec.shape)}")
         total += math.prod(spec.shape) * _DTYPES[spec.dtype].itemsize
         if total > limit_bytes:
-            raise ManifestError(
-                f"expected at most {limit_bytes} bytes of tensors, got more: raise the limit or send less"
-            )
+            raise ManifestError(f"the tensors exceed the limit of {limit_bytes} bytes: raise the limit, or send less")
     return total
 
 
@@ -133,7 +131,7 @@ def unpack(manifest: pb.Manifest, data: Buffer) -> dict[str, Array]:
     """
     declared = size_bytes(manifest, limit_bytes=len(data))
     if declared != len(data):
-        raise ManifestError(f"expected {declared} bytes as declared, got {len(data)}")
+        raise ManifestError(f"expected {declared} bytes of tensors, as declared, got {len(data)}")
     arrays: dict[str, Array] = {}
     offset = 0
     for spec in manifest.tensors:
@@ -143,7 +141,7 @@ def unpack(manifest: pb.Manifest, data: Buffer) -> dict[str, Array]:
         try:
             arrays[spec.name] = view.reshape(tuple(spec.shape))
         except ValueError:  # a shape with a zero, whose other extents are too large for numpy
-            raise ManifestError(f"tensor {spec.name!r}: shape {list(spec.shape)} is not acceptable") from None
+            raise ManifestError(f"tensor {spec.name!r} has the invalid shape {list(spec.shape)}") from None
         offset += count * dtype.itemsize
     return arrays
 
@@ -162,7 +160,7 @@ def require_same(manifest: pb.Manifest, expected: pb.Manifest, who: str) -> None
     want = {spec.name: spec for spec in expected.tensors}
     got = {spec.name: spec for spec in manifest.tensors}
     if missing := next((name for name in want if name not in got), None):
-        raise ManifestError(f"{who}: expected tensor {missing!r}, got none of that name")
+        raise ManifestError(f"{who}: tensor {missing!r} is missing")
     if unknown := next((name for name in got if name not in want), None):
         raise ManifestError(f"{who}: tensor {unknown!r} is not part of the model")
     for name, spec in want.items():

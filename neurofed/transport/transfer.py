@@ -202,9 +202,11 @@ class BlobReceiver:
             DataError: if bytes are missing or the checksum differs.
         """
         if not self.complete:
-            raise DataError(f"expected {self.announced.size_bytes} bytes, got {self.received_bytes}")
+            raise DataError(
+                f"the transfer is incomplete: {self.received_bytes} of {self.announced.size_bytes} bytes have arrived"
+            )
         if self._checksum.digest() != self.announced.xxh3_128:
-            raise DataError("expected the bytes of the announced checksum, got others")
+            raise DataError("the received bytes do not match the announced checksum")
         return self._store.whole(self.received_bytes)
 
 

@@ -117,7 +117,7 @@ def test_a_container_lacks_nothing(engine: Any, federation: Federation) -> None:
 @pytest.mark.parametrize(
     ("image", "arguments", "exit_code", "hint"),
     [
-        ("neurofed-worker", ["doctor", "--state-dir", "/given/state"], 61, "expected to write to /given/state as user"),
+        ("neurofed-worker", ["doctor", "--state-dir", "/given/state"], 61, "cannot write to /given/state as user"),
         (
             "neurofed-server",
             ["server", "--insecure", "--listen", "127.0.0.1:0", "--out", "/given/runs"],

@@ -211,7 +211,7 @@ def test_a_full_disk_ends_the_run_with_a_reason_and_spoils_nothing(federation: A
     resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (size + 300, hard))  # no file may grow beyond that
     watched = _ask(federation, "monitor", "cut")
     assert watched.returncode == 37, watched.stderr
-    assert "expected to write to" in watched.stderr.splitlines()[-1]
+    assert "cannot write to" in watched.stderr.splitlines()[-1]
     assert server.poll() is None
     resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (hard, hard))
     assert _ask(federation, "resume", "cut").returncode == 0

@@ -114,7 +114,7 @@ def test_workers_that_cannot_start_end_the_run(federation: Any, monkeypatch: Any
     run = federation.command("run", *TINY, forked=False)
     assert run.returncode == LinkError.exit_code
     assert "not for this processor" in run.stderr
-    assert run.stderr.splitlines()[-1].startswith("neurofed: expected aggregator and workers to start")
+    assert run.stderr.splitlines()[-1].startswith("neurofed: the process that starts the aggregator")
     assert federation.others() == []
 
 

@@ -92,7 +92,7 @@ def test_a_run_that_fails_raises_its_error(tmp_path: Path) -> None:
 
 
 def test_nobody_at_the_address_is_said_at_once() -> None:
-    with pytest.raises(UnreachableError, match="expected an aggregator"):
+    with pytest.raises(UnreachableError, match="no aggregator answers"):
         neurofed.connect(f"127.0.0.1:{free_port()}")
 
 

@@ -155,18 +155,18 @@ def test_who_does_not_trust_whom_is_said(federation: Any, root: Path) -> None:
     who = ("--address", federation.address)
     assert federation.command("provision", "init", "others", "--worker", "worker-0").returncode == 0
     untrusted = ("--tls-dir", "others/operator")
-    _assert_ends(federation.command("runs", *who, *untrusted), 52, "with a certificate of this CA")
+    _assert_ends(federation.command("runs", *who, *untrusted), 52, "cannot verify the certificate")
     _assert_ends(
-        federation.command("runs", *who, *untrusted, "--tls-ca", "pki/ca/ca.crt"), 52, "to accept this certificate"
+        federation.command("runs", *who, *untrusted, "--tls-ca", "pki/ca/ca.crt"), 52, "refused this certificate"
     )
-    _assert_ends(federation.command("runs", *who), 52, "got one with TLS: use --tls-dir")
-    _assert_ends(federation.command(*_join(federation, "others/worker-worker-0")), 52, "with a certificate of this CA")
+    _assert_ends(federation.command("runs", *who), 52, "requires TLS: use --tls-dir")
+    _assert_ends(federation.command(*_join(federation, "others/worker-worker-0")), 52, "cannot verify the certificate")
     plain_join = ("worker", "join", federation.address, "--give-up-after-s", "1")
-    _assert_ends(federation.command(*plain_join), 52, "got one with TLS: use --tls-dir")
+    _assert_ends(federation.command(*plain_join), 52, "requires TLS: use --tls-dir")
     federation.start_server("--out", "runs")
     who = ("--address", federation.address)
-    _assert_ends(federation.command("runs", *who, "--tls-dir", "pki/operator"), 52, "got one without TLS")
-    _assert_ends(federation.command(*_join(federation, "pki/worker-worker-0")), 52, "got one without TLS")
+    _assert_ends(federation.command("runs", *who, "--tls-dir", "pki/operator"), 52, "does not use TLS")
+    _assert_ends(federation.command(*_join(federation, "pki/worker-worker-0")), 52, "does not use TLS")
 
 
 def test_files_that_do_not_count_stop_the_start(federation: Any, root: Path, pki: Pki) -> None:
@@ -215,15 +215,15 @@ def test_a_join_token_counts_once_for_its_name_and_its_time(federation: Any, roo
     assert enrolled.returncode == 53, "it has a certificate, and a name that is not in it"
     for path in (federation.folder / "first").iterdir():
         assert path.stat().st_mode & 0o777 == 0o600
-    _assert_ends(join("good", "second"), 54, "got a used one")
+    _assert_ends(join("good", "second"), 54, "was already used")
     _assert_ends(join("late", "third"), 54, "expired at")
     _assert_ends(join("readable", "fourth"), 51, "mode 0644")
-    _assert_ends(join("foreign", "fifth"), 52, "with a certificate of this CA")
+    _assert_ends(join("foreign", "fifth"), 52, "cannot verify the certificate")
     (federation.folder / "first" / "tls.crt").unlink()
     assert join("good", "first").returncode == 53, "the answer was lost, the key is the same"
     assert {"tls.key"} == {path.name for path in (federation.folder / "second").iterdir()}
     shutil.rmtree(federation.folder / "first")
-    _assert_ends(join("good", "first"), 54, "got a used one")
+    _assert_ends(join("good", "first"), 54, "was already used")
 
 
 def test_a_new_token_replaces_a_certificate_that_has_expired(federation: Any, root: Path, pki: Pki) -> None:

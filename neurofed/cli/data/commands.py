@@ -69,8 +69,10 @@ def check(folder: Path, workload: str, preset: str, as_json: bool) -> None:
     type=click.Choice(["iid", "dirichlet", "classes"]),
     default="iid",
     show_default=True,
-    help="Distribution of the classes. iid: the same on all workers; dirichlet: random shares of each class; classes: "
-    "few classes per worker.",
+    help=(
+        "How the classes are distributed. iid: alike on all workers; dirichlet: non-IID, with random shares of each "
+        "class; classes: non-IID, with few classes per worker."
+    ),
 )
 @click.option(
     "--alpha",
@@ -111,7 +113,7 @@ def split(
         ("--classes-per-worker", classes_per_worker, "classes"),
     ):
         if value is not None and partition != scheme:
-            raise ConfigError(f"{name}: expected --partition {scheme}, got --partition {partition}")
+            raise ConfigError(f"{name} needs --partition {scheme}, but the partition is {partition}")
     names = [f"worker-{number}" for number in range(first, first + workers)]
     alpha, classes = 0.3 if alpha is None else alpha, classes_per_worker or 2
     with _reading(folder):
@@ -131,7 +133,7 @@ def _reading(folder: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise ConfigError(f"{folder}: expected a readable folder, got an error: {error.strerror or error}") from None
+        raise ConfigError(f"cannot read the folder {folder}: {error.strerror or error}") from None
 
 
 @contextmanager

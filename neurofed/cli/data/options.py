@@ -50,7 +50,8 @@ def data_folders_option(text: str) -> Callable[[F], F]:
     def as_table(_ctx: click.Context, _param: click.Parameter, pairs: tuple[tuple[str, Path], ...]) -> dict[str, Path]:
         if len(dict(pairs)) < len(pairs):
             raise ConfigError(
-                "--data: expected each name once, got one twice: to join folders, link them in one folder"
+                f"--data: a name occurs twice in {[name for name, _ in pairs]}: to combine folders, link them into one "
+                "folder"
             )
         return dict(pairs)
 

@@ -47,13 +47,13 @@ if TYPE_CHECKING:
     type=click.Path(file_okay=False, path_type=Path),
     default=Path("enlarged"),
     show_default=True,
-    help="Folder for enlarged pictures.",
+    help="Folder for upscaled images.",
 )
 @click.option(
     "--attention",
     type=click.Path(file_okay=False, path_type=Path),
     metavar="FOLDER",
-    help="Draw where and when the network looked in each clip, into FOLDER. For models of tclsta.",
+    help="Write the spatial and temporal attention for each video to FOLDER. For models of tclsta.",
 )
 @out_option
 @json_option
@@ -77,15 +77,15 @@ def predict(
     a folder, it takes all files that the model can read. With --json, each line is a JSON object.
     """
     if not files and not watch:
-        raise click.UsageError("expected a file or a folder, got none")
+        raise click.UsageError("no input: give a file, a folder, or --watch FOLDER")
     if sum(map(bool, (run_id, model, worker))) != 1:
-        raise click.UsageError("expected --run RUN or --model FILE or --worker HOST:PORT: give one of them")
+        raise click.UsageError("give exactly one of --run RUN, --model FILE and --worker HOST:PORT")
     if worker and chip:
-        raise click.UsageError("expected no --chip with --worker, which models its own chip: remove it")
+        raise click.UsageError("--chip cannot be used with --worker, which models its own chip: remove it")
     if worker and attention:
-        raise click.UsageError("expected --attention with --run or --model, got --worker")
+        raise click.UsageError("--attention cannot be used with --worker: use --run or --model")
     if watch and not watch.is_dir():
-        raise ConfigError(f"--watch: expected a folder, found none at {watch}")
+        raise ConfigError(f"--watch: there is no folder {watch}")
     from neurofed.api.predicting import found, in_folder
 
     known = versions_of(in_folder(watch)) if watch else {}  # files may arrive while the model is loaded

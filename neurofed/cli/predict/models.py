@@ -22,7 +22,9 @@ from neurofed.v1.control_pb2 import ModelEntry
 @out_option
 @click.option("--address", default="", help="HOST:PORT of the aggregator that has the run. Default: look in --out.")
 @security_options
-@click.option("--use", type=click.IntRange(0, MAX_ROUNDS), metavar="ROUND", help="Go back to the model of this round.")
+@click.option(
+    "--use", type=click.IntRange(0, MAX_ROUNDS), metavar="ROUND", help="Roll back to the model of this round."
+)
 @json_option
 def models(run_id: str, out: Path, address: str, security: Security, use: int | None, as_json: bool) -> None:
     """List the stored models of RUN with their scores on held-out data.
@@ -74,6 +76,6 @@ def _of_folder(events: Path, use: int | None) -> list[ModelEntry]:
                 versions.choose(store, log, use)
         except RunStateError:
             raise RunStateError(
-                "expected a run that has ended, got one of a running aggregator: add its --address HOST:PORT"
+                f"a running aggregator has the run {events.parent.name!r} open: add its --address HOST:PORT"
             ) from None
     return versions.entries(store, fold_log(events))

@@ -42,7 +42,7 @@ def ask(address: str, security: Security, file: Path, top: int) -> tuple[Predict
         if error.code() in _OF_THE_FILE:
             return Prediction(file, (), reason), ""
         raise UnreachableError(
-            f"expected an answer from {address}, the port after a worker's --serve, got none: {reason}"
+            f"no prediction from the worker at {address} ({reason}): its gRPC port is the one after that of its --serve"
         ) from None
     scores = tuple((one_line(entry.name), entry.confidence) for entry in answer.classes)
     prediction = Prediction(file, scores, "", answer.time_s, answer.energy_j, one_line(answer.caption), answer.png)

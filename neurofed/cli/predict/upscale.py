@@ -51,16 +51,19 @@ def upscale(
     -o names it.
     """
     if not images and not onnx:
-        raise click.UsageError("expected an image or a folder, got none")
+        raise click.UsageError("no input: give an image or a folder")
     if run_id and student:
-        raise click.UsageError("expected --run or --student, got both")
+        raise click.UsageError("--run and --student cannot be used together: remove one")
     with uncollected():
         model = _of_run(run_id, out) if run_id else _of_file(student)
     if onnx:
         from workloads.super_resolution.onnx_file import write_onnx
 
         if model.student is None:
-            raise ConfigError("--onnx: expected a run of super-resolution with upsampler=bicubic, got another")
+            raise ConfigError(
+                f"--onnx: cannot export the model of {run_id!r}: choose a run of super-resolution with "
+                "upsampler=bicubic"
+            )
         write_onnx(onnx, model.student)
         click.echo(onnx)
     if output and output.suffix and not output.is_dir() and len(images) == 1 and images[0].is_file():
@@ -144,7 +147,7 @@ def _of_run(run_id: str, out: Path) -> _Model:
     if type(task) is not SuperResolution:  # a plug-in promises no more than the method `upscale`
         upscale = as_task(task).upscaler()
         if upscale is None:
-            raise ConfigError(f"--run: expected a run of a workload that enlarges images, got one of {run.workload!r}")
+            raise ConfigError(f"--run: the workload {run.workload!r} does not upscale images: choose another run")
         arrays = trained(events.parent).model
         return _Model(lambda source, target, _progress: upscale(arrays, source, target))
     student = task.trained(trained(events.parent).model)

@@ -83,9 +83,9 @@ def test_a_config_file_names_options_as_the_command_line_does(tmp_path: Path, mo
         (b"[server]\nthreds = 3", r"\[server\]: unknown option 'threds': did you mean 'threads'"),
         (b"[worker.join]\nnme = 'a'", r"\[worker\]: \[join\]: unknown option 'nme': did you mean 'name'"),
         (b"[sever]", "did you mean 'server'"),
-        (b"server = 3", r"expected a table \[server\]"),
+        (b"server = 3", r"options in a table \[server\]"),
         (b"[server]\nthreads = 2.5", r"\[server\]: threads: expected a whole number, got 2.5"),
-        (b"\xff", "expected a TOML file"),
+        (b"\xff", "cannot read a TOML file"),
     ],
 )
 def test_what_is_wrong_with_a_config_file_is_told(tmp_path: Path, text: bytes, told: str) -> None:
@@ -124,7 +124,7 @@ def test_who_takes_up_a_run_that_goes_on_is_told_so(tmp_path: Path) -> None:
     run.log.emit(RunSubmitted(run_id="r", spec=default_spec()))
     (tmp_path / "logs").mkdir()
     (tmp_path / "logs" / "aggregator.log").write_text("neurofed: an older reason\n")
-    with pytest.raises(RunStateError, match="expected no other writer"):
+    with pytest.raises(RunStateError, match="another process is writing"):
         LocalFleet("127.0.0.1:0", tmp_path, tmp_path / "logs", (), resume="r").__enter__()
     run.log.close()
 
@@ -158,7 +158,7 @@ def test_a_script_beside_such_files_works_or_is_told_which_is_in_the_way(lab: Pa
     assert _python(lab, str(script)).stdout == "True\n", "they stay the user's where ours are not needed"
     script.write_text("import worker; from neurofed.simulation import run")
     done = _python(lab, str(script))
-    told = f"expected NeuroFed's package 'worker', got {lab / 'worker.py'}: rename that file"
+    told = f"{lab / 'worker.py'} shadows NeuroFed's package 'worker': rename that file"
     assert told in done.stderr.splitlines()[-1]
 
 
@@ -181,5 +181,5 @@ def test_a_run_that_goes_on_takes_no_other_options(tmp_path: Path, command: str,
 
 
 def test_a_chip_file_that_only_the_submitter_has_is_refused() -> None:
-    with pytest.raises(ConfigError, match="no file is sent"):
+    with pytest.raises(ConfigError, match="chip files are not sent"):
         CliRunner().invoke(cli, ["submit", "--chip", "my_chip.toml"], catch_exceptions=False)

@@ -233,7 +233,7 @@ def test_a_folder_anywhere_is_a_run_too_and_what_is_none_is_said(tmp_path: Path)
     both = CliRunner().invoke(compare, ["one", str(tmp_path / "elsewhere" / "two"), *out, "--json"])
     assert [run["run_id"] for run in json.loads(both.output)["runs"]] == ["one", "two"]
     missing = CliRunner().invoke(cli, ["compare", "one", "three", *out])
-    assert "got 'three'" in str(missing.exception)
+    assert "no run named 'three'" in str(missing.exception)
     assert CliRunner().invoke(compare, ["one", *out]).exit_code == 2
 
 

@@ -44,9 +44,9 @@ def test_python_must_be_new_enough(version: tuple[int, ...], level: str) -> None
     [
         ("x86_64", 8, "ok", "x86_64"),
         ("aarch64", 8, "ok", "aarch64"),
-        ("armv7l", 4, "failure", "32-bit ARM (armv7l), which torch does not support"),
+        ("armv7l", 4, "failure", "torch does not support 32-bit ARM (armv7l)"),
         ("armv6l", 4, "failure", "32-bit ARM"),
-        ("aarch64", 4, "failure", "expected a 64-bit system"),
+        ("aarch64", 4, "failure", "this is a 32-bit system"),
         ("riscv64", 8, "failure", "riscv64"),
     ],
 )
@@ -272,7 +272,7 @@ def test_the_command_says_all_it_found_and_ends_with_61(tmp_path: Path) -> None:
     assert "trust" not in levels, "nobody answers, so nobody can be trusted"
     assert not told["fit"]
     assert done.returncode == 61
-    assert done.stderr == "neurofed: expected no failed check, got 1: port: see the lines marked failure\n"
+    assert done.stderr == "neurofed: these checks failed: port; see the lines marked failure\n"
 
 
 def test_the_command_is_content_with_a_machine_that_trains(tmp_path: Path) -> None:
@@ -308,9 +308,9 @@ def test_a_wrong_authority_is_found(tmp_path: Path, folder: Path, serving: str) 
     assert _told(trusted) == ("trust", "ok")
     assert "'board'" in trusted.text
     assert _told(stranger) == ("trust", "failure")
-    assert "with a certificate of this CA" in stranger.text
+    assert "cannot verify the certificate" in stranger.text
     assert _told(plain) == ("trust", "failure")
-    assert "got one with TLS" in plain.text
+    assert "requires TLS" in plain.text
 
 
 def _lines(environment: dict[str, str], *arguments: str, run: tuple[str, ...] = ()) -> dict[str, str]:
@@ -344,16 +344,16 @@ def test_ten_planted_faults_are_found(tmp_path: Path, serving: str) -> None:
     second = _lines({"CC": "false", "NEUROFED_CACHE": str(tmp_path / "cache")}, "--address", port)
     third = _lines({}, "--address", serving, "--tls-dir", str(stranger))
     planted = {
-        "processor": (first, "failure", "expected x86-64 or 64-bit ARM"),
+        "processor": (first, "failure", "only x86-64 and 64-bit ARM"),
         "torch": (first, "failure", "libtorch.so: cannot open shared object file"),
         "disk": (first, "failure", "Not a directory"),
         "clock": (first, "failure", "2 h 00 min behind"),
         "certificate": (first, "failure", "renew it"),
-        "listen": (first, "failure", "which another process uses"),
+        "listen": (first, "failure", "in use by another process"),
         "name": (first, "failure", "'aggregator.invalid'"),
         "kernels": (second, "warning", "could not compile"),
         "port": (second, "failure", "Connection refused"),
-        "trust": (third, "failure", "with a certificate of this CA"),
+        "trust": (third, "failure", "cannot verify the certificate"),
     }
     for check, (lines, level, hint) in planted.items():
         assert lines[check].startswith(level), lines[check]

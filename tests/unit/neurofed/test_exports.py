@@ -91,7 +91,7 @@ def test_tensorboard_reads_the_same_numbers(log: Path, tmp_path: Path) -> None:
     got = {(tag, e.step): (e.value, e.wall_time) for tag in read.Tags()["scalars"] for e in read.Scalars(tag)}
     # TensorBoard keeps single precision
     assert got == {(s.tag, s.step): (pytest.approx(s.value, rel=1e-6), s.time_unix_s) for s in scalars(run)}
-    with pytest.raises(DataError, match="no earlier export"):
+    with pytest.raises(DataError, match="already has an export"):
         exports.to_tensorboard(run, tmp_path / "tb")
 
 

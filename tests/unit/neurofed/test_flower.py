@@ -131,7 +131,7 @@ def test_the_order_must_name_each_record_once(order):
 def test_an_entry_without_a_value_is_refused():
     content = pb.Content()
     content.configs["c"].values["k"].SetInParent()
-    with pytest.raises(DataError, match="empty"):
+    with pytest.raises(DataError, match="without a value"):
         flower.records_of(content, b"")
 
 

@@ -25,7 +25,7 @@ def test_without_a_home_folder_others_can_be_named(monkeypatch: pytest.MonkeyPat
     be_unknown(monkeypatch)
     with pytest.raises(ConfigError, match="use --state-dir, or set XDG_STATE_HOME"):
         state_home()
-    with pytest.raises(ConfigError, match=r"expected a home folder for '~/data', got none"):
+    with pytest.raises(ConfigError, match=r"cannot expand '~/data' without a home folder"):
         data_folder("~/data", "ucf101")
     assert data_folder(str(tmp_path), "ucf101") == tmp_path
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
@@ -36,6 +36,6 @@ def test_the_doctor_says_where_state_has_no_place(monkeypatch: pytest.MonkeyPatc
     be_unknown(monkeypatch)
     monkeypatch.setenv("NEUROFED_CACHE", str(tmp_path))
     found = CliRunner().invoke(doctor).stdout
-    assert "failure  disk         expected a home folder for the worker's state, got none: use --state-dir" in found
+    assert "failure  disk         there is no home folder for the worker's state: use --state-dir" in found
     found = CliRunner().invoke(doctor, ["--state-dir", str(tmp_path)]).stdout
     assert f"free in {tmp_path}" in found

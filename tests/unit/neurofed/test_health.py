@@ -44,13 +44,13 @@ def test_who_is_going_down_is_not(servicer: tuple[str, health.HealthServicer]) -
     service.enter_graceful_shutdown()
     code, line = _probe(address)
     assert code == 1
-    assert line == f"neurofed: expected the aggregator at {address} to serve, got NOT_SERVING\n"
+    assert line == f"neurofed: the aggregator at {address} is not ready: its health status is NOT_SERVING\n"
 
 
 def test_nobody_there_is_one_line() -> None:
     code, line = _probe("127.0.0.1:1", "--timeout-s", "3")
     assert code == 1
-    assert "got no answer" in line
+    assert "no aggregator answers" in line
     assert line.count("\n") == 1
 
 
@@ -59,7 +59,7 @@ def test_plain_text_off_this_machine_is_refused(monkeypatch: pytest.MonkeyPatch,
     monkeypatch.setenv("NEUROFED_INSECURE", insecure)
     code, line = _probe("192.0.2.1:9050")
     assert (code, line.count("\n")) == (1, 1)
-    assert "expected TLS for 192.0.2.1" in line
+    assert "192.0.2.1 needs TLS" in line
 
 
 def test_it_loads_neither_torch_nor_flwr() -> None:

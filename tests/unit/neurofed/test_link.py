@@ -54,7 +54,7 @@ def test_an_address_is_read_as_it_is_meant(text: str, host: str, port: int) -> N
     ],
 )  # fmt: skip
 def test_what_is_no_address_is_refused_with_an_example(text: str) -> None:
-    with pytest.raises(ConfigError, match=r"expected an address HOST:PORT, such as 127\.0\.0\.1:9050"):
+    with pytest.raises(ConfigError, match=r"invalid address .*: write HOST:PORT, such as 127\.0\.0\.1:9050"):
         split_address(text)
 
 
@@ -86,7 +86,7 @@ def test_an_aggregator_that_does_not_answer_cannot_be_reached(silent: str) -> No
             lambda: require_serving(silent, Security(), timeout_s=0.3),
             lambda: asyncio.run(worker.serve()),
         ):
-            with pytest.raises(UnreachableError, match=f"expected an aggregator at {silent}, got no answer"):
+            with pytest.raises(UnreachableError, match=f"the aggregator at {silent} did not answer"):
                 call()
 
 

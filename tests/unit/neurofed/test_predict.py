@@ -144,17 +144,17 @@ def test_another_file_is_no_model_file() -> None:
     (checkpoint,) = Path("runs/birds/checkpoints").iterdir()
     with pytest.raises(DataError, match="expected a file of `neurofed export RUN --model`"):
         neurofed.predict("new", model=checkpoint)
-    with pytest.raises(DataError, match="expected an undamaged state file"):
+    with pytest.raises(DataError, match="is missing or damaged"):
         neurofed.predict("new", model="new/red/0-000.png")
 
 
 @pytest.mark.parametrize(
     ("options", "error", "text"),
     [
-        ({"run": "bird"}, RunNotFoundError, "which has begun, birds, got 'bird'"),
+        ({"run": "bird"}, RunNotFoundError, r"no run named 'bird' in runs \(known: begun, birds\)"),
         ({"run": "begun"}, CheckpointError, "wait until the run has finished a round"),
         ({"run": "birds", "chip": "no_core"}, UnknownChipError, "no_core"),
-        ({}, ConfigError, "expected a run or a model file, got none"),
+        ({}, ConfigError, "give either a run or a model file$"),
     ],
 )
 def test_a_mistake_is_explained(options: dict[str, str], error: type[NeuroFedError], text: str) -> None:

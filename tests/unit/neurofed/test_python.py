@@ -71,14 +71,14 @@ def test_values_of_python_and_numpy_are_taken() -> None:
         ({"chip": ["core20_28nm", "nochip"]}, NeuroFedError, "nochip"),
         ({"settings": {"frames": 8}}, ConfigError, "such as 'workload.frames'"),
         ({"settings": {"workload.frame": 8}}, UnknownSettingError, "did you mean 'frames'"),
-        ({"settings": "workload.frames=8"}, ConfigError, "expected a table"),
-        ({"data": "camera"}, ConfigError, "expected one name and its folder"),
+        ({"settings": "workload.frames=8"}, ConfigError, "expected a dict"),
+        ({"data": "camera"}, ConfigError, "one name and its folder"),
         ({"progress": "yes"}, ConfigError, "expected True, False or a function"),
         ({"initial": "gone"}, ConfigError, "that has finished a round, got 'gone'"),
-        ({"initial": "../gone"}, ConfigError, "initial: expected a name"),
+        ({"initial": "../gone"}, ConfigError, "initial: invalid name"),
         ({"resume": "gone"}, RunNotFoundError, "'gone'"),
-        ({"resume": "gone", "rounds": 3}, ConfigError, "rounds: expected none beside resume"),
-        ({"resume": "gone", "run_id": "new"}, ConfigError, "run_id: expected none beside resume"),
+        ({"resume": "gone", "rounds": 3}, ConfigError, "rounds: cannot be used with resume"),
+        ({"resume": "gone", "run_id": "new"}, ConfigError, "run_id: cannot be used with resume"),
     ],
 )
 def test_a_wrong_option_is_named_and_nothing_is_written(
@@ -90,10 +90,10 @@ def test_a_wrong_option_is_named_and_nothing_is_written(
 
 
 def test_a_chip_file_of_this_machine_is_not_submitted() -> None:
-    with pytest.raises(ConfigError, match="by a full path"):
+    with pytest.raises(ConfigError, match="an absolute path"):
         neurofed.run_spec(chip="my.toml")
 
 
 def test_a_folder_without_a_run_is_told_of(tmp_path: Path) -> None:
-    with pytest.raises(RunNotFoundError, match="expected a run"):
+    with pytest.raises(RunNotFoundError, match="no run named"):
         neurofed.open_run(tmp_path)

@@ -78,7 +78,7 @@ def test_a_dash_is_an_underscore_and_a_field_is_given_once():
         down_rank: int = 2
 
     assert override(Long(), {"down-rank": "3"}) == override(Long(), {"down_rank": 3}) == Long(3)
-    with pytest.raises(ConfigError, match="expected one value, got two"):
+    with pytest.raises(ConfigError, match="is given twice"):
         override(Long(), {"down-rank": "3", "down_rank": "4"})
 
 

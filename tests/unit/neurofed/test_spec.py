@@ -207,7 +207,7 @@ def test_a_malformed_pair_is_named(pair):
 
 
 def test_a_setting_given_twice_is_named():
-    with pytest.raises(ConfigError, match=r"expected workload\.lr once, got it twice"):
+    with pytest.raises(ConfigError, match=r"workload\.lr is given twice"):
         spec.parse_settings(["workload.lr=1", "workload.lr=2"])
 
 

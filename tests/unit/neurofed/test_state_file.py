@@ -60,5 +60,5 @@ def test_any_changed_byte_is_seen(tmp_path, where):
     at = {"header": data.index(b"round"), "tensors": start + 5, "end": len(data) - 1}[where]
     data[at] ^= 1
     (tmp_path / "state").write_bytes(data)
-    with pytest.raises(DataError, match="undamaged state file"):
+    with pytest.raises(DataError, match="is missing or damaged"):
         state_file.read(tmp_path / "state")

@@ -178,7 +178,7 @@ def test_a_collector_that_is_not_there_is_said(monkeypatch: pytest.MonkeyPatch) 
     from neurofed.telemetry.otlp import deliver
 
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "1")
-    with pytest.raises(LinkError, match="expected a collector"):
+    with pytest.raises(LinkError, match="no OpenTelemetry collector answers"):
         deliver([work_span("r/1/train/a", "r", 1, "a", 1, 2)], "neurofed-worker", "http://127.0.0.1:1")
 
 

@@ -140,7 +140,7 @@ def test_the_same_tensors_in_another_order_are_the_same():
 @pytest.mark.parametrize(
     ("got", "text"),
     [
-        (_manifest(("v", F32, [2])), "expected tensor 'w'"),
+        (_manifest(("v", F32, [2])), "tensor 'w' is missing"),
         (_manifest(("w", F32, [2]), ("x", F32, [2]), ("v", F32, [2])), "'x' is not part"),
         (_manifest(("w", F32, [3]), ("v", F32, [2])), "'w': expected float32 [2], got float32 [3]"),
         (_manifest(("w", 77, [2]), ("v", F32, [2])), "'w': expected float32 [2], got 77 [2]"),

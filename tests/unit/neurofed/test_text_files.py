@@ -51,7 +51,7 @@ def test_other_bytes_are_refused_by_file_and_line(tmp_path: Path, data: bytes, g
     path = tmp_path / "a.toml"
     path.write_bytes(data)
     line = 1 if got == "zero byte" else 2
-    with pytest.raises(DataError, match=rf"a\.toml, line {line}: expected a list in UTF-8, got .*{got}"):
+    with pytest.raises(DataError, match=rf"a\.toml, line {line}: cannot read a list, because .*{got}"):
         text_files.read_text(path, "a list", DataError)
     with pytest.raises(ValueError, match="UTF-8"):
         neuro_engine.text_files.read_text(path)
@@ -67,7 +67,7 @@ def test_what_cannot_be_a_text_is_refused_before_it_is_read(tmp_path: Path) -> N
         neuro_engine.text_files.read_toml(path)
     with pytest.raises(ConfigError, match="at most"):
         text_files.read_text(Path("/dev/zero"), max_bytes=1000)
-    with pytest.raises(ConfigError, match="nowhere: expected text, got: No such file"):
+    with pytest.raises(ConfigError, match="nowhere: cannot read text: No such file"):
         text_files.read_text(tmp_path / "nowhere")
 
 
@@ -82,7 +82,7 @@ def test_a_pipe_is_read_to_its_end(tmp_path: Path) -> None:
 def test_deep_nesting_is_an_error_of_the_file(tmp_path: Path) -> None:
     path = tmp_path / "deep"
     path.write_text("x = " + "[" * 500 + "]" * 500)
-    with pytest.raises(ConfigError, match="deep: expected a TOML file, got one that is nested too deeply"):
+    with pytest.raises(ConfigError, match="deep: cannot parse a TOML file: it is nested too deeply"):
         text_files.read_toml(path)
     with pytest.raises(ValueError, match="nested too deeply"):
         neuro_engine.text_files.read_toml(path)

@@ -128,7 +128,7 @@ def test_nothing_may_follow_the_last_chunk():
 def test_missing_bytes_are_noticed():
     receiver = BlobReceiver(_announce(BLOB), limit_bytes=len(BLOB))
     receiver.add(chunk_at(BLOB, 0))
-    with pytest.raises(DataError, match="expected 1024 bytes, got 100"):
+    with pytest.raises(DataError, match="100 of 1024 bytes"):
         receiver.finish()
 
 

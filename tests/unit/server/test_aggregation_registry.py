@@ -65,5 +65,5 @@ def test_a_package_can_bring_a_rule(monkeypatch):
 
 def test_a_rule_that_cannot_be_imported_is_an_error(monkeypatch):
     _install(monkeypatch, "absent_package:RULE")
-    with pytest.raises(ConfigError, match="to be importable, got an error"):
+    with pytest.raises(ConfigError, match="cannot import"):
         rule("mine")

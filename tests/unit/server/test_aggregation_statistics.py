@@ -50,7 +50,7 @@ def test_the_largest_statistics_overflow_nowhere():
     np.testing.assert_equal(of(FEDAVG, [largest] * 3), largest.model)
     with pytest.raises(UpdateError, match="below 2\\^37"):
         of(PARTIAL, [largest])
-    with pytest.raises(UpdateError, match="examples times largest value"):
+    with pytest.raises(UpdateError, match="could overflow"):
         weighted(largest.model, 1, 3)
 
 

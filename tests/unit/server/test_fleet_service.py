@@ -398,9 +398,9 @@ W8 = model_of(8)
 WRONG = {
     "another type": ({"w": np.zeros(2, np.float16)}, "expected float32 [2], got float16 [2]"),
     "another shape": ({"w": np.zeros(3, np.float32)}, "expected float32 [2], got float32 [3]"),
-    "another name": ({"v": np.zeros(2, np.float32)}, "expected tensor 'w'"),
+    "another name": ({"v": np.zeros(2, np.float32)}, "tensor 'w' is missing"),
     "one more": ({**W8, "v": np.zeros(2, np.float32)}, "'v' is not part of the model"),
-    "nothing": ({}, "expected tensor 'w'"),
+    "nothing": ({}, "tensor 'w' is missing"),
 }
 
 

@@ -206,7 +206,7 @@ def test_a_restarted_worker_answers_without_the_aggregator(board, tmp_path):
 
 
 def test_other_machines_need_tls(board):
-    with pytest.raises(ConfigError, match="expected TLS for 192"):
+    with pytest.raises(ConfigError, match=r"192.* needs TLS"):
         ports.serve(ModelAtWork(), "192.0.2.1:0", Security())
     with pytest.raises(AddressInUseError, match="--serve"):
         ports.serve(ModelAtWork(), urlsplit(board.url).netloc, Security())

@@ -36,7 +36,7 @@ def test_workloads_are_listed_in_order_without_importing_them(monkeypatch):
 @pytest.mark.parametrize("value", ["no.such.module:W", "workloads.registry:NO_SUCH_NAME"])
 def test_a_workload_that_cannot_be_imported_is_a_config_error(monkeypatch, value):
     install(monkeypatch, broken=value)
-    with pytest.raises(ConfigError, match=r"'broken'.*to be importable, got an error"):
+    with pytest.raises(ConfigError, match=r"'broken'.*cannot import"):
         registry.load("broken")
 
 

@@ -220,11 +220,11 @@ def test_another_k_or_an_index_behind_the_model_is_refused():
     codec, data = written("top-k", fraction=0.3)
     more = data.copy()
     more[5] = 4
-    with pytest.raises(UpdateError, match="expected 3 of 10 elements"):
+    with pytest.raises(UpdateError, match="instead of 3 of 10 elements"):
         codecs.read(codec, more, MODEL, 7)
     gaps = np.array([1, 4, 3])
     section = np.concatenate([rice.write_quotients(gaps, 1), rice.write_columns([np.zeros(3), gaps & 1])])
-    with pytest.raises(UpdateError, match="below 10, got 10"):
+    with pytest.raises(UpdateError, match="below 10 in a top-k update, got 10"):
         codecs.read(codec, np.concatenate([data[:16], section]), MODEL, 7)
 
 
@@ -299,7 +299,7 @@ def test_senders_that_take_turns_never_send_the_same_element():
     assert codecs.choose("top-k", {"turns": "True"}, workers).up.turns == workers
     forged = codec.encode(change, Context(turn=2)).body.copy()
     forged[:7] = np.frombuffer(struct.pack("<IHB", 6, workers, 0), np.uint8)
-    with pytest.raises(UpdateError, match="the first below 3, got 6, the first at 3"):
+    with pytest.raises(UpdateError, match=r"6 elements from 3 on, .* from below 3"):
         codec.decode(forged, model)
 
 

@@ -44,7 +44,7 @@ def test_too_many_names_are_not_packed():
     assert numbers.unpack(numbers.pack(most)) == most
     with pytest.raises(DataError, match="4096"):
         numbers.pack(most | {"one more": 0})
-    with pytest.raises(DataError, match="names without zero bytes"):
+    with pytest.raises(DataError, match="no name may contain a zero byte"):
         numbers.pack({"a\0b": 1})
 
 

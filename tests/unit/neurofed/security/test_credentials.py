@@ -47,9 +47,9 @@ def test_one_file_stands_in_for_that_of_the_folder(root: Path) -> None:
 
 
 def test_contradictions_and_gaps_are_named(root: Path) -> None:
-    with pytest.raises(ConfigError, match="got both"):
+    with pytest.raises(ConfigError, match="--insecure cannot be used with"):
         Security(root / "operator", insecure=True).credentials("127.0.0.1")
-    with pytest.raises(ConfigError, match="got no --tls-cert and no --tls-key"):
+    with pytest.raises(ConfigError, match="also needs --tls-cert and --tls-key"):
         Security(ca=root / "ca" / "ca.crt").credentials("127.0.0.1")
 
 
@@ -88,10 +88,10 @@ def _expired(folder: Path) -> None:
 @pytest.mark.parametrize(
     ("spoil", "hint"),
     [
-        (_swap_key, "belongs to another certificate"),
+        (_swap_key, "does not belong to the certificate"),
         (_empty_key, "elliptic-curve key in PEM"),
         (_certificate_for_key, "elliptic-curve key in PEM"),
-        (_no_key, "tls.key, got an error: No such file"),
+        (_no_key, "tls.key: No such file"),
         (_no_ca, "certificate in PEM"),
         (_expired, "--renew"),
     ],

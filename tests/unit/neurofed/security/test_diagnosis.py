@@ -72,7 +72,7 @@ def _failure(address: str, credentials: Credentials | None) -> NeuroFedError:
         (_leaf_of_tomorrow(), "certificate is not yet valid: compare the clocks"),
         (_leaf(OURS, Role.SERVER, hosts=("elsewhere.example",)), "provision issue --host"),
         (_leaf(OURS, Role.WORKER), "unsuitable certificate purpose"),
-        (None, "got one without TLS"),
+        (None, "does not use TLS"),
     ],
 )
 def test_a_server_that_cannot_be_trusted(tmp_path: Path, server: tuple[bytes, bytes] | None, hint: str) -> None:
@@ -95,7 +95,7 @@ def test_a_certificate_that_the_server_does_not_accept(tmp_path: Path, own: tupl
     with _server(_leaf(OURS, Role.SERVER)) as address:
         error = _failure(address, _own(tmp_path, OURS, own))
         assert isinstance(error, UntrustedError)
-        assert "to accept this certificate" in str(error)
+        assert "refused this certificate" in str(error)
         assert isinstance(_failure(address, Credentials(cert_pem(OURS.certificate))), UntrustedError)
 
 
@@ -103,7 +103,7 @@ def test_plain_text_to_a_tls_port() -> None:
     with _server(_leaf(OURS, Role.SERVER)) as address:
         error = _failure(address, None)
     assert isinstance(error, UntrustedError)
-    assert "expected an aggregator without TLS" in str(error)
+    assert "requires TLS" in str(error)
     assert "--tls-dir" in str(error)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -108,7 +109,7 @@ def test_a_role_may_call_its_services_and_no_other(root: Path, role: Role) -> No
                 if service in allowed:
                     assert (await call).decode().startswith(role)
                 else:
-                    assert f"got {role} " in await _refused(call)
+                    assert re.search(f"{role} '.*' may not call", await _refused(call))
 
     _serve(root, act)
 
@@ -190,6 +191,6 @@ def test_a_certificate_without_role_and_name_opens_nothing(root: Path) -> None:
 
     async def act(aggregator: Aggregator) -> None:
         async with aggregator.channel("worker-nobody") as channel:
-            assert "got none" in await _refused(channel.unary_unary(f"/{FLEET}/Unary")(b""))
+            assert "has no role and name" in await _refused(channel.unary_unary(f"/{FLEET}/Unary")(b""))
 
     _serve(root, act)

@@ -111,7 +111,7 @@ def test_renewal_keeps_key_and_hosts(root: Path, pki: Pki) -> None:
     assert names[0] == names[1]
     with pytest.raises(ConfigError, match="--renew"):
         pki.issue(Role.SERVER, "server")
-    with pytest.raises(ConfigError, match="expected a certificate to renew, got none"):
+    with pytest.raises(ConfigError, match="has no certificate to renew"):
         pki.issue(Role.WORKER, "board-9", renew=True)
 
 
@@ -165,6 +165,6 @@ def test_an_authority_that_others_can_read_signs_nothing(root: Path) -> None:
 
 def test_the_folder_one_is_in_is_not_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    with pytest.raises(ConfigError, match="the current one"):
+    with pytest.raises(ConfigError, match="is the current folder"):
         Pki.create(Path(), [], [])
     assert not any(tmp_path.iterdir())

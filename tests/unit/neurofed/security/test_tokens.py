@@ -30,7 +30,7 @@ def test_a_token_counts_for_one_key_and_for_it_again(store: TokenStore, tmp_path
     store.redeem(token.secret, "board-1", "key-a")
     again = TokenStore(tmp_path / "tokens")
     again.redeem(token.secret, "board-1", "key-a")
-    with pytest.raises(TokenError, match="got a used one"):
+    with pytest.raises(TokenError, match="was already used"):
         again.redeem(token.secret, "board-1", "key-b")
 
 

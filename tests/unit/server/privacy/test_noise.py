@@ -43,7 +43,7 @@ def test_a_resumed_run_without_its_key_is_refused(tmp_path):
 def test_a_key_that_others_can_read_or_that_is_cut_is_refused(tmp_path):
     run_key(tmp_path, resumed=False)
     (tmp_path / KEY_FILE).chmod(0o644)
-    with pytest.raises(CredentialsError, match="only its owner"):
+    with pytest.raises(CredentialsError, match="other users can access it"):
         run_key(tmp_path, resumed=True)
     (tmp_path / KEY_FILE).chmod(0o600)
     (tmp_path / KEY_FILE).write_bytes(b"short")

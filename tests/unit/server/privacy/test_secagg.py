@@ -217,7 +217,7 @@ def test_keys_that_are_none_or_of_another_are_refused():
         aggregator.admit(1, MaskedWorker(1, 2, SESSION).keys())
     with pytest.raises(UpdateError, match="expected unique keys"):
         aggregator.admit(2, good)
-    with pytest.raises(UpdateError, match="expected a public key"):
+    with pytest.raises(UpdateError, match="public key is not valid"):
         aggregator.admit(2, Keys(bytes(32), good.masking, good.commitment))
     with pytest.raises(UpdateError, match="96"):
         Keys.from_bytes(bytes(95))
@@ -266,7 +266,7 @@ def test_false_shares_are_found_out(of):
             table[victim] = (shamir.number_of(table[victim]) ^ 1).to_bytes(shamir.SHARE_BYTES)
         tables = {"seeds": shares.seeds, "keys": shares.keys, of: table}
         rounds.aggregator.open(number, Shares(**tables))
-    with pytest.raises(UpdateError, match=r"false|shares of different ones"):
+    with pytest.raises(UpdateError, match=r"false|do not belong to the same secret"):
         rounds.aggregator.total()
 
 
@@ -317,7 +317,7 @@ def test_what_could_overflow_the_sum_is_not_sent_and_what_could_not_is():
     """Four vectors of 64 * 2^40 * 32767 are just below 2^63; with 32768 they would be -2^63."""
     sent = fixed.weighted(model_of(64.0), 32767, 4)
     assert 4 * int(sent[0]) < 2**63
-    with pytest.raises(UpdateError, match="for a sum of 4 masked updates"):
+    with pytest.raises(UpdateError, match="the sum of 4 masked updates"):
         fixed.weighted(model_of(64.0), 32768, 4)
     fixed.weighted(model_of(0.5), 32768, 4)
 

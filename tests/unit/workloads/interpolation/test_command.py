@@ -117,7 +117,7 @@ def sixteen_bit_colour(path):
         ("alpha.png", "out.bmp", ConfigError, "BMP cannot store transparency: use .png"),
         ("grey.png", "grey.png", ConfigError, "not overwritten"),
         ("grey16.png", "out.tga", ConfigError, "use .png"),
-        ("grey.png", "grey.png/out.png", StorageError, "expected to write to"),
+        ("grey.png", "grey.png/out.png", StorageError, "cannot write to"),
     ],
 )
 def test_bad_input_is_one_line_and_leaves_no_file(tmp_path, name, output, error, text):

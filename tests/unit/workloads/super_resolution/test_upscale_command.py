@@ -8,5 +8,5 @@ from neurofed.v1.control_pb2 import RunSpec
 
 
 def test_another_workload_enlarges_nothing() -> None:
-    with pytest.raises(ConfigError, match="enlarges images, got one of 'video-classification'"):
+    with pytest.raises(ConfigError, match="'video-classification' does not upscale images"):
         _upscaler(RunSpec(workload="video-classification", preset="tiny"))
