@@ -21,6 +21,7 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "neurofed.cluster.engine": "neurofed.cluster.containers",
         "server.relay": "server.relay_app",
         "neurofed.tracing": "neurofed.telemetry",
+        "worker.cooling": "worker.board",
         "worker.drift": "worker.gradient_correction",
         "worker.masking": "worker.secagg_app",
         "worker.metrics": "worker.prometheus",

@@ -49,12 +49,10 @@ class EnrolService(EnrolServiceServicer):
         try:
             name, key = _read_request(request.csr)
             self._ca.tokens.redeem(request.token, name, _key_fingerprint(key))
-        except DataError as error:
+        except (DataError, TokenError) as error:
             _LOG.warning("enrolment from %s refused: %s", context.peer(), error)
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
-        except TokenError as error:
-            _LOG.warning("enrolment from %s refused: %s", context.peer(), error)
-            await context.abort(grpc.StatusCode.UNAUTHENTICATED, str(error))
+            code = grpc.StatusCode.INVALID_ARGUMENT if isinstance(error, DataError) else grpc.StatusCode.UNAUTHENTICATED
+            await context.abort(code, str(error))
         certificate = self._ca.issue(Role.WORKER, name, key)
         _LOG.info("enrolled worker %s from %s, certificate %s", name, context.peer(), serial_of(certificate))
         return enrol_pb2.EnrolResponse(certificate=cert_pem(certificate))

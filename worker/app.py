@@ -17,9 +17,9 @@ from neurofed.security.options import Security
 from neurofed.telemetry.live import trace_work
 from neurofed.v1.fleet_pb2 import Heartbeat
 from worker import board, memory
+from worker.board import Cooling
 from worker.client_app import executor, ignore_model
 from worker.continual.hours import Hours
-from worker.cooling import Cooling
 from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.jobs import Execute
 from worker.offers import Disclosure, FolderWatch

@@ -73,8 +73,9 @@ class FinishedTask:
     blob: Buffer | Rope = b""
 
 
-Execute = Callable[[RunningTask], tuple[records_pb2.Content, Buffer | Rope]]
-"""Does a task. Returns the records of the result, and the bytes of their arrays."""
+TaskReply = tuple[records_pb2.Content, Buffer | Rope]
+"""The records of a task's result, and the bytes of their arrays."""
+Execute = Callable[[RunningTask], TaskReply]
 
 
 class TaskRunner:

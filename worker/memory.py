@@ -8,9 +8,7 @@ from pathlib import Path
 
 from neurofed.errors import ConfigError, UnfitError
 from neurofed.transport import heap
-from neurofed.transport.buffers import Buffer, Rope
-from neurofed.v1 import records_pb2
-from worker.jobs import Execute, RunningTask
+from worker.jobs import Execute, RunningTask, TaskReply
 
 _MIB = 1 << 20
 _GPU_SHORTAGES = ("CUDA out of memory", "CUDA error: out of memory")
@@ -63,7 +61,7 @@ def require_cpu(device: str) -> None:
 def explain_shortages(execute: Execute, limit_mib: int | None) -> Execute:
     """Wrap `execute`: if it runs out of memory, it raises `UnfitError` with advice."""
 
-    def execute_or_explain(running: RunningTask) -> tuple[records_pb2.Content, Buffer | Rope]:
+    def execute_or_explain(running: RunningTask) -> TaskReply:
         try:
             return execute(running)
         except (MemoryError, OSError, RuntimeError) as error:

@@ -17,11 +17,10 @@ from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
 from neurofed.prometheus import bounded, build_info, counter, gauge, single, split
 from neurofed.security.options import CA_FILE, Security
-from neurofed.transport.buffers import Buffer, Rope
 from neurofed.transport.record_names import EVALUATE
 from neurofed.v1 import records_pb2
 from worker import board
-from worker.jobs import Execute, RunningTask, TaskCancelled
+from worker.jobs import Execute, RunningTask, TaskCancelled, TaskReply
 
 _LOG = logging.getLogger(__name__)
 _SUMMED_METRICS = (metrics.STEPS, metrics.TRAIN_S, metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.CYCLES)
@@ -40,7 +39,7 @@ class WorkerCollector(Collector):
     def observe(self, execute: Execute) -> Execute:
         """Wrap `execute`, so that each of its tasks is counted."""
 
-        def execute_and_count(running: RunningTask) -> tuple[records_pb2.Content, Buffer | Rope]:
+        def execute_and_count(running: RunningTask) -> TaskReply:
             self._running, outcome = True, "failed"
             try:
                 content, blob = execute(running)

@@ -74,8 +74,7 @@ class MaskedWorker:
                 keys are equal, or this is not the next step.
         """
         self._advance("letters", "mask")
-        if len(roster) < self._threshold:
-            raise UpdateError(f"secure aggregation needs at least {self._threshold} workers, but has {len(roster)}")
+        self._require_threshold(len(roster), "workers")
         own = roster.get(self._index)
         if own is None or own.masking != crypto.public_of(self._masking_key):
             raise UpdateError(f"secure aggregation: the keys of worker {self._index} are missing or were changed")
@@ -110,10 +109,7 @@ class MaskedWorker:
             UpdateError: if a letter was changed, there are too few letters, or this is not the next step.
         """
         self._advance("mask", "shares")
-        if len(letters) + 1 < self._threshold:
-            raise UpdateError(
-                f"secure aggregation needs letters of {self._threshold - 1} workers, but has {len(letters)}"
-            )
+        self._require_threshold(len(letters) + 1, "workers that sent letters")
         for sender in letters:
             if sender == self._index or sender not in self._roster:
                 raise UpdateError(f"secure aggregation: sender {sender} is not one of the round's other workers")
@@ -140,10 +136,7 @@ class MaskedWorker:
         """
         self._advance("shares", "nothing")
         included = set(arrived)
-        if len(included) < self._threshold:
-            raise UpdateError(
-                f"secure aggregation: the sum needs at least {self._threshold} updates, but has {len(included)}"
-            )
+        self._require_threshold(len(included), "updates in the sum")
         if self._index not in included or not included <= self._shares.keys():
             raise UpdateError(
                 f"secure aggregation: the sum of workers {sorted(included)} lacks this worker, "
@@ -153,6 +146,10 @@ class MaskedWorker:
             seeds={other: seed for other, (_, seed) in self._shares.items() if other in included},
             keys={other: key for other, (key, _) in self._shares.items() if other not in included},
         )
+
+    def _require_threshold(self, count: int, what: str) -> None:
+        if count < self._threshold:
+            raise UpdateError(f"secure aggregation needs at least {self._threshold} {what}, but has {count}")
 
     def _advance(self, step: Step, then: Step) -> None:
         """Check that `step` is the next one, and set the step after it. A step that fails cannot be repeated."""

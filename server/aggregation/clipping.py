@@ -17,9 +17,8 @@ import numpy as np
 
 from neurofed.settings import Range
 from server.aggregation.base import Model, Rule
-from server.aggregation.coordinates import open_spool, store_update
 from server.aggregation.distances import Matrix, Vector, combine_updates, distances_from, gram_matrix, update_norms
-from server.aggregation.update_file import Spool
+from server.aggregation.update_file import Spool, open_spool, store_update
 
 _TOLERANCE = 1e-10
 _MIN_DISTANCE = 1e-150

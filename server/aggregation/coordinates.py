@@ -13,10 +13,9 @@ from typing import Annotated
 import numpy as np
 
 from neurofed.settings import Range
-from neurofed.transport.tensors import is_floating
-from server.aggregation.base import NOTHING, Array, Memory, Model, Rule, Update
-from server.aggregation.tolerance import count_attackers, require_enough_updates, require_enough_workers
-from server.aggregation.update_file import Spool
+from server.aggregation.base import Array, Model, Rule
+from server.aggregation.tolerance import tolerant_rule
+from server.aggregation.update_file import Spool, open_spool, store_update
 
 
 @dataclass(frozen=True)
@@ -32,10 +31,7 @@ class TrimmedMeanSettings:
 
 def reduce_coordinates(spool: Spool, reduce: Callable[[Array], Array]) -> Model:
     """Apply `reduce` to each coordinate of the updates (updates, elements)."""
-    result = {name: np.empty_like(like, order="C") if is_floating(like) else like for name, like in spool.model.items()}
-    for block in spool.blocks():
-        result[block.name].reshape(-1)[block.piece] = reduce(block.rows)
-    return result
+    return spool.map_blocks(lambda block: reduce(block.rows))
 
 
 def column_medians(rows: Array) -> Array:
@@ -56,17 +52,6 @@ def _sort_columns(rows: Array) -> Array:
     return np.sort(rows.astype(np.float32) if narrow else rows, axis=0)
 
 
-def open_spool(model: Model, workers: int, _memory: Memory = NOTHING) -> Spool:
-    """The state of rules that need all updates at once."""
-    return Spool(model, workers)
-
-
-def store_update(spool: Spool, update: Update) -> Spool:
-    """Store an update."""
-    spool.add(update)
-    return spool
-
-
 MEDIAN: Rule[Spool] = Rule("median", open_spool, store_update, partial(reduce_coordinates, reduce=column_medians))
 
 
@@ -74,17 +59,10 @@ def _min_updates(attackers: int) -> int:
     return 2 * attackers + 1
 
 
-def _init_trimmed(settings: TrimmedMeanSettings, model: Model, workers: int, _memory: Memory = NOTHING) -> Spool:
-    require_enough_workers("trimmed-mean", _min_updates, settings.attackers, workers)
-    return Spool(model, workers)
-
-
-def _finish_trimmed(settings: TrimmedMeanSettings, spool: Spool) -> Model:
-    cut = count_attackers(settings.attackers, len(spool))
-    require_enough_updates("trimmed-mean", _min_updates, cut, len(spool))
-    return reduce_coordinates(spool, partial(column_trimmed_means, cut))
+def _trim(spool: Spool, attackers: int) -> Model:
+    return reduce_coordinates(spool, partial(column_trimmed_means, attackers))
 
 
 def trimmed_mean(settings: TrimmedMeanSettings) -> Rule[Spool]:
     """The mean without the extreme values."""
-    return Rule("trimmed-mean", partial(_init_trimmed, settings), store_update, partial(_finish_trimmed, settings))
+    return tolerant_rule("trimmed-mean", _min_updates, _trim, settings.attackers)

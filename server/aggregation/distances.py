@@ -7,12 +7,9 @@ and once for the weighted sum. All iterations between use only G.
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
 import numpy.typing as npt
 
-from neurofed.transport.tensors import is_floating
 from server.aggregation.base import Model
 from server.aggregation.update_file import CoordinateBlock, Spool
 
@@ -39,12 +36,7 @@ def update_norms(spool: Spool) -> Vector:
 
 def combine_updates(spool: Spool, weights: Vector) -> Model:
     """The global model plus the weighted sum of the changes."""
-    result: dict[str, Any] = {
-        name: np.empty_like(like, order="C") if is_floating(like) else like for name, like in spool.model.items()
-    }
-    for block in spool.blocks():
-        result[block.name].reshape(-1)[block.piece] = block.base.astype(np.float64) + weights @ _deltas(block)
-    return result
+    return spool.map_blocks(lambda block: block.base.astype(np.float64) + weights @ _deltas(block))
 
 
 def squared_distances(products: Matrix) -> Matrix:

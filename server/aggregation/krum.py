@@ -6,18 +6,16 @@ Use Krum only for comparisons. Multi-Krum and Bulyan average several updates, so
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
 from typing import Annotated
 
 import numpy as np
 
 from neurofed.settings import Range
-from server.aggregation.base import NOTHING, Array, Memory, Model, Rule
-from server.aggregation.coordinates import column_medians, reduce_coordinates, store_update
+from server.aggregation.base import Array, Model, Rule
+from server.aggregation.coordinates import column_medians, reduce_coordinates
 from server.aggregation.distances import Matrix, combine_updates, gram_matrix, squared_distances
-from server.aggregation.tolerance import MinUpdates, count_attackers, require_enough_updates, require_enough_workers
+from server.aggregation.tolerance import tolerant_rule
 from server.aggregation.update_file import Spool
 
 
@@ -98,42 +96,16 @@ def _bulyan(spool: Spool, attackers: int) -> Model:
     return reduce_coordinates(spool, lambda rows: mean_about_median(theta - 2 * attackers, rows[chosen]))
 
 
-def _init(
-    name: str, min_updates: MinUpdates, settings: KrumSettings, model: Model, workers: int, _memory: Memory = NOTHING
-) -> Spool:
-    require_enough_workers(name, min_updates, settings.attackers, workers)
-    return Spool(model, workers)
-
-
-def _finish(
-    name: str, min_updates: MinUpdates, aggregate: Callable[[Spool, int], Model], settings: KrumSettings, spool: Spool
-) -> Model:
-    attackers = count_attackers(settings.attackers, len(spool))
-    require_enough_updates(name, min_updates, attackers, len(spool))
-    return aggregate(spool, attackers)
-
-
-def _rule(
-    name: str, min_updates: MinUpdates, aggregate: Callable[[Spool, int], Model], settings: KrumSettings
-) -> Rule[Spool]:
-    return Rule(
-        name,
-        partial(_init, name, min_updates, settings),
-        store_update,
-        partial(_finish, name, min_updates, aggregate, settings),
-    )
-
-
 def krum(settings: KrumSettings) -> Rule[Spool]:
     """The update that is closest to its neighbours."""
-    return _rule("krum", _krum_min_updates, _krum, settings)
+    return tolerant_rule("krum", _krum_min_updates, _krum, settings.attackers)
 
 
 def multi_krum(settings: KrumSettings) -> Rule[Spool]:
     """The mean of the n - f updates that are closest to their neighbours."""
-    return _rule("multi-krum", _krum_min_updates, _multi_krum, settings)
+    return tolerant_rule("multi-krum", _krum_min_updates, _multi_krum, settings.attackers)
 
 
 def bulyan(settings: KrumSettings) -> Rule[Spool]:
     """Select n - 2f updates by Krum, then average the values near the median of each coordinate."""
-    return _rule("bulyan", _bulyan_min_updates, _bulyan, settings)
+    return tolerant_rule("bulyan", _bulyan_min_updates, _bulyan, settings.attackers)

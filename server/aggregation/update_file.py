@@ -10,7 +10,7 @@ import hashlib
 import os
 import tempfile
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,7 +19,7 @@ import numpy as np
 from neurofed.errors import UpdateError
 from neurofed.storage.files import storing
 from neurofed.transport.tensors import floating
-from server.aggregation.base import Array, Model, Update, pieces, require_bounded, require_fit
+from server.aggregation.base import NOTHING, Array, Memory, Model, Update, pieces, require_bounded, require_fit
 
 BLOCK_BYTES = 1 << 20
 """Bytes to read at a time, over all updates. Rules need a few times that for their work."""
@@ -98,6 +98,24 @@ class Spool:
                     _read(self._file, row, index * self._row_bytes + start + piece.start * like.itemsize)
                 yield CoordinateBlock(name, piece, rows, base[piece])
             start += like.nbytes
+
+    def map_blocks(self, compute: Callable[[CoordinateBlock], Array]) -> Model:
+        """The model whose coordinates `compute` makes from each block. Tensors that are not averaged stay."""
+        result = {**self.model, **{name: np.empty_like(like, order="C") for name, like in self._templates.items()}}
+        for block in self.blocks():
+            result[block.name].reshape(-1)[block.piece] = compute(block)
+        return result
+
+
+def open_spool(model: Model, workers: int, _memory: Memory = NOTHING) -> Spool:
+    """The state of rules that need all updates at once."""
+    return Spool(model, workers)
+
+
+def store_update(spool: Spool, update: Update) -> Spool:
+    """Store an update."""
+    spool.add(update)
+    return spool
 
 
 def _max_magnitude(values: Array) -> float:

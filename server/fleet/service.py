@@ -18,6 +18,7 @@ from typing import Any
 
 import grpc
 from google.protobuf.message import Message as Payload
+from grpc import StatusCode
 
 from neurofed import own_data, spec
 from neurofed.errors import DamagedError, DataError, VersionMismatchError
@@ -142,33 +143,24 @@ class FleetService(FleetServiceServicer):
         try:
             agreement = protocol.agree(request)
         except VersionMismatchError as error:
-            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, str(error))
+            await context.abort(StatusCode.FAILED_PRECONDITION, str(error))
         if not WORKER_NAME.fullmatch(request.name):
-            await context.abort(
-                grpc.StatusCode.INVALID_ARGUMENT,
-                f"invalid worker name; choose a --name that matches {WORKER_NAME.pattern}",
-            )
+            await context.abort(StatusCode.INVALID_ARGUMENT, f"a worker's name must match {WORKER_NAME.pattern}")
         if max(len(text) for text in (request.instance, request.version, request.chip)) > _MAX_TEXT_CHARS:
-            await context.abort(
-                grpc.StatusCode.INVALID_ARGUMENT,
-                f"instance, version or chip is longer than {_MAX_TEXT_CHARS} characters",
-            )
+            await context.abort(StatusCode.INVALID_ARGUMENT, f"a text is longer than {_MAX_TEXT_CHARS} characters")
         await require_name(context, request.name)
         known = self._workers.get(request.name)
         if known is None and len(self._workers) >= spec.MAX_WORKERS:
-            await context.abort(
-                grpc.StatusCode.RESOURCE_EXHAUSTED,
-                f"the aggregator is full: it takes at most {spec.MAX_WORKERS} workers",
-            )
+            await context.abort(StatusCode.RESOURCE_EXHAUSTED, f"too many workers (at most {spec.MAX_WORKERS})")
         if known and known.connected and known.instance != request.instance:
             await context.abort(
-                grpc.StatusCode.ALREADY_EXISTS,
+                StatusCode.ALREADY_EXISTS,
                 f"a worker named {request.name!r} is already connected; choose another --name",
             )
         try:
             offers = own_data.checked(request.data)
         except DataError as error:
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
+            await context.abort(StatusCode.INVALID_ARGUMENT, str(error))
         worker = self._admit(request)
         worker.data = offers
         return fleet_pb2.JoinResponse(
@@ -199,11 +191,7 @@ class FleetService(FleetServiceServicer):
             self._detach(worker, stream)
             await asyncio.gather(writer, return_exceptions=True)
         if stream_error:  # last, because `abort` may wait for a worker that does not read
-            code = (
-                grpc.StatusCode.DATA_LOSS
-                if isinstance(stream_error, DamagedError)
-                else grpc.StatusCode.INVALID_ARGUMENT
-            )
+            code = StatusCode.DATA_LOSS if isinstance(stream_error, DamagedError) else StatusCode.INVALID_ARGUMENT
             await context.abort(code, str(stream_error))
 
     async def _serve(self, worker: Worker, stream: WorkStream) -> None:
@@ -276,7 +264,7 @@ class FleetService(FleetServiceServicer):
         session = first.message.hello.session if isinstance(first, Frame) else ""
         worker = next((w for w in self._workers.values() if session and w.session == session), None)
         if worker is None:
-            await context.abort(grpc.StatusCode.UNAUTHENTICATED, "unknown session; call Join first")
+            await context.abort(StatusCode.UNAUTHENTICATED, "unknown session; call Join first")
         await require_name(context, worker.name)
         return worker
 

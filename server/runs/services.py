@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from bisect import bisect_left
+from collections.abc import Callable, Mapping, Sequence
+from itertools import accumulate
 from typing import Any, NoReturn, ParamSpec, Protocol, TypeVar
 
 import grpc
@@ -14,12 +16,14 @@ from neurofed import spec
 from neurofed.errors import ConfigError, NeuroFedError, RunNotFoundError, RunStateError, StorageError
 from neurofed.events.summary import one_line
 from neurofed.link import channels
+from neurofed.link.channels import MAX_MESSAGE_BYTES
 from neurofed.v1 import control_pb2, monitor_pb2
+from neurofed.v1.control_pb2 import RunEntry
 from neurofed.v1.control_pb2_grpc import ControlServiceServicer, add_ControlServiceServicer_to_server
+from neurofed.v1.monitor_pb2 import GetSnapshotRequest, GetSnapshotResponse, Snapshot
 from neurofed.v1.monitor_pb2_grpc import MonitorServiceServicer, add_MonitorServiceServicer_to_server
 from server.fleet.service import FleetService
 from server.rounds import versions
-from server.runs.excerpt import limit_rounds, limit_runs
 from server.runs.run import Run
 from server.runs.subscription import STALL_S, LogClosedError, watch_events
 
@@ -188,3 +192,42 @@ async def add_services(server: grpc.aio.Server, runs: RunSource, fleet: FleetSer
         await health.set(name, health_pb2.HealthCheckResponse.SERVING)
     health_pb2_grpc.add_HealthServicer_to_server(health, server)
     return health
+
+
+_FRAME_BYTES = 16
+"""Upper limit of the bytes that a message adds to each part: the field's number and the length."""
+
+
+def limit_runs(runs: Sequence[RunEntry], max_bytes: int = MAX_MESSAGE_BYTES) -> Sequence[RunEntry]:
+    """The first runs of the list that fit into a response."""
+    return runs[: sum(total <= max_bytes for total in accumulate(run.ByteSize() + _FRAME_BYTES for run in runs))]
+
+
+def limit_rounds(
+    snapshot: Snapshot, request: GetSnapshotRequest, max_bytes: int = MAX_MESSAGE_BYTES
+) -> GetSnapshotResponse:
+    """The run with the newest of the requested rounds that fit into a response.
+
+    A round that is too large by itself, with thousands of workers, comes without the workers' metrics. Interrupted
+    rounds that were repeated are left out.
+
+    Args:
+        snapshot: the run with all its rounds; this function changes it.
+        request: the requested rounds.
+        max_bytes: largest size of the response.
+    """
+    snapshot.ClearField("undone")
+    rounds = snapshot.rounds
+    if request.before_round:
+        del rounds[bisect_left(rounds, request.before_round, key=lambda view: view.round) :]
+    sizes = [view.ByteSize() for view in rounds]
+    free_bytes = max_bytes - (snapshot.ByteSize() - sum(sizes)) - 2 * _FRAME_BYTES
+    wanted = reversed(sizes[-request.max_rounds :])
+    count = sum(total <= free_bytes for total in accumulate(wanted))
+    if rounds and not count:
+        for part in rounds[-1].workers:
+            part.ClearField("metrics")
+        count = 1
+    earlier = len(rounds) - count
+    del rounds[:earlier]
+    return GetSnapshotResponse(snapshot=snapshot, earlier_rounds=earlier)

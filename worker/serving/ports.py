@@ -1,24 +1,72 @@
-"""Opens the two ports of `--serve`."""
+"""Opens the two ports of `--serve`, and answers on the gRPC one; see predict.proto."""
 
 from __future__ import annotations
 
 import logging
+from concurrent.futures import ThreadPoolExecutor
+from http import HTTPStatus
 from typing import NamedTuple
 
 import grpc
+from grpc_reflection.v1alpha import reflection
 
 from neurofed.errors import ConfigError
 from neurofed.link import channels
-from neurofed.link.addresses import split_address
+from neurofed.link.addresses import join_address, split_address
+from neurofed.security.credentials import Credentials
 from neurofed.security.options import Security, is_loopback
-from worker.serving import http, rpc
+from neurofed.v1.predict_pb2 import ClassScore, PredictRequest, PredictResponse
+from neurofed.v1.predict_pb2_grpc import PredictServiceServicer, add_PredictServiceServicer_to_server
+from worker.serving import GRPC_OPTIONS, MAX_BYTES, MAX_REQUESTS, http
 from worker.serving.model import ModelAtWork
+from worker.serving.requests import TOO_LARGE, Refused, answered, checked_ending
 
 _LOG = logging.getLogger(__name__)
 _LAST_PORT = 65535
+_STATUS_CODES = {
+    HTTPStatus.SERVICE_UNAVAILABLE: grpc.StatusCode.UNAVAILABLE,
+    HTTPStatus.INTERNAL_SERVER_ERROR: grpc.StatusCode.INTERNAL,
+}
 
 
-class Ports(NamedTuple):
+class _PredictService(PredictServiceServicer):
+    def __init__(self, model: ModelAtWork) -> None:
+        self._model = model
+
+    def Predict(self, request: PredictRequest, context: grpc.ServicerContext) -> PredictResponse:  # noqa: N802
+        if len(content := request.content) > MAX_BYTES:
+            context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_LARGE)
+        try:
+            ending = checked_ending(self._model, request.ending)
+            prediction, used = answered(self._model, ending, lambda file: file.write(content))
+        except Refused as refused:
+            context.abort(_STATUS_CODES.get(refused.status, grpc.StatusCode.INVALID_ARGUMENT), str(refused))
+        return PredictResponse(
+            classes=[ClassScore(name=name, confidence=value) for name, value in prediction.scores[: request.top or 1]],
+            caption=prediction.caption,
+            warning=prediction.warning,
+            png=prediction.png,
+            chip=used.predictor.chip.name,
+            time_s=prediction.chip_s,
+            energy_j=prediction.energy_j,
+            run_id=used.run,
+            round=used.round_number,
+        )
+
+
+def _start_grpc(model: ModelAtWork, host: str, port: int, credentials: Credentials | None) -> tuple[grpc.Server, str]:
+    """Answer in background threads. Returns the server, which ends when it is deleted, and its address."""
+    calls = MAX_REQUESTS + 1  # one more, which is told that the worker is busy
+    server = grpc.server(ThreadPoolExecutor(calls, "serve"), options=GRPC_OPTIONS, maximum_concurrent_rpcs=calls)
+    add_PredictServiceServicer_to_server(_PredictService(model), server)
+    reflection.enable_server_reflection(("neurofed.v1.PredictService",), server)
+    target = join_address(host, port)
+    port = server.add_secure_port(target, credentials.for_server()) if credentials else server.add_insecure_port(target)
+    server.start()
+    return server, join_address(host, port)
+
+
+class ServingPorts(NamedTuple):
     """The URL for HTTP, the server for gRPC, and its address."""
 
     url: str
@@ -26,7 +74,7 @@ class Ports(NamedTuple):
     address: str
 
 
-def serve(model: ModelAtWork, listen: str, security: Security) -> Ports:
+def serve(model: ModelAtWork, listen: str, security: Security) -> ServingPorts:
     """Start background threads that answer predictions.
 
     Args:
@@ -45,8 +93,8 @@ def serve(model: ModelAtWork, listen: str, security: Security) -> Ports:
     if port == _LAST_PORT:
         raise ConfigError(f"--serve cannot use port {port}, because gRPC takes the next one; choose a lower port")
     credentials, next_port = None if is_loopback(host) else security.credentials(host), port and port + 1
-    for each in (port, next_port):
-        channels.require_free(host, each, "--serve")
-    ports = Ports(http.start(model, host, port, credentials), *rpc.start(model, host, next_port, credentials))
+    for port_number in (port, next_port):
+        channels.require_free(host, port_number, "--serve")
+    ports = ServingPorts(http.start(model, host, port, credentials), *_start_grpc(model, host, next_port, credentials))
     _LOG.info("predictions at %s/predict and over gRPC at %s", ports.url, ports.address)
     return ports

@@ -11,7 +11,7 @@ from neurofed.link import channels
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import ListRunsResponse, RunEntry
 from neurofed.v1.monitor_pb2_grpc import MonitorServiceStub
-from server.runs.excerpt import limit_rounds, limit_runs
+from server.runs.services import limit_rounds, limit_runs
 
 
 def _numbers(response: m.GetSnapshotResponse) -> list[int]:

@@ -8,8 +8,8 @@ from flwr.app import ConfigRecord, RecordDict
 from neurofed import flower, spec
 from neurofed.v1 import fleet_pb2
 from worker import board
+from worker.board import POLL_S, Cooling
 from worker.client_app import executor
-from worker.cooling import POLL_S, Cooling
 from worker.jobs import RunningTask, TaskCancelled
 from workloads import registry
 from workloads.parameters import state_arrays

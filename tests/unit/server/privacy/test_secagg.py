@@ -155,7 +155,7 @@ def test_shares_are_given_away_once():
 def test_shares_for_a_sum_that_is_none_are_refused(arrived):
     rounds = Round(MODELS, THRESHOLD)
     rounds.send_vectors(rounds.exchange_letters(rounds.exchange_keys()))
-    with pytest.raises(UpdateError, match=r"the sum needs at least 4 updates|lacks this worker, or has one outside"):
+    with pytest.raises(UpdateError, match=r"at least 4 updates in the sum|lacks this worker, or has one outside"):
         rounds.workers[1].shares(arrived)
 
 
@@ -191,7 +191,7 @@ def test_letters_that_were_changed_or_are_of_another_round_or_worker_cannot_be_o
     for change in (flipped, swapped, replayed):
         with pytest.raises(UpdateError, match="cannot be decrypted"):
             masked(change)
-    with pytest.raises(UpdateError, match="letters of 3 workers, but has 2"):
+    with pytest.raises(UpdateError, match="at least 4 workers that sent letters, but has 3"):
         masked(lambda _, letters: {n: letters[n] for n in (2, 5)})
     with pytest.raises(UpdateError, match="sender 1 is not one of"):
         masked(lambda _, letters: {**letters, 1: letters[2]})
