@@ -26,8 +26,8 @@ from server.aggregation.base import Model
 from workloads.parameters import load_state
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.model import TwoStreams
-from workloads.tclsta.stages import stage_of
-from workloads.tclsta.task import HOST_MACS, Tclsta, parts
+from workloads.tclsta.stages import stage_in_round
+from workloads.tclsta.task import HOST_MACS, Tclsta, predict_parts
 
 SEEDS = (10, 11, 12)
 """Seeds that were not used to choose the presets' settings. Those were chosen with seeds 0, 1 and 2."""
@@ -98,7 +98,7 @@ class Federation(LocalFederation[Tclsta]):
         right = []
         self.model.eval()
         for batch in self.task.test_batches():
-            probability = parts(self.model, batch.inputs)["static"].detach()
+            probability = predict_parts(self.model, batch.inputs)["static"].detach()
             ahead = probability.gather(1, batch.targets[:, None]) - probability.gather(1, (batch.targets ^ 1)[:, None])
             right.append(((ahead > 0).float() + 0.5 * (ahead == 0).float()).mean().item())
         return statistics.mean(right)
@@ -144,7 +144,7 @@ def bills(preset: str) -> Row:
     load_state(federation.model, arrays)
     macs = federation.task.evaluate(federation.model)
     for number in range(1, settings.rounds + 1):
-        stage = stage_of(settings, number).value
+        stage = stage_in_round(settings, number).value
         if f"chip_uj_a_clip_modelled/{stage}" not in row:
             numbers = federation.trainer.train(dict(arrays), 0, WORKERS, number, ignore_progress, 0.05).numbers
             clips = numbers[metrics.STEPS] * settings.batch_size

@@ -5,6 +5,7 @@ import os
 import shutil
 from types import ModuleType
 
+import numpy as np
 import pytest
 
 
@@ -63,10 +64,15 @@ _CALIBRATED = {}
 
 def calibrated(task, *, anew=False):
     """A task's initial model, calibrated: for equal tasks once, or anew where a test is about that."""
-    model, key = task.build_model(), (type(task), task._seed, task.settings)
+    model, key = task.build_model(), (type(task), task.seed, task.settings)
     if anew or key not in _CALIBRATED:
         task.calibrate(model)
         _CALIBRATED[key] = {name: value.clone() for name, value in model.state_dict().items()}
     else:
         model.load_state_dict(_CALIBRATED[key])
     return model
+
+
+def clip_inputs(dataset, indices, variation=0):
+    """Examples of a data set of clips as one array, with time first."""
+    return np.stack([example for example, _ in dataset.read(indices, variation)], axis=1).astype(np.float32)

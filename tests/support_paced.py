@@ -5,7 +5,6 @@ A test that kills somebody in the middle of a round needs rounds with a middle. 
 
 from __future__ import annotations
 
-import math
 import time
 from pathlib import Path
 
@@ -22,11 +21,7 @@ _STEP_S = 0.2
 
 
 class Paced(VideoClassification):
-    """Trains the same weights, later; its batches are drawn as they are needed."""
-
-    def batches_in_pass(self, partition: int, partitions: int) -> int:
-        """How many batches a part of the clips has."""
-        return math.ceil(self.partition_sizes(partitions)[partition] / PRESETS["tiny"].batch_size)
+    """Trains the same weights, later."""
 
     def loss(self, outputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
         """Wait, where it is for a step of training."""

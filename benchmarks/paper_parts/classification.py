@@ -8,10 +8,11 @@ import numpy as np
 
 from benchmarks.paper_parts.central import train
 from benchmarks.support.ledger import Row
-from workloads.data.events.frames import Floats, clips_to_inputs
+from workloads.data.dataset import Splits
+from workloads.data.events.frames import Floats
 from workloads.data.synthetic.actions import draw_digit, load_nines, trace_motion
 from workloads.data.synthetic.moving_actions import MovingActions, Split
-from workloads.tclsta.datasets import Clips, Indices
+from workloads.tclsta.datasets import GeneratedClips
 from workloads.tclsta.model import TwoStreams
 from workloads.tclsta.settings import Settings
 from workloads.tclsta.task import Tclsta
@@ -29,25 +30,23 @@ _BASE = Settings(
 )
 
 
-class Mosaic(Clips):
+class Mosaic(GeneratedClips):
     """Clips made of cells of 4 frames and 16 x 16 pixels. One cell has the action. In all others, a nine moves."""
 
-    def __init__(self, settings: Settings, seed: int) -> None:
-        super().__init__(settings, seed)
+    def __init__(self, settings: Settings, seed: int, split: Split) -> None:
+        super().__init__(settings, seed, split)
         self._action = MovingActions(seed, _ACTION_FRAMES, _ACTION_SIZE)
-        self._frames, self._size = settings.frames, settings.size
         rng = np.random.default_rng(seed)
         self._clutter = np.stack([_nine(rng) for _ in range(2000)])
 
-    def inputs(self, split: Split, indices: Indices, take: int = 0) -> Floats:
-        """See `Source`."""
-        parts, across, clips = self._frames // _ACTION_FRAMES, self._size // _ACTION_SIZE, []
-        for index, action in zip(indices, self._action.clips(split, indices, take), strict=True):
-            rng = np.random.default_rng([self._seed, split == "test", int(index), take])
-            cells = self._clutter[rng.integers(len(self._clutter), size=(parts, across, across))]
-            cells[tuple(rng.integers(cells.shape[:3]))] = action
-            clips.append(cells.transpose(0, 3, 1, 4, 2, 5).reshape(self._frames, self._size, self._size))
-        return clips_to_inputs(np.stack(clips), self._threshold)
+    def record(self, index: int, variation: int) -> Floats:
+        """See `GeneratedClips`."""
+        frames, size = self._settings.frames, self._settings.size
+        rng = np.random.default_rng([self._seed, self._split == "test", index, variation])
+        grid = frames // _ACTION_FRAMES, size // _ACTION_SIZE, size // _ACTION_SIZE
+        cells = self._clutter[rng.integers(len(self._clutter), size=grid)]
+        cells[tuple(rng.integers(grid))] = self._action.clips(self._split, [index], variation)[0]
+        return cells.transpose(0, 3, 1, 4, 2, 5).reshape(frames, size, size)
 
 
 def _nine(rng: np.random.Generator) -> Floats:
@@ -60,9 +59,8 @@ def _nine(rng: np.random.Generator) -> Floats:
 def _begin(settings: Settings, seed: int, quick: bool, start: TwoStreams | None = None) -> tuple[Tclsta, TwoStreams]:
     task = Tclsta(replace(settings, train_clips=4, test_clips=12) if quick else settings, seed)
     if not settings.shake:
-        task.source = Mosaic(task.settings, seed)
+        task.data = Splits(Mosaic(task.settings, seed, "train"), Mosaic(task.settings, seed, "test"), task.classes)
     model = task.build_model()
-    assert isinstance(model, TwoStreams)
     if start is None:
         task.calibrate(model)
     else:

@@ -15,6 +15,6 @@ WORKLOAD: Workload[Settings] = Plugin(
     "tclsta",
     "video classification by a static and a motion stream that collaborate; clips or event recordings",
     PRESETS,
-    "workloads.tclsta.motion_alone:task_of",
+    "workloads.tclsta.motion_alone:create_task",
 )
 """The object that the entry point names."""

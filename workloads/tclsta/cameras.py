@@ -14,8 +14,7 @@ from workloads.data.synthetic.actions import Pose, draw_digit, load_nines
 from workloads.data.synthetic.moving_actions import Floats
 from workloads.tclsta.settings import Settings
 
-_CAMERA = 104
-"""Number of this stream of random numbers. The task's other streams have other numbers."""
+_CAMERA_STREAM = 104
 _SQUARES = 4
 """Rows and columns of squares in a background."""
 
@@ -39,39 +38,39 @@ class Camera:
     drops: float
     """Fraction of the frames that are lost."""
 
-    def film(self, clip: Floats, rng: np.random.Generator) -> Floats:
+    def record(self, clip: Floats, rng: np.random.Generator) -> Floats:
         """A clip (T, S, S) in [0, 1] as this camera records it."""
-        seen = clip
+        frames = clip
         for _ in range(self.distractors):
-            seen = np.maximum(seen, _distractor(len(clip), clip.shape[1], rng))
-        seen = self.background + np.float32(self.contrast) * seen
+            frames = np.maximum(frames, _draw_distractor(len(clip), clip.shape[1], rng))
+        frames = self.background + np.float32(self.contrast) * frames
         if self.shake:
-            ways = rng.integers(-self.shake, self.shake, (len(clip), 2), endpoint=True)
-            seen = np.stack([np.roll(frame, way, (0, 1)) for frame, way in zip(seen, ways, strict=True)])
+            shifts = rng.integers(-self.shake, self.shake, (len(clip), 2), endpoint=True)
+            frames = np.stack([np.roll(frame, shift, (0, 1)) for frame, shift in zip(frames, shifts, strict=True)])
         if self.noise:
-            seen = seen + np.float32(self.noise) * rng.standard_normal(clip.shape, dtype=np.float32)
+            frames = frames + np.float32(self.noise) * rng.standard_normal(clip.shape, dtype=np.float32)
         if self.drops:
-            seen = seen * (rng.random((len(clip), 1, 1)) >= self.drops)
-        clipped: Floats = np.clip(seen, 0, 1).astype(np.float32)
+            frames = frames * (rng.random((len(clip), 1, 1)) >= self.drops)
+        clipped: Floats = np.clip(frames, 0, 1).astype(np.float32)
         return clipped
 
 
-def cameras(settings: Settings, seed: int) -> list[Camera]:
+def create_cameras(settings: Settings, seed: int) -> list[Camera]:
     """The cameras of a task. If there is only one, it is a normal camera."""
-    s, found = settings, []
+    s, cameras = settings, []
     for number in range(s.cameras):
-        rng = np.random.default_rng([seed, _CAMERA, number])
+        rng = np.random.default_rng([seed, _CAMERA_STREAM, number])
         pace, contrast, noise = (0.7, 0.5, 0.0) + rng.random(3) * (0.5, 0.5, 0.08)
         squares = rng.random((_SQUARES, _SQUARES), dtype=np.float32) * np.float32(0.4)
         if s.cameras == 1:
             pace, contrast, noise, squares = 1.0, 1.0, 0.0, np.zeros_like(squares)
         place = np.arange(s.size) * _SQUARES // s.size
         background = squares[place][:, place]
-        found.append(Camera(pace, contrast, background, s.noise + noise, s.distractors, s.shake, s.drops))
-    return found
+        cameras.append(Camera(pace, contrast, background, s.noise + noise, s.distractors, s.shake, s.drops))
+    return cameras
 
 
-def _distractor(frames: int, size: int, rng: np.random.Generator) -> Floats:
+def _draw_distractor(frames: int, size: int, rng: np.random.Generator) -> Floats:
     """A nine with a quarter of the frame's side that moves in a straight line."""
     ends = rng.uniform(-0.5, 0.5, (2, 2, 1))
     x, y = (ends[0] + (ends[1] - ends[0]) * np.linspace(0, 1, frames)).astype(np.float32)

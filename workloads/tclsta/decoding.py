@@ -63,7 +63,7 @@ def flow(before: Bytes, after: Bytes, method: Motion) -> Floats:
     return np.ascontiguousarray(found.transpose(2, 0, 1), dtype=np.float32)
 
 
-def to_input(pairs: Bytes, size: int, motion: Motion, threshold: float) -> Floats:
+def pairs_to_input(pairs: Bytes, size: int, motion: Motion, threshold: float) -> Floats:
     """The input of both streams for a clip: (T, 3, S, S), the frame, then ON and OFF events, or the flow."""
     cv2 = _package("cv2")
 
@@ -80,10 +80,10 @@ def to_input(pairs: Bytes, size: int, motion: Motion, threshold: float) -> Float
     return np.concatenate((seen[:, :1], moved), axis=1, dtype=np.float32)
 
 
-def cached_input(path: Path, cache: Path | None, frames: int, size: int, motion: Motion, threshold: float) -> Floats:
-    """`to_input` of a file, from the cache if possible. Errors of the cache are ignored."""
+def read_input(path: Path, cache: Path | None, frames: int, size: int, motion: Motion, threshold: float) -> Floats:
+    """`pairs_to_input` of a file, from the cache if possible. Errors of the cache are ignored."""
     if cache is None:
-        return to_input(read_pairs(path, frames), size, motion, threshold)
+        return pairs_to_input(read_pairs(path, frames), size, motion, threshold)
     status = path.stat()
     what = (str(path.resolve()), status.st_size, status.st_mtime_ns, frames, size, motion, threshold, SIDE, _REACH)
     # AVI files have no rotation and a constant rate, so that cached results of earlier versions are still right.
@@ -95,7 +95,7 @@ def cached_input(path: Path, cache: Path | None, frames: int, size: int, motion:
             return kept.astype(np.float32)
     except (OSError, ValueError, EOFError):
         pass
-    made = to_input(read_pairs(path, frames), size, motion, threshold).astype(np.float16)
+    made = pairs_to_input(read_pairs(path, frames), size, motion, threshold).astype(np.float16)
     stream = io.BytesIO()
     np.save(stream, made, allow_pickle=False)
     try:

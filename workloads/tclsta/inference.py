@@ -8,7 +8,6 @@ from pathlib import Path
 import numpy as np
 import torch
 
-from workloads.data.events import Sensor
 from workloads.data.events.frames import clips_to_inputs
 from workloads.data.events.recordings import FORMATS
 from workloads.data.videos import read_video
@@ -16,14 +15,14 @@ from workloads.own_data import KINDS, format_class_names
 from workloads.prediction import FileInput
 from workloads.settings import require
 from workloads.tclsta import videos
-from workloads.tclsta.datasets import Decoder
+from workloads.tclsta.datasets import FileDecoder
 from workloads.tclsta.settings import Settings
 
 _LEAST_SIDE = 27
 """Smaller frames of DVS128 Gesture have one event per spike in training, but several in other recordings."""
 
 
-def input_of(settings: Settings, classes: tuple[str, ...]) -> FileInput:
+def describe_file_input(settings: Settings, classes: tuple[str, ...]) -> FileInput:
     """Describe how files become the input of a model with these settings.
 
     Raises:
@@ -31,7 +30,7 @@ def input_of(settings: Settings, classes: tuple[str, ...]) -> FileInput:
     """
     s = settings
     if s.data != "own" and s.data not in FORMATS and s.data not in videos.FORMATS:
-        return FileInput(classes, KINDS["clips"], lambda path: _generated(path, s))
+        return FileInput(classes, KINDS["clips"], lambda path: _read_like_generated(path, s))
     endings = KINDS["clips"] | KINDS["recordings"] if s.data == "own" else KINDS["clips"]
     own = replace(s, data="own", folder="", cache="", classes=format_class_names(classes))
     if s.data in FORMATS:
@@ -41,12 +40,11 @@ def input_of(settings: Settings, classes: tuple[str, ...]) -> FileInput:
         )
         side = FORMATS[s.data].sensor
         own, endings = replace(own, sensor=f"{side}x{side}", motion="events"), KINDS["recordings"]
-    sensor = Sensor.parse(own.sensor) if own.sensor else None
-    decode = Decoder(own.frames, own.size, own.motion, own.event_threshold, sensor)
+    decode = FileDecoder.from_settings(own)
     return FileInput(classes, endings, lambda path: torch.from_numpy(decode(path).astype(np.float32)[:, None]), own)
 
 
-def _generated(path: Path, settings: Settings) -> torch.Tensor:
-    """A film as if it were a generated clip: its events are changes between the frames that the model sees."""
+def _read_like_generated(path: Path, settings: Settings) -> torch.Tensor:
+    """A video as if it were a generated clip: its events are changes between the frames that the model sees."""
     frames = read_video(path, settings.size).sample_frames(settings.frames).astype(np.float32)
     return torch.from_numpy(clips_to_inputs(frames[None] / np.float32(255), settings.event_threshold))

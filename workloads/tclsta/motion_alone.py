@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-import itertools
-
-import torch
-from torch import Tensor, nn
+from torch import Tensor
 
 from neuro_engine import models
 from neuro_engine.network import SpikingNetwork
-from workloads.base import evaluate_classifier
-from workloads.optimizers import adam_or_sgd
-from workloads.samples import Sample
+from neurofed.errors import ConfigError
 from workloads.settings import require
 from workloads.tclsta.model import EVENT_CHANNELS, FRAME_CHANNELS
 from workloads.tclsta.settings import Settings
-from workloads.tclsta.task import Tclsta
+from workloads.tclsta.task import ClipClassifier, Tclsta
 
 
 class MotionNetwork(SpikingNetwork):
@@ -26,39 +21,29 @@ class MotionNetwork(SpikingNetwork):
         return super().forward(x[:, :, FRAME_CHANNELS:].contiguous()).log_softmax(1)
 
 
-class MotionAlone(Tclsta):
-    """The task of `streams=motion`: the data of `Tclsta`, and a `MotionNetwork`."""
+class MotionAlone(ClipClassifier[MotionNetwork]):
+    """The task of `streams=motion`. It has no stages."""
 
-    def _build(self) -> SpikingNetwork:
+    def create_model(self) -> MotionNetwork:
+        """The whole network of the setting `model`."""
         s = self.settings
-        whole = models.build(
-            s.model,
-            classes=len(self.source.classes),
-            channels=EVENT_CHANNELS,
-            side=s.size,
-            width=s.width,
-            norm=s.norm,
-            leak=self._leak,
-            analog_input=self._flow,
-        )
+        try:
+            whole = models.build(
+                s.model,
+                classes=len(self.classes),
+                channels=EVENT_CHANNELS,
+                side=s.size,
+                width=s.width,
+                norm=s.norm,
+                leak=self._leak,
+                analog_input=self._flow,
+            )
+        except ValueError as error:
+            raise ConfigError(f"setting 'size': {error}") from None
         return MotionNetwork(dict(whole.layers.items()))
 
-    def optimizer(self, model: nn.Module) -> torch.optim.Optimizer:
-        """A new optimizer for all parameters. This network has no stages."""
-        return adam_or_sgd(self.settings.optimizer, model, lambda: self.settings.lr)
 
-    def evaluate(self, model: nn.Module) -> dict[str, float]:
-        """Accuracy and loss on the test clips. Empty if there are none."""
-        batches = self.test_batches()
-        first = next(batches, None)
-        return {} if first is None else evaluate_classifier(model, itertools.chain([first], batches), self.loss)
-
-    def samples(self, model: nn.Module) -> list[Sample]:
-        """No pictures: they show attention, and this network has none."""
-        return []
-
-
-def task_of(settings: Settings, seed: int) -> Tclsta:
+def create_task(settings: Settings, seed: int) -> Tclsta | MotionAlone:
     """The task that the setting `streams` names."""
     if settings.streams == "both":
         require(settings.model != "transformer", "setting 'model': 'transformer' needs workload.streams=motion")

@@ -31,7 +31,7 @@ _SIDE, _GAP, _LINE = 128, 4, 18
 _ORANGE = (255, 140, 0)
 
 
-def show(inputs: Tensor, view: View, classes: Sequence[str], targets: NDArray[np.int64]) -> list[Sample]:
+def plot_clips(inputs: Tensor, view: View, classes: Sequence[str], targets: NDArray[np.int64]) -> list[Sample]:
     """Make one film per clip.
 
     The frame is on the left. It is white where the static stream looks, and yellow elsewhere. The events are on the
@@ -54,7 +54,7 @@ def show(inputs: Tensor, view: View, classes: Sequence[str], targets: NDArray[np
     ]
 
 
-def confusion(targets: NDArray[np.int64], named: NDArray[np.int64], classes: Sequence[str]) -> Sample:
+def plot_confusion(targets: NDArray[np.int64], named: NDArray[np.int64], classes: Sequence[str]) -> Sample:
     """The confusion matrix of some clips: true classes in rows, predicted classes in columns. White means always."""
     counts = np.zeros((len(classes), len(classes)))
     np.add.at(counts, (targets, named), 1)
@@ -64,7 +64,7 @@ def confusion(targets: NDArray[np.int64], named: NDArray[np.int64], classes: Seq
     return Sample(f"true class by row, named class by column in the same order, {len(targets)} test clips", picture)
 
 
-def fusion(static_weight: NDArray[np.float32], classes: Sequence[str]) -> Sample:
+def plot_fusion(static_weight: NDArray[np.float32], classes: Sequence[str]) -> Sample:
     """The weight of each stream's score, by class. The white part of a bar is the static stream's weight."""
     ends = np.broadcast_to(static_weight, len(classes)).repeat(_ROW)[:, None, None] * _BAR
     bars = np.where(np.arange(_BAR)[None, :, None] < ends, _WHITE, _BLUE).astype(np.uint8)
@@ -116,7 +116,7 @@ def _strip(stream: StreamView, n: int, width: int) -> NDArray[np.float32]:
     return strip
 
 
-def attention_picture(model: TwoStreams, inputs: Tensor) -> bytes:
+def plot_attention(model: TwoStreams, inputs: Tensor) -> bytes:
     """A PNG file for an input (T, 1, 3, S, S): a row of frames for each stream, with its attention."""
     view, clip = model.view(inputs), inputs[:, 0]
     static = _row("static stream", clip[:, 0], view.static)

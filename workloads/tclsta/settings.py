@@ -8,7 +8,7 @@ from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal, TypeAlias
 
 from workloads.own_data import Layout
-from workloads.settings import Range
+from workloads.settings import ClassificationSettings, Count, NonNegative, Range
 
 Collaboration: TypeAlias = Literal["fixed", "global", "per-class", "co-attention", "both"]
 """How the scores of the streams are combined: with equal weights, with one learned weight, with a learned weight per
@@ -18,15 +18,17 @@ Neuron: TypeAlias = Literal["lif", "relu"]
 """What follows the convolutions of the backbones: spiking neurons, or a ReLU in the same network with values."""
 
 
-@dataclass(frozen=True, slots=True)
-class Settings:
+@dataclass(frozen=True, kw_only=True)
+class Settings(ClassificationSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
     takes: ClassVar[Layout] = Layout(("recordings", "clips"))
     """Workers may bring folders of event recordings and video clips, one folder per class."""
 
-    rounds: Annotated[int, Range(1)] = 18
-    """Number of federated rounds, unless the run sets another."""
+    rounds: Count = 18
+    local_epochs: Count = 2
+    batch_size: Count = 10
+    lr: NonNegative = 5e-3
     data: Literal[
         "actions12", "actions24", "actions42", "nmnist", "dvs-gesture", "ucf101", "hmdb51", "ucf50", "olympic", "own"
     ] = "actions12"
@@ -43,7 +45,7 @@ class Settings:
     """For moving digits: number of small nines that cross a clip. Nines belong to no class."""
     shake: Annotated[int, Range(0)] = 0
     """For moving digits: largest shift of a frame by camera shake, in pixels."""
-    noise: Annotated[float, Range(0.0)] = 0.0
+    noise: NonNegative = 0.0
     """For moving digits: standard deviation of additional noise. White is 1."""
     drops: Annotated[float, Range(0.0, 1.0)] = 0.0
     """For moving digits: fraction of the frames that are lost and therefore black."""
@@ -55,9 +57,9 @@ class Settings:
     """For video clips: folder in which decoded frames and motion are kept. Empty means only in memory."""
     folder: str = ""
     """Folder with the data set: with `Train` and `Test` (N-MNIST) or `trials_to_train.txt` (DVS-Gesture)."""
-    train_clips: Annotated[int, Range(1)] = 1200
+    train_clips: Count = 1200
     """Number of training clips of the whole federation. Recordings are all used."""
-    test_clips: Annotated[int, Range(1)] = 480
+    test_clips: Count = 480
     """Number of test clips. Recordings are all used."""
     frames: Annotated[int, Range(2)] = 8
     """Number of frames in a clip, and of time steps of the network."""
@@ -71,9 +73,9 @@ class Settings:
     """For other models than `conv3`: factor on the channels of all hidden layers."""
     norm: Literal["weight", "batch"] = "weight"
     """For other models than `conv3`: normalisation of the weights, or of the currents in a batch."""
-    channels: Annotated[int, Range(1)] = 16
+    channels: Count = 16
     """For `conv3`: channels of the first convolution. The second has twice as many, the third three times."""
-    hidden: Annotated[int, Range(1)] = 64
+    hidden: Count = 64
     """Width of the heads on the host: CAM filters, LSTM and attention."""
     neuron: Neuron = "lif"
     """`lif`: spiking backbones. `relu`: the same network with values, which has no membranes."""
@@ -97,30 +99,8 @@ class Settings:
     """Number of rounds in the second stage, which trains only the temporal heads."""
     joint_rounds: Annotated[int, Range(0)] = 6
     """Number of rounds in the third stage, which trains both streams. All later rounds train only the collaboration."""
-    joint_lr_factor: Annotated[float, Range(0.0)] = 0.5
+    joint_lr_factor: NonNegative = 0.5
     """Factor on the learning rate in the third stage."""
-    augment: bool = True
-    """Whether each pass changes the clips: new positions, speeds and noise, or shifted recordings."""
-    optimizer: Literal["adam", "sgd"] = "adam"
-    """Adam, or stochastic gradient descent with momentum 0.9."""
-    lr: Annotated[float, Range(0.0)] = 5e-3
-    """Learning rate."""
-    batch_size: Annotated[int, Range(1)] = 10
-    """Number of clips in a training batch."""
-    precision: Literal["fp16", "fp16-stochastic", "fp32", "bf16"] = "fp16"
-    """Number format in which workers train. `fp16` is that of the chip. The heads on the host always use fp32."""
-    local_epochs: Annotated[int, Range(1)] = 2
-    """Number of passes over its clips that a worker makes in each round."""
-    partition: Literal["iid", "dirichlet", "classes", "group"] = "iid"
-    """How the training clips are divided among the workers. `group` keeps those of a camera, scene or film together."""
-    alpha: Annotated[float, Range(1e-3)] = 0.3
-    """Concentration of the Dirichlet partition. With a small value, each worker has few classes."""
-    classes_per_worker: Annotated[int, Range(1)] = 2
-    """Approximate number of classes of each worker in the partition `classes`."""
-    clients: Annotated[int, Range(0)] = 0
-    """Number of clients in `neurofed simulate`, unless the command sets another. 0 is that of `--workers`."""
-    per_round: Annotated[int, Range(0)] = 0
-    """Number of these clients that are selected in each round. 0 means all."""
 
 
 _ABAD = Settings(

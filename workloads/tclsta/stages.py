@@ -49,7 +49,7 @@ class Stage(Enum):
         return self in (Stage.COLLABORATION, Stage.TOGETHER)
 
 
-def stage_of(settings: Settings, round_number: int) -> Stage:
+def stage_in_round(settings: Settings, round_number: int) -> Stage:
     """The stage of a federated round. It depends only on the round's number.
 
     So all workers agree on it, and a resumed run continues in the right stage.
@@ -82,10 +82,7 @@ def _generator() -> torch.Generator:
 
 @dataclass(slots=True)
 class Clock:
-    """What a model has to know about the current round. A task shares it with the models that it builds.
-
-    A model's `forward` gets only inputs, not the number of the round. `train_batches` sets the clock for its round.
-    """
+    """What a model has to know about the current round. The task's `begin_round` sets it."""
 
     stage: Stage = Stage.TOGETHER
     """The part of the model that is trained."""

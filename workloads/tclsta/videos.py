@@ -55,7 +55,7 @@ Listed = tuple[tuple[str, ...], list[Clip]]
 
 
 def ucf101(folder: Path, split: str, number: int) -> Listed:
-    """Clips of UCF101. Arguments and errors are those of `listed`."""
+    """Clips of UCF101. Arguments and errors are those of `list_clips`."""
     base = _base(folder, "UCF-101")
     path = folder / "ucfTrainTestlist" / f"{split}list{number:02}.txt"
     entries = _entries(path, _UCF_LINE, "CLASS/v_CLASS_gNN_cNN.avi")
@@ -64,7 +64,7 @@ def ucf101(folder: Path, split: str, number: int) -> Listed:
 
 
 def ucf50(folder: Path, split: str, number: int) -> Listed:
-    """Clips of UCF50. Group `number` is the test set. Arguments and errors are those of `listed`."""
+    """Clips of UCF50. Group `number` is the test set. Arguments and errors are those of `list_clips`."""
     base = _base(folder, "UCF50")
     classes = _classes(base)
     # Empty files stay in the list. They are left out when the clips are decoded.
@@ -79,7 +79,7 @@ def ucf50(folder: Path, split: str, number: int) -> Listed:
 
 
 def hmdb51(folder: Path, split: str, number: int) -> Listed:
-    """Clips of HMDB51. Arguments and errors are those of `listed`."""
+    """Clips of HMDB51. Arguments and errors are those of `list_clips`."""
     flag, classes, found = {"train": "1", "test": "2"}[split], _classes(folder), []
     for name in classes:
         path = folder / "testTrainMulti_7030_splits" / f"{name}_test_split{number}.txt"
@@ -90,7 +90,7 @@ def hmdb51(folder: Path, split: str, number: int) -> Listed:
 
 
 def olympic(folder: Path, split: str, _number: int) -> Listed:
-    """Clips of Olympic Sports, which has one split. Arguments and errors are those of `listed`."""
+    """Clips of Olympic Sports, which has one split. Arguments and errors are those of `list_clips`."""
     classes, found = _classes(folder), []
     for name in classes:
         for where, (file,) in _entries(folder / "train_test_split" / split / f"{name}.txt", _OLYMPIC_LINE, "a name"):
@@ -108,7 +108,7 @@ FORMATS: dict[str, Callable[[Path, str, int], Listed]] = {
 """The functions that list the clips, by the value of the setting `data`."""
 
 
-def listed(data: str, folder: Path, split: str, number: int) -> Listed:
+def list_clips(data: str, folder: Path, split: str, number: int) -> Listed:
     """List the clips of one split.
 
     Args:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from workloads.base import Workload
 from workloads.plugin import Plugin
-from workloads.tclsta.settings import Settings as TwoStreams
+from workloads.tclsta.settings import Settings as TclstaSettings
 from workloads.video_classification.settings import PRESETS, Settings
 
-WORKLOAD: Workload[Settings | TwoStreams] = Plugin(
+WORKLOAD: Workload[Settings | TclstaSettings] = Plugin(
     "video-classification",
-    "12 classes of moving handwritten digits, told by shape and direction of motion",
+    "12 classes of moving handwritten digits, which differ in shape and direction of motion",
     PRESETS,
-    "workloads.video_classification.task:task_of",
+    "workloads.video_classification.task:create_task",
 )
 """The object that the entry point names."""

@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
-from support import need
+from support import clip_inputs, need
 from support_events import aedat3
 from support_pictures import pictures
 from support_predict import film
@@ -71,7 +71,7 @@ def test_a_real_clip_is_read_as_in_training(motion):
     need("av", "video")
     task = prepare(tclsta, data="own", classes="Archery,Diving", motion=motion)
     own = brought(task, REAL_CLIPS, tclsta)
-    inputs, _ = task.source.examples("train", [0, 1])
+    inputs = clip_inputs(task.data.train, [0, 1])
     seen = inputs_of(task, [REAL_CLIPS / example.path for example in own.train[:2]])
     assert torch.equal(seen, torch.from_numpy(inputs))
 
@@ -91,7 +91,7 @@ def test_a_recording_of_nmnist_is_read_as_in_training(tmp_path, size):
     assert torch.equal(reading.read(tmp_path / "Test" / "3" / "1.bin"), batch.inputs)
     assert reading.settings.folder == ""
     alone = tclsta.WORKLOAD.prepare(reading.settings, 0)
-    assert alone.source.classes == task.source.classes
+    assert alone.classes == task.classes
     assert torch.equal(alone.file_input().read(tmp_path / "Test" / "3" / "1.bin"), batch.inputs)
 
 

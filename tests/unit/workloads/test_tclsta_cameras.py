@@ -4,12 +4,13 @@ import dataclasses
 
 import numpy as np
 import pytest
+from support import clip_inputs
 
 from workloads.data.events.frames import clips_to_inputs
 from workloads.data.synthetic.moving_actions import MovingActions
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.cameras import cameras
-from workloads.tclsta.datasets import open_source
+from workloads.tclsta.cameras import create_cameras
+from workloads.tclsta.datasets import load_splits
 
 
 def settings(**overrides):
@@ -17,17 +18,17 @@ def settings(**overrides):
 
 
 def film(clip, seed=0, **traits):
-    (camera,) = cameras(settings(), 0)
-    return dataclasses.replace(camera, **traits).film(clip, np.random.default_rng(seed))
+    (camera,) = create_cameras(settings(), 0)
+    return dataclasses.replace(camera, **traits).record(clip, np.random.default_rng(seed))
 
 
 CLIP = MovingActions(0, 50, 16).clips("test", [1])[0]
 
 
 def test_one_camera_adds_nothing():
-    source = open_source(settings(), 3)
+    source = load_splits(settings(), 3)
     made = MovingActions(3, 4, 16).clips("train", [7, 30], 2)
-    np.testing.assert_array_equal(source.inputs("train", [7, 30], 2), clips_to_inputs(made, 0.2))
+    np.testing.assert_array_equal(clip_inputs(source.train, [7, 30], 2), clips_to_inputs(made, 0.2))
 
 
 def test_lost_frames_are_black_and_the_others_as_they_were():

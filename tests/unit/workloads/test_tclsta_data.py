@@ -11,13 +11,14 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support import clip_inputs
 
 from neurofed.errors import ConfigError, DataError
 from workloads.data.events.frames import Events, clips_to_inputs, emulate_events, events_to_input
 from workloads.data.events.recordings import list_dvs_gesture, list_nmnist, read_aedat31, read_nmnist
 from workloads.data.synthetic.actions import ALL_MOTIONS, MOTIONS, Actions, draw_digit, trace_motion
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.datasets import Recordings, open_source
+from workloads.tclsta.datasets import load_splits
 from workloads.tclsta.spool import Spool
 
 HEADER = b"#!AER-DAT3.1\r\n#Format: RAW\r\n#Source 1: DVS128\r\n#!END-HEADER\r\n"
@@ -175,9 +176,9 @@ def gesture_folder(folder, table="class,startTime_usec,endTime_usec\n2,0,50\n11,
 
 
 def test_gestures_are_the_labelled_parts_of_a_file(tmp_path):
-    source = open_source(settings("dvs-gesture", folder=gesture_folder(tmp_path), frames=2), 0)
-    assert source.labels("train").tolist() == [1, 10]
-    inputs = source.inputs("train", [0, 1])
+    source = load_splits(settings("dvs-gesture", folder=gesture_folder(tmp_path), frames=2), 0)
+    assert source.train.labels.tolist() == [1, 10]
+    inputs = clip_inputs(source.train, [0, 1])
     assert inputs.shape == (2, 2, 3, 32, 32)
     assert np.argwhere(inputs[:, 0, 1:]).tolist() == [[0, 0, 5, 2]]  # one ON event at (10, 20) of 128 pixels
     assert np.argwhere(inputs[:, 1, 1:]).tolist() == [[0, 1, 10, 7], [1, 1, 10, 7]]
@@ -185,11 +186,11 @@ def test_gestures_are_the_labelled_parts_of_a_file(tmp_path):
 
 def test_a_labelled_part_without_events_is_no_example(tmp_path, caplog):
     table = "class,startTime_usec,endTime_usec\n2,0,50\n3,110,190\n11,50,101\n"
-    source = Recordings(settings("dvs-gesture", folder=gesture_folder(tmp_path, table), frames=2))
-    assert source.labels("train").tolist() == [1, 10]
-    assert source.inputs("train", [0, 1])[:, :, 1:].sum((0, 2, 3, 4)).tolist() == [1, 2]
-    assert source.skipped == [tmp_path / "user_train.aedat"]
-    assert "expected events from 110 to 190 us, found none" in caplog.text
+    source = load_splits(settings("dvs-gesture", folder=gesture_folder(tmp_path, table), frames=2), 0)
+    assert source.train.labels.tolist() == [1, 10]
+    assert clip_inputs(source.train, [0, 1])[:, :, 1:].sum((0, 2, 3, 4)).tolist() == [1, 2]
+    assert source.train.dataset.skipped == [tmp_path / "user_train.aedat"]
+    assert "no events from 110 to 190 us" in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -241,10 +242,10 @@ def nmnist_folder(folder, per_digit=2):
 def test_nmnist_is_found_by_its_folders(tmp_path):
     found = list_nmnist(nmnist_folder(tmp_path), "test")
     assert [r.label for r in found] == [d for d in range(10) for _ in range(2)]
-    source = open_source(settings("nmnist", folder=tmp_path), 0)
-    assert source.labels("train").tolist() == [r.label for r in found]
+    source = load_splits(settings("nmnist", folder=tmp_path), 0)
+    assert source.train.labels.tolist() == [r.label for r in found]
     assert source.classes == tuple("0123456789")
-    assert source.inputs("train", [3]).shape == (8, 1, 3, 17, 17)
+    assert clip_inputs(source.train, [3]).shape == (8, 1, 3, 17, 17)
 
 
 def test_recordings_are_divided_by_class_but_have_no_groups(tmp_path):
@@ -252,16 +253,16 @@ def test_recordings_are_divided_by_class_but_have_no_groups(tmp_path):
     task = WORKLOAD.prepare(settings("nmnist", **given), 0)
     classes = [{int(t) for batch in task.train_batches(part, 5, 1, 0) for t in batch.targets} for part in range(5)]
     assert [len(mine) for mine in classes] == [2] * 5
-    with pytest.raises(ConfigError, match="'group' needs moving digits or video clips, got train recordings"):
+    with pytest.raises(ConfigError, match="these examples have no groups"):
         WORKLOAD.prepare(settings("nmnist", **given | {"partition": "group"}), 0).partition_sizes(2)
 
 
 def test_a_damaged_recording_is_skipped_counted_and_named(tmp_path, caplog):
     folder = nmnist_folder(tmp_path)
     bad = write(folder / "Train" / "4" / "00000.bin", b"123")
-    source = Recordings(settings("nmnist", folder=folder))
-    assert np.bincount(source.labels("train")).tolist() == [2, 2, 2, 2, 1, 2, 2, 2, 2, 2]
-    assert source.skipped == [bad]
+    source = load_splits(settings("nmnist", folder=folder), 0)
+    assert np.bincount(source.train.labels).tolist() == [2, 2, 2, 2, 1, 2, 2, 2, 2, 2]
+    assert source.train.dataset.skipped == [bad]
     assert str(bad) in caplog.text
 
 
@@ -275,9 +276,9 @@ def test_strays_beside_recordings_are_left_out(tmp_path, caplog):
 
 
 def test_another_take_of_a_recording_is_shifted(tmp_path):
-    source = open_source(settings("nmnist", folder=nmnist_folder(tmp_path)), 0)
-    plain = source.inputs("train", range(20))
-    takes = [source.inputs("train", range(20), take) for take in (1, 1, 2)]
+    source = load_splits(settings("nmnist", folder=nmnist_folder(tmp_path)), 0)
+    plain = clip_inputs(source.train, range(20))
+    takes = [clip_inputs(source.train, range(20), take) for take in (1, 1, 2)]
     np.testing.assert_array_equal(takes[0], takes[1])
     assert not np.array_equal(takes[0], takes[2])
     for n in range(20):
@@ -298,16 +299,16 @@ def test_another_take_of_a_recording_is_shifted(tmp_path):
 )
 def test_a_wrong_folder_is_a_config_error(preset, overrides, says):
     with pytest.raises(ConfigError, match=says):
-        open_source(settings(preset, **overrides), 0)
+        load_splits(settings(preset, **overrides), 0)
 
 
 def test_an_empty_folder_is_a_config_error(tmp_path):
-    source = open_source(settings("nmnist", folder=tmp_path), 0)
+    source = load_splits(settings("nmnist", folder=tmp_path), 0)
     with pytest.raises(ConfigError, match=r"Train/0\.\.9/\*\.bin, found none"):
-        source.labels("train")
-    source = open_source(settings("dvs-gesture", folder=tmp_path), 0)
+        len(source.train)
+    source = load_splits(settings("dvs-gesture", folder=tmp_path), 0)
     with pytest.raises(ConfigError, match=r"trials_to_train\.txt, found none"):
-        source.labels("train")
+        len(source.train)
 
 
 def test_real_recordings_are_read(tmp_path):
@@ -317,9 +318,9 @@ def test_real_recordings_are_read(tmp_path):
     with tarfile.open(archive) as tar:
         for _, member in zip(range(20), (m for m in tar if m.name.endswith(".bs2")), strict=False):
             write(tmp_path / "Train" / "0" / Path(member.name).name, tar.extractfile(member).read())
-    source = Recordings(settings("nmnist", folder=tmp_path))
-    inputs = source.inputs("train", range(20))
-    assert source.skipped == []
+    source = load_splits(settings("nmnist", folder=tmp_path), 0)
+    inputs = clip_inputs(source.train, range(20))
+    assert source.train.dataset.skipped == []
     # A saccade moves a digit over the sensor: everywhere some pixels see it, and nowhere most.
     density = inputs[:, :, 1:].mean((0, 2, 3, 4))
     assert (density > 0.01).all()
@@ -337,8 +338,8 @@ def test_the_second_tier_has_24_balanced_classes():
 
 
 def test_the_third_tier_has_42_balanced_classes():
-    source = open_source(settings("actions42", test_clips=420), 0)
-    assert np.bincount(source.labels("test")).tolist() == [10] * 42
+    source = load_splits(settings("actions42", test_clips=420), 0)
+    assert np.bincount(source.test.labels).tolist() == [10] * 42
     assert (source.classes[13], source.classes[-2]) == ("012-part", "568-meet")
 
 

@@ -128,18 +128,18 @@ def test_other_classes_are_left_out_and_decoded_files_are_kept(tmp_path):
         task.use_own_data(brought)
         assert brought.other_classes == 11
         assert set(drawn(task.train_batches(0, 1, 1, 0))) == {0}
-        inputs.append(decoded.read(tmp_path / "right" / "1.dat", task.source._decode))
+        inputs.append(decoded.read(tmp_path / "right" / "1.dat", task.data.test.decode))
     assert np.shares_memory(*inputs)
 
 
 @pytest.mark.parametrize(
     ("given", "says"),
     [
-        ({"classes": ""}, "of at least two classes, got none"),
-        ({"classes": "left"}, "of at least two classes, got left"),
+        ({"classes": ""}, "at least two classes, found none"),
+        ({"classes": "left"}, "at least two classes, found left"),
         ({"classes": "[1"}, "setting 'classes'"),
         ({"folder": "/srv"}, "setting 'folder'"),
-        ({"cache": "/srv"}, "setting 'cache': the workers' own data are only cached in memory, got '/srv'"),
+        ({"cache": "/srv"}, "setting 'cache': private data are only cached in memory; remove '/srv'"),
         ({"size": "97"}, "at most 96 pixels"),
         ({"sensor": "640"}, "such as 640x480, got '640'"),
     ],

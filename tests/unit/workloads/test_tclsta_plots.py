@@ -3,7 +3,7 @@ import torch
 
 from workloads.samples import MAX_PICTURE_BYTES, MAX_SAMPLES, ShowsSamples, encoded
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.plots import confusion, fusion
+from workloads.tclsta.plots import plot_confusion, plot_fusion
 
 CLASSES = ("yes", "no")
 
@@ -44,19 +44,19 @@ def test_a_film_shows_frame_and_events_and_which_frames_a_stream_attends_to():
 
 
 def test_the_confusion_matrix_by_hand():
-    sample = confusion(np.array([0, 0, 0, 0, 1]), np.array([0, 1, 1, 1, 0]), CLASSES)
+    sample = plot_confusion(np.array([0, 0, 0, 0, 1]), np.array([0, 1, 1, 1, 0]), CLASSES)
     cells = sample.picture[:, -24:][6::12, 6::12]
     assert cells.tolist() == [[63, 191], [255, 0]]
     assert sample.picture[:, :-25].any(), "names on the left"
 
 
 def test_a_bar_is_as_white_as_the_static_stream_weighs():
-    picture = fusion(np.array([0.25, 0.9], np.float32), CLASSES).picture[:, -120:]
+    picture = plot_fusion(np.array([0.25, 0.9], np.float32), CLASSES).picture[:, -120:]
     assert [int((picture[row, :, 0] == 235).sum()) for row in (5, 17)] == [30, 108]
-    one_for_all = fusion(np.array([0.5], np.float32), CLASSES).picture[:, -120:]
+    one_for_all = plot_fusion(np.array([0.5], np.float32), CLASSES).picture[:, -120:]
     assert [int((one_for_all[row, :, 0] == 235).sum()) for row in (5, 17)] == [60, 60]
 
 
 def test_names_that_the_font_lacks_have_question_marks():
     weights = np.array([0.5, 0.5])
-    np.testing.assert_array_equal(fusion(weights, ("猫", "no")).picture, fusion(weights, ("?", "no")).picture)
+    np.testing.assert_array_equal(plot_fusion(weights, ("猫", "no")).picture, plot_fusion(weights, ("?", "no")).picture)

@@ -19,8 +19,8 @@ from workloads.settings import override
 from workloads.task import as_task
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.settings import PRESETS, Settings
-from workloads.tclsta.stages import Stage, stage_of
-from workloads.tclsta.task import host_macs, parts
+from workloads.tclsta.stages import Stage, stage_in_round
+from workloads.tclsta.task import host_macs, predict_parts
 
 SPATIAL, TEMPORAL, JOINT, COLLABORATION, TOGETHER = Stage
 
@@ -70,11 +70,11 @@ def test_presets_keep_to_their_own_rules(preset):
 def test_stages_follow_the_round_number():
     settings = Settings(spatial_rounds=2, temporal_rounds=1, joint_rounds=2)
     stages = [SPATIAL, SPATIAL, TEMPORAL, JOINT, JOINT, COLLABORATION, COLLABORATION]
-    assert [stage_of(settings, n) for n in range(1, 8)] == stages
+    assert [stage_in_round(settings, n) for n in range(1, 8)] == stages
     without = replace(settings, collaboration="fixed")
-    assert [stage_of(without, n) for n in (5, 6, 99)] == [JOINT] * 3
-    assert [stage_of(replace(settings, schedule="together"), n) for n in (1, 99)] == [TOGETHER] * 2
-    assert stage_of(replace(settings, spatial_rounds=0), 1) is TEMPORAL
+    assert [stage_in_round(without, n) for n in (5, 6, 99)] == [JOINT] * 3
+    assert [stage_in_round(replace(settings, schedule="together"), n) for n in (1, 99)] == [TOGETHER] * 2
+    assert stage_in_round(replace(settings, spatial_rounds=0), 1) is TEMPORAL
 
 
 @pytest.mark.parametrize("stage", Stage)
@@ -83,7 +83,7 @@ def test_gradients_reach_what_the_stage_trains_and_nothing_else(stage, temporal)
     task = prepare(temporal=temporal)
     model = awake(calibrated(task))
     batch = next(task.train_batches(0, 2, 1, 0))
-    task.clock.stage = stage
+    model.clock.stage = stage
     task.loss(model(batch.inputs), batch.targets).backward()
     for name, parameter in model.named_parameters():
         if stage in trained_in(name):
@@ -122,14 +122,9 @@ def test_a_round_is_a_pure_function_of_the_global_model_also_with_dropout():
 
 def test_the_joint_stage_has_its_own_learning_rate():
     task = prepare(optimizer="sgd", lr=1.0, joint_lr_factor=0.25)
-    parameter = torch.nn.Linear(1, 1, bias=False)
-    for stage, step in ((SPATIAL, 1.0), (JOINT, 0.25), (COLLABORATION, 1.0)):
-        optimizer = task.optimizer(parameter)
-        task.clock.stage = stage
-        before = parameter.weight.item()
-        parameter.weight.grad = torch.ones(1, 1)
-        optimizer.step()
-        assert before - parameter.weight.item() == pytest.approx(step, abs=1e-5)
+    model = task.build_model()
+    optimizers = [task.start_round(model, 0, 1, round_number).optimizer for round_number in (1, 2, 3, 4)]
+    assert [optimizer.param_groups[0]["lr"] for optimizer in optimizers] == [1.0, 1.0, 0.25, 1.0]
 
 
 def test_the_twin_has_the_same_parameters_and_rectifies_the_same_current():
@@ -160,7 +155,7 @@ def test_the_bill_has_the_backbones_and_none_of_the_heads():
     task.calibrate(group.network)
     names = [f"backbones.{s}.conv{n}" for s in ("static", "motion") for n in (1, 2, 3)]
     assert [name for name, _ in group.network.engine_layers()] == names
-    worker.task.clock.stage = JOINT
+    group.network.clock.stage = JOINT
     group.network.train()
     batch = next(task.train_batches(0, 2, 3, 0))
     step = group.train_step(batch.inputs, batch.targets, task.loss, task.optimizer(group.network))
@@ -209,7 +204,7 @@ def test_streams_do_not_learn_from_each_other_before_they_collaborate():
         task = prepare()
         model = awake(calibrated(task))
         batch = next(task.train_batches(0, 2, 1, 0))
-        task.clock.stage = stage
+        model.clock.stage = stage
         inputs = batch.inputs.clone()
         inputs[:, :, 1:] *= with_motion
         task.loss(model(inputs), batch.targets).backward()
@@ -243,10 +238,10 @@ def test_batches_drawn_as_needed_give_the_same_weights_in_every_stage():
     streamed, at_once = trainer(given), trainer(given)
     at_once.task = as_task(AtOnce(at_once.task))
     assert isinstance(streamed.task, CountsBatches)
-    assert not isinstance(at_once.task, CountsBatches)
+    assert at_once.task.batches_in_pass(0, 2) is None
     arrays = streamed.shared()
     for number, stage in enumerate((SPATIAL, TEMPORAL, JOINT, COLLABORATION), 1):
-        assert stage_of(streamed.task.settings, number) is stage
+        assert stage_in_round(streamed.task.settings, number) is stage
         got, expected = (one.train(arrays, 0, 1, number, quiet) for one in (streamed, at_once))
         assert got.numbers[metrics.STEPS] == expected.numbers[metrics.STEPS] == 12
         assert all(np.array_equal(got.arrays[name], array) for name, array in expected.arrays.items())
@@ -309,7 +304,7 @@ def test_evaluation_scores_every_part():
     batch = next(task.test_batches())
     model.eval()
     with torch.no_grad():
-        probability = parts(model, batch.inputs)[""]
+        probability = predict_parts(model, batch.inputs)[""]
         torch.testing.assert_close(model(batch.inputs).exp(), probability)
     right = (probability.argmax(1) == batch.targets).float().mean().item()
     assert task.evaluate(model)[metrics.ACCURACY] == pytest.approx(right)

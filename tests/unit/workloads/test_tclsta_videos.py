@@ -9,15 +9,15 @@ import pytest
 import torch
 from hypothesis import given
 from hypothesis import strategies as st
-from support import need
+from support import clip_inputs, need
 
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neurofed.errors import ConfigError, DataError
 from workloads.partition import by_group
 from workloads.tclsta import WORKLOAD
-from workloads.tclsta.datasets import Videos
-from workloads.tclsta.videos import hmdb_group, listed, ucf_group
+from workloads.tclsta.datasets import load_splits
+from workloads.tclsta.videos import hmdb_group, list_clips, ucf_group
 
 CLIPS = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "video" / "ucf101_clips"
 
@@ -29,7 +29,7 @@ def touch(folder, *names):
 
 
 def found(data, folder, split, number=1):
-    classes, clips = listed(data, folder, split, number)
+    classes, clips = list_clips(data, folder, split, number)
     return [(classes[clip.label], clip.path.name, clip.group) for clip in clips]
 
 
@@ -45,10 +45,10 @@ def test_ucf101_follows_its_lists(tmp_path):
     assert found("ucf101", tmp_path, "train", 2) == train
     assert found("ucf101", tmp_path, "test", 2) == [("Dive", "v_Dive_g02_c01.avi", "Dive/g02")]
     with pytest.raises(ConfigError, match=r"trainlist01\.txt"):
-        listed("ucf101", tmp_path, "train", 1)
+        list_clips("ucf101", tmp_path, "train", 1)
     (lists / "trainlist02.txt").write_text("../Dive/v_Dive_g01_c01.avi 2\n")
     with pytest.raises(DataError, match="in the folder of a class"):
-        listed("ucf101", tmp_path, "train", 2)
+        list_clips("ucf101", tmp_path, "train", 2)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -76,7 +76,7 @@ def test_a_line_that_names_no_clip_is_told_with_its_list(tmp_path, line):
     touch(tmp_path, "Dive/v_Dive_g01_c01.avi", "ucfTrainTestlist/trainlist01.txt")
     (tmp_path / "ucfTrainTestlist" / "trainlist01.txt").write_text(f"Dive/v_Dive_g01_c01.avi 1\n\n{line}\n")
     with pytest.raises(DataError, match=r"trainlist01\.txt, line 3: expected"):
-        listed("ucf101", tmp_path, "train", 1)
+        list_clips("ucf101", tmp_path, "train", 1)
 
 
 def test_ucf50_leaves_one_group_out(tmp_path):
@@ -84,7 +84,7 @@ def test_ucf50_leaves_one_group_out(tmp_path):
     assert [group for *_, group in found("ucf50", tmp_path, "test", 2)] == ["Bow/g02", "Dive/g02"]
     assert len(found("ucf50", tmp_path, "train", 2)) == 4
     with pytest.raises(ConfigError, match=r"expected test clips of split 7 of ucf50 in .*, found none"):
-        listed("ucf50", tmp_path, "test", 7)
+        list_clips("ucf50", tmp_path, "test", 7)
 
 
 def test_strays_beside_clips_are_left_out_counted_and_named_once(tmp_path, caplog):
@@ -197,9 +197,9 @@ def settings(layout, **overrides):
 def test_real_clips_are_decoded_trained_on_and_classified(layout, tmp_path):
     cache = tmp_path / "kept"
     task = WORKLOAD.prepare(settings(layout, cache=str(cache)), 0)
-    assert task.source.classes == ("BenchPress", "Diving")
+    assert task.classes == ("BenchPress", "Diving")
     assert task.partition_sizes(2) == [2, 2]
-    assert [path.name for path in task.source.skipped] == ["v_Diving_g02_c01.avi", "v_Diving_g02_c02.avi"]
+    assert [path.name for path in task.data.train.dataset.skipped] == ["v_Diving_g02_c01.avi", "v_Diving_g02_c02.avi"]
     model = task.build_model()
     task.calibrate(model)
     group = CoreGroup(model, Chip.load("core20_28nm"), precision=task.precision)
@@ -219,12 +219,12 @@ def test_real_clips_are_decoded_trained_on_and_classified(layout, tmp_path):
 def test_the_cache_gives_the_same_and_a_damaged_one_is_made_anew(layout, tmp_path):
     cache = tmp_path / "kept"
     given = settings(layout, cache=str(cache), motion="events")
-    first = Videos(given).inputs("test", [0, 1])
+    first = clip_inputs(load_splits(given, 0).test, [0, 1])
     assert set(np.unique(first[:, :, 1:])) <= {0.0, 1.0}
     for path in cache.glob("*.npy"):
         path.write_bytes(path.read_bytes()[:-50])
-    assert np.array_equal(Videos(given).inputs("test", [0, 1]), first)
-    assert np.array_equal(Videos(settings(layout, motion="events")).inputs("test", [0, 1]), first)
+    assert np.array_equal(clip_inputs(load_splits(given, 0).test, [0, 1]), first)
+    assert np.array_equal(clip_inputs(load_splits(settings(layout, motion="events"), 0).test, [0, 1]), first)
 
 
 def test_one_camera_is_one_group():
