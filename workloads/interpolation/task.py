@@ -42,12 +42,12 @@ from workloads.interpolation.options import Options
 from workloads.interpolation.plots import plot_comparison
 from workloads.interpolation.prior import CLASSES, Prior
 from workloads.interpolation.settings import Settings
-from workloads.optimizers import follow
 from workloads.own_data import KINDS, OwnData
 from workloads.prediction import FileAnswer
 from workloads.prediction.capture import capture_file
 from workloads.samples import Sample
 from workloads.settings import require
+from workloads.task import BaseTask, Loss, RoundContext
 
 PSNR, BICUBIC = "psnr-db", "psnr-db/bicubic"
 """Scores on the test images: our interpolation with the global dictionaries, and bicubic interpolation."""
@@ -78,15 +78,19 @@ class GreyCropReader:
         return grey
 
 
-class Interpolation:
-    """Collects statistics of patches.
+class MomentsModel(SpikingNetwork):
+    """The layer W. `batch_rows` is the size of the latest batch, from which the optimizer sets its learning rate."""
 
-    Satisfies `workloads.base.FederatedTask` and `workloads.own_data.TakesOwnData`. With data `own` it has no images
-    until `use_own_data` is called.
-    """
+    batch_rows = 0
+
+
+class Interpolation(BaseTask[Settings, MomentsModel]):
+    """Collects statistics of patches. With data `own` it has no images until `use_own_data` is called."""
+
+    precision = "fp32"  # the sums must not be rounded
 
     def __init__(self, settings: Settings, seed: int) -> None:
-        self._settings, self._seed = settings, seed
+        super().__init__(settings, seed)
         # The statistics hold the errors of this method, and those of all workers and runs must be comparable.
         self._options = Options(passes=settings.passes, matches=12, thorough=True, regions=False)
         self._patch_side = solver.patch_sides(settings.factor)[1]
@@ -94,34 +98,23 @@ class Interpolation:
         self._side = settings.size - settings.size % settings.factor
         self._own = OwnData(Path(), ()) if settings.data == "own" else None
         self._reader = GreyCropReader(self._side)
-        self._size = 0
         require(
             settings.dp_noise == 0.0 or settings.rounds == 1,
             f"setting 'dp_noise': expected rounds=1, because every round uses the images again, got {settings.rounds}",
         )
 
-    @property
-    def epochs(self) -> int:
-        """Always one pass."""
-        return 1
-
-    @property
-    def precision(self) -> str:
-        """Always FP32: the sums must not be rounded."""
-        return "fp32"
-
     def use_own_data(self, own: OwnData) -> None:
         """Collect statistics of these photos, and compute scores on those that are held out."""
         self._own = own
 
-    def build_model(self) -> SpikingNetwork:
-        """Build the initial model, which holds the statistics of no patches."""
+    def create_model(self) -> MomentsModel:
+        """Create the initial model, which holds the statistics of no patches."""
         layer = Readout(self._input_size, CLASSES * self._input_size + _ERROR_COLUMNS, leak=0.0, analog_input=True)
         nn.init.zeros_(layer.weight)
         layer.bias.requires_grad_(False)  # the last column of W has the same sums, so the noise could be removed
-        return SpikingNetwork({"moments": layer})
+        return MomentsModel({"moments": layer})
 
-    def calibrate(self, model: SpikingNetwork) -> None:
+    def calibrate(self, model: MomentsModel) -> None:
         """Does nothing: there are no gains."""
 
     def partition_sizes(self, partitions: int) -> list[int]:
@@ -130,10 +123,10 @@ class Interpolation:
         Raises:
             ConfigError: if there are fewer images than partitions.
         """
-        noise = self._input_size if self._settings.dp_noise else 0
+        noise = self._input_size if self.settings.dp_noise else 0
         if self._own is not None:
             return [len(self._own.train) * self._patches_per_image + noise] * partitions
-        images = self._settings.images
+        images = self.settings.images
         require(
             1 <= partitions <= images,
             f"expected from 1 to {images} workers, because each needs an image, got {partitions}",
@@ -141,50 +134,55 @@ class Interpolation:
         return [len(range(part, images, partitions)) * self._patches_per_image + noise for part in range(partitions)]
 
     def batches_in_pass(self, partition: int, partitions: int) -> int:
-        """Number of batches that `train_batches` returns. It returns fewer if photos cannot be read."""
-        return 1 if self._own is None else len(self._own.train) + bool(self._settings.dp_noise)
+        """See `BaseTask`."""
+        return 1 if self._own is None else len(self._own.train) + bool(self.settings.dp_noise)
 
-    def train_batches(self, partition: int, partitions: int, round_number: int, epoch: int) -> Iterator[Batch]:
+    def epoch_batches(self, context: RoundContext, epoch: int) -> Iterator[Batch]:
         """One batch with all patches of a partition. With a worker's own photos, one batch per photo."""
+        partition, partitions = context.partition, context.partitions
         self.partition_sizes(partitions)
-        noise = [self._draw_noise_rows()] if self._settings.dp_noise else []
+        noise = [self._draw_noise_rows()] if self.settings.dp_noise else []
         if self._own is None:
             images = (
-                self._generate_image(_TRAIN_STREAM, i) for i in range(partition, self._settings.images, partitions)
+                self._generate_image(_TRAIN_STREAM, i) for i in range(partition, self.settings.images, partitions)
             )
             yield _to_batch([*map(self._extract_rows, images), *noise])
             return
-        order = np.random.default_rng([self._seed, _ORDER_STREAM, partition, round_number]).permutation(
-            len(self._own.train)
-        )
-        photos = iter_examples(self._own, (self._own.train[n] for n in order), self._reader)
+        rng = np.random.default_rng([self.seed, _ORDER_STREAM, partition, context.round_number])
+        shuffled = [self._own.train[index] for index in rng.permutation(len(self._own.train))]
+        photos = iter_examples(self._own, shuffled, self._reader)
         for rows in chain(noise, (self._extract_rows(photo) for _, photo in photos)):
             yield _to_batch([rows])
 
-    def loss(self, outputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
+    def create_loss(self, model: MomentsModel, context: RoundContext) -> Loss:
         """Minus the mean product. Its gradient is minus the mean outer product of targets and inputs."""
-        self._size = len(targets)
-        return -(outputs * targets).sum() / self._size
 
-    def optimizer(self, model: nn.Module) -> torch.optim.Optimizer:
+        def loss(outputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
+            model.batch_rows = len(targets)
+            return -(outputs * targets).sum() / len(targets)
+
+        return loss
+
+    def create_optimizer(self, model: MomentsModel, context: RoundContext) -> torch.optim.Optimizer:
         """SGD whose first step replaces the weights by minus their gradient. Later steps keep the weights the mean."""
-        patches = 0
+        total_rows = 0
 
-        def share() -> float:
-            nonlocal patches
-            patches += self._size
-            return self._size / patches
+        def set_lr(optimizer: torch.optim.Optimizer, *_: object) -> None:
+            nonlocal total_rows
+            total_rows += model.batch_rows
+            optimizer.param_groups[0]["lr"] = model.batch_rows / total_rows
 
-        trained = [p for p in model.parameters() if p.requires_grad]
-        return follow(torch.optim.SGD(trained, lr=1.0, weight_decay=1.0), share)
+        optimizer = torch.optim.SGD([p for p in model.parameters() if p.requires_grad], lr=1.0, weight_decay=1.0)
+        optimizer.register_step_pre_hook(set_lr)
+        return optimizer
 
-    def evaluate(self, model: nn.Module) -> dict[str, float]:
+    def evaluate(self, model: MomentsModel) -> dict[str, float]:
         """Scores on the test images with the model's dictionaries, and the scores of the private images in the model.
 
         Empty if there are no test images.
         """
         statistics = next(model.parameters()).detach().cpu()
-        dictionaries = self.prior(statistics)
+        dictionaries = self.extract_prior(statistics)
         image_errors = [self._measure_errors(image, dictionaries) for image in self._iter_test_images()]
         if not image_errors:
             return {}
@@ -195,29 +193,27 @@ class Interpolation:
             PSNR: mse_to_psnr(errors[1]),
         }
         private = statistics[-_ERROR_COLUMNS:, -1].clamp(min=0)
-        if dictionaries is not None and self._settings.private_scores:
+        if dictionaries is not None and self.settings.private_scores:
             scores |= {
                 PRIVATE_BICUBIC: mse_to_psnr(float(private[0]), 1.0),
                 PRIVATE: mse_to_psnr(float(private[1]), 1.0),
             }
         return scores
 
-    def samples(self, model: nn.Module) -> list[Sample]:
+    def samples(self, model: MomentsModel) -> list[Sample]:
         """The first test images: original, decimated, bicubic, ours with the model's dictionaries, and our error."""
-        dictionaries, samples = self.prior(next(model.parameters()).detach().cpu()), []
+        dictionaries, samples = self.extract_prior(next(model.parameters()).detach().cpu()), []
         for original in islice(self._iter_test_images(), _MAX_SAMPLES):
             known = self._decimate(original)
-            ours = interpolate(known, self._settings.factor, self._options, prior=dictionaries)
-            samples.append(
-                plot_comparison(original, known, interpolate_with_kernel(known, self._settings.factor), ours)
-            )
+            ours = interpolate(known, self.settings.factor, self._options, prior=dictionaries)
+            samples.append(plot_comparison(original, known, interpolate_with_kernel(known, self.settings.factor), ours))
         return samples
 
-    def file_answer(self, _scores: Mapping[str, float]) -> FileAnswer:
-        """See `workloads.prediction.AnswersFiles`. The host interpolates with the model's dictionaries."""
+    def file_answer(self, scores: Mapping[str, float]) -> FileAnswer:
+        """See `BaseTask`. The host interpolates with the model's dictionaries."""
 
-        def enlarge(model: nn.Module, source: Path) -> bytes:
-            s, known = self._settings, self.prior(next(model.parameters()).detach())
+        def enlarge(model: MomentsModel, source: Path) -> bytes:
+            s, known = self.settings, self.extract_prior(next(model.parameters()).detach())
             options = Options(passes=s.passes)
             return capture_file(
                 lambda to: interpolate_file(source, to, s.factor, options, lambda *_: None, known), ".png"
@@ -225,7 +221,7 @@ class Interpolation:
 
         return FileAnswer(KINDS["images"], enlarge)
 
-    def prior(self, statistics: torch.Tensor) -> Prior | None:
+    def extract_prior(self, statistics: torch.Tensor) -> Prior | None:
         """The dictionaries in a model's weights; None if the model contains no patches."""
         moments = statistics[:-_ERROR_COLUMNS].view(CLASSES, self._input_size, self._input_size)
         if not moments[:, -1, -1].sum() > 0:
@@ -237,36 +233,36 @@ class Interpolation:
     @property
     def _patches_per_image(self) -> int:
         """Number of patches in one image."""
-        return ((self._side - self._patch_side) // self._settings.factor + 1) ** 2
+        return ((self._side - self._patch_side) // self.settings.factor + 1) ** 2
 
     def _iter_test_images(self) -> Iterator[Image]:
-        count = self._settings.test_images
+        count = self.settings.test_images
         if self._own is not None:
             return (photo for _, photo in iter_held_out(self._own, self._reader, count))
         return (self._generate_image(_TEST_STREAM, index) for index in range(count))
 
     def _generate_image(self, stream: int, index: int) -> Image:
-        return dead_leaves(np.random.default_rng([self._seed, stream, index]), self._side)
+        return dead_leaves(np.random.default_rng([self.seed, stream, index]), self._side)
 
     def _decimate(self, image: Image) -> Image:
-        return np.ascontiguousarray(image[:: self._settings.factor, :: self._settings.factor])
+        return np.ascontiguousarray(image[:: self.settings.factor, :: self.settings.factor])
 
     def _measure_errors(self, image: Image, dictionaries: Prior | None) -> tuple[float, float]:
         """Mean squared errors of the bicubic and of our interpolation, for an image that is decimated first."""
-        known, factor = self._decimate(image), self._settings.factor
+        known, factor = self._decimate(image), self.settings.factor
         ours = interpolate(known, factor, self._options, prior=dictionaries)
         return mean_squared_error(interpolate_with_kernel(known, factor), image), mean_squared_error(ours, image)
 
     def _extract_rows(self, image: Image) -> tuple[torch.Tensor, torch.Tensor]:
         """The vectors z and v of all patches of an image. The errors in v are the mean over the image."""
         pixels = torch.from_numpy(image.astype(np.float32))
-        patches = nn.functional.unfold(pixels[None, None], self._patch_side, stride=self._settings.factor)[0].T
+        patches = nn.functional.unfold(pixels[None, None], self._patch_side, stride=self.settings.factor)[0].T
         z = prior.augment_patches(patches)
         z[:, :-1] /= _WHITE
         errors = torch.zeros(_ERROR_COLUMNS)
-        if self._settings.private_scores:
+        if self.settings.private_scores:
             errors = torch.tensor(self._measure_errors(image, None)) / _WHITE**2
-        if self._settings.dp_noise:
+        if self.settings.dp_noise:
             z[:, :-1] /= z[:, :-1].norm(dim=1, keepdim=True).clamp(min=1.0)
             errors = errors.clamp(max=1.0)
         blocks = nn.functional.one_hot(prior.classify(patches), CLASSES).float()[:, :, None] * z[:, None]
@@ -279,7 +275,7 @@ class Interpolation:
         system, not from the run's seed, which the aggregator knows.
         """
         generator = torch.Generator().manual_seed(secrets.randbits(63))
-        deviation = self._settings.dp_noise * 2.0 * 2.0**0.5 * self._patches_per_image
+        deviation = self.settings.dp_noise * 2.0 * 2.0**0.5 * self._patches_per_image
         outputs = CLASSES * self._input_size + _ERROR_COLUMNS
         return torch.eye(self._input_size), deviation * torch.randn(self._input_size, outputs, generator=generator)
 

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from functools import cached_property
 from itertools import islice
-from typing import Protocol
 
 import numpy as np
 import torch
 from torch import Tensor
 
+from workloads.data.dataset import Indices
 from workloads.data.private.examples import iter_examples, iter_held_out
 from workloads.data.private.photos import PhotoReader
 from workloads.own_data import OwnData
@@ -23,77 +24,74 @@ from workloads.super_resolution.photos.images import Image, Split
 from workloads.super_resolution.photos.patches import build_pyramid, random_crops, random_resized_crop
 from workloads.super_resolution.quality import MIN_TEST_SIDE, check_test_image
 from workloads.super_resolution.settings import Settings
+from workloads.task import RoundContext
 
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.
-_PATCHES, _DEGRADED, _NOISE, _DEAL, _ORDER = 411, 412, 413, 414, 422
-_LEVELS = 3
+_CROP_STREAM, _DEGRADATION_STREAM, _NOISE_STREAM, _PARTITION_STREAM = 411, 412, 413, 414
+_PRIVATE_STREAM, _ORDER_STREAM = 416, 422
+_PYRAMID_LEVELS = 3
 _LEAF_SIZE, _TEST_LEAVES, _FIRST_TEST_LEAF = 160, 4, 10_000
-_OWN = 416
-_LEAST_SPREAD = 1.0
-"""Least spread of a test image in grey levels. An image of one colour is enlarged without error and has no PSNR."""
+_MIN_TEST_STD = 1.0
+"""In grey levels. An image of one colour is enlarged without error and has no PSNR."""
+
+TrainingPairs = tuple[DistillationTargets, Tensor]
+"""Patches with the teacher's results, and the y that the student gets."""
 
 
-class Examples(Protocol):
-    """The examples of a task."""
+class PatchSource(ABC):
+    """The examples of a task. The seed decides patches, degradation and noise."""
 
-    def sizes(self, partitions: int) -> list[int]:
-        """Number of patches in each partition."""
+    def __init__(self, settings: Settings, seed: int) -> None:
+        self._settings, self._seed, self._maker = settings, seed, PairMaker(settings, seed)
 
-    def batches(
-        self, partition: int, partitions: int, round_number: int, epoch: int, teacher: Teacher
-    ) -> Iterator[tuple[DistillationTargets, Tensor]]:
-        """One pass over a partition: patches with the teacher's results, and the y that the student gets."""
+    @abstractmethod
+    def partition_sizes(self, partitions: int) -> list[int]:
+        """Number of patches in each partition. Raises `ConfigError` if there are too few images or patches."""
+
+    @abstractmethod
+    def iter_batches(self, context: RoundContext, epoch: int, teacher: Teacher) -> Iterator[TrainingPairs]:
+        """One epoch of a partition."""
 
     @property
+    @abstractmethod
     def test(self) -> tuple[EvaluationPair, ...]:
         """The test images."""
 
 
-class Source:
-    """The examples from images that all machines have; satisfies `Examples`.
-
-    Args:
-        settings: settings of the task.
-        seed: seed of patches, degradation and noise.
-    """
+class SharedPatches(PatchSource):
+    """Patches of images that all machines have. They are the same in every epoch, so the teacher runs only once."""
 
     def __init__(self, settings: Settings, seed: int) -> None:
-        self._settings, self._seed, self._maker = settings, seed, PairMaker(settings, seed)
-        self._parts: dict[tuple[int, int], tuple[DistillationTargets, Tensor]] = {}
+        super().__init__(settings, seed)
+        self._partitions: dict[tuple[int, int], TrainingPairs] = {}
 
-    def sizes(self, partitions: int) -> list[int]:
-        """See `Examples`.
+    def partition_sizes(self, partitions: int) -> list[int]:
+        """See `PatchSource`."""
+        return [len(indices) for indices in self._partition_indices(partitions)]
 
-        Raises:
-            ConfigError: if there are fewer images, or patches, than partitions.
-        """
-        return [len(part) for part in self._dealt(partitions)]
+    def iter_batches(self, context: RoundContext, epoch: int, teacher: Teacher) -> Iterator[TrainingPairs]:
+        """See `PatchSource`."""
+        targets, y = self.load_partition(context.partition, context.partitions, teacher)
+        order = context.rng(_ORDER_STREAM, epoch).permutation(len(y))
+        for indices in torch.from_numpy(order).split(self._settings.batch_size):
+            yield targets.select(indices), y[indices]
 
-    def batches(
-        self, partition: int, partitions: int, round_number: int, epoch: int, teacher: Teacher
-    ) -> Iterator[tuple[DistillationTargets, Tensor]]:
-        """See `Examples`."""
-        part, y = self.part(partition, partitions, teacher)
-        rng = np.random.default_rng([self._seed, _ORDER, partition, round_number, epoch])
-        for chosen in torch.from_numpy(rng.permutation(len(part.y))).split(self._settings.batch_size):
-            yield part.select(chosen), y[chosen]
-
-    def part(self, partition: int, partitions: int, teacher: Teacher) -> tuple[DistillationTargets, Tensor]:
-        """All examples of a partition, and the y that the student gets. They are made once and kept."""
+    def load_partition(self, partition: int, partitions: int, teacher: Teacher) -> TrainingPairs:
+        """All examples of a partition. They are made once and kept."""
         key = partition, partitions
-        if key not in self._parts:
-            self._parts[key] = self._made(*key, teacher)
-        return self._parts[key]
+        if key not in self._partitions:
+            self._partitions[key] = self._make_partition(*key, teacher)
+        return self._partitions[key]
 
     @cached_property
     def test(self) -> tuple[EvaluationPair, ...]:
-        """See `Examples`."""
-        found = enumerate(self._images("test"))
+        """See `PatchSource`."""
         return tuple(
-            self._maker.make_test_pair(number, name, check_test_image(name, image)) for number, (name, image) in found
+            self._maker.make_test_pair(index, name, check_test_image(name, image))
+            for index, (name, image) in enumerate(self._iter_images("test"))
         )
 
-    def _images(self, split: Split) -> Iterator[tuple[str, Image]]:
+    def _iter_images(self, split: Split) -> Iterator[tuple[str, Image]]:
         s = self._settings
         folder = data_folder(s.folder, s.data, used=s.data == "folder")
         if s.data == "photos":
@@ -102,81 +100,69 @@ class Source:
             yield from images.iter_folder(folder / split)
         else:
             first, count = (0, s.images) if split == "train" else (_FIRST_TEST_LEAF, _TEST_LEAVES)
-            for number in range(count):
-                yield f"leaves {number}", images.generate_leaves(self._seed, first + number, _LEAF_SIZE)
+            for index in range(count):
+                yield f"leaves {index}", images.generate_leaves(self._seed, first + index, _LEAF_SIZE)
 
     @cached_property
-    def _train(self) -> list[Image]:
+    def _train_images(self) -> list[Image]:
         size = self._maker.size
-        found = [image for _, image in self._images("train") if min(image.shape[:2]) >= size]
-        require(bool(found), f"expected training images of at least {size}x{size} pixels, got none")
-        return found
+        usable = [image for _, image in self._iter_images("train") if min(image.shape[:2]) >= size]
+        require(bool(usable), f"expected training images of at least {size}x{size} pixels, got none")
+        return usable
 
-    def _dealt(self, partitions: int) -> list[np.ndarray[tuple[int], np.dtype[np.int64]]]:
-        """For each partition, the numbers of its patches. Those of image i begin at i times `patches`."""
-        each, count = self._settings.patches, len(self._train)
-        rng = np.random.default_rng([self._seed, _DEAL])
-        if self._settings.partition == "iid":
-            require(
-                1 <= partitions <= each * count,
-                f"expected from 1 to {each * count} workers, because each needs a patch, got {partitions}",
-            )
-            return [np.sort(part) for part in np.array_split(rng.permutation(each * count), partitions)]
+    def _partition_indices(self, partitions: int) -> list[Indices]:
+        """For each partition, the indices of its patches. Those of image i begin at i times `patches`."""
+        per_image, count = self._settings.patches, len(self._train_images)
+        iid = self._settings.partition == "iid"
+        units, unit = (per_image * count, "a patch") if iid else (count, "an image")
         require(
-            1 <= partitions <= count,
-            f"expected from 1 to {count} workers, because each needs an image, got {partitions}",
+            1 <= partitions <= units, f"expected from 1 to {units} workers, because each needs {unit}, got {partitions}"
         )
-        owned = [np.sort(part) for part in np.array_split(rng.permutation(count), partitions)]
-        return [(part[:, None] * each + np.arange(each)).ravel() for part in owned]
+        order = np.random.default_rng([self._seed, _PARTITION_STREAM]).permutation(units)
+        parts = [np.sort(part) for part in np.array_split(order, partitions)]
+        return parts if iid else [(part[:, None] * per_image + np.arange(per_image)).ravel() for part in parts]
 
-    def _made(self, partition: int, partitions: int, teacher: Teacher) -> tuple[DistillationTargets, Tensor]:
-        each, size = self._settings.patches, self._maker.size
-        numbers = self._dealt(partitions)[partition]
-        owned = []
-        for image in np.unique(numbers // each):
-            rng = np.random.default_rng([self._seed, _PATCHES, int(image)])
-            levels = build_pyramid(self._train[image], rng, _LEVELS, size)
-            owned.append(random_crops(levels, each, size, rng)[numbers[numbers // each == image] % each])
-        rng = np.random.default_rng([self._seed, _DEGRADED, partition, partitions])
-        noise_seed = int(np.random.SeedSequence([self._seed, _NOISE, partition, partitions]).generate_state(1)[0])
-        return self._maker.make_training_pairs(np.concatenate(owned), partition, rng, noise_seed, teacher)
+    def _make_partition(self, partition: int, partitions: int, teacher: Teacher) -> TrainingPairs:
+        per_image, size = self._settings.patches, self._maker.size
+        image_indices, crop_indices = np.divmod(self._partition_indices(partitions)[partition], per_image)
+        patches = []
+        for image in np.unique(image_indices):
+            rng = np.random.default_rng([self._seed, _CROP_STREAM, int(image)])
+            levels = build_pyramid(self._train_images[image], rng, _PYRAMID_LEVELS, size)
+            patches.append(random_crops(levels, per_image, size, rng)[crop_indices[image_indices == image]])
+        rng = np.random.default_rng([self._seed, _DEGRADATION_STREAM, partition, partitions])
+        noise_seed = np.random.SeedSequence([self._seed, _NOISE_STREAM, partition, partitions]).generate_state(1)[0]
+        return self._maker.make_training_pairs(np.concatenate(patches), partition, rng, int(noise_seed), teacher)
 
 
-class OwnPhotos:
-    """The examples of a task on a worker's own photos; satisfies `Examples`.
-
-    Args:
-        settings: settings of the task.
-        seed: seed of patches, degradation and noise.
-        own: the photos.
-    """
+class PrivatePatches(PatchSource):
+    """Patches of a worker's own photos. They are cut, and enlarged by the teacher, when they are needed."""
 
     def __init__(self, settings: Settings, seed: int, own: OwnData) -> None:
-        self._settings, self._seed, self._own, self._maker = settings, seed, own, PairMaker(settings, seed)
-        self._read = PhotoReader(max(self._maker.size, MIN_TEST_SIDE))
+        super().__init__(settings, seed)
+        self._own, self._reader = own, PhotoReader(max(self._maker.size, MIN_TEST_SIDE))
 
-    def sizes(self, partitions: int) -> list[int]:
-        """See `Examples`. Each partition has all photos."""
+    def partition_sizes(self, partitions: int) -> list[int]:
+        """Each partition has all photos."""
         return [len(self._own.train) * self._settings.own_patches] * partitions
 
-    def batches(
-        self, partition: int, partitions: int, round_number: int, epoch: int, teacher: Teacher
-    ) -> Iterator[tuple[DistillationTargets, Tensor]]:
-        """See `Examples`. Each pass has other patches. A batch has patches of several photos."""
-        rng = np.random.default_rng([self._seed, _OWN, partition, round_number, epoch])
-        patches = self._patches(rng)
-        while drawn := list(islice(patches, self._settings.batch_size)):
-            yield self._maker.make_training_pairs(np.stack(drawn), partition, rng, int(rng.integers(2**32)), teacher)
+    def iter_batches(self, context: RoundContext, epoch: int, teacher: Teacher) -> Iterator[TrainingPairs]:
+        """Each epoch has other patches. A batch has patches of several photos."""
+        rng = context.rng(_PRIVATE_STREAM, epoch)
+        patches = self._iter_patches(rng)
+        while batch := list(islice(patches, self._settings.batch_size)):
+            noise_seed = int(rng.integers(2**32))
+            yield self._maker.make_training_pairs(np.stack(batch), context.partition, rng, noise_seed, teacher)
 
     @cached_property
     def test(self) -> tuple[EvaluationPair, ...]:
-        """See `Examples`. Photos that are held out, at most `test_images` of them."""
-        found = enumerate(iter_held_out(self._own, self._read, self._settings.test_images))
-        tested = (self._maker.make_test_pair(number, example.unit, photo) for number, (example, photo) in found)
-        return tuple(image for image in tested if image.original.std(axis=(0, 1)).max() >= _LEAST_SPREAD)
+        """Photos that are held out, at most `test_images` of them."""
+        photos = enumerate(iter_held_out(self._own, self._reader, self._settings.test_images))
+        pairs = (self._maker.make_test_pair(index, example.unit, photo) for index, (example, photo) in photos)
+        return tuple(pair for pair in pairs if pair.original.std(axis=(0, 1)).max() >= _MIN_TEST_STD)
 
-    def _patches(self, rng: np.random.Generator) -> Iterator[Image]:
-        order = [self._own.train[number] for number in rng.permutation(len(self._own.train))]
-        for _, photo in iter_examples(self._own, order, self._read):
+    def _iter_patches(self, rng: np.random.Generator) -> Iterator[Image]:
+        order = [self._own.train[index] for index in rng.permutation(len(self._own.train))]
+        for _, photo in iter_examples(self._own, order, self._reader):
             for _ in range(self._settings.own_patches):
                 yield random_resized_crop(photo, self._maker.size, rng)

@@ -9,7 +9,6 @@ t, because t is always T.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 
 import torch
 import torch.nn.functional as F
@@ -149,9 +148,6 @@ class Student(SpikingNetwork):
         discriminator: heads on the teacher's encoder, or None.
         hint_channels: channels of the teacher's first and third feature map; None for no hints.
         body: another network than the U-Net.
-
-    Attributes:
-        watch: called with the model after each call, because the losses need more than the output.
     """
 
     def __init__(
@@ -163,7 +159,6 @@ class Student(SpikingNetwork):
     ) -> None:
         super().__init__({"unet": body or SpikingUNet(width)})
         self.discriminator = discriminator
-        self.watch: Callable[[Student], object] | None = None
         self.hints = None
         if hint_channels is not None:
             student_channels = (width, 2 * width)
@@ -173,8 +168,6 @@ class Student(SpikingNetwork):
         """Map `student_input` (T, B, 96, H, W) to the enlarged image in the latent (B, 48, H, W)."""
         inputs, unit = self.encode_input(x)
         result: Tensor = x[0, :, CHANNELS:] + unit * self.layers(inputs)
-        if self.watch is not None:
-            self.watch(self)
         return result
 
     def encode_input(self, x: Tensor) -> tuple[Tensor, Tensor | float]:

@@ -8,36 +8,36 @@ from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal
 
 from workloads.own_data import Layout
-from workloads.settings import Range
+from workloads.settings import Count, NonNegative, Range, TrainSettings
 from workloads.super_resolution.networks.upsampling import UpsamplerName
 from workloads.super_resolution.pretrained import PHOTOS
 
 
-@dataclass(frozen=True, slots=True)
-class Settings:
+@dataclass(frozen=True, kw_only=True)
+class Settings(TrainSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
     takes: ClassVar[Layout] = Layout(("images",), by_class=False)
     """Workers may bring photos, in any folders."""
 
-    rounds: Annotated[int, Range(1)] = 8
+    rounds: Count = 8
     """Number of federated rounds, unless the run sets another."""
     data: Literal["photos", "folder", "leaves", "own"] = "photos"
     """`photos`: images in the packages scikit-image and scikit-learn (extra `images`). `folder`: those in `folder`.
     `leaves`: generated images. `own`: each worker's own photos (`--data`)."""
     folder: str = ""
     """For data `folder`: a folder with the folders `train` and `test`."""
-    images: Annotated[int, Range(1)] = 12
+    images: Count = 12
     """For data `leaves`: number of training images."""
-    patches: Annotated[int, Range(1)] = 64
+    patches: Count = 64
     """Number of training patches that are cut from each image."""
-    own_patches: Annotated[int, Range(1)] = 8
-    """Number of patches that each pass cuts from each of a worker's own photos. Every pass cuts others."""
+    own_patches: Count = 8
+    """Number of patches that each epoch cuts from each of a worker's own photos. Every epoch cuts others."""
     size: Annotated[int, Range(16)] = 64
     """Rows and columns of a patch, in pixels of the original. Rounded down to a multiple of 8."""
     test_size: Annotated[int, Range(32)] = 256
     """Tests use the middle of an image, with this number of rows and columns. Smaller images are used whole."""
-    test_images: Annotated[int, Range(1)] = 16
+    test_images: Count = 16
     """Largest number of held-out photos that a worker tests on."""
     degradation: Literal["clean", "mixed", "shifted"] = "clean"
     """`clean`: bicubic. `mixed`: as in RealESRGAN. `shifted`: other blur, noise and JPEG on each worker."""
@@ -53,32 +53,32 @@ class Settings:
     """Channels of the student's first level. The second level has twice as many."""
     steps: Annotated[int, Range(1, 16)] = 4
     """Number of time steps of the spiking student."""
-    regression: Annotated[float, Range(0.0)] = 1.0
+    regression: NonNegative = 1.0
     """Weight of the distance from the teacher's result."""
-    truth: Annotated[float, Range(0.0)] = 0.0
+    truth: NonNegative = 0.0
     """Weight of the distance from the original. Useful if the teacher was not trained with this degradation."""
-    distillation: Annotated[float, Range(0.0)] = 0.0
+    distillation: NonNegative = 0.0
     """Weight of the high-frequency score distillation."""
-    adversarial: Annotated[float, Range(0.0)] = 0.0
+    adversarial: NonNegative = 0.0
     """Weight of the discriminator's verdict. With 0 no discriminator is trained."""
     time_aware: bool = True
     """Whether the discriminator gets the noise level."""
     reference: Literal["teacher", "student"] = "teacher"
     """What score distillation compares with. `student` is plain score distillation."""
-    hints: Annotated[float, Range(0.0)] = 0.1
+    hints: NonNegative = 0.1
     """Weight of the distance from the teacher's features, in the first half of the rounds."""
     rate_target: Annotated[float, Range(0.0, 1.0)] = 0.15
     """Highest firing rate without a penalty."""
-    rate_weight: Annotated[float, Range(0.0)] = 1.0
+    rate_weight: NonNegative = 1.0
     """Weight of the penalty on higher firing rates."""
-    lr: Annotated[float, Range(0.0)] = 4e-3
-    """Learning rate of Adam in the first round. It falls along a cosine from round to round."""
-    batch_size: Annotated[int, Range(1)] = 16
+    lr: NonNegative = 4e-3
+    """Learning rate in the first round."""
+    lr_schedule: Literal["constant", "cosine"] = "cosine"
+    """With `cosine`, the learning rate falls to a tenth in the run's last round."""
+    batch_size: Count = 16
     """Number of patches in a training batch."""
-    precision: Literal["fp16", "fp16-stochastic", "fp32", "bf16"] = "fp16"
-    """Number format in which workers train. `fp16` is that of the chip."""
-    local_epochs: Annotated[int, Range(1)] = 2
-    """Number of passes over its patches that a worker makes in each round."""
+    local_epochs: Count = 2
+    """Number of epochs that a worker trains in each round."""
     partition: Literal["image", "iid"] = "image"
     """`image`: each worker gets whole images. `iid`: each worker gets patches of all images."""
 

@@ -9,6 +9,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+import torch
 from safetensors import SafetensorError, safe_open
 from safetensors.torch import save
 
@@ -67,7 +68,8 @@ def load_teacher(path: Path | None = None) -> Teacher:
             weights = {name: file.get_tensor(name).float() for name in file.keys()}  # noqa: SIM118
         if shape["scale"] != BLOCK or shape["channels"] != CHANNELS:
             raise ConfigError(f"{path}: expected a teacher for a factor of {BLOCK}, got one for {shape['scale']}")
-        teacher = build_teacher(DiffusionProcess(**shape["process"]), shape["width"], shape.get("blocks", 0))
+        with torch.random.fork_rng(devices=[]):  # a task loads its teacher while it draws the student's weights
+            teacher = build_teacher(DiffusionProcess(**shape["process"]), shape["width"], shape.get("blocks", 0))
         teacher.load_state_dict(weights)
     except (SafetensorError, RuntimeError, KeyError, TypeError, ValueError) as error:
         raise DataError(f"{path}: this is not a teacher's checkpoint: {error}") from None

@@ -150,7 +150,7 @@ def _of_run(run_id: str, out: Path) -> _Model:
             raise ConfigError(f"--run: the workload {run.workload!r} does not upscale images: choose another run")
         arrays = trained(events.parent).model
         return _Model(lambda source, target, _progress: upscale(arrays, source, target))
-    student = task.trained(trained(events.parent).model)
+    student = task.load_model(trained(events.parent).model)
     return _Model(
         lambda source, target, progress: upscale_file(task.enlarger(student, progress), source, target),
         student if registry.settings_of(run).upsampler == "bicubic" else None,

@@ -58,7 +58,7 @@ def iter_package_photos(split: Split) -> Iterator[tuple[str, Image]]:
         spec = importlib.util.find_spec(package)
         if spec is None or spec.origin is None:
             raise ConfigError(f"the package {package}, which contains the images, is not installed: {_INSTALL_HINT}")
-        yield Path(path).stem, read(Path(spec.origin).parent / path)
+        yield Path(path).stem, read_image(Path(spec.origin).parent / path)
 
 
 def iter_folder(path: Path) -> Iterator[tuple[str, Image]]:
@@ -71,7 +71,7 @@ def iter_folder(path: Path) -> Iterator[tuple[str, Image]]:
     if not files:
         raise ConfigError(f"expected a folder of images ({', '.join(ENDINGS)}), got {path}")
     for file in files:
-        yield file.stem, read(file)
+        yield file.stem, read_image(file)
 
 
 def iter_folder_recursively(path: Path) -> Iterator[Image]:
@@ -82,7 +82,7 @@ def iter_folder_recursively(path: Path) -> Iterator[Image]:
     """
     for file in list_files_recursively(path, ENDINGS):
         try:
-            yield read(file)
+            yield read_image(file)
         except DataError as error:
             logging.getLogger(__name__).warning("left out %s", error)
 
@@ -93,12 +93,3 @@ def generate_leaves(seed: int, index: int, size: int) -> Image:
     grey, warm, green = (dead_leaves(rng, size).astype(np.float64) for _ in range(3))
     tint = np.stack([warm - 128, green - 128, -(warm - 128) - (green - 128)], axis=-1)
     return to_bytes(grey[..., None] + 0.35 * tint)
-
-
-def read(path: Path) -> Image:
-    """Read an image file, upright, in colour with 8 bits.
-
-    Raises:
-        DataError: if the file is not an image.
-    """
-    return read_image(path)

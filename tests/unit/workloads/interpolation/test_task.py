@@ -86,7 +86,7 @@ def test_statistics_do_not_depend_on_how_the_images_are_divided():
 
 def test_the_dictionaries_are_those_of_all_patches_together():
     task = prepare()
-    learned = task.prior(torch.from_numpy(pooled(task, 5)).float())
+    learned = task.extract_prior(torch.from_numpy(pooled(task, 5)).float())
     patches = patches_of(task)
     direct = prior.Prior.from_moments(prior.sum_moments(patches))
     assert learned.size == 6

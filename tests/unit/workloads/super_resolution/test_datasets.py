@@ -8,8 +8,9 @@ import pytest
 import torch
 
 from neurofed.errors import ConfigError, DataError
+from workloads.data.images import read_image
 from workloads.settings import override
-from workloads.super_resolution.datasets import Source
+from workloads.super_resolution.datasets import SharedPatches
 from workloads.super_resolution.networks.latent import to_image, to_latent
 from workloads.super_resolution.networks.unet import UNet
 from workloads.super_resolution.photos import images
@@ -76,7 +77,7 @@ def test_strays_in_a_folder_are_left_out_counted_and_named_once(
 def test_grey_of_16_bits_keeps_its_levels(tmp_path: Path, ending: str) -> None:
     levels = np.arange(256, dtype=np.uint16).reshape(16, 16)
     pytest.importorskip("PIL.Image").fromarray(levels << 8).save(tmp_path / f"deep.{ending}")
-    assert np.array_equal(images.read(tmp_path / f"deep.{ending}"), levels[..., None].repeat(3, 2))
+    assert np.array_equal(read_image(tmp_path / f"deep.{ending}"), levels[..., None].repeat(3, 2))
 
 
 def test_crops_are_of_the_image_and_pairs_belong_together(image: np.ndarray) -> None:
@@ -102,24 +103,24 @@ def test_channels_are_exchanged_alike_in_both(image: np.ndarray) -> None:
 
 @pytest.mark.parametrize("partition", ["image", "iid"])
 def test_every_patch_belongs_to_one_part(partition: str, teacher: UNet) -> None:
-    source = Source(override(TINY, {"partition": partition}), 0)
-    assert source.sizes(3) == ([16, 8, 8] if partition == "image" else [11, 11, 10])
-    parts = [source.part(part, 3, teacher)[0] for part in range(3)]
+    source = SharedPatches(override(TINY, {"partition": partition}), 0)
+    assert source.partition_sizes(3) == ([16, 8, 8] if partition == "image" else [11, 11, 10])
+    parts = [source.load_partition(part, 3, teacher)[0] for part in range(3)]
     patches = torch.cat([part.truth for part in parts]).flatten(1)
-    whole = source.part(0, 1, teacher)[0].truth.flatten(1)
+    whole = source.load_partition(0, 1, teacher)[0].truth.flatten(1)
     assert sorted(patches.sum(1).tolist()) == pytest.approx(sorted(whole.sum(1).tolist()), rel=1e-4, abs=1e-3)
 
 
 def test_parts_are_equal_on_every_machine(teacher: UNet) -> None:
-    one, other = (Source(TINY, 4).part(1, 2, teacher)[0] for _ in range(2))
+    one, other = (SharedPatches(TINY, 4).load_partition(1, 2, teacher)[0] for _ in range(2))
     assert torch.equal(one.teacher, other.teacher)
     assert torch.equal(one.start, other.start)
-    assert not torch.equal(one.start, Source(TINY, 5).part(1, 2, teacher)[0].start)
+    assert not torch.equal(one.start, SharedPatches(TINY, 5).load_partition(1, 2, teacher)[0].start)
 
 
 def test_the_students_own_upsampler_changes_nothing_for_the_teacher(teacher: UNet) -> None:
-    usual, other = (Source(override(TINY, {"upsampler": kind}), 0) for kind in ("bicubic", "interpolation"))
-    (examples, y), (same, interpolated) = (source.part(0, 4, teacher) for source in (usual, other))
+    usual, other = (SharedPatches(override(TINY, {"upsampler": kind}), 0) for kind in ("bicubic", "interpolation"))
+    (examples, y), (same, interpolated) = (source.load_partition(0, 4, teacher) for source in (usual, other))
     assert y is examples.y
     assert torch.equal(same.y, y)
     assert torch.equal(same.teacher, examples.teacher)
@@ -128,13 +129,13 @@ def test_the_students_own_upsampler_changes_nothing_for_the_teacher(teacher: UNe
 
 def test_more_workers_than_images_are_refused() -> None:
     with pytest.raises(ConfigError, match="expected from 1 to 4 workers, because each needs an image, got 5"):
-        Source(TINY, 0).sizes(5)
+        SharedPatches(TINY, 0).partition_sizes(5)
 
 
 def test_degradation_is_shifted_from_worker_to_worker(teacher: UNet) -> None:
     pytest.importorskip("PIL")
-    clean, shifted = (Source(override(TINY, {"degradation": kind}), 0) for kind in ("clean", "shifted"))
-    parts = [s.part(0, 1, teacher)[0] for s in (clean, shifted)]
+    clean, shifted = (SharedPatches(override(TINY, {"degradation": kind}), 0) for kind in ("clean", "shifted"))
+    parts = [s.load_partition(0, 1, teacher)[0] for s in (clean, shifted)]
     assert torch.equal(parts[0].truth, parts[1].truth)
     assert not torch.allclose(parts[0].y, parts[1].y, atol=0.01)
     assert not np.array_equal(clean.test[0].low, shifted.test[0].low)
@@ -144,7 +145,7 @@ def test_test_images_have_to_be_large_enough_to_measure(tmp_path: Path) -> None:
     pillow = pytest.importorskip("PIL.Image")
     (tmp_path / "test").mkdir()
     pillow.new("RGB", (20, 90)).save(tmp_path / "test" / "thin.png")
-    source = Source(override(TINY, {"data": "folder", "folder": str(tmp_path)}), 0)
+    source = SharedPatches(override(TINY, {"data": "folder", "folder": str(tmp_path)}), 0)
     with pytest.raises(ConfigError, match="thin: expected a test image of at least 32x32 pixels, got 90x20"):
         _ = source.test
 
@@ -163,18 +164,18 @@ def test_test_images_have_to_be_large_enough_to_measure(tmp_path: Path) -> None:
 )
 def test_a_folder_is_there_and_of_use(data: str, folder: str, says: str) -> None:
     with pytest.raises(ConfigError, match=says):
-        Source(override(TINY, {"data": data, "folder": folder}), 0).sizes(1)
+        SharedPatches(override(TINY, {"data": data, "folder": folder}), 0).partition_sizes(1)
 
 
 def test_a_folder_may_be_at_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / "photos" / "train").mkdir(parents=True)
     pytest.importorskip("PIL.Image").new("RGB", (40, 40)).save(tmp_path / "photos" / "train" / "one.png")
-    assert Source(override(TINY, {"data": "folder", "folder": "~/photos"}), 0).sizes(1) == [8]
+    assert SharedPatches(override(TINY, {"data": "folder", "folder": "~/photos"}), 0).partition_sizes(1) == [8]
 
 
 def test_test_images_belong_to_nobody() -> None:
-    source = Source(TINY, 0)
+    source = SharedPatches(TINY, 0)
     for tested in source.test:
         assert tested.original.shape == (48, 48, 3)
         assert tested.low.shape == (12, 12, 3)

@@ -115,6 +115,27 @@ def test_hints_end_and_the_rate_falls_with_the_rounds(checkpoint: Path) -> None:
     assert rates[-1] == pytest.approx(rates[0] / 10)
 
 
+def test_the_shared_optimizer_settings_apply(checkpoint: Path) -> None:
+    settings = {"optimizer": "sgd", "momentum": 0.5, "weight_decay": 0.01, "lr": 0.1, "lr_drops": 1}
+    task = make(checkpoint, adversarial=0.1, lr_schedule="constant", **settings)
+    optimizer = task.start_round(task.build_model(), 0, 1, 2).optimizer
+    assert isinstance(optimizer, torch.optim.SGD)
+    assert [(g["lr"], g["momentum"], g["weight_decay"]) for g in optimizer.param_groups] == [(0.02, 0.5, 0.01)] * 2
+
+
+def test_a_round_is_not_changed_by_another_that_starts_later(checkpoint: Path) -> None:
+    def first_loss(task: SuperResolution, *other_rounds: int) -> float:
+        model = task.build_model()
+        training = task.start_round(model, 0, 1, 1)
+        batch = next(iter(training.batches))
+        for round_number in other_rounds:
+            next(iter(task.start_round(task.build_model(), 0, 1, round_number).batches))
+        return training.loss(model(batch.inputs), batch.targets).item()
+
+    task = make(checkpoint, distillation=0.5)
+    assert first_loss(task) == first_loss(task, 2)
+
+
 def test_firing_more_than_wanted_costs(checkpoint: Path) -> None:
     values = []
     for target in (0.0, 1.0):
