@@ -27,13 +27,13 @@ from neurofed.v1.control_pb2 import RunSpec
 from workloads.parameters import load_state
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.clips.loaders import read_sentences
-from workloads.video_captioning.datasets import Moving
+from workloads.video_captioning.datasets import open_source
 from workloads.video_captioning.decoder import Branch, Encoded
 from workloads.video_captioning.graph import Direction, Link, trajectories
 from workloads.video_captioning.search import search
 from workloads.video_captioning.task import VideoCaptioning
+from workloads.video_captioning.text import rules
 from workloads.video_captioning.text.ngrams import Captions
-from workloads.video_captioning.text.rules import Scene
 from workloads.video_captioning.text.scores import best_constant, of_other_clips, right_words, score
 from workloads.video_captioning.text.vocabulary import BLANK, Vocabulary, count_words
 
@@ -79,24 +79,22 @@ def caption_ms(task: VideoCaptioning, arrays: Mapping[str, Any], clips: int = 9)
     load_state(model, arrays)
     model.eval()
     weights = (0.5, 0.5)[: len(model.branches)]
-    for number in range(min(clips, task.source.size("test"))):
-        clip, given = task.source.clip("test", number)
+    for number in range(min(clips, len(task.data.test))):
+        clip, given = task.data.test.clip(number)
         began_s = time.process_time()
-        task.describe(model, weights, clip, given)
+        task.writer.describe(model, weights, clip, given)
         spent.append(1e3 * (time.process_time() - began_s))
     return float(np.median(spent))
 
 
 def bounds(ledger: Ledger, preset: str, seed: int) -> None:
     """Scores without looking at the clips, and scores of captions made from the known scenes."""
-    source = Moving(WORKLOAD.settings(preset, {}), seed)
-    count = source.size("test")
-    references = [source.captions("test", n) for n in range(count)]
-    scenes: list[Scene] = [scene for n in range(count) if (scene := source.scene("test", n))]
-    taught = [words for n in range(source.size("train")) for words in source.captions("train", n)]
+    data = open_source(WORKLOAD.settings(preset, {}), seed)
+    references, scenes = data.test.references(), data.test.scenes()
+    taught = [words for captions in data.train.references() for words in captions]
 
     def oracle() -> Row:
-        told = [source.oracle("test", n) for n in range(count)]
+        told = [rules.oracle(scene) for scene in scenes]
         return {**score(Captions(told, references)), **right_words(told, scenes)}
 
     kinds: Mapping[str, Callable[[], Row]] = {

@@ -67,6 +67,14 @@ class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
     def collate(self, examples: Sequence[E], rng: np.random.Generator | None = None) -> Batch:
         """Make a batch of at least one example. Only training batches get a random generator."""
 
+    @abstractmethod
+    def loss(self, outputs: Tensor, targets: Tensor) -> Tensor:
+        """The mean loss of a batch."""
+
+    def create_loss(self, model: M, context: RoundContext) -> Loss:
+        """`loss`, in every round."""
+        return self.loss
+
     def use_own_data(self, own: OwnData) -> None:
         """See `BaseTask`."""
         self.data = self.datasets(own)
@@ -155,10 +163,6 @@ class ClassificationTask(DatasetTask[C, M, Labelled]):
     def loss(self, outputs: Tensor, targets: Tensor) -> Tensor:
         """Mean cross-entropy in nats, from logits (B, classes) and class indices (B,)."""
         return nn.functional.cross_entropy(outputs, targets)
-
-    def create_loss(self, model: M, context: RoundContext) -> Loss:
-        """`loss`, in every round."""
-        return self.loss
 
     def evaluate(self, model: M) -> dict[str, float]:
         """Accuracy and loss on the test set. Empty if it has no examples."""

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Iterable
-from typing import Any, Literal
+from typing import Any
 
 import torch
 from torch import nn
 from torch.optim import SGD, Adam, Optimizer
 
 from workloads.settings import TrainSettings
-
-_MOMENTUM = 0.9
 
 
 def create_optimizer(
@@ -29,15 +27,6 @@ def create_optimizer(
     return Adam(
         parameters, lr, weight_decay=settings.weight_decay, decoupled_weight_decay=True, foreach=not fused, fused=fused
     )
-
-
-def adam_or_sgd(
-    kind: Literal["adam", "sgd"], model: nn.Module, lr: Callable[[], float], momentum: float = _MOMENTUM
-) -> Optimizer:
-    """Adam, or stochastic gradient descent with momentum, over all parameters. `lr` is as in `follow`."""
-    if kind == "adam":
-        return follow(Adam(model.parameters(), foreach=True), lr)  # faster for many small tensors, with the same bits
-    return follow(SGD(model.parameters(), momentum=momentum), lr)
 
 
 def follow(optimizer: Optimizer, lr: Callable[[], float]) -> Optimizer:

@@ -10,25 +10,19 @@ from benchmarks.paper_parts.central import train
 from benchmarks.support.ledger import Row
 from workloads.data.synthetic.actions import Pose
 from workloads.video_captioning.clips.moving import MovingCaptions
-from workloads.video_captioning.datasets import Moving
+from workloads.video_captioning.datasets import MovingDigits
 from workloads.video_captioning.settings import PRESETS, Settings
 from workloads.video_captioning.task import VideoCaptioning
 from workloads.video_captioning.text.rules import Scene
 
 
-class _Close(MovingCaptions):
+class Crossing(MovingCaptions):
+    """Moving digits in which the resting ones are half as far away, so that the actor passes over them."""
+
     def _paths(self, scene: Scene, rng: np.random.Generator) -> list[Pose]:
         actor, *resting = super()._paths(scene, rng)
         x, y = actor.x.mean(), actor.y.mean()
         return [actor, *(replace(path, x=(path.x + x) / 2, y=(path.y + y) / 2) for path in resting)]
-
-
-class Crossing(Moving):
-    """Moving digits in which the resting ones are half as far away, so that the actor passes over them."""
-
-    def __init__(self, settings: Settings, seed: int) -> None:
-        super().__init__(settings, seed)
-        self._clips = _Close(seed, settings.frames, settings.size)
 
 
 def backward_direction(seed: int, quick: bool) -> Row:
@@ -37,7 +31,9 @@ def backward_direction(seed: int, quick: bool) -> Row:
     row = {}
     for name, settings in (("with", both), ("without", replace(both, order="forward-twice"))):
         task = VideoCaptioning(settings, seed)
-        task.source = Crossing(settings, seed)
+        for split in task.data.by_name.values():
+            assert isinstance(split, MovingDigits)
+            split.generator = Crossing(seed, settings.frames, settings.size)
         model = task.build_model()
         task.calibrate(model)
         train(task, model, range(1, 2 if quick else 9))

@@ -18,7 +18,7 @@ from neurofed.errors import NeuroFedError
 from workloads.data.captions import Words
 from workloads.own_data import OwnData, list_examples
 from workloads.video_captioning.clips import loaders
-from workloads.video_captioning.datasets import captions_of
+from workloads.video_captioning.datasets import read_own_captions
 from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.text.vocabulary import Vocabulary, count_words, load_counts, save_counts
 
@@ -49,7 +49,7 @@ def _captions(layout: str, folder: Path) -> Iterator[Words]:
     """The captions of the training clips."""
     if layout == "own":
         own = OwnData(folder, list_examples(folder, Settings.takes))
-        captions = captions_of(own)
+        captions = read_own_captions(own)
         for example in own.train:
             yield from captions.get(example.path, ())
     else:

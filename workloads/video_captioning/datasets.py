@@ -1,20 +1,22 @@
-"""Clips with captions: moving digits, the folder of a data set, or a worker's own clips."""
+"""Clips with captions: moving digits, the folder of a data set, or a worker's private clips."""
 
 from __future__ import annotations
 
-import functools
 import logging
-from dataclasses import dataclass
+from abc import abstractmethod
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import chain, islice
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple
 
 import numpy as np
-from numpy.typing import NDArray
 
-from neurofed.errors import ConfigError, DataError
+from neurofed.errors import DataError
 from neurofed.storage.folders import expanded
 from workloads.data.captions import MIN_WORDS, Words, read_captions
+from workloads.data.dataset import Dataset, Indices, Splits
 from workloads.data.private.examples import iter_held_out
 from workloads.data.private.folders import format_file_names
 from workloads.data.videos import Bytes, check_video, read_video
@@ -23,285 +25,171 @@ from workloads.own_data import CAPTIONS, Example, OwnData
 from workloads.settings import data_folder, require
 from workloads.video_captioning.clips import loaders
 from workloads.video_captioning.clips.loaders import Clip
-from workloads.video_captioning.clips.moving import MovingCaptions, Split
+from workloads.video_captioning.clips.moving import MAX_OBJECTS, MovingCaptions, Split
 from workloads.video_captioning.clips.regions import Regions
 from workloads.video_captioning.graph import Floats
 from workloads.video_captioning.settings import Settings
-from workloads.video_captioning.text.rules import ACTIONS, Scene, lexicon, oracle
+from workloads.video_captioning.text.rules import ACTIONS, Scene, lexicon
 from workloads.video_captioning.text.vocabulary import Vocabulary, check_digest, count_words, load_vocabulary
 
-_log = logging.getLogger(__name__)
-_NAMED = 5
+_LOG = logging.getLogger(__name__)
+_LOGGED_WORDS = 5
+_OTHER_SPLITS: tuple[Split, ...] = ("validation", "compositional")
 
 
-class Source(Protocol):
-    """Captioned clips."""
+class CaptionedClip(NamedTuple):
+    """Frames (T, H, W) in [0, 1], the regions of the objects if they are known, and the captions."""
 
-    vocabulary: Vocabulary
-    """The vocabulary that is used if the setting `vocabulary` names no file."""
-    splits: tuple[Split, ...]
-    """The splits besides "train". The first is for validation, the second is the test set."""
+    frames: Floats
+    regions: Regions | None
+    captions: list[Words]
 
-    def size(self, split: Split) -> int:
-        """Number of clips."""
 
-    def clip(self, split: Split, index: int, take: int = 0) -> tuple[Floats, Regions | None]:
-        """A clip (T, H, W), and its regions if they are known. Another take shows a variation of the clip.
+class CaptionDataset(Dataset[CaptionedClip]):
+    """The clips of one split."""
 
-        Raises:
-            DataError: if a training clip cannot be read. It is then left out.
-        """
+    def __init__(self, settings: Settings, split: Split) -> None:
+        self._settings, self._split = settings, split
 
-    def captions(self, split: Split, index: int) -> list[Words]:
+    @abstractmethod
+    def clip(self, index: int, variation: int = 0) -> tuple[Floats, Regions | None]:
+        """The frames of a clip, and its regions if they are known. Raises `DataError` if it cannot be read."""
+
+    @abstractmethod
+    def captions(self, index: int) -> list[Words]:
         """The captions of a clip."""
 
-    def labels(self) -> NDArray[np.int64]:
-        """Labels by which the Dirichlet partition divides the training clips."""
+    def scenes(self) -> list[Scene]:
+        """What each clip shows. Empty if that is not known."""
+        return []
 
-    def scene(self, split: Split, index: int) -> Scene | None:
-        """What the clip shows; None if it is not known."""
+    def references(self) -> list[list[Words]]:
+        """The captions of each clip."""
+        return [self.captions(index) for index in range(len(self))]
+
+    def read(self, indices: Sequence[int], variation: int = 0) -> list[CaptionedClip]:
+        """See `Dataset`. Only training clips are left out, because scores need a caption for each reference."""
+        clips = []
+        for index in indices:
+            try:
+                clips.append(CaptionedClip(*self.clip(index, variation), self.captions(index)))
+            except DataError:
+                if self._split != "train":
+                    raise
+        return clips
 
 
-class Moving:
-    """Generated clips of moving digits.
+class MovingDigits(CaptionDataset):
+    """Generated clips. Their labels are the actions of the moving digits."""
 
-    Args:
-        settings: settings of the task.
-        seed: seed of the task.
-    """
-
-    splits: tuple[Split, ...] = ("validation", "test", "compositional")
-
-    def __init__(self, settings: Settings, seed: int) -> None:
-        self._clips = MovingCaptions(seed, settings.frames, settings.size, min(settings.objects, 3), settings.digits)
+    def __init__(self, settings: Settings, seed: int, split: Split) -> None:
+        super().__init__(settings, split)
         s = settings
-        self._sizes: dict[Split, int] = {
-            "train": s.train_clips,
-            "validation": s.validation_clips,
-            "test": s.test_clips,
-            "compositional": s.test_clips,
-            "calibration": s.train_clips,
-        }
-        self._objects = settings.objects
-        self.vocabulary = Vocabulary(tuple(lexicon()))
+        self.generator = MovingCaptions(seed, s.frames, s.size, min(s.objects, MAX_OBJECTS), s.digits)
+        sizes = {"validation": s.validation_clips, "test": s.test_clips, "compositional": s.test_clips}
+        self._count = sizes.get(split, s.train_clips)
 
-    def size(self, split: Split) -> int:
-        """See `Source`."""
-        return self._sizes[split]
+    def __len__(self) -> int:
+        return self._count
 
-    def clip(self, split: Split, index: int, take: int = 0) -> tuple[Floats, Regions | None]:
-        """See `Source`."""
-        made = self._clips.record(split, index, take)
-        missing = self._objects - made.regions.present.shape[1]
-        boxes = np.pad(made.regions.boxes, ((0, 0), (0, missing), (0, 0)))
-        return made.frames, Regions(boxes, np.pad(made.regions.present, ((0, 0), (0, missing))))
+    @cached_property
+    def labels(self) -> Indices:  # type: ignore[override]
+        """See `Dataset`."""
+        return np.array([list(ACTIONS).index(scene.action) for scene in self.scenes()], np.int64)
 
-    def captions(self, split: Split, index: int) -> list[Words]:
-        """See `Source`."""
-        return self._clips.captions(split, index)
+    def clip(self, index: int, variation: int = 0) -> tuple[Floats, Regions | None]:
+        """See `CaptionDataset`."""
+        recording = self.generator.record(self._split, index, variation)
+        missing = self._settings.objects - recording.regions.present.shape[1]
+        boxes = np.pad(recording.regions.boxes, ((0, 0), (0, missing), (0, 0)))
+        return recording.frames, Regions(boxes, np.pad(recording.regions.present, ((0, 0), (0, missing))))
 
-    def labels(self) -> NDArray[np.int64]:
-        """See `Source`. The labels are the actions of the actors."""
-        return self._labels
+    def captions(self, index: int) -> list[Words]:
+        """See `CaptionDataset`."""
+        return self.generator.captions(self._split, index)
 
-    @functools.cached_property
-    def _labels(self) -> NDArray[np.int64]:
-        actions = list(ACTIONS)
-        scenes = (self._clips.scene("train", n) for n in range(self._sizes["train"]))
-        return np.array([actions.index(scene.action) for scene in scenes], np.int64)
-
-    def scene(self, split: Split, index: int) -> Scene | None:
-        """See `Source`."""
-        return self._clips.scene(split, index)
-
-    def oracle(self, split: Split, index: int) -> Words:
-        """The simplest true caption."""
-        return oracle(self._clips.scene(split, index))
+    def scenes(self) -> list[Scene]:
+        """See `CaptionDataset`."""
+        return [self.generator.scene(self._split, index) for index in range(len(self))]
 
 
-class Folder:
-    """Clips of a data set on disk. A clip that is missing or cannot be read is left out, counted and named in the log.
+class PublishedClips(CaptionDataset):
+    """At most `limit` clips of MSVD or MSR-VTT. They have no classes, so a label is the clip's index modulo 10.
 
-    Args:
-        settings: settings of the task.
-
-    Raises:
-        ConfigError: if the folder has no captions, or no training clip that can be read.
+    Attributes:
+        skipped: names of clips that are missing, cannot be read, or have no caption. The log names them.
     """
 
-    splits: tuple[Split, ...] = ("validation", "test")
-
-    def __init__(self, settings: Settings) -> None:
-        folder = data_folder(settings.folder, settings.data)
-        read = loaders.msvd if settings.data == "msvd" else loaders.msrvtt
-        most: dict[Split, int] = {
-            "train": settings.train_clips,
-            "validation": settings.validation_clips,
-            "test": settings.test_clips,
-        }
-        self._settings = settings
+    def __init__(self, settings: Settings, split: Split, limit: int) -> None:
+        super().__init__(settings, split)
+        list_clips = loaders.msvd if settings.data == "msvd" else loaders.msrvtt
         self.skipped: list[str] = []
-        """Clips that are missing or cannot be read."""
-        self._clips: dict[Split, list[Clip]] = {}
-        for split in ("train", "validation", "test"):
-            usable = filter(self._usable, read(folder, split))
-            self._clips[split] = [clip for clip, _ in zip(usable, range(most[split]), strict=False)]
-        require(
-            bool(self._clips["train"]),
-            f"setting 'folder': expected training clips in {folder}, but none of them can be read: see the log for the "
-            "reasons",
-        )
-        taught = (c for clip in self._clips["train"] for c in clip.captions)
-        self.vocabulary = Vocabulary.merged([count_words(taught)], settings.min_count)
+        clips = list_clips(data_folder(settings.folder, settings.data), split)
+        self._clips = list(islice(filter(self._is_usable, clips), limit))
+        self._frames: dict[int, Bytes] = {}  # keeping a clip is cheaper than decoding it
+        self.labels = np.arange(len(self._clips), dtype=np.int64) % 10
 
-    def _usable(self, clip: Clip) -> bool:
+    def _is_usable(self, clip: Clip) -> bool:
         try:
             if clip.path is None:
-                raise DataError("expected a video file in the folder, found none")
+                raise DataError("its video file is not in the folder")
             check_video(clip.path)
-            if not _told(clip):
-                raise DataError(f"expected a caption of at least {MIN_WORDS} words, got none")
+            if not _long_captions(clip):
+                raise DataError(f"it has no caption of at least {MIN_WORDS} words")
         except DataError as error:
             self.skipped.append(clip.name)
-            _log.warning("skipped clip %d, %s: %s", len(self.skipped), clip.name, error)
+            _LOG.warning("skipped clip %d, %s: %s", len(self.skipped), clip.name, error)
             return False
         return True
 
-    def size(self, split: Split) -> int:
-        """See `Source`."""
-        return len(self._clips.get(split, []))
+    def clip(self, index: int, variation: int = 0) -> tuple[Floats, Regions | None]:
+        """See `CaptionDataset`."""
+        if index not in self._frames:
+            path = self._clips[index].path
+            assert path is not None
+            self._frames[index] = FrameSampler(self._settings.frames, self._settings.size)(path)
+        return _to_floats(self._frames[index]), None
 
-    def clip(self, split: Split, index: int, take: int = 0) -> tuple[Floats, Regions | None]:
-        """See `Source`. All takes are the same."""
-        return as_floats(self._frames(split, index)), None
-
-    @functools.cache  # noqa: B019 - a source lives as long as its task, and keeping a clip is cheaper than decoding it
-    def _frames(self, split: Split, index: int) -> Bytes:
-        path, s = self._clips[split][index].path, self._settings
-        assert path is not None
-        return spaced(path, s.frames, s.size)
-
-    def captions(self, split: Split, index: int) -> list[Words]:
-        """See `Source`. Captions that are too short are left out."""
-        return _told(self._clips[split][index])
-
-    def labels(self) -> NDArray[np.int64]:
-        """See `Source`. The clips have no classes, so the label is the clip's number modulo 10."""
-        return np.arange(self.size("train"), dtype=np.int64) % 10
-
-    def scene(self, split: Split, index: int) -> Scene | None:
-        """See `Source`. Always None: it is not known what these clips show."""
-        return None
+    def captions(self, index: int) -> list[Words]:
+        """See `CaptionDataset`. Captions that are too short are left out."""
+        return _long_captions(self._clips[index])
 
 
-def read_clip(path: Path, frames: int, size: int) -> Floats:
-    """Read frames at equal intervals from a video file: (T, size, size) in [0, 1]. A short video repeats some frames.
-
-    Args:
-        path: the video file.
-        frames: number of frames T.
-        size: rows and columns of a frame.
-
-    Raises:
-        ConfigError: if PyAV is not installed.
-        DataError: if the file cannot be decoded.
-    """
-    return as_floats(spaced(path, frames, size))
-
-
-def as_floats(frames: Bytes) -> Floats:
-    """Grey levels as numbers in [0, 1]."""
-    return frames.astype(np.float32) / np.float32(255)
-
-
-def spaced(path: Path, frames: int, size: int) -> Bytes:
-    """The frames that `read_clip` returns, in bytes."""
-    return read_video(path, size).sample_frames(frames)
-
-
-def _told(clip: Clip) -> list[Words]:
+def _long_captions(clip: Clip) -> list[Words]:
     return [caption for caption in clip.captions if len(caption) >= MIN_WORDS]
 
 
-def open_source(settings: Settings, seed: int) -> Source:
-    """Open the source that the setting `data` names."""
-    if settings.data != "moving":
-        return Folder(settings)
-    data_folder(settings.folder, settings.data, used=False)
-    return Moving(settings, seed)
+class PrivateClips(CaptionDataset):
+    """A worker's private clips, with `captions` by path. The test split has at most `test_clips` readable ones."""
 
+    def __init__(self, settings: Settings, split: Split, own: OwnData, captions: dict[str, list[Words]]) -> None:
+        super().__init__(settings, split)
+        self._own, self._captions, self._sampler = own, captions, FrameSampler(settings.frames, settings.size)
 
-def vocabulary_of(source: Source, settings: Settings) -> Vocabulary:
-    """The federation's vocabulary: the one of the setting `vocabulary`, or the source's own.
+    def __len__(self) -> int:
+        return len(self._own.train if self._split == "train" else self._held_out)
 
-    Raises:
-        ConfigError: if its digest is not the one in the setting `vocabulary_sha256`.
-        DataError: if its file is damaged.
-    """
-    path = expanded(settings.vocabulary)
-    vocabulary = load_vocabulary(path) if settings.vocabulary else source.vocabulary
-    if not vocabulary.words:
-        raise ConfigError("setting 'min_count': expected at least one word in the vocabulary, got none: set it lower")
-    check_digest(vocabulary, settings.vocabulary_sha256)
-    return vocabulary
+    def clip(self, index: int, variation: int = 0) -> tuple[Floats, Regions | None]:
+        """See `CaptionDataset`."""
+        if self._split != "train":
+            return _to_floats(self._held_out[index][1]), None
+        for _, frames in self._own.read([self._own.train[index]], self._sampler):
+            return _to_floats(frames), None
+        raise DataError("the file cannot be read as a video")
 
-
-class OwnClips:
-    """A worker's own captioned clips. Has the methods of `Source`.
-
-    Removes clips without a caption from `own`.
-
-    Args:
-        settings: settings of the task.
-        own: the worker's clips.
-
-    Raises:
-        DataError: if there are clips, but none of them has a caption.
-    """
-
-    splits: tuple[Split, ...] = ("validation", "test")
-
-    def __init__(self, settings: Settings, own: OwnData) -> None:
-        self._own, self._read, self._most = own, Frames(settings.frames, settings.size), settings.test_clips
-        self._captions = captions_of(own) if own.train or own.test else {}
-        own.train = [example for example in own.train if example.path in self._captions]
-        own.test = [example for example in own.test if example.path in self._captions]
-        self.vocabulary = Vocabulary(tuple(lexicon()))
-
-    def size(self, split: Split) -> int:
-        """See `Source`. There are no validation clips."""
-        return {"train": len(self._own.train), "test": len(self._test) if split == "test" else 0}.get(split, 0)
-
-    def clip(self, split: Split, index: int, take: int = 0) -> tuple[Floats, Regions | None]:
-        """See `Source`. All takes are the same."""
-        if split == "test":
-            return as_floats(self._test[index][1]), None
-        found = self._own.read([self._own.train[index]], self._read)
-        if not found:
-            raise DataError("expected a video, got a file that cannot be read")
-        return as_floats(found[0][1]), None
-
-    def captions(self, split: Split, index: int) -> list[Words]:
-        """See `Source`."""
-        example = self._test[index][0] if split == "test" else self._own.train[index]
+    def captions(self, index: int) -> list[Words]:
+        """See `CaptionDataset`."""
+        example = self._own.train[index] if self._split == "train" else self._held_out[index][0]
         return self._captions[example.path]
 
-    def labels(self) -> NDArray[np.int64]:
-        """See `Source`. All labels are 0, because these clips are not divided."""
-        return np.zeros(len(self._own.train), np.int64)
-
-    def scene(self, split: Split, index: int) -> Scene | None:
-        """See `Source`. Always None: it is not known what these clips show."""
-        return None
-
-    def unknown_words(self, vocabulary: Vocabulary) -> float:
+    def measure_unknown_words(self, vocabulary: Vocabulary) -> float:
         """Fraction of the captions' words that are not in a vocabulary. The log names the most frequent of them."""
         counts = count_words(caption for captions in self._captions.values() for caption in captions)
         total = counts.total()
         for word in vocabulary.words:
             del counts[word]
         if counts:
-            frequent = ", ".join(word for word, _ in counts.most_common(_NAMED))
+            frequent = ", ".join(word for word, _ in counts.most_common(_LOGGED_WORDS))
             warn_once(
                 f"{self._own.folder}: {counts.total()} of {total} words in captions are not in the run's vocabulary. "
                 f"The model cannot learn them: {frequent}. Set workload.vocabulary to one with the words of all workers"
@@ -309,36 +197,114 @@ class OwnClips:
         return counts.total() / max(1, total)
 
     @cached_property
-    def _test(self) -> list[tuple[Example, Bytes]]:
-        return list(iter_held_out(self._own, self._read, self._most))
+    def _held_out(self) -> list[tuple[Example, Bytes]]:
+        return list(iter_held_out(self._own, self._sampler, self._settings.test_clips))
+
+
+@dataclass(frozen=True, kw_only=True)
+class CaptionSplits(Splits[CaptionedClip]):
+    """The data of a captioning task.
+
+    Attributes:
+        others: the splits `validation` and `compositional`, if these data have them.
+        vocabulary: the one that is used if the setting `vocabulary` names no file.
+    """
+
+    train: CaptionDataset
+    test: CaptionDataset
+    others: Mapping[Split, CaptionDataset] = field(default_factory=dict)
+    vocabulary: Vocabulary = field(default_factory=lambda: Vocabulary(tuple(lexicon())))
+
+    @property
+    def by_name(self) -> Mapping[Split, CaptionDataset]:
+        """All splits."""
+        return {"train": self.train, "test": self.test, **self.others}
+
+    def size(self, split: Split) -> int:
+        """Number of clips of a split; 0 if these data do not have it."""
+        return len(self.by_name.get(split, ()))
+
+
+def open_source(settings: Settings, seed: int, own: OwnData | None = None) -> CaptionSplits:
+    """A worker's private clips, or else the data that the setting `data` names.
+
+    Clips without a caption are removed from `own`.
+
+    Raises:
+        ConfigError: if the setting `folder` does not fit these data, or has no training clip that can be read.
+        DataError: if there are private clips, but none of them has a caption.
+    """
+    s, partitioned = settings, settings.partition != "own"
+    folder = data_folder(s.folder, s.data, used=s.data not in ("moving", "own"))
+    train: CaptionDataset
+    test: CaptionDataset
+    if own is not None or s.data == "own":
+        own = own or OwnData(Path(), ())
+        captions = read_own_captions(own) if own.train or own.test else {}
+        own.train = [example for example in own.train if example.path in captions]
+        own.test = [example for example in own.test if example.path in captions]
+        train, test = PrivateClips(s, "train", own, captions), PrivateClips(s, "test", own, captions)
+        return CaptionSplits(train=train, test=test, partitioned=False)
+    if s.data == "moving":
+        others: dict[Split, CaptionDataset] = {split: MovingDigits(s, seed, split) for split in _OTHER_SPLITS}
+        train, test = MovingDigits(s, seed, "train"), MovingDigits(s, seed, "test")
+        return CaptionSplits(train=train, test=test, others=others, partitioned=partitioned)
+    train = PublishedClips(s, "train", s.train_clips)
+    others = {"validation": PublishedClips(s, "validation", s.validation_clips)}
+    test = PublishedClips(s, "test", s.test_clips)
+    require(len(train) > 0, f"setting 'folder': no training clip in {folder} can be read; the log has the reasons")
+    vocabulary = Vocabulary.merged([count_words(chain.from_iterable(train.references()))], s.min_count)
+    return CaptionSplits(train=train, test=test, others=others, partitioned=partitioned, vocabulary=vocabulary)
+
+
+def choose_vocabulary(settings: Settings, default: Vocabulary) -> Vocabulary:
+    """The federation's vocabulary: the file of the setting `vocabulary`, or else `default`.
+
+    Raises:
+        ConfigError: if its digest is not the one in the setting `vocabulary_sha256`.
+        DataError: if its file is damaged.
+    """
+    vocabulary = load_vocabulary(expanded(settings.vocabulary)) if settings.vocabulary else default
+    require(bool(vocabulary.words), f"setting 'min_count': no word occurs {settings.min_count} times; set it lower")
+    check_digest(vocabulary, settings.vocabulary_sha256)
+    return vocabulary
 
 
 @dataclass(frozen=True, slots=True)
-class Frames:
+class FrameSampler:
     """Reads evenly spaced frames of a clip, for `OwnData.read`. Equal instances share the decoded clips."""
 
     count: int
     size: int
 
     def __call__(self, path: Path) -> Bytes:
-        """Frames (count, size, size). Errors are those of `read_video`."""
-        return spaced(path, self.count, self.size)
+        """Frames (count, size, size). A short video repeats some. Errors are those of `read_video`."""
+        return read_video(path, self.size).sample_frames(self.count)
 
 
-def captions_of(own: OwnData) -> dict[str, list[Words]]:
+def read_clip(path: Path, frames: int, size: int) -> Floats:
+    """The frames of `FrameSampler`, in [0, 1]."""
+    return _to_floats(FrameSampler(frames, size)(path))
+
+
+def _to_floats(frames: Bytes) -> Floats:
+    return frames.astype(np.float32) / np.float32(255)
+
+
+def read_own_captions(own: OwnData) -> dict[str, list[Words]]:
     """The captions of each clip, by its path. Clips without a caption are left out, counted and named in the log.
 
     Raises:
         DataError: if `captions.csv` does not exist or is not text, or has no caption of any of the clips.
     """
     examples = [*own.train, *own.test]
-    found = read_captions(own.folder, examples)
-    if silent := [Path(example.path) for example in examples if example.path not in found]:
+    captions = read_captions(own.folder, examples)
+    if uncaptioned := [Path(example.path) for example in examples if example.path not in captions]:
         warn_once(
-            f"{own.folder}: left out {len(silent)} of {len(examples)} clips without a caption of at least {MIN_WORDS} "
-            f"words in {CAPTIONS}: {format_file_names(silent)}"
+            f"{own.folder}: left out {len(uncaptioned)} of {len(examples)} clips without a caption of at least "
+            f"{MIN_WORDS} words in {CAPTIONS}: {format_file_names(uncaptioned)}"
         )
-    return found
+    return captions
 
 
 captions_in = read_captions  # its released name, in `clips.own`

@@ -1,127 +1,93 @@
-"""Writes a caption for one clip with a trained model, for `neurofed caption`, `predict` and model files."""
+"""Writes captions with a trained model, for evaluation, `neurofed caption` and `neurofed predict`."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
 
 import numpy as np
 import numpy.typing as npt
+import torch
+from torch import Tensor
 
-from neurofed.errors import ConfigError
-from workloads.data.captions import Words, join_words
-from workloads.own_data import KINDS
-from workloads.parameters import load_state
-from workloads.prediction import FileAnswer
-from workloads.prediction.capture import capture_file
-from workloads.samples import png
-from workloads.video_captioning import out_of_distribution
+from workloads.data.captions import Words
+from workloads.settings import require
 from workloads.video_captioning.clips.detections import read_detections
 from workloads.video_captioning.clips.regions import Regions
-from workloads.video_captioning.datasets import Source, read_clip
+from workloads.video_captioning.datasets import CaptionDataset, CaptionedClip, read_clip
+from workloads.video_captioning.decoder import Encoded
 from workloads.video_captioning.graph import Floats
 from workloads.video_captioning.model import Captioner
+from workloads.video_captioning.plots import show
+from workloads.video_captioning.search import search
 from workloads.video_captioning.settings import Settings
+from workloads.video_captioning.streams import regions_of, streams_of
 from workloads.video_captioning.text.vocabulary import Vocabulary
 
-TEST = "test:"
-"""Text before the number of a test clip, as in "test:3"."""
-
-
-class Describes(Protocol):
-    """The parts of a task that are needed to write a caption for one clip."""
-
-    settings: Settings
-    source: Source
-
-    def build_model(self) -> Captioner:
-        """Build the network, without trained weights."""
-        ...
-
-    def describe(
-        self, model: Captioner, weights: Sequence[float], clip: Floats, given: Regions | None = None
-    ) -> tuple[Words, npt.NDArray[np.uint8]]:
-        """The caption of a clip in words, and a picture of the attention to its objects."""
-        ...
+TEST_PREFIX = "test:"
+"""Text before the index of a test clip, as in "test:3"."""
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class CaptionResult:
     """The caption of a clip."""
 
     words: str
     references: tuple[str, ...]
-    """Captions that people wrote for the clip, if they are known."""
+    """The clip's true captions, if they are known."""
     png: bytes
-    """A picture of the clip with its trajectories, and of the attention of each word to them."""
+    """An image of the clip with its trajectories, and of the attention of each word to them."""
     warning: str = ""
     """Why the caption should not be trusted, see `out_of_distribution`."""
 
 
-def tell(
-    task: Describes,
-    arrays: Mapping[str, npt.NDArray[Any]],
-    weight: float,
-    video: str,
-    boxes: Path | None = None,
-    usual: Mapping[str, float] | None = None,
-) -> Told:
-    """Write a caption for a clip.
+class CaptionWriter:
+    """Writes captions with a trained model, in evaluation mode. `weights` are those of the model's branches."""
 
-    Args:
-        task: the task of the run.
-        arrays: the trained model.
-        weight: weight of the second branch.
-        video: a video file, or "test:N" for test clip N.
-        boxes: a detector's boxes for the video file, see `read_detections`.
-        usual: scores that describe the clips of the training.
+    def __init__(self, settings: Settings, vocabulary: Vocabulary) -> None:
+        self._settings, self._vocabulary = settings, vocabulary
+        self._letters = vocabulary.letters()
+
+    def write(self, model: Captioner, encoded: Sequence[Encoded], weights: Sequence[float], beam: int) -> list[Words]:
+        """The captions of an encoded batch."""
+        return [self._vocabulary.decode(row) for row in self._search(model, encoded, weights, beam).tolist()]
+
+    @torch.no_grad()
+    def describe(
+        self, model: Captioner, weights: Sequence[float], clip: Floats, regions: Regions | None = None
+    ) -> tuple[Words, npt.NDArray[np.uint8]]:
+        """The caption of one clip (T, H, W), and an image of the attention to its objects."""
+        s = self._settings
+        encoded = model.encode(model.layout.unpack(model.layout.pack([streams_of(clip, regions, s)])))
+        tokens = self._search(model, encoded, weights, s.beam)
+        words = self._vocabulary.decode(tokens[0].tolist())
+        main = int(np.argmax(weights))
+        _, attention = model.branch(main).teach(encoded[main], tokens)
+        return words, show(clip, regions_of(clip, regions, s), s, attention[0, : len(words)].numpy(), main)
+
+    def _search(self, model: Captioner, encoded: Sequence[Encoded], weights: Sequence[float], beam: int) -> Tensor:
+        branches = [model.branch(n) for n in range(len(model.branches))]
+        return search(branches, encoded, weights, beam, self._settings.max_words, self._letters)
+
+
+def load_clip(video: str, boxes: Path | None, test: CaptionDataset, settings: Settings) -> CaptionedClip:
+    """Read a video file with a detector's boxes, see `read_detections`; or, with "test:N", take a test clip.
 
     Raises:
-        ConfigError: if the file or test clip does not exist.
+        ConfigError: if the file or the test clip does not exist.
         DataError: if the file is not a video.
     """
-    clip, regions, references = _clip(task, video)
-    if boxes:
-        if video.startswith(TEST):
-            raise ConfigError(f"--boxes: expected a video file, got the test clip {video!r}: leave the option out")
-        regions = read_detections(boxes, Path(video), task.settings)
-    model = task.build_model()
-    load_state(model, arrays)
-    model.eval()
-    weights = (1.0 - weight, weight) if len(model.branches) > 1 else (1.0,)
-    words, picture = task.describe(model, weights, clip, regions)
-    return Told(join_words(words), references, png(picture), out_of_distribution.warning(clip, usual or {}))
-
-
-def _clip(task: Describes, video: str) -> tuple[Floats, Regions | None, tuple[str, ...]]:
-    if video.startswith(TEST):
-        number, size = video.removeprefix(TEST), task.source.size("test")
-        if not size:
-            raise ConfigError(
-                f"{video!r} is a test clip, but the test clips of this run are not here: use a video file"
-            )
-        if not number.isdecimal() or int(number) >= size:
-            raise ConfigError(f"expected a test clip from {TEST}0 to {TEST}{size - 1}, got {video!r}")
-        clip, regions = task.source.clip("test", int(number))
-        return clip, regions, tuple(join_words(c) for c in task.source.captions("test", int(number)))
+    if video.startswith(TEST_PREFIX):
+        index, count = video.removeprefix(TEST_PREFIX), len(test)
+        require(count > 0, f"{video!r} is a test clip, but the test clips of this run are not here; use a video file")
+        require(
+            index.isdecimal() and int(index) < count,
+            f"no test clip {video!r}; they are {TEST_PREFIX}0 to {TEST_PREFIX}{count - 1}",
+        )
+        require(not boxes, f"--boxes needs a video file, but {video!r} is a test clip; leave the option out")
+        return test.read([int(index)])[0]
     path = Path(video)
-    if not path.is_file():
-        raise ConfigError(f"expected a video file, or {TEST}N for a test clip, found no file {video!r}")
-    return read_clip(path, task.settings.frames, task.settings.size), None, ()
-
-
-def answer_of(task: Describes, vocabulary: Vocabulary, weight: float, usual: Mapping[str, float]) -> FileAnswer:
-    """Describe how a model of this task captions a file. For `weight` and `usual`, see `inference.tell`."""
-    s = task.settings
-
-    def caption(model: Captioner, path: Path) -> str:
-        weights = (1.0 - weight, weight) if len(model.branches) > 1 else (1.0,)
-        return join_words(task.describe(model, weights, read_clip(path, s.frames, s.size))[0])
-
-    def warning(path: Path) -> str:
-        return out_of_distribution.warning(read_clip(path, s.frames, s.size), usual)
-
-    alone = replace(s, data="own", folder="", vocabulary="")
-    return FileAnswer(KINDS["clips"], caption, alone, {"vocabulary": capture_file(vocabulary.save, ".json")}, warning)
+    require(path.is_file(), f"no file {video!r}; name a video file, or {TEST_PREFIX}N for a test clip")
+    frames = read_clip(path, settings.frames, settings.size)
+    return CaptionedClip(frames, read_detections(boxes, path, settings) if boxes else None, [])

@@ -16,6 +16,7 @@ import torch
 from torch import Tensor
 
 from workloads.video_captioning.graph import Floats
+from workloads.video_captioning.text.vocabulary import BLANK
 
 GEOMETRY = 8
 """Number of columns of `regions.geometry`. The last one says whether a region is present."""
@@ -70,8 +71,9 @@ class Layout:
     def _parts(self) -> tuple[int, int, int]:
         return self.frame**2, self.objects * self.crop**2, self.objects * GEOMETRY
 
-    def pack(self, clips: Sequence[Sequence[Stream]], captions: Sequence[Sequence[Sequence[int]]]) -> Tensor:
-        """Pack clips, with one stream for each branch, and their captions (B, R, L) into (T, B, P) float32."""
+    def pack(self, clips: Sequence[Sequence[Stream]], captions: Sequence[Sequence[Sequence[int]]] = ()) -> Tensor:
+        """Pack clips, with one stream for each branch, and captions (B, R, L) or else blanks, as (T, B, P) float32."""
+        captions = captions or [[[BLANK] * self.words] * self.captions] * len(clips)
         rows = []
         for streams, taught in zip(clips, captions, strict=True):
             frames = len(streams[0].frames)

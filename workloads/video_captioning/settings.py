@@ -8,7 +8,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias
 
 from workloads.own_data import Layout as OwnLayout
-from workloads.settings import Range
+from workloads.settings import Count, DatasetSettings, NonNegative, Range
 
 if TYPE_CHECKING:
     from workloads.video_captioning.layout import Layout
@@ -25,15 +25,21 @@ _READINGS: Mapping[str, tuple[Reading, ...]] = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class Settings:
+@dataclass(frozen=True, kw_only=True)
+class Settings(DatasetSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
     takes: ClassVar[OwnLayout] = OwnLayout(("clips",), by_class=False, captioned=True)
     """Workers may have clips of their own, in any folders, with captions in `captions.csv`."""
 
-    rounds: Annotated[int, Range(1)] = 26
-    """Number of federated rounds, unless the run sets another."""
+    rounds: Count = 26
+    local_epochs: Count = 2
+    batch_size: Count = 8
+    lr: NonNegative = 4e-3
+    alpha: Annotated[float, Range(1e-3)] = 0.5
+    partition: Literal["iid", "dirichlet", "classes", "own"] = "iid"
+    """How the training clips are divided among the workers; the classes are the digits' actions. With `own`, each
+    worker uses all clips of its folder."""
     data: Literal["moving", "msvd", "msr-vtt", "own"] = "moving"
     """Generated clips of moving digits, the clips and captions in `folder`, or each worker's own data (`--data`)."""
     digits: Literal["sklearn", "mnist"] = "sklearn"
@@ -45,13 +51,13 @@ class Settings:
     the training captions in `folder`."""
     vocabulary_sha256: str = ""
     """Digest of the federation's vocabulary, or its first characters. A worker with another vocabulary is refused."""
-    min_count: Annotated[int, Range(1)] = 3
+    min_count: Count = 3
     """How often a word must occur in the training captions. Moving digits have a fixed vocabulary."""
-    train_clips: Annotated[int, Range(1)] = 800
+    train_clips: Count = 800
     """Number of training clips in the federation; for a folder, the maximum. Workers use all clips of their own."""
-    validation_clips: Annotated[int, Range(1)] = 60
+    validation_clips: Count = 60
     """Number of clips on which the weights of the branches are chosen; for a folder, the maximum."""
-    test_clips: Annotated[int, Range(1)] = 180
+    test_clips: Count = 180
     """Number of test clips, and of clips in the compositional split; for a folder or own data, the maximum."""
     frames: Annotated[int, Range(2)] = 8
     """Number of frames of a clip, which is the number of time steps of the network."""
@@ -71,15 +77,15 @@ class Settings:
     two decoders."""
     link: Literal["chain", "anchor"] = "chain"
     """What a region is compared with: the place where its object was last seen, or the first region as in the paper."""
-    weight_appearance: Annotated[float, Range(0.0)] = 1.0
+    weight_appearance: NonNegative = 1.0
     """Weight of appearance in the similarity of two regions."""
-    weight_iou: Annotated[float, Range(0.0)] = 1.0
+    weight_iou: NonNegative = 1.0
     """Weight of the overlap of two boxes."""
-    weight_area: Annotated[float, Range(0.0)] = 1.0
+    weight_area: NonNegative = 1.0
     """Weight of the ratio of two areas."""
     geometry: bool = True
     """Whether the network also gets the position, size and movement of each object's box."""
-    channels: Annotated[int, Range(1)] = 8
+    channels: Count = 8
     """Channels of the backbone's first convolution; the second has two times as many, the third three times."""
     carry_state: bool = True
     """Whether membranes keep their state from frame to frame; false sets every leak to 0."""
@@ -87,38 +93,24 @@ class Settings:
     """Fraction of a membrane's potential that is left after one frame."""
     assignment: Literal["softmax", "gru"] = "softmax"
     """How descriptors are assigned to centres: in each frame separately, or by a convolutional GRU as in the paper."""
-    descriptors: Annotated[int, Range(1)] = 24
+    descriptors: Count = 24
     """Width of a descriptor."""
-    centres: Annotated[int, Range(1)] = 8
+    centres: Count = 8
     """Number of centres of the aggregation."""
-    hidden: Annotated[int, Range(1)] = 96
+    hidden: Count = 96
     """Width of features and of the decoder's state."""
-    attention: Annotated[int, Range(1)] = 32
+    attention: Count = 32
     """Width of the attention."""
-    embedding: Annotated[int, Range(1)] = 48
+    embedding: Count = 48
     """Width of a word's vector."""
     max_words: Annotated[int, Range(4)] = 24
     """Largest length of a caption, with its begin and end."""
-    captions: Annotated[int, Range(1)] = 3
+    captions: Count = 3
     """Number of captions of a clip used in one pass. If a clip has more, they are chosen at random."""
-    beam: Annotated[int, Range(1)] = 3
+    beam: Count = 3
     """Number of captions that the search follows at the same time. 1 is greedy search."""
-    augment: bool = True
-    """Whether each pass sees another variation of the clips."""
-    lr: Annotated[float, Range(0.0)] = 4e-3
-    """Learning rate of Adam."""
-    clip: Annotated[float, Range(0.0)] = 10.0
+    clip: NonNegative = 10.0
     """Largest norm of a parameter's gradient. Longer gradients are scaled down to it. 0 does not limit them."""
-    batch_size: Annotated[int, Range(1)] = 8
-    """Number of clips in a training batch."""
-    precision: Literal["fp16", "fp16-stochastic", "fp32", "bf16"] = "fp16"
-    """Number format of the core group. fp16 is the chip's. The host's part is always fp32."""
-    local_epochs: Annotated[int, Range(1)] = 2
-    """Number of passes over its clips that a worker makes in each round."""
-    partition: Literal["iid", "dirichlet", "own"] = "iid"
-    """How the training clips are divided among the workers. With `own`, each worker uses all clips of its folder."""
-    alpha: Annotated[float, Range(1e-3)] = 0.5
-    """Concentration of the Dirichlet partition over actions. The smaller it is, the fewer actions a worker sees."""
 
     @property
     def directions(self) -> tuple[Reading, ...]:

@@ -56,5 +56,5 @@ def test_a_caption_uses_the_boxes_also_after_training_without_any(video):
     task, boxes = WORKLOAD.prepare(SETTINGS, 0), table(video, "1,1,100,50,60,40")
     arrays = state_arrays(task.build_model())
     assert task.caption(arrays, {}, str(video), boxes).png != task.caption(arrays, {}, str(video)).png
-    with pytest.raises(ConfigError, match="--boxes: expected a video file"):
+    with pytest.raises(ConfigError, match="--boxes needs a video file"):
         task.caption(arrays, {}, "test:0", boxes)

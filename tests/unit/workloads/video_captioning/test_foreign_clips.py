@@ -15,7 +15,7 @@ from workloads.video_captioning.text.vocabulary import END, SPECIALS, Vocabulary
 def test_a_photo_is_unlike_moving_digits_and_other_digits_are_not():
     task = VideoCaptioning(PRESETS["tiny"], 0)
     scores = task.evaluate(task.build_model())
-    assert not any(out_of_distribution.warning(task.source.clip("train", n)[0], scores) for n in range(200))
+    assert not any(out_of_distribution.warning(task.data.train.clip(n)[0], scores) for n in range(200))
     photo = np.stack([data.camera()[::10, ::10] / 255] * 4)
     assert "much more light" in out_of_distribution.warning(photo, scores)
     assert out_of_distribution.warning(photo, {}) == ""
@@ -25,7 +25,7 @@ def test_a_photo_is_unlike_moving_digits_and_other_digits_are_not():
 def test_a_decoder_that_stutters_repeats_nothing(beam):
     task = VideoCaptioning(PRESETS["tiny"], 0)
     model = task.build_model().eval()
-    encoded = task.encode(model, next(task.test_batches()).inputs)[:1]
+    encoded = model.encode(model.layout.unpack(next(task.test_batches()).inputs))[:1]
     branch, favourite = model.branch(0), len(SPECIALS)
     (bias,) = (p for p in branch.parameters() if p.shape == (len(task.vocabulary),))
     with torch.no_grad():

@@ -198,7 +198,7 @@ def test_real_clips_end_to_end(tmp_path):
     (tmp_path / "YouTubeClips").symlink_to((DATA / "msvd_clips").resolve())
     tiny = {"data": "msvd", "regions": "motion", "folder": str(tmp_path), "min_count": "2"}
     task = WORKLOAD.prepare(WORKLOAD.settings("tiny", tiny), 0)
-    assert task.source.skipped == ["vid9999"]
+    assert task.data.train.skipped == ["vid9999"]
     assert task.partition_sizes(2) == [3, 2]
     model = task.build_model()
     task.calibrate(model)
@@ -215,4 +215,4 @@ def test_real_clips_end_to_end(tmp_path):
     scores = task.evaluate(model)
     assert 0 <= scores["bleu-4"] <= 1
     (sample,) = task.samples(model)
-    assert sample.caption.endswith(" ".join(task.source.captions("test", 0)[0]))
+    assert sample.caption.endswith(" ".join(task.data.test.captions(0)[0]))

@@ -13,8 +13,7 @@ from workloads.base import CountsBatches
 from workloads.own_data import OwnData, TakesOwnData, list_examples
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.__main__ import main
-from workloads.video_captioning.datasets import captions_of
-from workloads.video_captioning.inference import tell
+from workloads.video_captioning.datasets import read_own_captions
 from workloads.video_captioning.task import UNKNOWN_WORDS
 from workloads.video_captioning.text.vocabulary import Vocabulary, load_vocabulary
 
@@ -84,7 +83,7 @@ def test_without_clips_a_model_can_be_built_and_calibrated_and_scores_nothing():
     assert task.samples(model) == []
     assert task.partition_sizes(2) == [0, 0]
     with pytest.raises(ConfigError, match="the test clips of this run are not here"):
-        tell(task, {}, 0.5, "test:0")
+        task.caption({}, {"detail/fusion-weight": 0.5}, "test:0")
 
 
 def test_all_captioned_clips_that_can_be_read_teach(clips, vocabulary):
@@ -119,7 +118,7 @@ def test_captions_are_read_as_spreadsheets_save_them(tmp_path, encoding, delimit
     ]
     text = "\r\n".join(delimiter.join(row) for row in rows)
     (tmp_path / "captions.csv").write_bytes(text.encode(encoding))
-    captions = captions_of(own(tmp_path))
+    captions = read_own_captions(own(tmp_path))
     assert captions == {"café 1.mp4": [("ein", "hund", "der", "bellt"), ("der", "hund", "bellt")]}
 
 
@@ -167,7 +166,9 @@ def test_held_out_clips_are_scored_and_words_outside_the_vocabulary_are_counted(
     assert {"bleu-4", "cider", "meteor", "rouge-l", "loss"} <= scores.keys()
     assert 0 < scores[UNKNOWN_WORDS] < 0.2, "'up' and 'down' are said of held-out clips alone"
     assert len(task.samples(model)) == 2
-    told = tell(task, {name: tensor.numpy() for name, tensor in model.state_dict().items()}, 0.5, "test:0")
+    told = task.caption(
+        {name: tensor.numpy() for name, tensor in model.state_dict().items()}, {"detail/fusion-weight": 0.5}, "test:0"
+    )
     assert told.references[0] in ("a bright square moves up", "a bright square moves down")
     foreign = prepare()
     foreign.use_own_data(own(clips))

@@ -18,7 +18,6 @@ from workloads import registry
 from workloads.parameters import state_arrays
 from workloads.settings import override
 from workloads.video_captioning import WORKLOAD
-from workloads.video_captioning.inference import tell
 from workloads.video_captioning.settings import PRESETS
 from workloads.video_captioning.text.vocabulary import BLANK, Vocabulary
 
@@ -65,7 +64,7 @@ def test_a_pass_shows_each_clip_of_the_part_once_with_captions_that_are_its_own(
     own = {
         tuple(task.vocabulary.encode(words, task.settings.max_words))
         for n in range(48)
-        for words in task.source.captions("train", n)
+        for words in task.data.train.captions(n)
     }
     batches = list(task.train_batches(2, 4, 1, 0))
     assert sum(batch.size for batch in batches) == sizes[2]
@@ -162,10 +161,10 @@ def test_gradients_longer_than_the_limit_are_cut():
 def test_the_fusion_weight_is_that_of_the_best_validation_score(monkeypatch):
     task = prepare()
     model = calibrated(task)
-    right = [task.source.captions("validation", n)[0] for n in range(task.source.size("validation"))]
+    right = [captions[0] for captions in task.data.others["validation"].references()]
     wrong = [("a",)] * len(right)
-    monkeypatch.setattr(task, "_told", lambda _model, _batches, w, _beam: right if w == (0.25, 0.75) else wrong)
-    assert task.fusion(model) == (0.25, 0.75)
+    monkeypatch.setattr(task, "_write", lambda _model, _batches, w, _beam: right if w == (0.25, 0.75) else wrong)
+    assert task.choose_branch_weights(model) == (0.25, 0.75)
 
 
 def test_samples_show_trajectories_and_what_is_said():
@@ -175,7 +174,7 @@ def test_samples_show_trajectories_and_what_is_said():
     assert len(samples) == 6
     for number, sample in enumerate(samples):
         _, _, reference = sample.caption.partition(" | ")
-        assert reference == " ".join(task.source.captions("test", number)[0])
+        assert reference == " ".join(task.data.test.captions(number)[0])
         assert sample.picture.dtype == np.uint8
         assert sample.picture.shape[1] >= 4 * 48
         coloured = sample.picture.max(2).astype(int) - sample.picture.min(2)
@@ -188,18 +187,18 @@ def test_telling_a_test_clip_and_what_is_no_clip(tmp_path):
     task = prepare()
     arrays = state_arrays(calibrated(task))
     told = task.caption(arrays, {"detail/fusion-weight": 0.25}, "test:3")
-    assert told == tell(task, arrays, 0.25, "test:3")
-    assert told.references[0] == " ".join(task.source.captions("test", 3)[0])
+    assert told == task.caption(arrays, {"detail/fusion-weight": 0.25}, "test:3")
+    assert told.references[0] == " ".join(task.data.test.captions(3)[0])
     assert told.png.startswith(b"\x89PNG")
     for wrong in ("test:12", "test:-1", "test:x", str(tmp_path / "absent.mp4")):
-        with pytest.raises(ConfigError, match="expected a"):
-            tell(task, arrays, 0.5, wrong)
+        with pytest.raises(ConfigError, match=r"no (test clip|file) "):
+            task.caption(arrays, {"detail/fusion-weight": 0.5}, wrong)
 
 
 def test_a_clip_without_objects_and_boxes_outside_are_told_all_the_same():
     task = prepare(regions="motion")
     model = calibrated(task)
-    words, picture = task.describe(model, (0.5, 0.5), np.full((4, 48, 48), 0.5, np.float32))
+    words, picture = task.writer.describe(model, (0.5, 0.5), np.full((4, 48, 48), 0.5, np.float32))
     assert isinstance(words, tuple)
     assert picture.shape[2] == 3
 
