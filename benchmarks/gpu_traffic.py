@@ -27,7 +27,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
 from benchmarks.support.common import arguments, finish, must
-from neuro_engine.cost.gpu import BAND, GPUS, gpu_bill
+from neuro_engine.cost.gpu import ERROR_BAND, GPUS, gpu_cost
 from neuro_engine.cost.networks import NetworkShape, Window, network
 
 Row = dict[str, Any]
@@ -240,7 +240,7 @@ def measure(name: str, variant: str, batch: int) -> Row:
     read, written = read_counters(text or done.stdout + done.stderr)
     device = torch.cuda.get_device_properties(0)
     gpu = replace(GPUS["a100_40gb"], name=device.name, l2_bytes=device.L2_cache_size)
-    modelled = gpu_bill(network(name), batch, variant, gpu=gpu)
+    modelled = gpu_cost(network(name), batch, variant, gpu=gpu)
     update = modelled.by_kernel["update"]
     return {
         "part": "measured",
@@ -281,8 +281,8 @@ def main() -> None:
     for row in rows:
         if "measured_over_modelled" in row:
             name = f"{row['network']}, {row['variant']}: bytes measured over modelled"
-            musts += [must(name, row["measured_over_modelled"], ">=", 1 - BAND)]
-            musts += [must(name, row["measured_over_modelled"], "<=", 1 + BAND)]
+            musts += [must(name, row["measured_over_modelled"], ">=", 1 - ERROR_BAND)]
+            musts += [must(name, row["measured_over_modelled"], "<=", 1 + ERROR_BAND)]
     finish("gpu_traffic", options, (), rows, musts, ["spikingjelly"] if find_spec("spikingjelly") else [])
 
 

@@ -48,7 +48,7 @@ def _row(name: str, seed: int, train: datasets.Images, test: datasets.Images) ->
             group.train_step(direct(x, STEPS), labels, torch.nn.functional.cross_entropy, optimizer).trace or Trace()
         )
         schedule.step()
-    spent_s, cost = time.process_time() - began_s, group.bill(trace)
+    spent_s, cost = time.process_time() - began_s, group.compute_cost(trace)
     with torch.no_grad():
         tests = map(test.batch, torch.arange(len(test.labels)).split(100))
         right = sum(int((network.eval()(direct(x, STEPS)).argmax(1) == labels).sum()) for x, labels in tests)

@@ -31,7 +31,7 @@ group = CoreGroup(network, Chip.load("core20_28nm"))
 step = group.train_step(spikes, targets, F.cross_entropy, torch.optim.Adam(network.parameters()))
 assert step.trace is not None
 
-total = group.bill(step.trace)
+total = group.compute_cost(step.trace)
 print("layer    engine   operations  executed    energy  busy cycles  DRAM bytes")
 for (layer, engine), part in total.layers.items():
     print(

@@ -13,7 +13,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.engines.storage import widened
+from neuro_engine.engines.storage import widen
 from neuro_engine.layers import SpikingLayer, engine_layers
 from neuro_engine.network import SpikingNetwork
 
@@ -62,16 +62,16 @@ def _fit_gain(layer: SpikingLayer, x: Tensor, target_rate: float) -> float:
     """Calibrate one layer. It calls `forward` directly, so that no hook runs."""
     calibrated = layer.calibrated()
     if calibrated is None:
-        return _rate(layer, x)
-    parameter, at_one = calibrated
+        return _measure_rate(layer, x)
+    parameter, unit_gain_value = calibrated
     low, high = _LOWEST_GAIN, _HIGHEST_GAIN
     for _ in range(_HALVINGS):
         middle = (low * high) ** 0.5
-        parameter.copy_(at_one * middle)
-        rate = _rate(layer, x)
+        parameter.copy_(unit_gain_value * middle)
+        rate = _measure_rate(layer, x)
         low, high = (low, middle) if rate > target_rate else (middle, high)
     return rate
 
 
-def _rate(layer: SpikingLayer, x: Tensor) -> float:
-    return widened(layer.forward(x)).mean().item()
+def _measure_rate(layer: SpikingLayer, x: Tensor) -> float:
+    return widen(layer.forward(x)).mean().item()

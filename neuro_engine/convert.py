@@ -18,10 +18,10 @@ from neuro_engine.interop.ann import from_ann
 from neuro_engine.interop.convert_layers import (
     PooledCurrent,
 )
-from neuro_engine.interop.convert_neurons import snntorch_neurons, spikingjelly_neurons
-from neuro_engine.interop.traced import NeuronsOf, build, record
-from neuro_engine.interop.values import Node, Time, Value
-from neuro_engine.named import named, parts
+from neuro_engine.interop.convert_neurons import convert_snntorch_neurons, convert_spikingjelly_neurons
+from neuro_engine.interop.recorded_graph import Node, TensorOrigin, TimeLayout
+from neuro_engine.interop.traced import NeuronsOf, build_network, record_forward
+from neuro_engine.layer_names import iter_children, prefix_errors
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.surrogate import Surrogate
 
@@ -58,7 +58,7 @@ def from_snntorch(
     Raises:
         ValueError: if a layer or an operation cannot be converted; the message names it and the reason.
     """
-    return _convert(module, lambda m: snntorch_neurons(m, surrogate), example, output, analog_input)
+    return _convert(module, lambda m: convert_snntorch_neurons(m, surrogate), example, output, analog_input)
 
 
 def from_spikingjelly(
@@ -73,7 +73,7 @@ def from_spikingjelly(
 
     Arguments, result and errors are as in `from_snntorch`.
     """
-    return _convert(module, lambda m: spikingjelly_neurons(m, surrogate), example, output, analog_input)
+    return _convert(module, lambda m: convert_spikingjelly_neurons(m, surrogate), example, output, analog_input)
 
 
 def join_inputs(*inputs: Tensor) -> Tensor:
@@ -100,20 +100,22 @@ def _convert(
     if example is None and output is not None:
         raise ValueError("output= needs example=, a batch as the network takes it")
     cached = functools.cache(neurons_of)
-    nodes, last, steps = _sequential(module, cached) if example is None else record(module, cached, example, output)
-    network = build(nodes, cached, last, steps).train(module.training)
+    nodes, last, steps = (
+        _record_sequential(module, cached) if example is None else record_forward(module, cached, example, output)
+    )
+    network = build_network(nodes, cached, last, steps).train(module.training)
     if analog_input:
         network.layers.follow(True)
     return network
 
 
-def _sequential(module: nn.Module, neurons_of: NeuronsOf) -> tuple[dict[str, Node], Value, int]:
-    """What `record` would find for an `nn.Sequential`."""
+def _record_sequential(module: nn.Module, neurons_of: NeuronsOf) -> tuple[dict[str, Node], TensorOrigin, int]:
+    """What `record_forward` would find for an `nn.Sequential`."""
     nodes: dict[str, Node] = {}
     seen: dict[nn.Module, str] = {}
-    last, time = "", Time.WHOLE
-    for name, part in _parts(module):
-        with named(name):
+    last, time = "", TimeLayout.WHOLE
+    for name, part in _flatten_layers(module):
+        with prefix_errors(name):
             kind = type(part).__name__
             if (neurons_of(part) is not None or kind == "SynapseFilter") and seen.setdefault(part, name) != name:
                 raise ValueError(f"this module was already used as {seen[part]}: use a copy (copy.deepcopy) here")
@@ -122,20 +124,20 @@ def _sequential(module: nn.Module, neurons_of: NeuronsOf) -> tuple[dict[str, Nod
             if name in nodes:
                 raise ValueError(f"two layers are named {name!r} after dots are replaced by _: rename one of them")
         nodes[name] = Node(part, (last,))
-        last, time = name, Time.MEAN if kind == "Linear" else Time.WHOLE
-    return nodes, Value(last, time, 1), 1
+        last, time = name, TimeLayout.MEAN if kind == "Linear" else TimeLayout.WHOLE
+    return nodes, TensorOrigin(last, time, 1), 1
 
 
-def _parts(module: nn.Module, name: str = "") -> Iterator[tuple[str, nn.Module]]:
+def _flatten_layers(module: nn.Module, name: str = "") -> Iterator[tuple[str, nn.Module]]:
     """The layers in order, also those in containers. A module that is used twice comes twice."""
     if type(module).__name__ not in _CONTAINERS and type(module).forward is not nn.Sequential.forward:
         raise ValueError(
             f"{name or 'the network'}: expected an nn.Sequential, got {type(module).__name__}. To convert a network "
             f"with a forward method of its own, pass example=, a batch as it takes it"
         )
-    for key, part in parts(module):
+    for key, part in iter_children(module):
         inner = f"{name}_{key}" if name else key
         if isinstance(part, nn.Sequential):
-            yield from _parts(part, inner)
+            yield from _flatten_layers(part, inner)
         elif type(part).__name__ != "Identity":
             yield inner, part

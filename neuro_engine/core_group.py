@@ -41,7 +41,7 @@ class CoreGroup:
 
     Args:
         network: the network to train.
-        chip: the chip whose cost `bill` computes.
+        chip: the chip whose cost `compute_cost` models.
         tracing: False switches counting off. The trained weights are the same, bit for bit.
         precision: name of the number format that the engines use, see `neuro_engine.precision`.
 
@@ -92,8 +92,10 @@ class CoreGroup:
         with self.network.recording(trace, self.graphs):
             if parts > 1:
                 pairs = zip(inputs.tensor_split(parts, 1), targets.tensor_split(parts), strict=True)
-                values, found = zip(*(self._add_gradients(x, y, loss, len(y) / size) for x, y in pairs), strict=True)
-                value, outputs = torch.stack(values).sum(), torch.cat(found)
+                values, part_outputs = zip(
+                    *(self._add_gradients(x, y, loss, len(y) / size) for x, y in pairs), strict=True
+                )
+                value, outputs = torch.stack(values).sum(), torch.cat(part_outputs)
             else:
                 value, outputs = self._add_gradients(inputs, targets, loss, 1.0)
         applied = self.scaler.step(optimizer)
@@ -103,9 +105,13 @@ class CoreGroup:
                 self._count_update(trace, optimizer)
         return Step(value.item(), outputs, trace, applied)
 
-    def bill(self, trace: Trace) -> Cost:
+    def compute_cost(self, trace: Trace) -> Cost:
         """The modelled cost of `trace` on this chip: cycles, energy and DRAM traffic."""
         return cost(trace, self.chip)
+
+    def bill(self, trace: Trace) -> Cost:
+        """The old name of `compute_cost`."""
+        return self.compute_cost(trace)
 
     def _add_gradients(
         self, inputs: Tensor, targets: Tensor, loss: Callable[[Tensor, Tensor], Tensor], share: float

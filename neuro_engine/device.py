@@ -21,7 +21,7 @@ class DeviceError(ValueError):
     """There is no device of this name, or torch cannot use it."""
 
 
-def choose(name: str = "auto") -> torch.device:
+def choose_device(name: str = "auto") -> torch.device:
     """Find a device.
 
     Args:
@@ -39,10 +39,10 @@ def choose(name: str = "auto") -> torch.device:
     count = 0 if name == "cpu" else torch.cuda.device_count()
     if name == "cpu" or (name == "auto" and not count):
         return torch.device("cpu")
-    number = int(match[2] or 0)
-    if number >= count:
-        raise DeviceError(f"expected the GPU cuda:{number}, got {_what_is_there(count)}, or use cpu")
-    device = torch.device("cuda", number)
+    index = int(match[2] or 0)
+    if index >= count:
+        raise DeviceError(f"expected the GPU cuda:{index}, got {_describe_available_gpus(count)}, or use cpu")
+    device = torch.device("cuda", index)
     try:
         _run_operation(device)
     except (AssertionError, RuntimeError) as error:
@@ -59,7 +59,7 @@ def _run_operation(device: torch.device) -> None:
     torch.ones(1, device=device).add_(1).item()
 
 
-def title(device: torch.device) -> str:
+def describe_device(device: torch.device) -> str:
     """The name of a device for people, such as `cpu` or `cuda:0 (NVIDIA H200)`."""
     return f"{device} ({torch.cuda.get_device_name(device)})" if device.type == "cuda" else str(device)
 
@@ -82,19 +82,19 @@ def make_deterministic() -> None:
     torch.utils.deterministic.fill_uninitialized_memory = False  # type: ignore[attr-defined]
 
 
-def _what_is_there(count: int) -> str:
+def _describe_available_gpus(count: int) -> str:
     """The GPUs that torch finds, and what to do if that is too few."""
     if count:
-        return f"only {', '.join(f'cuda:{number}' for number in range(count))}: choose one of these"
+        return f"only {', '.join(f'cuda:{index}' for index in range(count))}: choose one of these"
     if not (torch.version.cuda or torch.version.hip):
         return f"torch {torch.__version__}, which is for CPUs only: install a torch for CUDA"
     return "none: check the driver, for example with nvidia-smi"
 
 
 def _main() -> None:
-    for name in sys.argv[1:] or [f"cuda:{number}" for number in range(max(1, torch.cuda.device_count()))]:
+    for name in sys.argv[1:] or [f"cuda:{index}" for index in range(max(1, torch.cuda.device_count()))]:
         try:
-            sys.stdout.write(f"{title(choose(name))}\n")
+            sys.stdout.write(f"{describe_device(choose_device(name))}\n")
         except DeviceError as error:
             sys.exit(str(error))
 

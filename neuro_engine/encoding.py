@@ -24,7 +24,7 @@ def direct(x: Tensor, steps: int) -> Tensor:
     Raises:
         ValueError: if `x` has no batch axis or `steps` is below 1.
     """
-    _check(x, steps)
+    _check_input(x, steps)
     return x.expand(steps, *x.shape)
 
 
@@ -42,8 +42,8 @@ def rate(x: Tensor, steps: int, generator: torch.Generator | None = None) -> Ten
     Raises:
         ValueError: if `x` has no batch axis, is not floating-point or has values outside 0..1, or `steps` is below 1.
     """
-    _check(x, steps)
-    _check_unit(x)
+    _check_input(x, steps)
+    _check_unit_range(x)
     return torch.bernoulli(x.cpu().expand(steps, *x.shape), generator=generator).to(x.device)
 
 
@@ -67,8 +67,8 @@ def latency(x: Tensor, steps: int, threshold: float = 0.01, tau: float | None = 
         ValueError: if `x` has no batch axis, is not floating-point or has values outside 0..1, `steps` is below 1, or
             `threshold` or `tau` is out of range.
     """
-    _check(x, steps)
-    _check_unit(x)
+    _check_input(x, steps)
+    _check_unit_range(x)
     if not 0.0 <= threshold < 1.0:
         raise ValueError(f"expected a threshold of at least 0 and below 1, got {threshold!r}")
     if tau is not None and not (tau > 0.0 and threshold > 0.0):
@@ -111,7 +111,7 @@ def delta(frames: Tensor, threshold: float) -> Tensor:
     return events
 
 
-def _check(x: Tensor, steps: int) -> None:
+def _check_input(x: Tensor, steps: int) -> None:
     if x.dim() == 0:
         raise ValueError("expected values with a batch axis (B, ...), got a single number")
     if steps < 1:
@@ -123,7 +123,7 @@ def _check_floating(x: Tensor) -> None:
         raise ValueError(f"expected floating-point values, got {x.dtype}")
 
 
-def _check_unit(x: Tensor) -> None:
+def _check_unit_range(x: Tensor) -> None:
     _check_floating(x)
     if not bool(((x >= 0) & (x <= 1)).all()):  # also false for NaN
         raise ValueError(f"expected values from 0 to 1, got {x.min().item():.4g} to {x.max().item():.4g}")

@@ -118,5 +118,5 @@ class Geometry:
         return self.in_pixels if self.transposed else self.out_pixels
 
 
-def _ceil_div(number: int, by: int) -> int:
-    return -(-number // by)
+def _ceil_div(dividend: int, divisor: int) -> int:
+    return -(-dividend // divisor)

@@ -22,6 +22,7 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "neuro_engine.nir_import": "neuro_engine.interop.nir_import",
         "neuro_engine.nir_neuron": "neuro_engine.interop.nir_neuron",
         "neuro_engine.profile": "neuro_engine.studies.profile",
+        "neuro_engine.schedule.pictures": "neuro_engine.schedule.plots",
         "neuro_engine.sweep": "neuro_engine.studies.sweep",
         "neuro_engine.technology": "neuro_engine.chip.technology",
     }

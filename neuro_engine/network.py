@@ -8,7 +8,7 @@ from functools import partial
 
 from torch import Tensor, nn
 
-from neuro_engine.engines.deferred import Deferred
+from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.layers import Chain, EngineLayer, engine_layers
 from neuro_engine.layers.base import counting_into
 from neuro_engine.precision import precision
@@ -59,7 +59,7 @@ class SpikingNetwork(nn.Module):
         Raises:
             ValueError: at the end of the context, if weights on a GPU were not finite.
         """
-        deferred = Deferred()
+        deferred = DeferredReads()
         with counting_into(self.engine_layers(), trace, deferred):
             if graphs:
                 self.layers._replay = partial(graphs.run, self.layers, trace=trace, deferred=deferred)

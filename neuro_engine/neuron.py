@@ -48,13 +48,13 @@ def _compute_type(storage: torch.dtype) -> torch.dtype:
     return torch.promote_types(storage, torch.float32)
 
 
-def _factors(neuron: LIF, leak: Tensor | None, dtype: torch.dtype) -> tuple[float | Tensor, float | Tensor]:
+def _leak_and_gain(neuron: LIF, leak: Tensor | None, dtype: torch.dtype) -> tuple[float | Tensor, float | Tensor]:
     """The factors on membrane and current."""
     factor = neuron.leak if leak is None else leak.detach().to(dtype)
     return factor, neuron.gain * (1 - factor) if neuron.decay_input else neuron.gain
 
 
-def _add(x: Tensor, y: Tensor, factor: float | Tensor) -> Tensor:
+def _add_scaled(x: Tensor, y: Tensor, factor: float | Tensor) -> Tensor:
     """Add `factor` times `y`, in place."""
     return x.addcmul_(y, factor) if isinstance(factor, Tensor) else x.add_(y, alpha=factor)
 
@@ -65,7 +65,7 @@ def _leaky_sum(x: Tensor, leak: float | Tensor, *, backward: bool = False) -> Te
         return x
     steps = x.unbind()
     for before, step in pairwise(steps[::-1] if backward else steps):
-        _add(step, before, leak)
+        _add_scaled(step, before, leak)
     return x
 
 
@@ -81,7 +81,7 @@ def integrate(current: Tensor, neuron: LIF, leak: Tensor | None = None) -> Tenso
         The membrane (T, B, ...), float32 or float64.
     """
     dtype = _compute_type(current.dtype)
-    factor, gain = _factors(neuron, leak, dtype)
+    factor, gain = _leak_and_gain(neuron, leak, dtype)
     membrane = current.to(dtype) * gain
     if neuron.synapse_leak:
         _leaky_sum(membrane, neuron.synapse_leak)
@@ -103,7 +103,7 @@ def integrate_backward(
         dL/dI (T, B, ...) in float32 or float64, and dL/dleak if the leak is learned, else None.
     """
     dtype = _compute_type(membrane.dtype)
-    factor, gain = _factors(neuron, leak, dtype)
+    factor, gain = _leak_and_gain(neuron, leak, dtype)
     grad_h = torch.empty_like(membrane, dtype=dtype).copy_(grad_membrane)
     _leaky_sum(grad_h, factor, backward=True)
     grad_leak = None if leak is None else _leak_gradient(grad_h, membrane, membrane, neuron, leak)
@@ -132,7 +132,7 @@ def fire(
         raise ValueError(f"expected max_spikes=1, got {neuron.max_spikes}: use the layer Neurons for several spikes")
     storage = storage or current.dtype
     dtype = _compute_type(storage)
-    factor, gain = _factors(neuron, leak, dtype)
+    factor, gain = _leak_and_gain(neuron, leak, dtype)
     spikes, membrane = (torch.empty_like(current, dtype=storage) for _ in range(2))
     i: Tensor | None = None
     a: float | Tensor = 0.0
@@ -143,7 +143,7 @@ def fire(
         torch.mul(i, gain, out=h)
         if t:
             s = spikes[t - 1].to(dtype)
-            _add(h, after_reset(membrane[t - 1].to(dtype), s, neuron), factor)
+            _add_scaled(h, after_reset(membrane[t - 1].to(dtype), s, neuron), factor)
             if neuron.reset_after_leak:
                 h.sub_(s, alpha=neuron.drop)
             a = _adapt(a, s, neuron)
@@ -175,11 +175,11 @@ def _thresholds(membrane: Tensor, neuron: LIF) -> list[float | Tensor]:
     thresholds: list[float | Tensor] = []
     for h in membrane:
         thresholds.append(neuron.threshold + neuron.adaptation * a)
-        a = _adapt(a, _spikes(h, thresholds[-1]), neuron)
+        a = _adapt(a, _spikes_from_membrane(h, thresholds[-1]), neuron)
     return thresholds
 
 
-def _spikes(h: Tensor, threshold: float | Tensor) -> Tensor:
+def _spikes_from_membrane(h: Tensor, threshold: float | Tensor) -> Tensor:
     """The spikes that belong to a stored membrane, compared in the same type as in `fire`."""
     h = h.to(_compute_type(h.dtype))
     return (h >= threshold).to(h.dtype)
@@ -214,7 +214,7 @@ def fire_backward(
         dL/dI (T, B, ...) in float32 or float64, and dL/dleak if the leak is learned, else None.
     """
     dtype = _compute_type(membrane.dtype)
-    factor, gain = _factors(neuron, leak, dtype)
+    factor, gain = _leak_and_gain(neuron, leak, dtype)
     thresholds = _thresholds(membrane, neuron)
     grad_membrane = torch.empty_like(membrane, dtype=dtype)
     grad_v: Tensor | None = None
@@ -231,7 +231,7 @@ def fire_backward(
     grad_leak = None
     if leak is not None:
         pairs = zip(membrane, thresholds, strict=True)
-        states = (after_reset(h.to(dtype), _spikes(h, threshold), neuron) for h, threshold in pairs)
+        states = (after_reset(h.to(dtype), _spikes_from_membrane(h, threshold), neuron) for h, threshold in pairs)
         grad_leak = _leak_gradient(grad_membrane, membrane, states, neuron, leak)
     return _current_gradient(grad_membrane, gain, neuron), grad_leak
 
@@ -251,8 +251,8 @@ def _leak_gradient(grad_h: Tensor, membrane: Tensor, states: Iterable[Tensor], n
     Where the gain is 1 - leak, dh[t]/dleak = v[t-1] - gain i[t] = (v[t-1] - h[t]) / (1 - leak).
     """
     total = torch.zeros_like(leak, dtype=grad_h.dtype)
-    for later, v in zip(grad_h[1:], states, strict=False):
-        total += (later * v).sum_to_size(leak.shape)
+    for next_grad, v in zip(grad_h[1:], states, strict=False):
+        total += (next_grad * v).sum_to_size(leak.shape)
     if neuron.decay_input:
         for grad, h in zip(grad_h, membrane, strict=True):
             total -= (grad * h).sum_to_size(leak.shape)

@@ -17,9 +17,10 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.engines.storage import widened
+from neuro_engine.engines.storage import widen
 from neuro_engine.interop.nir_import import from_nir
 from neuro_engine.interop.nir_neuron import DT, Population, node_reset, to_node
+from neuro_engine.layer_names import iter_children, prefix_errors
 from neuro_engine.layers import (
     AvgPool2d,
     BatchNorm,
@@ -38,7 +39,6 @@ from neuro_engine.layers import (
     SpikingRecurrent,
     SumPool2d,
 )
-from neuro_engine.named import named, parts
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.padded_synapse import PaddedConvSynapse
@@ -78,7 +78,7 @@ def to_nir(network: SpikingNetwork, input_shape: Sequence[int], dt: float = DT) 
     """
     frozen = copy.deepcopy(network).eval()
     frozen.set_precision("fp32")
-    like = widened(next(iter(frozen.parameters()), torch.zeros(())))
+    like = widen(next(iter(frozen.parameters()), torch.zeros(())))
     frozen.to(like.dtype)  # half precision cannot hold the time constants
     exporter = _Exporter(dt, tuple(input_shape), like.cpu().numpy().dtype)
     y, last = exporter.layer("", frozen.layers, like.new_zeros(1, 1, *input_shape), ["input"])
@@ -119,7 +119,7 @@ class _Exporter:
         if isinstance(layer, nn.Identity | Dropout):
             return x, sources
         if isinstance(layer, Chain | nn.Sequential):
-            for key, inner in parts(layer):
+            for key, inner in iter_children(layer):
                 x, sources = self.layer(f"{name}.{key}" if name else key, inner, x, sources)
             return x, sources
         if isinstance(layer, Residual):
@@ -130,19 +130,19 @@ class _Exporter:
             return a + s, body + shortcut
         if isinstance(layer, Graph) and not isinstance(layer, Loop):
             return self.graph(name, layer, x, sources)
-        with named(name):
-            return self.nodes_of(name, layer, x, sources)
+        with prefix_errors(name):
+            return self.add_leaf(name, layer, x, sources)
 
     def graph(self, name: str, graph: Graph, x: Tensor, sources: list[str]) -> tuple[Tensor, list[str]]:
         """Add the layers of a graph. Each takes the sum of its sources, as in NIR."""
         outputs = {"": (x, sources)}
         for key, layer in graph.layers.items():
-            fed = [outputs[source] for source in graph.sources[key]]
-            total, nodes = sum(y for y, _ in fed[1:]) + fed[0][0], [node for _, part in fed for node in part]
+            inputs = [outputs[source] for source in graph.sources[key]]
+            total, nodes = sum(y for y, _ in inputs[1:]) + inputs[0][0], [node for _, part in inputs for node in part]
             last = outputs[key] = self.layer(f"{name}.{key}", layer, total, nodes)
         return last
 
-    def nodes_of(self, name: str, layer: nn.Module, x: Tensor, sources: list[str]) -> tuple[Tensor, list[str]]:
+    def add_leaf(self, name: str, layer: nn.Module, x: Tensor, sources: list[str]) -> tuple[Tensor, list[str]]:
         """Add a layer that contains no other layers."""
         if isinstance(layer, SpikingLayer | Readout):
             y = layer(x)
@@ -174,7 +174,7 @@ class _Exporter:
     def synapse(self, layer: SpikingLayer | Readout, x: Tensor) -> Any:
         if isinstance(layer, SpikingRecurrent) or not isinstance(layer.synapse, LinearSynapse | ConvSynapse):
             raise ValueError(f"NIR export needs a linear or convolutional layer, got {type(layer).__name__}")
-        weight, bias = (p.detach().cpu().numpy().copy() for p in _effective(layer))
+        weight, bias = (p.detach().cpu().numpy().copy() for p in _effective_weights(layer))
         if isinstance(layer.synapse, LinearSynapse):
             return self.nir.Affine(weight, bias)
         conv = layer.synapse
@@ -192,7 +192,7 @@ class _Exporter:
         return node
 
     def neuron(self, layer: SpikingLayer | Readout | Neurons, shape: Sequence[int]) -> Any:
-        population = Population(_fixed(layer), layer.surrogate, layer.analog_input)
+        population = Population(_freeze_neuron(layer), layer.surrogate, layer.analog_input)
         node = to_node(self.nir, population, tuple(shape), self.dtype, self.dt)
         neuron = population.neuron
         reset = "subtract" if neuron.reset == "soft" and neuron.drop != neuron.threshold else neuron.reset
@@ -201,7 +201,7 @@ class _Exporter:
         return node
 
 
-def _effective(layer: SpikingLayer | Readout) -> tuple[Tensor, Tensor]:
+def _effective_weights(layer: SpikingLayer | Readout) -> tuple[Tensor, Tensor]:
     """The weights and the bias in evaluation mode, with the norm folded in."""
     if isinstance(layer, Readout):
         return layer.weight, layer.bias
@@ -213,7 +213,7 @@ def _effective(layer: SpikingLayer | Readout) -> tuple[Tensor, Tensor]:
     return weight, weight.new_zeros(len(layer.synapse.by_output(weight))) if bias is None else bias
 
 
-def _fixed(layer: SpikingLayer | Readout | Neurons) -> LIF:
+def _freeze_neuron(layer: SpikingLayer | Readout | Neurons) -> LIF:
     """The neuron, with its learned leak as a constant."""
     if layer.neuron.learn_threshold:
         raise ValueError("NIR export needs a fixed threshold, got a learned one")

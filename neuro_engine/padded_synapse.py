@@ -8,7 +8,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from neuro_engine.synapse import ConvSynapse, _Axis, _axis
+from neuro_engine.synapse import ConvSynapse, _AxisConnections, _connect_axis
 
 Margins = tuple[int, int, int, int]
 """Zeros at the left, right, upper and lower border."""
@@ -72,9 +72,9 @@ class PaddedConvSynapse(ConvSynapse):
     def _padded(self, shape: torch.Size) -> torch.Size:
         return torch.Size((*shape[:2], shape[2] + sum(self.margins[2:]), shape[3] + sum(self.margins[:2])))
 
-    def _axes(self, input_shape: torch.Size, weight_shape: torch.Size) -> list[_Axis]:
+    def _axes(self, input_shape: torch.Size, weight_shape: torch.Size) -> list[_AxisConnections]:
         outputs = self.output_shape(input_shape, weight_shape)
         return [
-            _axis(input_shape[n], outputs[n], weight_shape[n], self.stride, before, self.dilation)
+            _connect_axis(input_shape[n], outputs[n], weight_shape[n], self.stride, before, self.dilation)
             for n, before in ((2, self.margins[2]), (3, self.margins[0]))
         ]

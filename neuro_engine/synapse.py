@@ -30,7 +30,7 @@ def count_nonzeros(x: Tensor, groups: int = 1) -> Tensor:
     return (x != 0).view(n, groups, channels // groups, *sides).sum(2, dtype=torch.int32)
 
 
-class Partners(NamedTuple):
+class FanOut(NamedTuple):
     """How many operations an event takes: the product of the three numbers for its row, its column, and any place."""
 
     by_row: Tensor
@@ -89,11 +89,11 @@ class Synapse(Protocol):
         """Operations of one engine if nothing is skipped."""
         ...
 
-    def forward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> Partners:
+    def forward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> FanOut:
         """FP operations of a non-zero input, by its position."""
         ...
 
-    def backward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> Partners:
+    def backward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> FanOut:
         """BP operations of a non-zero gradient, by its position."""
         ...
 
@@ -152,13 +152,13 @@ class LinearSynapse:
         """See `Synapse`."""
         return input_shape[0] * weight_shape.numel()
 
-    def forward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> Partners:
+    def forward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> FanOut:
         """See `Synapse`."""
-        return Partners(_ONE, _ONE, weight_shape[0])
+        return FanOut(_ONE, _ONE, weight_shape[0])
 
-    def backward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> Partners:
+    def backward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> FanOut:
         """See `Synapse`."""
-        return Partners(_ONE, _ONE, weight_shape[1])
+        return FanOut(_ONE, _ONE, weight_shape[1])
 
     def forward_ops(self, x_counts: Tensor, weight_shape: torch.Size) -> Tensor:
         """See `Synapse`."""
@@ -173,7 +173,7 @@ class LinearSynapse:
         return (grad_counts.to(torch.int64) * x_counts).sum(1)
 
 
-class _Axis(NamedTuple):
+class _AxisConnections(NamedTuple):
     """How many positions of a convolution's input and output are connected along one axis, without padding."""
 
     outputs_met: Tensor
@@ -183,21 +183,21 @@ class _Axis(NamedTuple):
 
 
 @lru_cache(maxsize=256)
-def _axis(inputs: int, outputs: int, kernel: int, stride: int, padding: int, dilation: int) -> _Axis:
-    met = torch.arange(outputs)[:, None] * stride + torch.arange(kernel) * dilation - padding
-    inside = (met >= 0) & (met < inputs)
-    by_input = torch.bincount(met[inside], minlength=inputs)
-    return _Axis(by_input.to(torch.int32), inside.sum(1, dtype=torch.int32))
+def _connect_axis(inputs: int, outputs: int, kernel: int, stride: int, padding: int, dilation: int) -> _AxisConnections:
+    positions = torch.arange(outputs)[:, None] * stride + torch.arange(kernel) * dilation - padding
+    inside = (positions >= 0) & (positions < inputs)
+    by_input = torch.bincount(positions[inside], minlength=inputs)
+    return _AxisConnections(by_input.to(torch.int32), inside.sum(1, dtype=torch.int32))
 
 
 def _axes(
     inputs: torch.Size, outputs: torch.Size, kernel: torch.Size, stride: int, padding: int, dilation: int = 1
-) -> list[_Axis]:
+) -> list[_AxisConnections]:
     """The axis of the rows, then that of the columns."""
-    return [_axis(*sides, stride, padding, dilation) for sides in zip(inputs, outputs, kernel, strict=True)]
+    return [_connect_axis(*sides, stride, padding, dilation) for sides in zip(inputs, outputs, kernel, strict=True)]
 
 
-def _weighed(counts: Tensor, partners: Partners) -> Tensor:
+def _weighted_ops(counts: Tensor, partners: FanOut) -> Tensor:
     """The operations of counted events (N, G, H, W), by sample: (N,) int64."""
     by_position = counts.squeeze(1) if counts.shape[1] == 1 else counts.sum(1, dtype=torch.int32)
     times = torch.outer(partners.by_row.to(torch.float64), partners.by_column.to(torch.float64)).flatten()
@@ -216,7 +216,9 @@ def _box_sums(x: Tensor, outputs: torch.Size, kernel: torch.Size, stride: int, p
     return x
 
 
-def _pairs(wide: Tensor, narrow: Tensor, kernel: torch.Size, stride: int, padding: int, dilation: int = 1) -> Tensor:
+def _count_pairs(
+    wide: Tensor, narrow: Tensor, kernel: torch.Size, stride: int, padding: int, dilation: int = 1
+) -> Tensor:
     """Sum over connected positions of input count times output count, by sample: (N,) int64."""
     seen = _box_sums(wide, narrow.shape[2:], kernel, stride, padding, dilation)
     products = seen.flatten(1).to(torch.float64).mul_(narrow.flatten(1))  # exact below 2^53
@@ -238,9 +240,9 @@ def _convolution_backward(
         x, stride = x[:, :, ::stride, ::stride].contiguous(memory_format=torch.channels_last), 1
     dilation = synapse.dilation if isinstance(synapse, ConvSynapse) else 1
     pair = [stride] * 2, [synapse.padding] * 2, [dilation] * 2
-    asked = [of_input, not of_input, False]
+    output_mask = [of_input, not of_input, False]
     x_grad, weight_grad, _ = torch.ops.aten.convolution_backward(
-        grad, x, weight, None, *pair, False, [0, 0], synapse.groups, asked
+        grad, x, weight, None, *pair, False, [0, 0], synapse.groups, output_mask
     )
     result: Tensor = x_grad if of_input else weight_grad
     return result
@@ -299,29 +301,29 @@ class ConvSynapse:
         n, _, *sides = self.output_shape(input_shape, weight_shape)
         return n * torch.Size(sides).numel() * weight_shape.numel()
 
-    def forward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> Partners:
+    def forward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> FanOut:
         """See `Synapse`."""
         rows, columns = self._axes(input_shape, weight_shape)
-        return Partners(rows.outputs_met, columns.outputs_met, weight_shape[0] // self.groups)
+        return FanOut(rows.outputs_met, columns.outputs_met, weight_shape[0] // self.groups)
 
-    def backward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> Partners:
+    def backward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> FanOut:
         """See `Synapse`."""
         rows, columns = self._axes(input_shape, weight_shape)
-        return Partners(rows.inputs_met, columns.inputs_met, weight_shape[1])
+        return FanOut(rows.inputs_met, columns.inputs_met, weight_shape[1])
 
     def forward_ops(self, x_counts: Tensor, weight_shape: torch.Size) -> Tensor:
         """See `Synapse`."""
-        return _weighed(x_counts, self.forward_partners(x_counts.shape, weight_shape))
+        return _weighted_ops(x_counts, self.forward_partners(x_counts.shape, weight_shape))
 
     def backward_ops(self, grad_counts: Tensor, input_shape: torch.Size, weight_shape: torch.Size) -> Tensor:
         """See `Synapse`."""
-        return _weighed(grad_counts, self.backward_partners(input_shape, weight_shape))
+        return _weighted_ops(grad_counts, self.backward_partners(input_shape, weight_shape))
 
     def weight_ops(self, grad_counts: Tensor, x_counts: Tensor, weight_shape: torch.Size) -> Tensor:
         """See `Synapse`."""
-        return _pairs(x_counts, grad_counts, weight_shape[2:], self.stride, self.padding, self.dilation)
+        return _count_pairs(x_counts, grad_counts, weight_shape[2:], self.stride, self.padding, self.dilation)
 
-    def _axes(self, input_shape: torch.Size, weight_shape: torch.Size) -> list[_Axis]:
+    def _axes(self, input_shape: torch.Size, weight_shape: torch.Size) -> list[_AxisConnections]:
         outputs = self.output_shape(input_shape, weight_shape)
         return _axes(input_shape[2:], outputs[2:], weight_shape[2:], self.stride, self.padding, self.dilation)
 
@@ -362,8 +364,10 @@ class ConvTransposeSynapse:
 
     def output_shape(self, input_shape: torch.Size, weight_shape: torch.Size) -> torch.Size:
         """See `Synapse`."""
-        more = self.output_padding - 2 * self.padding
-        sides = ((side - 1) * self.stride + k + more for side, k in zip(input_shape[2:], weight_shape[2:], strict=True))
+        extra = self.output_padding - 2 * self.padding
+        sides = (
+            (side - 1) * self.stride + k + extra for side, k in zip(input_shape[2:], weight_shape[2:], strict=True)
+        )
         return torch.Size((input_shape[0], weight_shape[1] * self.groups, *sides))
 
     def by_output(self, weight: Tensor) -> Tensor:
@@ -380,29 +384,29 @@ class ConvTransposeSynapse:
         """See `Synapse`."""
         return input_shape[0] * input_shape[2:].numel() * weight_shape.numel()
 
-    def forward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> Partners:
+    def forward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> FanOut:
         """See `Synapse`."""
         rows, columns = self._axes(input_shape, weight_shape)
-        return Partners(rows.inputs_met, columns.inputs_met, weight_shape[1])
+        return FanOut(rows.inputs_met, columns.inputs_met, weight_shape[1])
 
-    def backward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> Partners:
+    def backward_partners(self, input_shape: torch.Size, weight_shape: torch.Size) -> FanOut:
         """See `Synapse`."""
         rows, columns = self._axes(input_shape, weight_shape)
-        return Partners(rows.outputs_met, columns.outputs_met, weight_shape[0] // self.groups)
+        return FanOut(rows.outputs_met, columns.outputs_met, weight_shape[0] // self.groups)
 
     def forward_ops(self, x_counts: Tensor, weight_shape: torch.Size) -> Tensor:
         """See `Synapse`."""
-        return _weighed(x_counts, self.forward_partners(x_counts.shape, weight_shape))
+        return _weighted_ops(x_counts, self.forward_partners(x_counts.shape, weight_shape))
 
     def backward_ops(self, grad_counts: Tensor, input_shape: torch.Size, weight_shape: torch.Size) -> Tensor:
         """See `Synapse`."""
-        return _weighed(grad_counts, self.backward_partners(input_shape, weight_shape))
+        return _weighted_ops(grad_counts, self.backward_partners(input_shape, weight_shape))
 
     def weight_ops(self, grad_counts: Tensor, x_counts: Tensor, weight_shape: torch.Size) -> Tensor:
         """See `Synapse`."""
-        return _pairs(grad_counts, x_counts, weight_shape[2:], self.stride, self.padding)
+        return _count_pairs(grad_counts, x_counts, weight_shape[2:], self.stride, self.padding)
 
-    def _axes(self, input_shape: torch.Size, weight_shape: torch.Size) -> list[_Axis]:
+    def _axes(self, input_shape: torch.Size, weight_shape: torch.Size) -> list[_AxisConnections]:
         # This layer is the transpose of a convolution, whose output is the input here.
         outputs = self.output_shape(input_shape, weight_shape)
         return _axes(outputs[2:], input_shape[2:], weight_shape[2:], self.stride, self.padding)

@@ -77,7 +77,7 @@ class TensorCount:
         return cls(elements, nonzeros, -(-elements // 8) + -(-nonzeros * bits // 8))
 
 
-def _merge(
+def _merge_counts(
     a: Mapping[TensorClass, TensorCount], b: Mapping[TensorClass, TensorCount]
 ) -> Mapping[TensorClass, TensorCount]:
     if not (a and b):
@@ -85,7 +85,7 @@ def _merge(
     return {**a, **{k: a[k] + count if k in a else count for k, count in b.items()}}
 
 
-def _add(a: tuple[int, ...], b: tuple[int, ...]) -> tuple[int, ...]:
+def _add_steps(a: tuple[int, ...], b: tuple[int, ...]) -> tuple[int, ...]:
     return tuple([x + y for x, y in zip_longest(a, b, fillvalue=0)]) if a and b else a or b
 
 
@@ -120,10 +120,10 @@ class EngineCount:
             self.executed_ops + other.executed_ops,
             self.multiplies or other.multiplies,
             self.neuron_updates + other.neuron_updates,
-            _merge(self.reads, other.reads),
-            _merge(self.writes, other.writes),
-            _add(self.step_ops, other.step_ops),
-            _add(self.step_events, other.step_events),
+            _merge_counts(self.reads, other.reads),
+            _merge_counts(self.writes, other.writes),
+            _add_steps(self.step_ops, other.step_ops),
+            _add_steps(self.step_events, other.step_events),
         )
 
 

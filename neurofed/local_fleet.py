@@ -101,7 +101,7 @@ def find_devices(names: Sequence[str]) -> tuple[str, ...]:
     """Find devices of this machine. Another process does it, because this one does not load torch.
 
     Args:
-        names: as for `neuro_engine.device.choose`.
+        names: as for `neuro_engine.device.choose_device`.
 
     Returns:
         `cpu` or `cuda:N` for each name.

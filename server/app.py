@@ -48,7 +48,7 @@ class ServerOptions:
         resume: name of a run to continue, whatever its state; unfinished runs always continue.
         address_file: file for the aggregator's address, written when it is ready.
         torch_threads: CPU threads for the evaluation of the global model.
-        device: the CPU or GPU that evaluates it, see `neuro_engine.device.choose`.
+        device: the CPU or GPU that evaluates it, see `neuro_engine.device.choose_device`.
         device_sharers: number of processes that share the GPU's memory.
         grace_s: how long a disconnected worker may take to reconnect.
         reflection: whether to allow gRPC reflection.

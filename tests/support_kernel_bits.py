@@ -45,7 +45,7 @@ def _layer(draw, synapse, channels, neuron, number_format, *, graded):
 
 def main():
     torch.set_num_threads(1)
-    assert native.library() is not None, native.missing()
+    assert native.library() is not None, native.unavailable_reason()
     formats = precision("fp16"), precision("fp32")
     cases = itertools.product(SYNAPSES, CHANNELS, NEURONS, formats, (False, True))
     for number, (synapse, channels, neuron, number_format, graded) in enumerate(cases):

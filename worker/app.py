@@ -37,7 +37,7 @@ class WorkerOptions:
         name: the worker's name in the federation.
         chip: the chip to emulate if the run does not name one.
         threads: number of threads for torch.
-        device: the CPU or GPU that trains, see `neuro_engine.device.choose`.
+        device: the CPU or GPU that trains, see `neuro_engine.device.choose_device`.
         device_sharers: number of processes that share the GPU's memory.
         state_dir: folder for data that must survive a restart; None: the user's state folder.
         give_up_after_s: how long to try to reach the aggregator; None: forever.

@@ -76,7 +76,7 @@ def estimate(run: RunSpec) -> Estimate:
     trace = group.train_step(batch.inputs, batch.targets, training.loss, training.optimizer).trace
     if trace is None:
         raise ConfigError(f"cannot estimate workload {run.workload!r}: its model does not count operations")
-    cost = group.bill(trace)
+    cost = group.compute_cost(trace)
     sent_bytes = _sent_bytes(run, before, _shared_arrays(task, network), activity(trace_numbers(trace), before))
     sizes = task.partition_sizes(run.workers)
     relative = [1.0 if run.local_steps else size / sizes[0] for size in sizes]  # steps, compared with the first worker

@@ -223,7 +223,7 @@ class _Tally:
         if self._trace is not None:
             numbers.update(trace_numbers(self._trace))
             billed = drop_membrane_writes(self._trace, frozen) if frozen else self._trace
-            numbers.update(cost_numbers(group.bill(billed), group.chip))
+            numbers.update(cost_numbers(group.compute_cost(billed), group.chip))
         return numbers
 
 

@@ -22,7 +22,7 @@ _gpu: list[torch.device] = []
 
 
 def use(name: str, sharers: int = 1) -> str:
-    """Choose the device of this process, see `neuro_engine.device.choose`.
+    """Choose the device of this process, see `neuro_engine.device.choose_device`.
 
     Args:
         name: the device.
@@ -41,7 +41,7 @@ def use(name: str, sharers: int = 1) -> str:
     from neuro_engine import device
 
     try:
-        chosen = device.choose(name)
+        chosen = device.choose_device(name)
     except device.DeviceError as error:
         raise UnfitError(f"--device: {error}") from None
     if chosen.type == "cpu":
@@ -52,7 +52,7 @@ def use(name: str, sharers: int = 1) -> str:
 
         torch.cuda.set_per_process_memory_fraction(_SHARED / sharers, chosen)
     _gpu[:] = [chosen]
-    return device.title(chosen)
+    return device.describe_device(chosen)
 
 
 def place(model: SpikingNetwork) -> None:

@@ -12,10 +12,17 @@ from neuro_engine.cost import cost
 from neuro_engine.cost.networks import available, network
 from neuro_engine.cost.sparsity import Sparsity
 from neuro_engine.cost.synthetic import synthetic_trace
-from neuro_engine.mapping import greedy
-from neuro_engine.studies.claims import NETWORKS, Case, ScalingPoint, dram, efficiency, scaling
-from neuro_engine.studies.profile import divisors, fastest_plan, needed_fractions, profile
-from neuro_engine.studies.sweep import Axis, grid, sweep
+from neuro_engine.mapping import greedy_mapping
+from neuro_engine.studies.claims import (
+    NETWORKS,
+    NetworkCase,
+    ScalingPoint,
+    dram_points,
+    efficiency_point,
+    scaling_points,
+)
+from neuro_engine.studies.profile import fastest_plan, micro_batch_sizes, needed_fractions, profile
+from neuro_engine.studies.sweep import SweepAxis, grid, sweep
 
 Row = dict[str, Any]
 
@@ -23,11 +30,11 @@ CHIP = Chip.load("core20_28nm")
 SCALED = {"vgg16": 15.0, "sew_resnet18": 12.0}
 """Networks, and the target for the speed-up of 20 cores."""
 AXES = (
-    Axis("cores.count", (1, 5, 10, 20, 40)),
-    Axis("lanes.bp_columns", (8, 16, 32, 48, 64)),
-    Axis("memory.weight_buffer_bytes", (2**17, 2**18, 2**19, 2**20, 2**21)),
-    Axis("dram.bandwidth_bytes_per_s", (12.8e9, 25.6e9, 51.2e9, 102.4e9)),
-    Axis("dataflow.bp", ("output_stationary", "weight_stationary")),
+    SweepAxis("cores.count", (1, 5, 10, 20, 40)),
+    SweepAxis("lanes.bp_columns", (8, 16, 32, 48, 64)),
+    SweepAxis("memory.weight_buffer_bytes", (2**17, 2**18, 2**19, 2**20, 2**21)),
+    SweepAxis("dram.bandwidth_bytes_per_s", (12.8e9, 25.6e9, 51.2e9, 102.4e9)),
+    SweepAxis("dataflow.bp", ("output_stationary", "weight_stationary")),
 )
 """Values whose combinations are 1000 chips."""
 _UNBOUNDED = 1e18
@@ -53,19 +60,19 @@ def scaling_rows(name: str) -> list[Row]:
     """Speed-up of 20 cores over one, with the search and with the greedy mapping, with and without the DRAM."""
     rows = []
     for waits in (True, False):
-        alone, found = scaling(CHIP, Case.of(name), waits, cores=(1, 20))
+        alone, found = scaling_points(CHIP, NetworkCase.of(name), waits, cores=(1, 20))
         chip = CHIP if waits else CHIP.override({"dram.bandwidth_bytes_per_s": _UNBOUNDED})
-        baseline = _greedy(chip, Case.of(name).without_batch_norm(), alone)
+        baseline = _greedy(chip, NetworkCase.of(name).without_batch_norm(), alone)
         rows += [{"mapping": mapping, **asdict(point)} for mapping, point in (("search", found), ("greedy", baseline))]
     return rows
 
 
-def _greedy(chip: Chip, case: Case, alone: ScalingPoint) -> ScalingPoint:
+def _greedy(chip: Chip, case: NetworkCase, alone: ScalingPoint) -> ScalingPoint:
     """The greedy mapping with its best micro-batch."""
     sparsity = Sparsity.assumed(case.shape)
     trace = synthetic_trace(case.shape, sparsity, case.batch)
     bill = cost(trace, chip, needed=needed_fractions(case.shape, sparsity))
-    samples, _, run = fastest_plan(bill, trace, chip, divisors(case.batch), greedy)
+    samples, _, run = fastest_plan(bill, trace, chip, micro_batch_sizes(case.batch), greedy_mapping)
     return ScalingPoint(
         alone.network, alone.norm, alone.batch, alone.waits_for_dram, chip.cores.count, samples, run.cycles,
         alone.cycles / run.cycles, run.bubble, run.balance,
@@ -86,15 +93,15 @@ def dram_rows(names: tuple[str, ...] = available()) -> list[Row]:
             "band": "inside" if point.inside else "outside",
         }
         for name in names
-        for case in Case.of(name).with_norms()
-        for point in dram(CHIP, case)
+        for case in NetworkCase.of(name).with_norms()
+        for point in dram_points(CHIP, case)
         if point.policy is MembranePolicy.STORE16 and point.comparison.gpu.folded
     ]
 
 
 def efficiency_rows(names: tuple[str, ...] = available()) -> list[Row]:
     """The four efficiencies of each network, in TFLOPS/W. Modelled."""
-    points = [efficiency(CHIP, case) for name in names for case in Case.of(name).with_norms()]
+    points = [efficiency_point(CHIP, case) for name in names for case in NetworkCase.of(name).with_norms()]
     return [
         {
             "network": point.network,

@@ -27,7 +27,7 @@ from benchmarks.gpu import checks, speed, steps
 from benchmarks.gpu.parts import Part
 from benchmarks.support.common import finish, parser
 from benchmarks.support.snn.peers import present
-from neuro_engine.device import DeviceError, choose, make_deterministic
+from neuro_engine.device import DeviceError, choose_device, make_deterministic
 from neurofed.errors import UnfitError
 from neurofed.revision import commit
 from neurofed.storage.files import write_atomically
@@ -81,7 +81,7 @@ def main() -> None:
     reader.add_argument("--part", choices=PARTS, help=argparse.SUPPRESS)
     options = reader.parse_args()
     try:
-        device = choose("cuda")
+        device = choose_device("cuda")
     except DeviceError as error:
         print(error, file=sys.stderr)
         sys.exit(UnfitError.exit_code)

@@ -21,7 +21,7 @@ from benchmarks.support.snn.nets import NETS, batch
 from benchmarks.support.snn.trainers import sgd
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
-from neuro_engine.device import choose, make_deterministic
+from neuro_engine.device import choose_device, make_deterministic
 from neuro_engine.kernels.choice import kernels_of
 
 _TESTS = Path(__file__).parents[2] / "tests"
@@ -109,4 +109,4 @@ def _train(device: torch.device, file: Path, *, resume: bool) -> str:
 
 if __name__ == "__main__":
     make_deterministic()
-    print(_train(choose(sys.argv[1]), Path(sys.argv[2]), resume=len(sys.argv) > 3))
+    print(_train(choose_device(sys.argv[1]), Path(sys.argv[2]), resume=len(sys.argv) > 3))

@@ -48,7 +48,7 @@ def measure(name: str, steps: int, shape: tuple[int, ...], device: torch.device,
         ),
         "backward": (6 * current.numel() + counts, lambda: chosen.neuron_backward(spikes, membrane, *neurons)),
     }
-    if steps <= chosen.MOST_STEPS:
+    if steps <= chosen.MAX_STEPS:
         factors = torch.ones(shape[1], device=device), torch.zeros(shape[1], device=device)
         works["backward_again"] = (
             6 * current.numel() + counts,

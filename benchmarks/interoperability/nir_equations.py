@@ -9,8 +9,8 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from neuro_engine.interop.nir_graph import completed, features, of_kind
-from neuro_engine.interop.nir_wiring import inlined
+from neuro_engine.interop.nir_graph import add_missing_ports, feature_shape, nodes_of_type
+from neuro_engine.interop.nir_wiring import inline_subgraphs
 
 
 class Simulation:
@@ -21,8 +21,8 @@ class Simulation:
     """
 
     def __init__(self, graph: Any, dt: float, *, hard: bool = False) -> None:
-        self.nodes, self._edges = completed(*inlined(graph.nodes, graph.edges))
-        self.inputs = {name: features(self.nodes[name]) for name in of_kind(self.nodes, "Input")}
+        self.nodes, self._edges = add_missing_ports(*inline_subgraphs(graph.nodes, graph.edges))
+        self.inputs = {name: feature_shape(self.nodes[name]) for name in nodes_of_type(self.nodes, "Input")}
         self._dt, self._hard = dt, hard
         self._state: dict[str, dict[str, Any]] = {name: {} for name in self.nodes}
 
@@ -32,14 +32,14 @@ class Simulation:
         steps = []
         for frames in zip(*inputs, strict=True):
             now = dict(zip(self.inputs, frames, strict=True))
-            ends = [self._output(name, now, before, ()) for name in of_kind(self.nodes, "Output")]
+            ends = [self._output(name, now, before, ()) for name in nodes_of_type(self.nodes, "Output")]
             steps.append(torch.cat([y.flatten(1) for y in ends], 1))
             before = now
         return torch.stack(steps)
 
     def _output(self, name: str, now: dict[str, Tensor], before: dict[str, Tensor], path: tuple[str, ...]) -> Tensor:
         if name in path:  # a loop takes one time step
-            return before.get(name, torch.zeros(1, *features(self.nodes[name]), dtype=torch.float64))
+            return before.get(name, torch.zeros(1, *feature_shape(self.nodes[name]), dtype=torch.float64))
         if name not in now:
             first, *others = (self._output(s, now, before, (*path, name)) for s, t in self._edges if t == name)
             now[name] = self._node(self.nodes[name], self._state[name], sum(others, first).double())

@@ -19,7 +19,17 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, get_type_hints
 
-from neuro_engine.chip.file import ChipError, Value, check_keys, keys, merged, nearest, read_group, read_head, read_toml
+from neuro_engine.chip.file import (
+    ChipError,
+    Value,
+    check_keys,
+    key_specs,
+    merge_with_base,
+    read_group,
+    read_head,
+    read_toml,
+    suggest_names,
+)
 from neuro_engine.chip.schema import (
     Clock,
     Cores,
@@ -41,7 +51,7 @@ from neuro_engine.chip.technology import scale
 
 __all__ = ["Chip", "ChipError", "available"]
 
-_CHIPS = Path(__file__).parents[1] / "chips"
+_CHIPS_FOLDER = Path(__file__).parents[1] / "chips"
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,8 +90,8 @@ class Chip:
         """
         path = Path(name_or_path)
         if path.suffix.lower() != ".toml":
-            path = _shipped(str(name_or_path))
-        return _chip(_tables(path), path.name)
+            path = _shipped_path(str(name_or_path))
+        return _build_chip(_read_tables(path), path.name)
 
     @property
     def values(self) -> Mapping[str, Value]:
@@ -89,8 +99,8 @@ class Chip:
         return MappingProxyType(
             {
                 f"{group}.{key}": getattr(getattr(self, group), key)
-                for group, schema in _groups().items()
-                for key in keys(schema)
+                for group, schema in _group_classes().items()
+                for key in key_specs(schema)
             }
         )
 
@@ -111,64 +121,66 @@ class Chip:
             group, _, name = key.partition(".")
             entry = {"value": value, "source": source if key in values else self.sources[key]}
             table.setdefault(group, {})[name] = entry
-        chip = _chip(table, f"{self.name} with overrides")
+        chip = _build_chip(table, f"{self.name} with overrides")
         old, new = self.technology, chip.technology
         if (old.node_nm, old.voltage_v) == (new.node_nm, new.voltage_v):
             return chip
         scaled = {key: pj for key, pj in self._energies_at(new).items() if key not in values}
         return chip.override(scaled, f"{source}; scaled from {old.node_nm:g} nm at {old.voltage_v:g} V")
 
-    def _energies_at(self, to: Technology) -> dict[str, float]:
+    def _energies_at(self, target: Technology) -> dict[str, float]:
         """The energies on the chip, scaled to another technology, by dotted key."""
         old = self.technology
         return {
-            f"energy.{key}": scale(getattr(self.energy, key), old.node_nm, to.node_nm, old.voltage_v, to.voltage_v)
-            for key in keys(Energy)
+            f"energy.{key}": scale(
+                getattr(self.energy, key), old.node_nm, target.node_nm, old.voltage_v, target.voltage_v
+            )
+            for key in key_specs(Energy)
             if key != "dram_pj_per_bit"
         }
 
 
 def available() -> tuple[str, ...]:
     """The names of the chips that come with the package, sorted."""
-    return tuple(sorted(path.stem for path in _CHIPS.glob("*.toml")))
+    return tuple(sorted(path.stem for path in _CHIPS_FOLDER.glob("*.toml")))
 
 
 @lru_cache
-def _groups() -> Mapping[str, Any]:
+def _group_classes() -> Mapping[str, Any]:
     """The groups of a chip file: the fields of `Chip` that are dataclasses."""
     return MappingProxyType(
         {name: kind for name, kind in get_type_hints(Chip).items() if hasattr(kind, "__dataclass_fields__")}
     )
 
 
-def _shipped(name: str) -> Path:
+def _shipped_path(name: str) -> Path:
     """The file of a shipped chip.
 
     Raises:
         ChipError: if there is no chip of that name.
     """
     if name not in available():
-        raise ChipError(f"there is no chip {name!r}{nearest(name, available())}")
-    return _CHIPS / f"{name}.toml"
+        raise ChipError(f"there is no chip {name!r}{suggest_names(name, available())}")
+    return _CHIPS_FOLDER / f"{name}.toml"
 
 
-def _tables(path: Path) -> Mapping[str, Any]:
+def _read_tables(path: Path) -> Mapping[str, Any]:
     """The tables of a chip file, merged with those of its base."""
     table = read_toml(path)
     head = table.get("chip")
     if not isinstance(head, Mapping) or "base" not in head:
         return table
     try:
-        base = _tables(_shipped(str(head["base"])))
+        base = _read_tables(_shipped_path(str(head["base"])))
     except ChipError as error:
         raise ChipError(f"{path.name}: chip.base: {error}") from error
     own_head = {key: text for key, text in head.items() if key != "base"}
-    return {**merged(base, table), "chip": own_head}
+    return {**merge_with_base(base, table), "chip": own_head}
 
 
-def _chip(table: Mapping[str, Any], where: str) -> Chip:
+def _build_chip(table: Mapping[str, Any], where: str) -> Chip:
     """Check a parsed chip file; `where` names it in errors."""
-    groups = _groups()
+    groups = _group_classes()
     check_keys(table, ("chip", *groups), where, "")
     head = read_head(table["chip"], where)
     sources: dict[str, str] = {}

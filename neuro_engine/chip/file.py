@@ -28,16 +28,16 @@ class ChipError(ValueError):
     """A chip file is missing, or something in it is wrong or missing."""
 
 
-class _Key(NamedTuple):
+class _KeySpec(NamedTuple):
     kind: type[Value]
     bounds: Mapping[str, float]
 
 
 @lru_cache
-def keys(schema: type[Any]) -> Mapping[str, _Key]:
+def key_specs(schema: type[Any]) -> Mapping[str, _KeySpec]:
     """The keys of a group, and which values each may have."""
     hints = get_type_hints(schema)
-    return MappingProxyType({entry.name: _Key(hints[entry.name], entry.metadata) for entry in fields(schema)})
+    return MappingProxyType({entry.name: _KeySpec(hints[entry.name], entry.metadata) for entry in fields(schema)})
 
 
 def read_toml(path: Path) -> Mapping[str, Any]:
@@ -54,12 +54,12 @@ def read_toml(path: Path) -> Mapping[str, Any]:
         raise ChipError(f"{path}: this is not a TOML file: {error}") from error
 
 
-def merged(base: Mapping[str, Any], table: Mapping[str, Any]) -> dict[str, Any]:
+def merge_with_base(base: Mapping[str, Any], table: Mapping[str, Any]) -> dict[str, Any]:
     """Merge a file with its base: in each group, the file's keys replace those of the base."""
     result = dict(base)
     for group, entries in table.items():
-        both = isinstance(entries, Mapping) and isinstance(base.get(group), Mapping)
-        result[group] = {**base[group], **entries} if both else entries
+        both_tables = isinstance(entries, Mapping) and isinstance(base.get(group), Mapping)
+        result[group] = {**base[group], **entries} if both_tables else entries
     return result
 
 
@@ -91,7 +91,7 @@ def read_group(schema: type[_Group], table: object, where: str, group: str, sour
         ChipError: if a key is unknown, missing, without a source or has a wrong value.
     """
     kind: Any = schema  # mypy does not accept a class as hashable
-    expected = keys(kind)
+    expected = key_specs(kind)
     entries = as_table(table, f"{where}: [{group}]")
     check_keys(entries, expected, where, f"{group}.")
     values: dict[str, Value] = {}
@@ -99,8 +99,8 @@ def read_group(schema: type[_Group], table: object, where: str, group: str, sour
         dotted = f"{group}.{name}"
         entry = as_table(entries[name], f"{where}: {dotted}", "{ value = ..., source = ... }")
         check_keys(entry, ("value", "source"), where, f"{dotted}.")
-        values[name] = _value(entry["value"], key, f"{where}: {dotted}.value")
-        sources[dotted] = _source(entry["source"], f"{where}: {dotted}.source")
+        values[name] = _parse_value(entry["value"], key, f"{where}: {dotted}.value")
+        sources[dotted] = _parse_source(entry["source"], f"{where}: {dotted}.source")
     return schema(**values)
 
 
@@ -116,30 +116,30 @@ def check_keys(table: Mapping[str, Any], expected: Iterable[str], where: str, pr
     expected = tuple(expected)
     for key in table:
         if key not in expected:
-            raise ChipError(f"{where}: unknown key {prefix}{key}{nearest(key, expected)}")
+            raise ChipError(f"{where}: unknown key {prefix}{key}{suggest_names(key, expected)}")
     for key in expected:
         if key not in table:
             raise ChipError(f"{where}: missing key {prefix}{key}")
 
 
-def nearest(name: str, names: tuple[str, ...]) -> str:
+def suggest_names(name: str, names: tuple[str, ...]) -> str:
     """End of an error message: suggest the most similar name, or list all names."""
     near = difflib.get_close_matches(name, names, n=1)
     return f"; did you mean {near[0]!r}?" if near else f"; expected one of {', '.join(names)}"
 
 
-def _value(value: object, key: _Key, where: str) -> Value:
-    return _choice(value, key.kind, where) if issubclass(key.kind, StrEnum) else _number(value, key, where)
+def _parse_value(value: object, key: _KeySpec, where: str) -> Value:
+    return _parse_choice(value, key.kind, where) if issubclass(key.kind, StrEnum) else _parse_number(value, key, where)
 
 
-def _choice(value: object, kind: type[StrEnum], where: str) -> StrEnum:
+def _parse_choice(value: object, kind: type[StrEnum], where: str) -> StrEnum:
     names = [member.value for member in kind]
     if not isinstance(value, str) or value not in names:
         raise ChipError(f"{where}: expected one of {', '.join(map(repr, names))}, got {value!r}")
     return kind(value)
 
 
-def _number(value: object, key: _Key, where: str) -> float:
+def _parse_number(value: object, key: _KeySpec, where: str) -> float:
     whole = key.kind is int
     # To Python a bool is an int, but `true` is not a number of cores.
     if isinstance(value, bool) or not isinstance(value, int if whole else (int, float)):
@@ -153,7 +153,7 @@ def _number(value: object, key: _Key, where: str) -> float:
     return value if whole else float(value)
 
 
-def _source(value: object, where: str) -> str:
+def _parse_source(value: object, where: str) -> str:
     if not isinstance(value, str) or not value.strip():
         raise ChipError(f"{where}: expected a text that says where the value comes from, got {value!r}")
     for label in ("chosen", "fitted"):

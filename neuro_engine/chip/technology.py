@@ -39,17 +39,17 @@ def scale(pj: float, from_nm: float, to_nm: float, from_v: float = 0.9, to_v: fl
     Raises:
         ValueError: if a node is outside `MIN_NODE_NM` to `MAX_NODE_NM`.
     """
-    return pj * _relative(to_nm, to_v) / _relative(from_nm, from_v)
+    return pj * _relative_energy(to_nm, to_v) / _relative_energy(from_nm, from_v)
 
 
-def _relative(node_nm: float, volts: float) -> float:
+def _relative_energy(node_nm: float, volts: float) -> float:
     for (small, of_small), (large, of_large) in pairwise(_POLYNOMIALS.items()):
         if small <= node_nm <= large:
             share = (node_nm - small) / (large - small)
-            return (1 - share) * _at(of_small, volts) + share * _at(of_large, volts)
+            return (1 - share) * _evaluate_polynomial(of_small, volts) + share * _evaluate_polynomial(of_large, volts)
     raise ValueError(f"expected a node from {MIN_NODE_NM} to {MAX_NODE_NM} nm, got {node_nm}")
 
 
-def _at(polynomial: tuple[float, float, float], volts: float) -> float:
+def _evaluate_polynomial(polynomial: tuple[float, float, float], volts: float) -> float:
     a, b, c = polynomial
     return a * volts * volts + b * volts + c

@@ -13,8 +13,8 @@ from typing import TypeVar
 from neuro_engine.chip import Chip
 from neuro_engine.cost.arrays import IDLE, array_work
 from neuro_engine.cost.cycles import latency_cycles, neuron_cycles
-from neuro_engine.cost.dram import Traffic, fp_runs, traffic
-from neuro_engine.cost.energy import Component, Efficiencies, Prices, is_mac, peak_dense_tflops_per_w
+from neuro_engine.cost.dram import DramTraffic, dram_traffic, fp_runs
+from neuro_engine.cost.energy import Component, Efficiencies, EnergyTable, is_mac, peak_dense_tflops_per_w
 from neuro_engine.trace import Engine, TensorClass, Trace
 
 __all__ = ["Component", "Cost", "Efficiencies", "LayerCost", "cost", "peak_dense_tflops_per_w"]
@@ -58,9 +58,9 @@ class LayerCost:
             self.dense_ops + other.dense_ops,
             self.executed_ops + other.executed_ops,
             self.multiplies or other.multiplies,
-            _sum(self.energy_pj, other.energy_pj),
-            _sum(self.dram_reads, other.dram_reads),
-            _sum(self.dram_writes, other.dram_writes),
+            _sum_by_key(self.energy_pj, other.energy_pj),
+            _sum_by_key(self.dram_reads, other.dram_reads),
+            _sum_by_key(self.dram_writes, other.dram_writes),
         )
 
     @property
@@ -108,10 +108,10 @@ class Cost:
         none = LayerCost()
         return Cost(
             self.cycles + other.cycles,
-            _sum(self.engine_cycles, other.engine_cycles),
-            _sum(self.energy_pj, other.energy_pj),
-            _sum(self.dram_reads, other.dram_reads),
-            _sum(self.dram_writes, other.dram_writes),
+            _sum_by_key(self.engine_cycles, other.engine_cycles),
+            _sum_by_key(self.energy_pj, other.energy_pj),
+            _sum_by_key(self.dram_reads, other.dram_reads),
+            _sum_by_key(self.dram_writes, other.dram_writes),
             {key: self.layers.get(key, none) + other.layers.get(key, none) for key in {**self.layers, **other.layers}},
         )
 
@@ -128,17 +128,22 @@ class Cost:
     @property
     def energy_by_engine_j(self) -> dict[Engine, float]:
         """Energy in joules by engine."""
-        return {engine: sum(pj for (of, _), pj in self.energy_pj.items() if of is engine) * 1e-12 for engine in Engine}
+        return {
+            engine: sum(pj for (user, _), pj in self.energy_pj.items() if user is engine) * 1e-12 for engine in Engine
+        }
 
     @property
     def energy_by_component_j(self) -> dict[Component, float]:
         """Energy in joules by component."""
-        return {part: sum(pj for (_, of), pj in self.energy_pj.items() if of is part) * 1e-12 for part in Component}
+        return {
+            part: sum(pj for (_, component), pj in self.energy_pj.items() if component is part) * 1e-12
+            for part in Component
+        }
 
     @property
     def dram_bytes(self) -> dict[TensorClass, int]:
         """Bytes moved to and from DRAM by tensor class."""
-        return _sum(self.dram_reads, self.dram_writes)
+        return _sum_by_key(self.dram_reads, self.dram_writes)
 
     @property
     def dram_total_bytes(self) -> int:
@@ -185,23 +190,23 @@ def cost(
     Raises:
         ValueError: if the trace has work but no steps, or fewer samples than steps, or a fraction is outside 0..1.
     """
-    prices, moved = Prices(chip), traffic(trace, chip)
+    prices, moved = EnergyTable(chip), dram_traffic(trace, chip)
     layers: dict[tuple[str, Engine], LayerCost] = {}
     for layer, engine, _ in trace:
         hops, part = (byte_hops or {}).get((layer, engine), 0.0), (needed or {}).get(layer, 1.0)
-        bill = _layer_cost(layer, engine, trace, chip, prices, moved[layer, engine], hops, part)
-        if bill.cycles or bill.energy_pj:
-            layers[layer, engine] = bill
+        layer_cost = _layer_cost(layer, engine, trace, chip, prices, moved[layer, engine], hops, part)
+        if layer_cost.cycles or layer_cost.energy_pj:
+            layers[layer, engine] = layer_cost
     engine_cycles: dict[Engine, int] = {}
     energy_pj: dict[tuple[Engine, Component], float] = {}
     reads: dict[TensorClass, int] = {}
     writes: dict[TensorClass, int] = {}
-    for (_, engine), bill in layers.items():
-        _add(engine_cycles, {engine: bill.cycles} if bill.cycles else {})
-        _add(energy_pj, {(engine, component): pj for component, pj in bill.energy_pj.items()})
-        _add(reads, bill.dram_reads)
-        _add(writes, bill.dram_writes)
-    busy = {key: bill.cycles for key, bill in layers.items()}
+    for (_, engine), layer_cost in layers.items():
+        _add_into(engine_cycles, {engine: layer_cost.cycles} if layer_cost.cycles else {})
+        _add_into(energy_pj, {(engine, component): pj for component, pj in layer_cost.energy_pj.items()})
+        _add_into(reads, layer_cost.dram_reads)
+        _add_into(writes, layer_cost.dram_writes)
+    busy = {key: layer_cost.cycles for key, layer_cost in layers.items()}
     cycles = latency_cycles(busy, trace, chip, sum(reads.values()) + sum(writes.values()))
     return Cost(cycles, engine_cycles, energy_pj, reads, writes, layers)
 
@@ -211,13 +216,13 @@ def _layer_cost(
     engine: Engine,
     trace: Trace,
     chip: Chip,
-    prices: Prices,
-    moved: Traffic,
+    prices: EnergyTable,
+    moved: DramTraffic,
     byte_hops: float,
     needed: float,
 ) -> LayerCost:
     count = trace.count(layer, engine)
-    beside = neuron_cycles(engine, count, chip)
+    neuron_unit_cycles = neuron_cycles(engine, count, chip)
     if engine is Engine.UPDATE:
         work, multiplies, runs = IDLE, True, 1
         dynamic = prices.update_pj(count.dense_ops)
@@ -229,22 +234,22 @@ def _layer_cost(
         dynamic = prices.array_pj(engine, multiplies, work)
         dynamic[Component.NEURON] = count.neuron_updates * prices.neuron_pj(engine)
     return LayerCost(
-        runs * max(work.cycles, beside),
-        runs * max(work.balanced, beside),
-        runs * max(work.ideal, beside),
+        runs * max(work.cycles, neuron_unit_cycles),
+        runs * max(work.balanced, neuron_unit_cycles),
+        runs * max(work.ideal, neuron_unit_cycles),
         count.dense_ops,
         round(count.executed_ops * (needed if engine is Engine.BP else 1.0)),
         multiplies,
-        prices.bill_pj({part: runs * pj for part, pj in dynamic.items()}, moved.bytes, byte_hops),
+        prices.total_pj({part: runs * pj for part, pj in dynamic.items()}, moved.bytes, byte_hops),
         moved.reads,
         moved.writes,
     )
 
 
-def _add(total: dict[_Key, _Number], part: Mapping[_Key, _Number]) -> None:
+def _add_into(total: dict[_Key, _Number], part: Mapping[_Key, _Number]) -> None:
     for key, value in part.items():
         total[key] = total.get(key, 0) + value
 
 
-def _sum(a: Mapping[_Key, _Number], b: Mapping[_Key, _Number]) -> dict[_Key, _Number]:
+def _sum_by_key(a: Mapping[_Key, _Number], b: Mapping[_Key, _Number]) -> dict[_Key, _Number]:
     return {key: a.get(key, 0) + b.get(key, 0) for key in {**a, **b}}

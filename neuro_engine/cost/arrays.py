@@ -26,13 +26,13 @@ from typing import NamedTuple
 
 from neuro_engine.chip import Chip
 from neuro_engine.chip.schema import Dataflow, Feed, Grouping, Mode, Skipping
-from neuro_engine.cost.dataflow import Product, even, full_tile, pieces, tiling
+from neuro_engine.cost.dataflow import ProductShape, balanced_lanes, count_pieces, full_tile, tile_product
 from neuro_engine.cost.rows import expected_lockstep_cycles
 from neuro_engine.geometry import Geometry
 from neuro_engine.trace import Engine, EngineCount
 
 
-class Reads(NamedTuple):
+class BufferReads(NamedTuple):
     """Number of elements that move between buffers and lanes.
 
     Attributes:
@@ -64,10 +64,10 @@ class ArrayWork:
     balanced: int
     ideal: int
     operations: float
-    reads: Reads
+    reads: BufferReads
 
 
-IDLE = ArrayWork(0, 0, 0, 0.0, Reads())
+IDLE = ArrayWork(0, 0, 0, 0.0, BufferReads())
 """The work of an array that has nothing to do."""
 
 
@@ -102,29 +102,31 @@ def array_work(
     dense = max(count.dense_ops, executed)
     if not dense:
         return IDLE
-    skips, (rows, columns) = chip.skipping.of(engine) is Mode.SKIP, oriented(engine, chip)
+    skips, (rows, columns) = chip.skipping.of(engine) is Mode.SKIP, array_shape(engine, chip)
     operations = dense if chip.skipping.of(engine) is Mode.DENSE else executed
     ideal = math.ceil(executed / (rows * columns))
     if shape is None or not count.dense_ops:
-        taken = executed if skips else dense
-        cycles = math.ceil(taken / (rows * columns))
-        reads = Reads(*(taken * part for part in full_tile(chip.dataflow.of(engine), rows, columns)))
+        issued_ops = executed if skips else dense
+        cycles = math.ceil(issued_ops / (rows * columns))
+        reads = BufferReads(*(issued_ops * part for part in full_tile(chip.dataflow.of(engine), rows, columns)))
         return ArrayWork(cycles, cycles, ideal, operations, reads)
     if shape.per_sample:  # a tile cannot use its weights for other samples or steps
         batches, shape = count.dense_ops // shape.synapses, replace(shape, steps=1)
     steps = 1 if engine is Engine.WG else tile_steps(engine, count, shape, chip)
     dataflow = chip.dataflow
-    plan = _plan(engine, shape, count.dense_ops, batches, steps, dataflow.of(engine), dataflow.feed, rows, columns)
+    plan = _plan_products(
+        engine, shape, count.dense_ops, batches, steps, dataflow.of(engine), dataflow.feed, rows, columns
+    )
     if not skips:
         cycles = math.ceil(plan.filling + plan.stream)
-        return ArrayWork(cycles, cycles, ideal, operations, Reads(plan.first, plan.second, plan.partial))
+        return ArrayWork(cycles, cycles, ideal, operations, BufferReads(plan.first, plan.second, plan.partial))
     density = executed / dense
-    balanced, waiting = plan.stream * density, _waiting(plan, density, chip.skipping)
+    balanced, waiting = plan.stream * density, _fill_cycles(plan, density, chip.skipping)
     reads = _skipping_reads(plan, engine, count, density, gradient_density if columns > 1 else density, steps)
     return ArrayWork(math.ceil(plan.filling + waiting), math.ceil(plan.filling + balanced), ideal, operations, reads)
 
 
-def oriented(engine: Engine, chip: Chip) -> tuple[int, int]:
+def array_shape(engine: Engine, chip: Chip) -> tuple[int, int]:
     """R and C of an engine's array, as `neuro_engine.cost.dataflow` defines them."""
     rows, columns = chip.lanes.array(engine)
     return (rows, columns) if engine is Engine.WG else (columns, rows)
@@ -150,7 +152,7 @@ def input_steps(shape: Geometry) -> int:
     return 1 if shape.static else shape.steps
 
 
-class _Plan(NamedTuple):
+class _ProductPlan(NamedTuple):
     """A layer's products over all batches, before zeros are skipped: the sums of their `Tiling`.
 
     Attributes:
@@ -173,7 +175,7 @@ class _Plan(NamedTuple):
 
 
 @lru_cache(maxsize=16384)
-def _plan(
+def _plan_products(
     engine: Engine,
     shape: Geometry,
     dense_ops: int,
@@ -183,28 +185,28 @@ def _plan(
     feed: Feed,
     rows: int,
     columns: int,
-) -> _Plan:
-    stays = dataflow is Dataflow.OUTPUT_STATIONARY
-    product = _folded(engine, shape, dense_ops, batches, stays)
-    tiled = tiling(dataflow, product, rows, columns, feed)
+) -> _ProductPlan:
+    output_stationary = dataflow is Dataflow.OUTPUT_STATIONARY
+    product = _group_product(engine, shape, dense_ops, batches, output_stationary)
+    tiled = tile_product(dataflow, product, rows, columns, feed)
     group, rounds = tiled.group, 1
-    if stays and engine is Engine.WG:
-        group *= even(product.n, columns)
-    elif stays:
-        rounds = pieces(input_steps(shape), steps)
+    if output_stationary and engine is Engine.WG:
+        group *= balanced_lanes(product.n, columns)
+    elif output_stationary:
+        rounds = count_pieces(input_steps(shape), steps)
     products = max(1, batches) * shape.groups
-    return _Plan(
+    return _ProductPlan(
         products * tiled.tiles * rounds * tiled.fill,
         products * tiled.tiles * tiled.stream,
         max(1, math.ceil(tiled.stream)),
         group,
         products * tiled.first,
-        products * tiled.second * rounds / (input_steps(shape) if stays and engine is not Engine.WG else 1),
+        products * tiled.second * rounds / (input_steps(shape) if output_stationary and engine is not Engine.WG else 1),
         products * tiled.partial,
     )
 
 
-def _folded(engine: Engine, shape: Geometry, dense_ops: int, batches: int, outputs_stay: bool) -> Product:
+def _group_product(engine: Engine, shape: Geometry, dense_ops: int, batches: int, outputs_stay: bool) -> ProductShape:
     """The product of one group of channels in one batch."""
     m, _, n = {Engine.FP: shape.forward, Engine.BP: shape.backward, Engine.WG: shape.weight_gradient}[engine]
     # The mean over all pixels: positions outside the input, or between the steps of a stride, are not visited.
@@ -212,13 +214,13 @@ def _folded(engine: Engine, shape: Geometry, dense_ops: int, batches: int, outpu
     steps = input_steps(shape)
     samples = dense_ops / (shape.synapses * steps * max(1, batches))
     if engine is Engine.WG:
-        return Product(m, k * steps * samples, n)
+        return ProductShape(m, k * steps * samples, n)
     if outputs_stay:
-        return Product(m * samples, k * steps, n)
-    return Product(m * steps * samples, k, n)
+        return ProductShape(m * samples, k * steps, n)
+    return ProductShape(m * steps * samples, k, n)
 
 
-def _waiting(plan: _Plan, density: float, skipping: Skipping) -> float:
+def _fill_cycles(plan: _ProductPlan, density: float, skipping: Skipping) -> float:
     """Cycles in which operands move through the lanes if zeros are skipped."""
     balanced = plan.stream * density
     if skipping.lanes is Grouping.IDEAL:
@@ -233,11 +235,13 @@ _word_cycles = lru_cache(maxsize=65536)(expected_lockstep_cycles)
 
 
 def _skipping_reads(
-    plan: _Plan, engine: Engine, count: EngineCount, density: float, gradient_density: float, steps: int
-) -> Reads:
+    plan: _ProductPlan, engine: Engine, count: EngineCount, density: float, gradient_density: float, steps: int
+) -> BufferReads:
     """Elements that move between buffers and lanes if zeros are skipped."""
-    alone = engine is not Engine.WG and plan.group == steps == 1
-    second = plan.second * (density if alone else 1.0)
+    unshared = engine is not Engine.WG and plan.group == steps == 1
+    second = plan.second * (density if unshared else 1.0)
     if engine is Engine.FP and not count.multiplies:  # the operand is itself a bitmap
-        return Reads(plan.first, second, plan.partial)
-    return Reads(plan.first * (gradient_density if engine is Engine.WG else density), second, plan.partial, plan.first)
+        return BufferReads(plan.first, second, plan.partial)
+    return BufferReads(
+        plan.first * (gradient_density if engine is Engine.WG else density), second, plan.partial, plan.first
+    )

@@ -47,12 +47,12 @@ def latency_cycles(busy: Mapping[tuple[str, Engine], int], trace: Trace, chip: C
         elif cycles:  # a layer without work is not a stage
             before = loads.get(layer, 0)
             loads[layer] = before + cycles if shared else max(before, cycles)
-    compute = _pipeline(loads, trace, chip.cores.count) + _ceil_div(update, chip.cores.count)
+    compute = _pipeline_cycles(loads, trace, chip.cores.count) + _ceil_div(update, chip.cores.count)
     bytes_per_s = chip.dram.bandwidth_bytes_per_s * chip.dram.efficiency
     return max(compute, math.ceil(dram_bytes * chip.clock.frequency_hz / bytes_per_s))
 
 
-def _pipeline(loads: dict[str, int], trace: Trace, cores: int) -> int:
+def _pipeline_cycles(loads: dict[str, int], trace: Trace, cores: int) -> int:
     if not loads:
         return 0
     if not 0 < trace.steps <= trace.samples:
@@ -66,5 +66,5 @@ def _pipeline(loads: dict[str, int], trace: Trace, cores: int) -> int:
     return _ceil_div(math.ceil(mapping.bottleneck) * (trace.samples + fill), trace.samples)
 
 
-def _ceil_div(number: int, by: int) -> int:
-    return -(-number // by)
+def _ceil_div(dividend: int, divisor: int) -> int:
+    return -(-dividend // divisor)

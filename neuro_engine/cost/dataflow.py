@@ -19,7 +19,7 @@ from typing import NamedTuple
 from neuro_engine.chip.schema import Dataflow, Feed
 
 
-class Product(NamedTuple):
+class ProductShape(NamedTuple):
     """The sizes of a product. They may be fractions, because they can be means over batches."""
 
     m: float
@@ -50,26 +50,28 @@ class Tiling:
     partial: float
 
 
-def tiling(dataflow: Dataflow, product: Product, rows: int, columns: int, feed: Feed = Feed.SYSTOLIC) -> Tiling:
+def tile_product(
+    dataflow: Dataflow, product: ProductShape, rows: int, columns: int, feed: Feed = Feed.SYSTOLIC
+) -> Tiling:
     """Cut a product into tiles for an array of `rows` x `columns` lanes."""
     m, k, n = product
     drain = rows + columns - 2 if feed is Feed.SYSTOLIC else 0
-    along_m, along_k, along_n = pieces(m, rows), pieces(k, rows), pieces(n, columns)
+    along_m, along_k, along_n = count_pieces(m, rows), count_pieces(k, rows), count_pieces(n, columns)
     if dataflow is Dataflow.OUTPUT_STATIONARY:
-        return Tiling(along_m * along_n, drain, k, even(m, rows), m * k * along_n, k * n * along_m, 0.0)
+        return Tiling(along_m * along_n, drain, k, balanced_lanes(m, rows), m * k * along_n, k * n * along_m, 0.0)
     partial = 2 * (along_k - 1) * m * n
     if dataflow is Dataflow.WEIGHT_STATIONARY:
-        return Tiling(along_k * along_n, rows + drain, m, even(k, rows), m * k * along_n, k * n, partial)
-    along_m = pieces(m, columns)
-    return Tiling(along_k * along_m, rows + drain, n, even(m, columns), m * k, k * n * along_m, partial)
+        return Tiling(along_k * along_n, rows + drain, m, balanced_lanes(k, rows), m * k * along_n, k * n, partial)
+    along_m = count_pieces(m, columns)
+    return Tiling(along_k * along_m, rows + drain, n, balanced_lanes(m, columns), m * k, k * n * along_m, partial)
 
 
-def systolic_cycles(dataflow: Dataflow, product: Product, rows: int, columns: int) -> int:
+def systolic_cycles(dataflow: Dataflow, product: ProductShape, rows: int, columns: int) -> int:
     """Cycles of one dense product on a systolic array.
 
     SCALE-Sim 3.0.0 reports one cycle less: it reports the number of the last cycle, counted from 0.
     """
-    tiled = tiling(dataflow, product, rows, columns)
+    tiled = tile_product(dataflow, product, rows, columns)
     return round(tiled.tiles * (tiled.fill + tiled.stream))
 
 
@@ -82,11 +84,11 @@ def full_tile(dataflow: Dataflow, rows: int, columns: int) -> tuple[float, float
     return 0.0, 1 / columns, 2 / rows
 
 
-def even(extent: float, lanes: int) -> int:
+def balanced_lanes(extent: float, lanes: int) -> int:
     """Lanes that a tile uses if `extent` is spread evenly over as few tiles as possible."""
-    return pieces(extent, pieces(extent, lanes))
+    return count_pieces(extent, count_pieces(extent, lanes))
 
 
-def pieces(extent: float, size: float) -> int:
+def count_pieces(extent: float, size: float) -> int:
     """How many pieces of at most `size` cover `extent`, at least one. 1e-9 allows for rounding errors."""
     return max(1, math.ceil(extent / size - 1e-9))

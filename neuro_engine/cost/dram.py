@@ -25,7 +25,7 @@ from typing import NamedTuple
 from neuro_engine.chip import Chip
 from neuro_engine.chip.schema import MembranePolicy, WeightPolicy
 from neuro_engine.cost.arrays import input_steps
-from neuro_engine.cost.dataflow import pieces
+from neuro_engine.cost.dataflow import count_pieces
 from neuro_engine.trace import Engine, TensorClass, TensorCount, Trace
 
 Bytes = dict[TensorClass, int]
@@ -41,7 +41,7 @@ _MEMBRANE_BITS = {
 }
 
 
-class Traffic(NamedTuple):
+class DramTraffic(NamedTuple):
     """Bytes read from and written to DRAM by tensor class. Classes without traffic are left out."""
 
     reads: Bytes
@@ -53,28 +53,28 @@ class Traffic(NamedTuple):
         return sum(self.reads.values()) + sum(self.writes.values())
 
 
-def traffic(trace: Trace, chip: Chip) -> dict[tuple[str, Engine], Traffic]:
+def dram_traffic(trace: Trace, chip: Chip) -> dict[tuple[str, Engine], DramTraffic]:
     """The DRAM traffic of each layer and engine."""
-    kept = _kept(trace, chip)
+    resident = _resident_tensors(trace, chip)
     result = {}
     for layer in trace.layers:
-        moves = _LayerMoves(layer, trace, chip, kept if layer in trace.geometry else frozenset())
+        moves = _LayerTraffic(layer, trace, chip, resident if layer in trace.geometry else frozenset())
         for engine in Engine:
-            result[layer, engine] = moves.of(engine)
+            result[layer, engine] = moves.for_engine(engine)
     return result
 
 
 def fp_runs(trace: Trace, layer: str, chip: Chip) -> int:
     """How often FP runs on a layer: twice if it recomputes the membranes for BP."""
-    return 2 if chip.policy.membrane is MembranePolicy.RECOMPUTE and _spiking(trace, layer) else 1
+    return 2 if chip.policy.membrane is MembranePolicy.RECOMPUTE and _is_spiking(trace, layer) else 1
 
 
-def _spiking(trace: Trace, layer: str) -> bool:
+def _is_spiking(trace: Trace, layer: str) -> bool:
     """Whether a layer fires. A readout does not: its membrane is the output and leaves the chip."""
     return TensorClass.SPIKES in trace.count(layer, Engine.FP).writes
 
 
-def _kept(trace: Trace, chip: Chip) -> frozenset[TensorClass]:
+def _resident_tensors(trace: Trace, chip: Chip) -> frozenset[TensorClass]:
     """The tensor classes that stay in the buffers for the whole network."""
     if chip.policy.weights is WeightPolicy.STREAM:
         return frozenset()
@@ -86,7 +86,7 @@ def _kept(trace: Trace, chip: Chip) -> frozenset[TensorClass]:
     return frozenset(tensor for tensor, bits, buffer in sizes if weights * bits <= 8 * buffer * cores)
 
 
-class _Order(NamedTuple):
+class _LoopOrder(NamedTuple):
     """How often an engine moves its tensors to compute all products of a batch."""
 
     streamed: int
@@ -95,7 +95,7 @@ class _Order(NamedTuple):
     """Moves of the weights or the weight gradients."""
 
 
-def _order(streamed: float, chunks: int, weights: float, slices: int, moves: int = 1) -> _Order:
+def _choose_loop_order(streamed: float, chunks: int, weights: float, slices: int, moves: int = 1) -> _LoopOrder:
     """Choose the order with fewer bytes: everything else for each slice of weights, or all weights for each chunk.
 
     Args:
@@ -106,11 +106,11 @@ def _order(streamed: float, chunks: int, weights: float, slices: int, moves: int
         moves: 1 if the weights are only read for each chunk, 2 if they are sums that are written and read again.
     """
     if (slices - 1) * streamed <= moves * (chunks - 1) * weights:
-        return _Order(slices, 1)
-    return _Order(1, chunks)
+        return _LoopOrder(slices, 1)
+    return _LoopOrder(1, chunks)
 
 
-class _LayerMoves:
+class _LayerTraffic:
     """The DRAM traffic of one layer.
 
     Args:
@@ -123,69 +123,75 @@ class _LayerMoves:
     def __init__(self, layer: str, trace: Trace, chip: Chip, kept: frozenset[TensorClass]) -> None:
         self._chip, self._kept, self._shape = chip, kept, trace.geometry.get(layer)
         self._counts = {engine: trace.count(layer, engine) for engine in Engine}
-        self._spiking, self._fp_runs = _spiking(trace, layer), fp_runs(trace, layer, chip)
+        self._spiking, self._fp_runs = _is_spiking(trace, layer), fp_runs(trace, layer, chip)
         self._gradient = self._counts[Engine.BP].writes.get(TensorClass.GRADIENT, TensorCount())
         self._orders = self._loop_orders(max(1, trace.steps))
 
-    def of(self, engine: Engine) -> Traffic:
+    def for_engine(self, engine: Engine) -> DramTraffic:
         """The traffic of one engine."""
         count = self._counts[engine]
-        reads = {tensor: self._times(engine, tensor) * self._size(tensor, of) for tensor, of in count.reads.items()}
-        writes = {tensor: self._size(tensor, of, written=True) for tensor, of in count.writes.items()}
+        reads = {
+            tensor: self._read_count(engine, tensor) * self._size_bytes(tensor, tensor_count)
+            for tensor, tensor_count in count.reads.items()
+        }
+        writes = {
+            tensor: self._size_bytes(tensor, tensor_count, written=True)
+            for tensor, tensor_count in count.writes.items()
+        }
         if engine is Engine.BP:
             if self._gradient_reads() and not writes.get(TensorClass.GRADIENT, 1):
                 writes[TensorClass.GRADIENT] = self._gradient_bytes()
             if self._spiking and self._chip.policy.membrane is MembranePolicy.MASK1:
                 spikes = self._counts[Engine.FP].writes[TensorClass.SPIKES]
-                reads[TensorClass.SPIKES] = self._size(TensorClass.SPIKES, spikes, written=True)
+                reads[TensorClass.SPIKES] = self._size_bytes(TensorClass.SPIKES, spikes, written=True)
         if engine is Engine.WG:
             sums, chunks = writes.get(TensorClass.WEIGHT_GRADIENT, 0), self._orders[Engine.WG].weights
             reads[TensorClass.GRADIENT] = self._gradient_reads() * self._gradient_bytes()
             reads[TensorClass.WEIGHT_GRADIENT] = (chunks - 1) * sums
             writes[TensorClass.WEIGHT_GRADIENT] = chunks * sums
-        return Traffic(*({tensor: size for tensor, size in side.items() if size} for side in (reads, writes)))
+        return DramTraffic(*({tensor: size for tensor, size in side.items() if size} for side in (reads, writes)))
 
-    def _times(self, engine: Engine, tensor: TensorClass) -> int:
+    def _read_count(self, engine: Engine, tensor: TensorClass) -> int:
         """How often an engine reads a tensor."""
         if engine is Engine.UPDATE or tensor in (TensorClass.MEMBRANE, TensorClass.CURRENT):
             return 1
-        way = self._orders[engine]
-        times = way.weights if tensor is TensorClass.WEIGHTS else way.streamed
+        order = self._orders[engine]
+        times = order.weights if tensor is TensorClass.WEIGHTS else order.streamed
         return times * (self._fp_runs if engine is Engine.FP else 1)
 
-    def _loop_orders(self, batches: int) -> dict[Engine, _Order]:
+    def _loop_orders(self, batches: int) -> dict[Engine, _LoopOrder]:
         shape, memory, cores = self._shape, self._chip.memory, self._chip.cores.count
         if shape is None:
-            return dict.fromkeys(Engine, _Order(1, 1))
+            return dict.fromkeys(Engine, _LoopOrder(1, 1))
         reads = self._counts[Engine.FP].reads
         inputs = sum(reads[tensor].bytes for tensor in _INPUTS if tensor in reads) / batches
         gradient = self._gradient.elements * (1 + memory.word_bits) / 8 / batches
-        of_inputs = pieces(inputs, cores * memory.spike_in_buffer_bytes)
-        of_gradient = pieces(gradient, cores * memory.state_buffer_bytes)
+        of_inputs = count_pieces(inputs, cores * memory.spike_in_buffer_bytes)
+        of_gradient = count_pieces(gradient, cores * memory.state_buffer_bytes)
         weights, sums = shape.weights * memory.word_bits / 8, shape.weights * memory.accumulator_bits / 8
-        slices = pieces(weights, cores * memory.weight_buffer_bytes)
-        of_sums = pieces(sums, cores * memory.weight_gradient_buffer_bytes)
+        slices = count_pieces(weights, cores * memory.weight_buffer_bytes)
+        of_sums = count_pieces(sums, cores * memory.weight_gradient_buffer_bytes)
         return {
-            Engine.FP: _order(inputs, of_inputs, weights, slices),
-            Engine.BP: _order(gradient, of_gradient, weights, slices),
-            Engine.WG: _order(inputs + gradient, max(of_inputs, of_gradient), sums, of_sums, moves=2),
+            Engine.FP: _choose_loop_order(inputs, of_inputs, weights, slices),
+            Engine.BP: _choose_loop_order(gradient, of_gradient, weights, slices),
+            Engine.WG: _choose_loop_order(inputs + gradient, max(of_inputs, of_gradient), sums, of_sums, moves=2),
         }
 
-    def _size(self, tensor: TensorClass, of: TensorCount, *, written: bool = False) -> int:
+    def _size_bytes(self, tensor: TensorClass, count: TensorCount, *, written: bool = False) -> int:
         """Bytes of a tensor under the chip's policy, in whole bursts."""
         if tensor in self._kept:
             return 0
-        shape, size = self._shape, of.bytes
+        shape, size = self._shape, count.bytes
         if tensor is TensorClass.MEMBRANE and self._spiking:
             size = -(-size * _MEMBRANE_BITS[self._chip.policy.membrane] // 16)  # the trace counts 16 bits per value
-        if shape is None or not size or not of.elements or tensor in _BY_WEIGHT or tensor is TensorClass.CURRENT:
+        if shape is None or not size or not count.elements or tensor in _BY_WEIGHT or tensor is TensorClass.CURRENT:
             return size
         burst = self._chip.dram.burst_bytes
         if tensor is TensorClass.GRADIENT:
-            return size + round(of.elements / (shape.neurons * input_steps(shape))) * (burst // 2)
+            return size + round(count.elements / (shape.neurons * input_steps(shape))) * (burst // 2)
         read = tensor in _INPUTS and not written
-        samples = of.elements / (shape.inputs * input_steps(shape) if read else shape.neurons * shape.steps)
-        return round(samples * burst * pieces(size / samples, burst))
+        samples = count.elements / (shape.inputs * input_steps(shape) if read else shape.neurons * shape.steps)
+        return round(samples * burst * count_pieces(size / samples, burst))
 
     def _gradient_reads(self) -> int:
         """How often WG reads the gradient from memory, without the read that it shares with BP."""
@@ -198,6 +204,8 @@ class _LayerMoves:
 
     def _gradient_bytes(self) -> int:
         """Bytes of the gradient in memory, also if BP alone would keep it on the chip."""
-        of = self._gradient
-        stored = TensorCount.sparse(of.elements, of.nonzeros, self._chip.memory.word_bits).bytes
-        return self._size(TensorClass.GRADIENT, TensorCount(of.elements, of.nonzeros, of.bytes or stored))
+        count = self._gradient
+        stored = TensorCount.sparse(count.elements, count.nonzeros, self._chip.memory.word_bits).bytes
+        return self._size_bytes(
+            TensorClass.GRADIENT, TensorCount(count.elements, count.nonzeros, count.bytes or stored)
+        )

@@ -10,11 +10,11 @@ from typing import ClassVar
 
 from neuro_engine.chip import Chip
 from neuro_engine.chip.schema import Energy
-from neuro_engine.cost.arrays import ArrayWork, Reads, oriented
+from neuro_engine.cost.arrays import ArrayWork, BufferReads, array_shape
 from neuro_engine.cost.dataflow import full_tile
 from neuro_engine.trace import Engine
 
-Parts = dict["Component", float]
+EnergyParts = dict["Component", float]
 
 _KB = 1024
 
@@ -66,7 +66,7 @@ def is_mac(engine: Engine, multiplies: bool) -> bool:
     return engine is Engine.BP or multiplies
 
 
-class Prices:
+class EnergyTable:
     """The energy of a chip's operations and words, computed once for a whole trace."""
 
     def __init__(self, chip: Chip) -> None:
@@ -82,7 +82,7 @@ class Prices:
             )
         )
 
-    def array_pj(self, engine: Engine, multiplies: bool, work: ArrayWork) -> Parts:
+    def array_pj(self, engine: Engine, multiplies: bool, work: ArrayWork) -> EnergyParts:
         """Dynamic energy of an array, in pJ.
 
         A spike selects a word, which is accumulated in FP32. Only a MAC multiplies: FP16 by FP16 to an exact product.
@@ -103,7 +103,7 @@ class Prices:
             Component.SRAM: self._sram_pj(engine, operand, work.reads),
         }
 
-    def _sram_pj(self, engine: Engine, operand: int, reads: Reads) -> float:
+    def _sram_pj(self, engine: Engine, operand: int, reads: BufferReads) -> float:
         """Energy of the buffers. FP reads inputs and weights, BP gradients and weights, WG gradients and inputs."""
         word, sum_bits = self._chip.memory.word_bits, self._chip.memory.accumulator_bits
         (first_bits, first), (second_bits, second), partial = {
@@ -117,10 +117,10 @@ class Prices:
             + reads.partial * sum_bits * partial
         )
 
-    def operation_pj(self, engine: Engine, multiplies: bool) -> Parts:
+    def operation_pj(self, engine: Engine, multiplies: bool) -> EnergyParts:
         """Dynamic energy of one synaptic operation while all lanes work, in pJ."""
-        parts = full_tile(self._chip.dataflow.of(engine), *oriented(engine, self._chip))
-        return self.array_pj(engine, multiplies, ArrayWork(1, 1, 1, 1.0, Reads(*parts)))
+        parts = full_tile(self._chip.dataflow.of(engine), *array_shape(engine, self._chip))
+        return self.array_pj(engine, multiplies, ArrayWork(1, 1, 1, 1.0, BufferReads(*parts)))
 
     def neuron_pj(self, engine: Engine) -> float:
         """Dynamic energy of one neuron in one time step, in pJ: FP16 arithmetic and SRAM for the state; 0.0 in WG."""
@@ -131,7 +131,7 @@ class Prices:
         }.get(engine, (0, 0, 0))
         return multiplies * energy.fp16_multiply_pj + adds * energy.fp16_add_pj + bits * self._state
 
-    def update_pj(self, weights: int) -> Parts:
+    def update_pj(self, weights: int) -> EnergyParts:
         """Dynamic energy of an optimizer step on `weights` weights, in pJ: FP32 arithmetic."""
         energy, update = self._chip.energy, self._chip.update
         return {
@@ -139,7 +139,7 @@ class Prices:
             Component.ADD: weights * update.adds * energy.fp32_add_pj,
         }
 
-    def bill_pj(self, dynamic: Mapping[Component, float], dram_bytes: int, byte_hops: float) -> Parts:
+    def total_pj(self, dynamic: Mapping[Component, float], dram_bytes: int, byte_hops: float) -> EnergyParts:
         """All energy by component, in pJ, from the dynamic energy of the core. Components without energy are left out.
 
         Control is a fraction of the core's dynamic energy. Leakage is a fraction of dynamic energy and control
@@ -164,7 +164,7 @@ def peak_dense_tflops_per_w(chip: Chip) -> float:
     For `core20_28nm` it is about 1.06. arXiv:2412.05302 states 1.05 TFLOPS/W without a definition. The two agree, but
     this does not reproduce that figure: the control fraction was fitted to it.
     """
-    mac = sum(Prices(chip).operation_pj(Engine.BP, multiplies=True).values())
+    mac = sum(EnergyTable(chip).operation_pj(Engine.BP, multiplies=True).values())
     return 2 / (mac * (1 + chip.overhead.control_fraction))  # FLOP/pJ is TFLOP/J
 
 

@@ -16,13 +16,13 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import TypeVar
 
-from neuro_engine.cost.gpu_kernels import GpuTensor, Kernel, Step, Variant
+from neuro_engine.cost.gpu_kernels import GpuStep, GpuTensor, Kernel, Variant
 from neuro_engine.cost.networks import NetworkShape
 from neuro_engine.cost.networks.shape import suggest_names
 
-__all__ = ["BAND", "GPUS", "Gpu", "GpuBill", "GpuTensor", "Kernel", "Variant", "gpu_bill"]
+__all__ = ["ERROR_BAND", "GPUS", "Gpu", "GpuCost", "GpuTensor", "Kernel", "Variant", "gpu_cost"]
 
-BAND = 0.3
+ERROR_BAND = 0.3
 """Relative error of every traffic figure, chosen. The model leaves out workspaces, casts and layout changes, and its
 cache model is a rule of thumb."""
 
@@ -82,7 +82,7 @@ GPUS: Mapping[str, Gpu] = MappingProxyType({"a100_40gb": _a100("40 GB", 1555e9),
 
 
 @dataclass(frozen=True, slots=True)
-class GpuBill:
+class GpuCost:
     """The modelled cost of one training step on a GPU.
 
     Attributes:
@@ -101,13 +101,13 @@ class GpuBill:
 
     @property
     def bytes(self) -> float:
-        """Bytes moved to and from DRAM. The relative error is up to `BAND`."""
+        """Bytes moved to and from DRAM. The relative error is up to `ERROR_BAND`."""
         return sum(kernel.bytes for kernel in self.kernels)
 
     @property
     def band_bytes(self) -> tuple[float, float]:
-        """Lowest and highest number of bytes within the error `BAND`."""
-        return self.bytes * (1 - BAND), self.bytes * (1 + BAND)
+        """Lowest and highest number of bytes within the error `ERROR_BAND`."""
+        return self.bytes * (1 - ERROR_BAND), self.bytes * (1 + ERROR_BAND)
 
     @property
     def seconds(self) -> float:
@@ -117,7 +117,7 @@ class GpuBill:
     @property
     def by_layer_and_tensor(self) -> dict[tuple[str, GpuTensor], float]:
         """Bytes moved, by layer and tensor."""
-        return _summed(
+        return _sum_by_key(
             ((kernel.layer, tensor), size)
             for kernel in self.kernels
             for moved in (kernel.reads, kernel.writes)
@@ -127,20 +127,20 @@ class GpuBill:
     @property
     def by_tensor(self) -> dict[GpuTensor, float]:
         """Bytes moved, by tensor."""
-        return _summed((tensor, size) for (_, tensor), size in self.by_layer_and_tensor.items())
+        return _sum_by_key((tensor, size) for (_, tensor), size in self.by_layer_and_tensor.items())
 
     @property
     def by_layer(self) -> dict[str, float]:
         """Bytes moved, by layer."""
-        return _summed((kernel.layer, kernel.bytes) for kernel in self.kernels)
+        return _sum_by_key((kernel.layer, kernel.bytes) for kernel in self.kernels)
 
     @property
     def by_kernel(self) -> dict[str, float]:
         """Bytes moved, by the name of the kernels."""
-        return _summed((kernel.name, kernel.bytes) for kernel in self.kernels)
+        return _sum_by_key((kernel.name, kernel.bytes) for kernel in self.kernels)
 
 
-def gpu_bill(
+def gpu_cost(
     shape: NetworkShape,
     batch: int,
     variant: Variant | str = Variant.FUSED,
@@ -148,7 +148,7 @@ def gpu_bill(
     folded: bool = True,
     optimizer_moments: int = 1,
     gpu: Gpu | str = "a100_40gb",
-) -> GpuBill:
+) -> GpuCost:
     """The modelled cost of a training step of a network on a GPU.
 
     Args:
@@ -173,11 +173,15 @@ def gpu_bill(
     if variant not in tuple(Variant):
         raise ValueError(f"there is no variant {variant!r}{suggest_names(variant, Variant)}")
     variant = Variant(variant)
-    step = Step(shape, batch, variant, folded, optimizer_moments, gpu.l2_bytes * gpu.l2_fraction)
-    return GpuBill(gpu, variant, folded, batch, tuple(step.kernels()))
+    step = GpuStep(shape, batch, variant, folded, optimizer_moments, gpu.l2_bytes * gpu.l2_fraction)
+    return GpuCost(gpu, variant, folded, batch, tuple(step.kernels()))
 
 
-def _summed(parts: Iterable[tuple[_Key, float]]) -> dict[_Key, float]:
+gpu_bill = gpu_cost
+"""The old name."""
+
+
+def _sum_by_key(parts: Iterable[tuple[_Key, float]]) -> dict[_Key, float]:
     """Sums by key. Keys without traffic are left out."""
     total: defaultdict[_Key, float] = defaultdict(float)
     for key, size in parts:

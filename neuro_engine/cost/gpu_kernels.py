@@ -29,7 +29,7 @@ POSITION_BYTES = 8
 """Size of the position of a maximum in a pool: torch stores int64 (quoted: torch.nn.functional.max_pool2d)."""
 
 
-class Passes(NamedTuple):
+class MemoryPasses(NamedTuple):
     """Passes over all neurons of a time step."""
 
     reads: int
@@ -40,8 +40,8 @@ class Passes(NamedTuple):
     """Kernels per time step."""
 
 
-EAGER_FORWARD = Passes(reads=16, writes=12, kept=3, launches=12)
-EAGER_BACKWARD = Passes(reads=15, writes=11, kept=2, launches=10)
+EAGER_FORWARD = MemoryPasses(reads=16, writes=12, kept=3, launches=12)
+EAGER_BACKWARD = MemoryPasses(reads=15, writes=11, kept=2, launches=10)
 """Counted by `python -m benchmarks.gpu_traffic`, not measured on a GPU: operands and results of torch's operations in
 SpikingJelly 2.0.0's LIFNode (multi-step, torch backend, hard reset, detached) at T = 4. Forward 15.5 and 11.75 passes,
 backward 15.25 and 11.0. Two of them are kept, and the spikes."""
@@ -106,7 +106,7 @@ class Kernel:
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class GpuStep:
     """A training step.
 
     Attributes:
@@ -128,16 +128,16 @@ class Step:
     def kernels(self) -> Iterator[Kernel]:
         """The kernels, layer by layer."""
         bound = set()
-        touched = sum(_Layer(self, name, 0.0).touched for name in self.shape.layers)
+        touched = sum(_LayerKernels(self, name, 0.0).touched for name in self.shape.layers)
         for name in self.shape.layers:
-            layer = _Layer(self, name, self.miss(touched))
+            layer = _LayerKernels(self, name, self.miss_fraction(touched))
             if layer.sources and (layer.sources, layer.x) not in bound:  # layers that read the same sum share it
-                yield from layer.between()
+                yield from layer.kernels_between()
                 bound.add((layer.sources, layer.x))
             yield from layer.forward()
             yield from layer.backward()
 
-    def miss(self, size: float) -> float:
+    def miss_fraction(self, size: float) -> float:
         """Fraction of `size` bytes that is no longer in the cache."""
         return min(max(size / self.cache_bytes - 1.0, 0.0), 1.0)
 
@@ -145,10 +145,10 @@ class Step:
 _T = GpuTensor
 
 
-class _Layer:
+class _LayerKernels:
     """The kernels of one layer. `lost` is the fraction of a step's data that has left the cache by the next step."""
 
-    def __init__(self, step: Step, name: str, lost: float) -> None:
+    def __init__(self, step: GpuStep, name: str, lost: float) -> None:
         shape, self.name, self.step, self.lost = step.shape, name, step, lost
         geometry = self.geometry = shape.layers[name]
         self.sources = shape.sources(name)
@@ -171,9 +171,9 @@ class _Layer:
         """Bytes that one time step of the forward pass uses."""
         return self.w + (self.x + self.y) / self.computed
 
-    def miss(self, size: float) -> float:
+    def miss_fraction(self, size: float) -> float:
         """Fraction of the previous kernel's output that is read from DRAM."""
-        return self.step.miss(size if self.step.folded else size / self.steps)
+        return self.step.miss_fraction(size if self.step.folded else size / self.steps)
 
     def kernel(
         self,
@@ -188,18 +188,21 @@ class _Layer:
     def forward(self) -> Iterator[Kernel]:
         x, y, a = self.stored_x, self.y, self.a
         in_registers = self.ideal and not self.normalised  # the neurons use the current where it was computed
-        reads = {self.input: x * self.miss(x), _T.WEIGHTS: self.w * self.passes}
+        reads = {self.input: x * self.miss_fraction(x), _T.WEIGHTS: self.w * self.passes}
         yield self.kernel("synapse forward", reads, {} if in_registers else {_T.CURRENT: y}, self.operations)
         if self.normalised and not self.ideal:
-            yield self.kernel("norm forward", {_T.CURRENT: 2 * y * self.miss(y)}, {_T.CURRENT: y})
+            yield self.kernel("norm forward", {_T.CURRENT: 2 * y * self.miss_fraction(y)}, {_T.CURRENT: y})
         if self.computed < self.steps and not self.ideal:
-            yield self.kernel("repeat", {_T.CURRENT: y * self.miss(y)}, {_T.CURRENT: a})
+            yield self.kernel("repeat", {_T.CURRENT: y * self.miss_fraction(y)}, {_T.CURRENT: a})
         yield self.neuron_forward(in_registers)
 
     def neuron_forward(self, in_registers: bool) -> Kernel:
         a, carried = self.a, self.carried
         if self.eager:
-            reads = {_T.CURRENT: a * self.miss(a), _T.SPIKES: a * self.miss(a)}  # the spikes of the steps are joined
+            reads = {
+                _T.CURRENT: a * self.miss_fraction(a),
+                _T.SPIKES: a * self.miss_fraction(a),
+            }  # the spikes of the steps are joined
             reads[_T.MEMBRANE] = a * ((EAGER_FORWARD.reads - 2) * self.between_operations + carried)
             written = EAGER_FORWARD.writes - EAGER_FORWARD.kept
             writes = {
@@ -208,18 +211,18 @@ class _Layer:
             }
             return self.kernel("neuron forward", reads, writes, launches=EAGER_FORWARD.launches * self.steps)
         if not self.ideal:
-            reads = {_T.CURRENT: a * self.miss(a), _T.MEMBRANE: a * carried}
+            reads = {_T.CURRENT: a * self.miss_fraction(a), _T.MEMBRANE: a * carried}
             return self.kernel("neuron forward", reads, {_T.MEMBRANE: a * (1 + carried), _T.SPIKES: a})
         if in_registers:
             writes = {_T.MEMBRANE: a * (1 + carried), _T.SPIKES: a / 2}
             return self.kernel("neuron forward", {_T.MEMBRANE: a * carried}, writes, launches=0)
-        reads = {_T.CURRENT: self.y * self.miss(self.y), _T.MEMBRANE: a * carried}
+        reads = {_T.CURRENT: self.y * self.miss_fraction(self.y), _T.MEMBRANE: a * carried}
         return self.kernel("neuron forward", reads, {_T.MEMBRANE: a * carried, _T.SPIKES: a / 2})
 
     @property
     def between_operations(self) -> float:
         """Fraction of the data between two operations of eager neurons that goes through DRAM: three tensors a step."""
-        return self.step.miss(3 * self.a / self.steps)
+        return self.step.miss_fraction(3 * self.a / self.steps)
 
     @property
     def carried(self) -> float:
@@ -232,12 +235,12 @@ class _Layer:
         y, a = self.y, self.a
         yield self.neuron_backward()
         if self.computed < self.steps and not self.ideal:
-            yield self.kernel("sum over time", {_T.GRADIENT: a * self.miss(a)}, {_T.GRADIENT: y})
+            yield self.kernel("sum over time", {_T.GRADIENT: a * self.miss_fraction(a)}, {_T.GRADIENT: y})
         if self.normalised and not self.ideal:  # first sums over the batch, then the gradient
-            again = self.miss(2 * y)
-            reads = {_T.GRADIENT: y * (self.miss(y) + again), _T.CURRENT: y * (1 + again)}
+            reread_fraction = self.miss_fraction(2 * y)
+            reads = {_T.GRADIENT: y * (self.miss_fraction(y) + reread_fraction), _T.CURRENT: y * (1 + reread_fraction)}
             yield self.kernel("norm backward", reads, {_T.GRADIENT: y})
-        gradient = {_T.GRADIENT: y * self.miss(y)}
+        gradient = {_T.GRADIENT: y * self.miss_fraction(y)}
         if self.sources:
             reads = {**gradient, _T.WEIGHTS: self.w * self.passes}
             yield self.kernel("synapse backward", reads, {_T.GRADIENT: self.x}, self.operations)
@@ -248,17 +251,21 @@ class _Layer:
 
     def neuron_backward(self) -> Kernel:
         a, y, carried = self.a, self.y, self.carried
-        error = a * self.miss(a)
+        error = a * self.miss_fraction(a)
         if self.eager:
-            handed = EAGER_BACKWARD.reads - EAGER_BACKWARD.kept - 1
+            passed_on = EAGER_BACKWARD.reads - EAGER_BACKWARD.kept - 1
             reads = {_T.GRADIENT: error}
-            reads[_T.MEMBRANE] = a * (EAGER_BACKWARD.kept + handed * self.between_operations + carried)
+            reads[_T.MEMBRANE] = a * (EAGER_BACKWARD.kept + passed_on * self.between_operations + carried)
             rest = a * ((EAGER_BACKWARD.writes - 1) * self.between_operations + carried)
             writes, launches = {_T.GRADIENT: a, _T.MEMBRANE: rest}, EAGER_BACKWARD.launches * self.steps
             return self.kernel("neuron backward", reads, writes, launches=launches)
         if self.ideal and self.normalised:  # recomputes the membranes twice: for the sums, then for the gradient
-            again = self.miss(a + y)
-            reads = {_T.GRADIENT: error + a * again, _T.CURRENT: y * (1 + again), _T.MEMBRANE: a * carried}
+            reread_fraction = self.miss_fraction(a + y)
+            reads = {
+                _T.GRADIENT: error + a * reread_fraction,
+                _T.CURRENT: y * (1 + reread_fraction),
+                _T.MEMBRANE: a * carried,
+            }
             return self.kernel("neuron backward", reads, {_T.GRADIENT: y, _T.MEMBRANE: a * carried})
         reads = {_T.GRADIENT: error, _T.MEMBRANE: a * (1 + carried)}
         writes = {_T.GRADIENT: y if self.ideal else a, _T.MEMBRANE: a * carried}
@@ -272,27 +279,27 @@ class _Layer:
         writes = {_T.OPTIMIZER: master, _T.WEIGHTS: float(VALUE_BYTES * parameters)}
         return self.kernel("update", reads, writes, launches=1)
 
-    def between(self) -> Iterator[Kernel]:
+    def kernels_between(self) -> Iterator[Kernel]:
         """The kernels between this layer and its sources: they add branches, add gradients, and pool."""
         shape = self.step.shape
         source = shape.layers[self.sources[0]]
         size = float(VALUE_BYTES * self.step.batch * self.steps * source.neurons)
         if len(self.sources) > 1:
-            branches = size / 2 if self.ideal else size * (1 + self.miss(size))
+            branches = size / 2 if self.ideal else size * (1 + self.miss_fraction(size))
             yield self.kernel("add", {_T.SPIKES: branches}, {} if self.ideal else {_T.SPIKES: size})
-        meeting = self.readers() - 1
-        if meeting:
-            reads = meeting * (size if self.ideal else size * (1 + self.miss(size)))
+        extra_readers = self.count_readers() - 1
+        if extra_readers:
+            reads = extra_readers * (size if self.ideal else size * (1 + self.miss_fraction(size)))
             yield self.kernel(
-                "add gradients", {_T.GRADIENT: reads}, {} if self.ideal else {_T.GRADIENT: meeting * size}
+                "add gradients", {_T.GRADIENT: reads}, {} if self.ideal else {_T.GRADIENT: extra_readers * size}
             )
         if source.neurons > self.geometry.inputs and not self.ideal:
             positions = 0.0 if self.name in shape.values else POSITION_BYTES / VALUE_BYTES * self.x
-            yield self.kernel("pool", {_T.SPIKES: size * self.miss(size)}, {_T.SPIKES: self.x + positions})
-            reads_back = {_T.GRADIENT: self.x * self.miss(self.x), _T.SPIKES: positions}
+            yield self.kernel("pool", {_T.SPIKES: size * self.miss_fraction(size)}, {_T.SPIKES: self.x + positions})
+            reads_back = {_T.GRADIENT: self.x * self.miss_fraction(self.x), _T.SPIKES: positions}
             yield self.kernel("pool backward", reads_back, {_T.GRADIENT: size})
 
-    def readers(self) -> int:
+    def count_readers(self) -> int:
         """Number of readers of the sum of this layer's sources: layers, and longer sums that contain it."""
         shape = self.step.shape
         read = [shape.sources(name) for name in shape.layers]

@@ -66,7 +66,7 @@ class NocParameters:
 
 
 @dataclass(frozen=True, slots=True)
-class Traffic:
+class NocTraffic:
     """The load that packets put on the links. Loads can be added.
 
     Attributes:
@@ -79,10 +79,10 @@ class Traffic:
     byte_hops: float = 0.0
     hops: int = 0
 
-    def __add__(self, other: Traffic) -> Traffic:
+    def __add__(self, other: NocTraffic) -> NocTraffic:
         flits = Counter(self.flits)
         flits.update(other.flits)
-        return Traffic(flits, self.byte_hops + other.byte_hops, max(self.hops, other.hops))
+        return NocTraffic(flits, self.byte_hops + other.byte_hops, max(self.hops, other.hops))
 
 
 @lru_cache(maxsize=65536)
@@ -96,17 +96,17 @@ def route(source: int, destination: int, columns: int) -> tuple[Link, ...]:
     return tuple(pairwise(nodes))
 
 
-def multicast(noc: NocParameters, source: int, destinations: Iterable[int], size: float) -> Traffic:
+def multicast(noc: NocParameters, source: int, destinations: Iterable[int], size: float) -> NocTraffic:
     """Send `size` bytes from one node to several. The XY routes form a tree, and each link carries the bytes once."""
-    return _along(noc, [route(source, to, noc.columns) for to in destinations], size)
+    return _send_along(noc, [route(source, receiver, noc.columns) for receiver in destinations], size)
 
 
-def reduction(noc: NocParameters, sources: Iterable[int], destination: int, size: float) -> Traffic:
+def reduction(noc: NocParameters, sources: Iterable[int], destination: int, size: float) -> NocTraffic:
     """Sum `size` bytes of each of several nodes at one node. Routers add where routes meet."""
-    return _along(noc, [route(of, destination, noc.columns) for of in sources], size)
+    return _send_along(noc, [route(sender, destination, noc.columns) for sender in sources], size)
 
 
-def all_reduce(noc: NocParameters, members: tuple[int, ...], size: float) -> Traffic:
+def all_reduce(noc: NocParameters, members: tuple[int, ...], size: float) -> NocTraffic:
     """Sum `size` bytes of all members, with the result at all members.
 
     The members form a ring in the given order. Each of the n members sends 2 (n - 1) parts of 1/n of the bytes to the
@@ -115,22 +115,25 @@ def all_reduce(noc: NocParameters, members: tuple[int, ...], size: float) -> Tra
     """
     n = len(members)
     if n < 2:
-        return Traffic()
+        return NocTraffic()
     steps = 2 * (n - 1)
-    routes = [route(of, to, noc.columns) for of, to in zip(members, members[1:] + members[:1], strict=True)]
+    routes = [
+        route(sender, receiver, noc.columns)
+        for sender, receiver in zip(members, members[1:] + members[:1], strict=True)
+    ]
     links = Counter(link for links in routes for link in links)
     part = noc.flits(size / n)
-    flits = {link: steps * part * number for link, number in links.items()}
-    return Traffic(flits, links.total() * steps * size / n, steps * max(map(len, routes)))
+    flits = {link: steps * part * uses for link, uses in links.items()}
+    return NocTraffic(flits, links.total() * steps * size / n, steps * max(map(len, routes)))
 
 
-def _along(noc: NocParameters, routes: list[tuple[Link, ...]], size: float) -> Traffic:
+def _send_along(noc: NocParameters, routes: list[tuple[Link, ...]], size: float) -> NocTraffic:
     """Send `size` bytes along each route. If routers copy or add, each link carries them once."""
     if not size:
-        return Traffic()
+        return NocTraffic()
     links = Counter(link for links in routes for link in links)
     if noc.multicast:
         links = Counter(dict.fromkeys(links, 1))
     flits = noc.flits(size)
     hops = max(map(len, routes), default=0)
-    return Traffic({link: flits * number for link, number in links.items()}, links.total() * size, hops)
+    return NocTraffic({link: flits * uses for link, uses in links.items()}, links.total() * size, hops)

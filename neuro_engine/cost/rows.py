@@ -50,7 +50,7 @@ def word_counts(bits: Bits, word_bits: int = WORD_BITS) -> NDArray[np.int64]:
 
 def word_cycles(counts: Ints, empty_word_cycles: int = 1) -> NDArray[np.int64]:
     """Cycles of a row for units with `counts` non-zeros each."""
-    _check(0, empty_word_cycles)
+    _check_queue(0, empty_word_cycles)
     return np.where(counts > 0, counts, empty_word_cycles).astype(np.int64)
 
 
@@ -70,7 +70,7 @@ def lockstep_cycles(counts: Ints, queue_depth: int = 0, empty_word_cycles: int =
     Returns:
         Cycles of shape (...), without `PIPELINE_CYCLES`.
     """
-    _check(queue_depth, empty_word_cycles)
+    _check_queue(queue_depth, empty_word_cycles)
     cycles = word_cycles(counts, empty_word_cycles)
     if queue_depth == 0:
         return np.asarray(cycles.max(axis=-2).sum(axis=-1))
@@ -174,7 +174,7 @@ def expected_lockstep_cycles(
         queue_depth: number of words that a row may be ahead of the slowest row.
         empty_word_cycles: cycles of a word without set bits.
     """
-    _check(queue_depth, empty_word_cycles)
+    _check_queue(queue_depth, empty_word_cycles)
     if not 0 <= density <= 1:
         raise ValueError(f"expected a density from 0 to 1, got {density}")
     probability = _cycle_probabilities(density, word_bits, empty_word_cycles)
@@ -197,7 +197,7 @@ def _cycle_probabilities(density: float, word_bits: int, empty_word_cycles: int)
     return cycles
 
 
-def _check(queue_depth: int, empty_word_cycles: int) -> None:
+def _check_queue(queue_depth: int, empty_word_cycles: int) -> None:
     if queue_depth < 0:
         raise ValueError(f"expected a queue depth of at least 0, got {queue_depth}")
     if empty_word_cycles < 1:

@@ -83,7 +83,7 @@ class Sparsity:
     origin: str = "assumed"
 
     def __post_init__(self) -> None:
-        for name in _NUMBERS:
+        for name in _NETWORK_KEYS:
             _check_fraction(name, getattr(self, name))
 
     @classmethod
@@ -94,7 +94,7 @@ class Sparsity:
     @classmethod
     def measured(cls, trace: Trace) -> Sparsity:
         """The sparsity of each layer in a trace."""
-        return cls(layers={layer: _measured(trace, layer) for layer in trace.layers}, origin="measured: a trace")
+        return cls(layers={layer: _measure_layer(trace, layer) for layer in trace.layers}, origin="measured: a trace")
 
     @classmethod
     def load(cls, path: str | Path) -> Sparsity:
@@ -118,46 +118,48 @@ class Sparsity:
 
     def table(self) -> dict[str, Any]:
         """The sparsity as a table for a JSON file that `load` can read."""
-        layers = {name: {k: v for k, v in asdict(of).items() if v is not None} for name, of in self.layers.items()}
-        return {**{name: getattr(self, name) for name in _NUMBERS}, "layers": layers}
+        layers = {
+            name: {k: v for k, v in asdict(layer).items() if v is not None} for name, layer in self.layers.items()
+        }
+        return {**{name: getattr(self, name) for name in _NETWORK_KEYS}, "layers": layers}
 
     def density(self, shape: NetworkShape, layer: str) -> Density:
         """The densities of one layer of a network."""
         known, sources = self.layers.get(layer, LayerSparsity()), shape.sources(layer)
         geometry, silent = shape.layers[layer], 1.0
         for source in sources:
-            rate = _or(self.layers.get(source, LayerSparsity()).spike_rate, self.spike_rate)
+            rate = _or_default(self.layers.get(source, LayerSparsity()).spike_rate, self.spike_rate)
             pooled = shape.layers[source].neurons / geometry.inputs
             silent *= (1.0 - rate) ** max(pooled, 1.0)
         gradient = 1.0 if layer in shape.readouts else self.gradient_density  # a membrane has no surrogate
         if geometry.static:
             gradient = 1.0 - (1.0 - gradient) ** geometry.steps
         return Density(
-            _or(known.input_density, 1.0 - silent if sources else self.input_density),
-            _or(known.spike_rate, self.spike_rate),
-            _or(known.gradient_density, gradient),
-            _or(known.surrogate_density, self.surrogate_density),
+            _or_default(known.input_density, 1.0 - silent if sources else self.input_density),
+            _or_default(known.spike_rate, self.spike_rate),
+            _or_default(known.gradient_density, gradient),
+            _or_default(known.surrogate_density, self.surrogate_density),
         )
 
 
-_NUMBERS = ("spike_rate", "gradient_density", "surrogate_density", "input_density")
+_NETWORK_KEYS = ("spike_rate", "gradient_density", "surrogate_density", "input_density")
 
 
-def _measured(trace: Trace, layer: str) -> LayerSparsity:
+def _measure_layer(trace: Trace, layer: str) -> LayerSparsity:
     forward, backward = trace.count(layer, Engine.FP), trace.count(layer, Engine.BP)
     read = forward.reads.get(TensorClass.INPUT) or forward.reads.get(TensorClass.SPIKES)
     return LayerSparsity(
-        _fraction(read),
-        _fraction(forward.writes.get(TensorClass.SPIKES)),
-        _fraction(backward.writes.get(TensorClass.GRADIENT)),
+        _nonzero_fraction(read),
+        _nonzero_fraction(forward.writes.get(TensorClass.SPIKES)),
+        _nonzero_fraction(backward.writes.get(TensorClass.GRADIENT)),
     )
 
 
-def _fraction(count: TensorCount | None) -> float | None:
+def _nonzero_fraction(count: TensorCount | None) -> float | None:
     return count.nonzeros / count.elements if count and count.elements else None
 
 
-def _or(value: float | None, otherwise: float) -> float:
+def _or_default(value: float | None, otherwise: float) -> float:
     return otherwise if value is None else value
 
 
@@ -169,10 +171,10 @@ def _check_fraction(name: str, value: object) -> None:
 
 
 def _from_table(table: object, origin: str) -> Sparsity:
-    numbers = _known(table, (*_NUMBERS, "layers"), "sparsity")
+    numbers = _check_keys(table, (*_NETWORK_KEYS, "layers"), "sparsity")
     layers = {}
-    for name, entry in _known(numbers.pop("layers", {}), None, "layers").items():
-        values = _known(entry, _LAYER_NUMBERS, f"layers.{name}")
+    for name, entry in _check_keys(numbers.pop("layers", {}), None, "layers").items():
+        values = _check_keys(entry, _LAYER_KEYS, f"layers.{name}")
         try:
             layers[name] = LayerSparsity(**values)
         except ValueError as error:
@@ -183,10 +185,10 @@ def _from_table(table: object, origin: str) -> Sparsity:
     return Sparsity(**numbers, layers=layers, origin=origin)
 
 
-_LAYER_NUMBERS = tuple(entry.name for entry in fields(LayerSparsity))
+_LAYER_KEYS = tuple(entry.name for entry in fields(LayerSparsity))
 
 
-def _known(table: object, keys: tuple[str, ...] | None, where: str) -> dict[str, Any]:
+def _check_keys(table: object, keys: tuple[str, ...] | None, where: str) -> dict[str, Any]:
     if not isinstance(table, dict):
         raise ValueError(f"{where}: expected a table, got {table!r}")
     for key in table:

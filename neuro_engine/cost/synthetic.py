@@ -62,7 +62,7 @@ def synthetic_trace(
     trace = Trace()
     trace.steps, trace.samples = 1, batch
     for name, geometry in shape.layers.items():
-        layer = _Layer(shape, name, geometry, sparsity.density(shape, name), batch)
+        layer = _LayerCounts(shape, name, geometry, sparsity.density(shape, name), batch)
         trace.describe(name, geometry)
         trace.record(name, Engine.FP, layer.forward())
         trace.record(name, Engine.BP, layer.backward())
@@ -76,7 +76,7 @@ def synthetic_trace(
 
 
 @dataclass(frozen=True, slots=True)
-class _Layer:
+class _LayerCounts:
     """A layer, counted as `neuro_engine.engines` would count it."""
 
     shape: NetworkShape
@@ -124,8 +124,8 @@ class _Layer:
             neuron_updates=self.neurons,
             reads={**self.input(), TensorClass.WEIGHTS: self.weights()},
             writes=writes,
-            step_ops=_spread(ops, self.steps),
-            step_events=_spread(fired, self.geometry.steps) if fires else (),
+            step_ops=_spread_over_steps(ops, self.steps),
+            step_events=_spread_over_steps(fired, self.geometry.steps) if fires else (),
         )
 
     def backward(self) -> EngineCount:
@@ -146,8 +146,8 @@ class _Layer:
             neuron_updates=self.neurons,
             reads=reads,
             writes={TensorClass.GRADIENT: gradient},
-            step_ops=_spread(ops, self.steps) if propagates else (),
-            step_events=_spread(nonzeros, self.steps),
+            step_ops=_spread_over_steps(ops, self.steps) if propagates else (),
+            step_events=_spread_over_steps(nonzeros, self.steps),
         )
 
     def weight_gradient(self) -> EngineCount:
@@ -158,10 +158,10 @@ class _Layer:
             multiplies=self.name in self.shape.values,
             reads=self.input(),
             writes=gradients_written(self.shape.parameters(self.name)).writes,
-            step_ops=_spread(ops, self.steps),
+            step_ops=_spread_over_steps(ops, self.steps),
         )
 
 
-def _spread(total: int, steps: int) -> tuple[int, ...]:
+def _spread_over_steps(total: int, steps: int) -> tuple[int, ...]:
     """Spread a total over the time steps, as evenly as whole numbers allow."""
     return tuple(total * (step + 1) // steps - total * step // steps for step in range(steps))

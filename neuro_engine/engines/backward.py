@@ -19,7 +19,7 @@ from neuro_engine.engines import dispatch
 from neuro_engine.engines.counting import backward_counts
 from neuro_engine.engines.forward import LayerSpec, runs_native
 from neuro_engine.engines.operand import Operand, is_constant
-from neuro_engine.engines.plan import plan
+from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.engines.storage import to_storage
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.kernels.native import Steps
@@ -29,7 +29,7 @@ from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount
 
 
 @dataclass(frozen=True, slots=True)
-class Gradient:
+class CurrentGradient:
     """The gradient of a layer's current, which BP and WG share.
 
     Attributes:
@@ -61,20 +61,20 @@ class Gradient:
         return int(total) / elements if elements else 0.0
 
 
-def fold(grad_current: Tensor, spec: LayerSpec, *, constant: bool) -> Gradient:
+def fold_gradient(grad_current: Tensor, spec: LayerSpec, *, constant: bool) -> CurrentGradient:
     """The gradient of a current (T, B, ...) as the engines use it: rounded, and summed over time if it is constant."""
     if constant:
         grad_current = grad_current.sum(0, keepdim=True)
     folded = to_storage(grad_current.flatten(0, 1), spec.precision)
     kernels = kernels_of(folded)
     if kernels is None or folded.dim() not in (2, 4) or folded.dtype == torch.float64:
-        return Gradient(folded, grad_current.shape[0])
-    return Gradient(folded, grad_current.shape[0], kernels.pack(folded)[1])
+        return CurrentGradient(folded, grad_current.shape[0])
+    return CurrentGradient(folded, grad_current.shape[0], kernels.pack(folded)[1])
 
 
 def neuron_backward(
     grad_output: Tensor, membrane: Tensor, spec: LayerSpec, leak: Tensor | None = None, *, constant: bool = False
-) -> tuple[Gradient, Tensor | None]:
+) -> tuple[CurrentGradient, Tensor | None]:
     """The neuron's part of BP.
 
     Args:
@@ -95,13 +95,13 @@ def neuron_backward(
         folded, sums, counts = kernels.neuron_backward(
             grad_output.flatten(0, 1), membrane.flatten(0, 1), steps, spec.neuron, spec.surrogate, constant=constant
         )
-        return Gradient(folded, folded.shape[0] // batch, counts, sums[0].to(torch.float32)), None
+        return CurrentGradient(folded, folded.shape[0] // batch, counts, sums[0].to(torch.float32)), None
     if spec.surrogate is None:
         grad_current, grad_leak = integrate_backward(grad_output, membrane, spec.neuron, leak)
     else:
         grad_current, grad_leak = fire_backward(grad_output, membrane, spec.neuron, spec.surrogate, leak)
     repeats = not constant and is_constant(grad_output) and leak is None and _keeps_steps_apart(spec)
-    return replace(fold(grad_current, spec, constant=constant), repeats=repeats), grad_leak
+    return replace(fold_gradient(grad_current, spec, constant=constant), repeats=repeats), grad_leak
 
 
 def _keeps_steps_apart(spec: LayerSpec) -> bool:
@@ -119,7 +119,7 @@ def count_membrane(membrane: Tensor, spec: LayerSpec) -> None:
 
 
 def synapse_backward(
-    grad: Gradient, weight: Tensor, operand: Operand, spec: LayerSpec, *, propagate: bool
+    grad: CurrentGradient, weight: Tensor, operand: Operand, spec: LayerSpec, *, propagate: bool
 ) -> Tensor | None:
     """The synapse's part of BP.
 
@@ -138,7 +138,7 @@ def synapse_backward(
         counted = backward_counts(spec.synapse, counts, grad.steps, operand.folded_shape, weight.shape)
         shapes = grad.folded.numel(), weight, operand.without_tensors(), spec
         spec.record_when_known(
-            Engine.BP, counted, lambda found: count_synapse_backward(found, *shapes, propagate=propagate)
+            Engine.BP, counted, lambda step_counts: count_synapse_backward(step_counts, *shapes, propagate=propagate)
         )
     if not propagate:
         return None
@@ -173,7 +173,7 @@ def count_synapse_backward(
         return
     weights = TensorCount.values(weight.numel(), weight.numel())
     count = EngineCount(
-        dense_ops=plan(spec.synapse, operand.folded_shape, weight.shape).dense_ops,
+        dense_ops=plan_synapse(spec.synapse, operand.folded_shape, weight.shape).dense_ops,
         executed_ops=sum(ops),
         step_ops=ops,
         step_events=events,

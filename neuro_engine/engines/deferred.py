@@ -12,37 +12,37 @@ from itertools import islice
 import torch
 from torch import Tensor
 
-Numbers = tuple[int, ...]
-Use = Callable[[Sequence[Numbers]], None]
+HostValues = tuple[int, ...]
+ReadCallback = Callable[[Sequence[HostValues]], None]
 
 
-class Deferred:
+class DeferredReads:
     """Tensors of integers or truth values that the host has not read yet, and the functions that wait for them."""
 
     def __init__(self) -> None:
-        self._waiting: list[tuple[Sequence[Tensor], Use]] = []
+        self._waiting: list[tuple[Sequence[Tensor], ReadCallback]] = []
 
-    def add(self, numbers: Sequence[Tensor], use: Use) -> None:
+    def add(self, numbers: Sequence[Tensor], use: ReadCallback) -> None:
         """Call `use` with the values of `numbers` when they are read."""
         self._waiting.append((numbers, use))
 
     def read(self) -> None:
         """Read all numbers and call the functions, in the order in which they were added."""
-        if taken := self.take():
-            numbers, use = taken
+        if pending := self.take():
+            numbers, use = pending
             use([tuple(numbers.tolist())])
 
-    def take(self) -> tuple[Tensor, Use] | None:
+    def take(self) -> tuple[Tensor, ReadCallback] | None:
         """Remove all that waits. Returns the numbers as one tensor, and one function for it; None if nothing waits."""
         waiting, self._waiting = self._waiting, []
         if not waiting:
             return None
         tensors = [x.flatten() for numbers, _ in waiting for x in numbers]
-        uses = [([x.numel() for x in numbers], use) for numbers, use in waiting]
+        callbacks = [([x.numel() for x in numbers], use) for numbers, use in waiting]
 
-        def use_all(joined: Sequence[Numbers]) -> None:
+        def use_all(joined: Sequence[HostValues]) -> None:
             values = iter(joined[0])
-            for sizes, use in uses:
+            for sizes, use in callbacks:
                 use([tuple(islice(values, size)) for size in sizes])
 
         return torch.cat([x.to(tensors[0].device) for x in tensors]).to(torch.int64), use_all

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.engines.operand import Operand
-from neuro_engine.engines.plan import plan
+from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.engines.storage import to_storage
 from neuro_engine.kernels import buffers, crossover, native
 from neuro_engine.kernels.choice import as_on_gpu, kernels_of
@@ -18,7 +18,7 @@ from neuro_engine.precision import Precision
 from neuro_engine.synapse import ConvTransposeSynapse, LinearSynapse, Synapse
 
 
-def _pays(
+def _events_are_faster(
     kernel: str, density: float, synapse: Synapse, geometry: Geometry, weight: Tensor, values: Tensor | None = None
 ) -> bool:
     double = any(x is not None and x.dtype == torch.float64 for x in (weight, values))
@@ -27,7 +27,7 @@ def _pays(
     return density < crossover.crossover(kernel, geometry.c, geometry.oc)
 
 
-def _dense(x: Tensor, synapse: Synapse, precision: Precision) -> torch.dtype:
+def _dense_dtype(x: Tensor, synapse: Synapse, precision: Precision) -> torch.dtype:
     """The type of dense products. A GPU convolves binary16 as it is stored, and still adds in binary32."""
     stored = as_on_gpu(x) and precision.storage == torch.float16 and not precision.stochastic
     return torch.float16 if stored and not isinstance(synapse, LinearSynapse) else precision.dense
@@ -35,9 +35,9 @@ def _dense(x: Tensor, synapse: Synapse, precision: Precision) -> torch.dtype:
 
 def follows_events(operand: Operand, weight: Tensor, synapse: Synapse) -> bool:
     """True if FP follows the events of this input, False if it multiplies everything."""
-    geometry = plan(synapse, operand.folded_shape, weight.shape).forward
+    geometry = plan_synapse(synapse, operand.folded_shape, weight.shape).forward
     kernel = crossover.GATHER if operand.spikes is not None else crossover.VALUED
-    return _pays(kernel, operand.density(), synapse, geometry, weight, operand.values)
+    return _events_are_faster(kernel, operand.density(), synapse, geometry, weight, operand.values)
 
 
 def current(
@@ -50,13 +50,13 @@ def current(
 ) -> Tensor:
     """FP's synaptic current (N, O, ...) in `dtype` (float64 for float64 weights)."""
     if follows_events(operand, weight, synapse):
-        shape, geometry, *_ = plan(synapse, operand.folded_shape, weight.shape)
+        shape, geometry, *_ = plan_synapse(synapse, operand.folded_shape, weight.shape)
         transposed = isinstance(synapse, ConvTransposeSynapse)
         return native.gather(operand.events, weight, bias, geometry, shape, dtype, transposed=transposed)
     if weight.dtype == torch.float64:
         return synapse.current(operand.dense(torch.float64), weight, bias)
-    dense = _dense(weight, synapse, precision)
-    low = synapse.current(operand.dense(dense), _converted(weight, dense), None if bias is None else bias.to(dense))
+    dense = _dense_dtype(weight, synapse, precision)
+    low = synapse.current(operand.dense(dense), _convert(weight, dense), None if bias is None else bias.to(dense))
     return low.to(dtype)
 
 
@@ -64,16 +64,16 @@ def input_gradient(
     grad: Tensor, density: float, weight: Tensor, input_shape: torch.Size, synapse: Synapse, precision: Precision
 ) -> Tensor:
     """The error that BP passes on (N, C, ...), as it is stored, from the gradient of the current (N, O, ...)."""
-    geometry = plan(synapse, input_shape, weight.shape).backward
-    if _pays(crossover.VALUED, density, synapse, geometry, weight):
+    geometry = plan_synapse(synapse, input_shape, weight.shape).backward
+    if _events_are_faster(crossover.VALUED, density, synapse, geometry, weight):
         rows_of_inputs = not isinstance(synapse, ConvTransposeSynapse)
         dtype = torch.float32 if precision.stochastic else precision.storage
         error = native.gather(grad, weight, None, geometry, input_shape, dtype, transposed=rows_of_inputs)
         return to_storage(error, precision)
     if weight.dtype == torch.float64:
         return synapse.input_gradient(grad, weight, input_shape)
-    dense = _dense(weight, synapse, precision)
-    error = synapse.input_gradient(_converted(grad, dense), _converted(weight, dense), input_shape)
+    dense = _dense_dtype(weight, synapse, precision)
+    error = synapse.input_gradient(_convert(grad, dense), _convert(weight, dense), input_shape)
     return to_storage(error if dense == precision.storage else error.to(torch.float32), precision)
 
 
@@ -81,18 +81,18 @@ def weight_gradient(
     operand: Operand, grad: Tensor, weight_shape: torch.Size, synapse: Synapse, precision: Precision
 ) -> Tensor:
     """WG's gradient of the weights, float32 (float64 for a float64 gradient)."""
-    geometry = plan(synapse, operand.folded_shape, weight_shape).forward
-    if _pays(crossover.SCATTER, operand.density(), synapse, geometry, grad, operand.values):
+    geometry = plan_synapse(synapse, operand.folded_shape, weight_shape).forward
+    if _events_are_faster(crossover.SCATTER, operand.density(), synapse, geometry, grad, operand.values):
         if isinstance(synapse, ConvTransposeSynapse):
             rows = (weight_shape[1], weight_shape[0], *weight_shape[2:])
             return native.scatter(operand.events, grad, geometry, rows).transpose(0, 1)
         return native.scatter(operand.events, grad, geometry, weight_shape)
-    dtype = torch.float64 if grad.dtype == torch.float64 else _dense(grad, synapse, precision)
-    result = synapse.weight_gradient(_converted(grad, dtype), operand.dense(dtype), weight_shape)
+    dtype = torch.float64 if grad.dtype == torch.float64 else _dense_dtype(grad, synapse, precision)
+    result = synapse.weight_gradient(_convert(grad, dtype), operand.dense(dtype), weight_shape)
     return result if dtype == torch.float64 else result.to(torch.float32)
 
 
-def _converted(x: Tensor, dtype: torch.dtype) -> Tensor:
+def _convert(x: Tensor, dtype: torch.dtype) -> Tensor:
     """Convert a tensor to another type, in a buffer that is reused."""
     if x.dtype == dtype:
         return x

@@ -18,10 +18,10 @@ import torch
 from torch import Tensor
 
 from neuro_engine.engines import dispatch
-from neuro_engine.engines.counting import Counted, counted, forward_counts
-from neuro_engine.engines.deferred import Deferred
-from neuro_engine.engines.operand import Operand, is_constant, read
-from neuro_engine.engines.plan import plan
+from neuro_engine.engines.counting import StepCounts, forward_counts, read_counts
+from neuro_engine.engines.deferred import DeferredReads
+from neuro_engine.engines.operand import Operand, is_constant, read_operand
+from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.geometry import Geometry
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import as_on_gpu, kernels_of
@@ -55,10 +55,10 @@ class LayerSpec:
     analog_input: bool = False
     trace: Trace | None = None
     precision: Precision = FP32
-    deferred: Deferred | None = None
+    deferred: DeferredReads | None = None
 
     def record_when_known(
-        self, engine: Engine, numbers: Sequence[Counted], record: Callable[[Sequence[Steps]], None]
+        self, engine: Engine, numbers: Sequence[StepCounts], record: Callable[[Sequence[Steps]], None]
     ) -> None:
         """Call `record` with the numbers that an engine counted, at once or when the host reads `deferred`."""
         if known := [steps for steps in numbers if not isinstance(steps, Tensor)]:
@@ -66,7 +66,7 @@ class LayerSpec:
             return
         assert self.trace is not None
         self.trace.record(self.name, engine, EngineCount())  # keeps the order in which the layers ran
-        deferred = self.deferred or Deferred()
+        deferred = self.deferred or DeferredReads()
         deferred.add([steps for steps in numbers if isinstance(steps, Tensor)], record)
         if self.deferred is None:
             deferred.read()
@@ -87,7 +87,7 @@ def synapse_forward(
     Returns:
         The synaptic current (T, B, ...), and the input as BP and WG need it.
     """
-    operand = read(x, spec.precision)
+    operand = read_operand(x, spec.precision)
     folded = dispatch.current(operand, weight, bias, spec.synapse, spec.precision, dtype)
     if spec.trace is not None:
         count_synapse(operand, weight, spec)
@@ -120,7 +120,9 @@ def neuron_forward(
     output, membrane, fired = _fire(current, spec, spec.surrogate, leak, bias)
     if spec.trace is not None:
         elements = output.numel()
-        spec.record_when_known(Engine.FP, [counted(fired)], lambda found: count_neuron(elements, found[0], spec))
+        spec.record_when_known(
+            Engine.FP, [read_counts(fired)], lambda step_counts: count_neuron(elements, step_counts[0], spec)
+        )
     return output, membrane
 
 
@@ -165,17 +167,19 @@ def input_count(operand: Operand, nonzeros: int, spec: LayerSpec) -> dict[Tensor
     return {TensorClass.SPIKES: TensorCount.bitmap(elements, nonzeros)}
 
 
-def count_synapse(operand: Operand, weight: Tensor, spec: LayerSpec, found: Sequence[Steps] | None = None) -> None:
+def count_synapse(
+    operand: Operand, weight: Tensor, spec: LayerSpec, step_counts: Sequence[Steps] | None = None
+) -> None:
     """Record the synapse's part of FP in the trace, from the events and operations at each step if they are known."""
     assert spec.trace is not None
-    if found is None:
+    if step_counts is None:
         numbers = forward_counts(spec.synapse, operand, weight.shape)
         spec.record_when_known(Engine.FP, numbers, partial(count_synapse, operand.without_tensors(), weight, spec))
         return
-    events, ops = found
+    events, ops = step_counts
     weights = TensorCount.values(weight.numel(), weight.numel())
     count = EngineCount(
-        dense_ops=plan(spec.synapse, operand.folded_shape, weight.shape).dense_ops,
+        dense_ops=plan_synapse(spec.synapse, operand.folded_shape, weight.shape).dense_ops,
         executed_ops=sum(ops),
         step_ops=ops,
         multiplies=spec.analog_input,
@@ -193,8 +197,8 @@ def _geometry(synapse: Synapse, input_shape: torch.Size, constant: bool, weight_
     return Geometry(
         in_channels=shape[1],
         out_channels=out[1],
-        in_size=_sides(shape),
-        out_size=_sides(out),
+        in_size=_map_size(shape),
+        out_size=_map_size(out),
         kernel=(weight_shape[2], weight_shape[3]) if len(weight_shape) == 4 else (1, 1),
         groups=synapse.groups,
         steps=input_shape[0],
@@ -203,7 +207,7 @@ def _geometry(synapse: Synapse, input_shape: torch.Size, constant: bool, weight_
     )
 
 
-def _sides(shape: torch.Size) -> tuple[int, int]:
+def _map_size(shape: torch.Size) -> tuple[int, int]:
     return (shape[2], shape[3]) if len(shape) == 4 else (1, 1)
 
 

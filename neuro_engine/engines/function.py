@@ -13,10 +13,10 @@ from torch import Tensor
 from torch.autograd.function import once_differentiable
 
 from neuro_engine.engines import whole_layer
-from neuro_engine.engines.backward import fold, neuron_backward, synapse_backward
+from neuro_engine.engines.backward import fold_gradient, neuron_backward, synapse_backward
 from neuro_engine.engines.forward import LayerSpec, adds_bias, neuron_forward, synapse_forward
-from neuro_engine.engines.storage import stored, widened
-from neuro_engine.engines.untraced import untraced
+from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.engines.storage import round_weights, widen
 from neuro_engine.engines.weight_gradient import weight_gradient
 from neuro_engine.kernels.choice import as_on_gpu
 
@@ -25,19 +25,19 @@ _LayerGradients = tuple[Tensor | None, Tensor | None, Tensor | None, Tensor | No
 _SynapseGradients = tuple[Tensor | None, Tensor | None, Tensor | None, None]
 
 
-def _summand(bias: Tensor | None) -> Tensor | None:
+def _widen_bias(bias: Tensor | None) -> Tensor | None:
     """The bias in the type of the accumulators."""
-    return None if bias is None else widened(bias)
+    return None if bias is None else widen(bias)
 
 
-class _Layer(torch.autograd.Function):
+class _LayerFunction(torch.autograd.Function):
     """Forward calls FP; backward calls BP and WG. Where the kernels can, they run the layer as a whole."""
 
     @staticmethod
     def forward(
         ctx: Any, x: Tensor, weight: Tensor, bias: Tensor | None, leak: Tensor | None, spec: LayerSpec
     ) -> Tensor:
-        weight, bias = stored(weight, spec.precision, spec.deferred), _summand(bias)
+        weight, bias = round_weights(weight, spec.precision, spec.deferred), _widen_bias(bias)
         ctx.whole = whole_layer.can_run(x, weight, spec)
         if ctx.whole:
             output, membrane, operand = whole_layer.run_forward(x, weight, bias, spec)
@@ -46,34 +46,34 @@ class _Layer(torch.autograd.Function):
                 as_on_gpu(x) and spec.surrogate is not None
             )  # the neurons read the current as it leaves the synapse
             dtype = spec.precision.storage if narrow else torch.float32
-            late = bias if adds_bias(x, weight, spec) else None
-            current, operand = synapse_forward(x, weight, bias if late is None else None, spec, dtype)
-            output, membrane = neuron_forward(current, spec, leak, late)
+            neuron_bias = bias if adds_bias(x, weight, spec) else None
+            current, operand = synapse_forward(x, weight, bias if neuron_bias is None else None, spec, dtype)
+            output, membrane = neuron_forward(current, spec, leak, neuron_bias)
         ctx.save_for_backward(weight, membrane, leak, *operand.tensors())
         ctx.spec, ctx.operand = spec, operand.without_tensors()
         return output.clone() if output is membrane else output
 
     @staticmethod
     @once_differentiable
-    @untraced
+    @exclude_from_compile
     def backward(ctx: Any, grad_output: Tensor) -> _LayerGradients:
         weight, membrane, leak, *saved = ctx.saved_tensors
-        operand, wanted = ctx.operand.restored(tuple(saved)), ctx.needs_input_grad
+        operand, wanted = ctx.operand.with_tensors(tuple(saved)), ctx.needs_input_grad
         if ctx.whole:
-            found = whole_layer.run_backward(grad_output, membrane, weight, operand, ctx.spec, wanted[:2])
-            return *found[:2], found[2].sums.to(torch.float32) if wanted[2] else None, None, None
+            result = whole_layer.run_backward(grad_output, membrane, weight, operand, ctx.spec, wanted[:2])
+            return *result[:2], result[2].sums.to(torch.float32) if wanted[2] else None, None, None
         grad, grad_leak = neuron_backward(grad_output, membrane, ctx.spec, leak, constant=operand.constant)
         grad_x = synapse_backward(grad, weight, operand, ctx.spec, propagate=wanted[0])
         grad_weight, grad_bias = weight_gradient(grad, operand, weight.shape, ctx.spec, wanted=wanted[1:3])
         return grad_x, grad_weight, grad_bias, grad_leak, None
 
 
-class _Synapse(torch.autograd.Function):
+class _SynapseFunction(torch.autograd.Function):
     """The synapse's part of FP and BP, and WG."""
 
     @staticmethod
     def forward(ctx: Any, x: Tensor, weight: Tensor, bias: Tensor | None, spec: LayerSpec) -> Tensor:
-        weight, bias = stored(weight, spec.precision, spec.deferred), _summand(bias)
+        weight, bias = round_weights(weight, spec.precision, spec.deferred), _widen_bias(bias)
         current, operand = synapse_forward(x, weight, bias, spec)
         ctx.save_for_backward(weight, *operand.tensors())
         ctx.spec, ctx.operand = spec, operand.without_tensors()
@@ -81,11 +81,11 @@ class _Synapse(torch.autograd.Function):
 
     @staticmethod
     @once_differentiable
-    @untraced
+    @exclude_from_compile
     def backward(ctx: Any, grad_current: Tensor) -> _SynapseGradients:
         weight, *saved = ctx.saved_tensors
-        operand = ctx.operand.restored(tuple(saved))
-        grad = fold(grad_current, ctx.spec, constant=operand.constant)
+        operand = ctx.operand.with_tensors(tuple(saved))
+        grad = fold_gradient(grad_current, ctx.spec, constant=operand.constant)
         grad_x = synapse_backward(grad, weight, operand, ctx.spec, propagate=ctx.needs_input_grad[0])
         grad_weight, grad_bias = weight_gradient(
             grad, operand, weight.shape, ctx.spec, wanted=ctx.needs_input_grad[1:3]
@@ -93,7 +93,7 @@ class _Synapse(torch.autograd.Function):
         return grad_x, grad_weight, grad_bias, None
 
 
-class _Neuron(torch.autograd.Function):
+class _NeuronFunction(torch.autograd.Function):
     """The neuron's part of FP and BP."""
 
     @staticmethod
@@ -105,7 +105,7 @@ class _Neuron(torch.autograd.Function):
 
     @staticmethod
     @once_differentiable
-    @untraced
+    @exclude_from_compile
     def backward(ctx: Any, grad_output: Tensor) -> tuple[Tensor, Tensor | None, None]:
         membrane, leak = ctx.saved_tensors
         grad, grad_leak = neuron_backward(grad_output, membrane, ctx.spec, leak)
@@ -125,7 +125,7 @@ def run_layer(x: Tensor, weight: Tensor, bias: Tensor | None, spec: LayerSpec, l
     Returns:
         Spikes, or the membrane of a readout (T, B, ...).
     """
-    output: Tensor = _Layer.apply(x, weight, bias, leak, spec)  # type: ignore[no-untyped-call]
+    output: Tensor = _LayerFunction.apply(x, weight, bias, leak, spec)  # type: ignore[no-untyped-call]
     return output
 
 
@@ -135,7 +135,7 @@ def run_synapse(x: Tensor, weight: Tensor, bias: Tensor | None, spec: LayerSpec)
     Returns:
         The synaptic current (T, B, ...).
     """
-    current: Tensor = _Synapse.apply(x, weight, bias, spec)  # type: ignore[no-untyped-call]
+    current: Tensor = _SynapseFunction.apply(x, weight, bias, spec)  # type: ignore[no-untyped-call]
     return current
 
 
@@ -150,5 +150,5 @@ def run_neuron(current: Tensor, spec: LayerSpec, leak: Tensor | None = None) -> 
     Returns:
         Spikes, or the membrane of a readout (T, B, ...).
     """
-    output: Tensor = _Neuron.apply(current, leak, spec)  # type: ignore[no-untyped-call]
+    output: Tensor = _NeuronFunction.apply(current, leak, spec)  # type: ignore[no-untyped-call]
     return output

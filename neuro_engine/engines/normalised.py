@@ -15,12 +15,12 @@ from torch import Tensor
 from torch.autograd.function import once_differentiable
 
 from neuro_engine.engines import dispatch
-from neuro_engine.engines.backward import Gradient, count_membrane, synapse_backward
-from neuro_engine.engines.counting import counted
+from neuro_engine.engines.backward import CurrentGradient, count_membrane, synapse_backward
+from neuro_engine.engines.counting import read_counts
 from neuro_engine.engines.forward import LayerSpec, count_neuron, count_synapse, runs_native
-from neuro_engine.engines.operand import read
-from neuro_engine.engines.storage import stored
-from neuro_engine.engines.untraced import untraced
+from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.engines.operand import read_operand
+from neuro_engine.engines.storage import round_weights
 from neuro_engine.engines.weight_gradient import weight_gradient
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
@@ -36,19 +36,21 @@ class _NormalisedLayer(torch.autograd.Function):
     ) -> tuple[Tensor, Tensor, Tensor]:
         assert spec.surrogate is not None
         ctx.kernels = kernels_of(x)
-        weight, operand = stored(weight, spec.precision, spec.deferred), read(x, spec.precision)
+        weight, operand = round_weights(weight, spec.precision, spec.deferred), read_operand(x, spec.precision)
         current = dispatch.current(operand, weight, None, spec.synapse, spec.precision, dtype=spec.precision.storage)
         mean, variance, inverse, scale, shift = ctx.kernels.normalisation(current, gamma, beta, epsilon)
-        again = ctx.kernels is not native and x.shape[0] <= ctx.kernels.MOST_STEPS
+        recompute = ctx.kernels is not native and x.shape[0] <= ctx.kernels.MAX_STEPS
         spikes, membrane, fired = ctx.kernels.neuron_forward(
             current, x.shape[0], spec.neuron, spec.surrogate, spec.precision.storage,
-            constant=operand.constant, scale=scale, shift=shift, **({"keep": False} if again else {}),
+            constant=operand.constant, scale=scale, shift=shift, **({"keep": False} if recompute else {}),
         )  # fmt: skip
         if spec.trace is not None:
             count_synapse(operand, weight, spec)
             elements = spikes.numel()
-            spec.record_when_known(Engine.FP, [counted(fired)], lambda found: count_neuron(elements, found[0], spec))
-        factors = (scale, shift) if again else (None, None)
+            spec.record_when_known(
+                Engine.FP, [read_counts(fired)], lambda step_counts: count_neuron(elements, step_counts[0], spec)
+            )
+        factors = (scale, shift) if recompute else (None, None)
         ctx.save_for_backward(weight, current, membrane, *factors, gamma, mean, inverse, *operand.tensors())
         ctx.spec, ctx.operand, ctx.steps = spec, operand.without_tensors(), x.shape[0]
         statistics = mean.to(torch.float32), variance
@@ -57,10 +59,10 @@ class _NormalisedLayer(torch.autograd.Function):
 
     @staticmethod
     @once_differentiable
-    @untraced
+    @exclude_from_compile
     def backward(ctx: Any, grad_output: Tensor, *statistics: Tensor) -> _Gradients:
         weight, current, membrane, scale, shift, gamma, mean, inverse, *saved = ctx.saved_tensors
-        spec, operand = ctx.spec, ctx.operand.restored(tuple(saved))
+        spec, operand = ctx.spec, ctx.operand.with_tensors(tuple(saved))
         if spec.trace is not None:
             count_membrane(grad_output, spec)
         grad_spikes, neurons = grad_output.flatten(0, 1), (ctx.steps, spec.neuron, spec.surrogate)
@@ -75,7 +77,7 @@ class _NormalisedLayer(torch.autograd.Function):
         count = native.pixels(current.shape)
         grad_gamma, grad_beta, factors = ctx.kernels.norm_gradients(sums, gamma, mean, inverse, count)
         counts = ctx.kernels.norm_backward_(folded, current, *factors)
-        grad = Gradient(folded, operand.steps, counts)
+        grad = CurrentGradient(folded, operand.steps, counts)
         grad_x = synapse_backward(grad, weight, operand, spec, propagate=ctx.needs_input_grad[0])
         grad_weight, _ = weight_gradient(grad, operand, weight.shape, spec, wanted=(ctx.needs_input_grad[1], False))
         return grad_x, grad_weight, grad_gamma.to(gamma.dtype), grad_beta.to(gamma.dtype), None, None

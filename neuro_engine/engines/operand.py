@@ -12,7 +12,7 @@ from neuro_engine.kernels.native import Spikes
 from neuro_engine.precision import Precision
 from neuro_engine.synapse import count_nonzeros
 
-Saved = tuple[Tensor | None, Tensor | None, Tensor | None]
+SavedTensors = tuple[Tensor | None, Tensor | None, Tensor | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,13 +73,13 @@ class Operand:
         elements = self.folded_shape.numel()
         return self.total / elements if elements else 0.0
 
-    def tensors(self) -> Saved:
+    def tensors(self) -> SavedTensors:
         """The tensors that BP and WG need."""
         if self.spikes is not None:
             return None, self.spikes.bits, self.spikes.counts
         return self.values, None, self.nonzeros
 
-    def restored(self, saved: Saved) -> Operand:
+    def with_tensors(self, saved: SavedTensors) -> Operand:
         """This operand with the tensors that autograd saved."""
         values, bits, counts = saved
         if bits is not None and counts is not None:
@@ -109,13 +109,13 @@ def is_constant(x: Tensor) -> bool:
     return x.shape[0] > 1 and x.stride(0) == 0
 
 
-def fold(x: Tensor, precision: Precision) -> Tensor:
+def fold_input(x: Tensor, precision: Precision) -> Tensor:
     """An input (T, B, ...) as it is stored, with time as part of the batch. float64 is not changed."""
     folded = x.detach().flatten(0, 1)
     return folded if folded.dtype == torch.float64 else folded.to(precision.storage)
 
 
-def read(x: Tensor, precision: Precision) -> Operand:
+def read_operand(x: Tensor, precision: Precision) -> Operand:
     """Prepare a layer's input for the engines.
 
     Args:
@@ -126,7 +126,7 @@ def read(x: Tensor, precision: Precision) -> Operand:
         The operand.
     """
     constant = is_constant(x) and not x.requires_grad
-    folded = fold(x[:1] if constant else x, precision)
+    folded = fold_input(x[:1] if constant else x, precision)
     kernels = kernels_of(folded)
     if folded.dtype == torch.float64 or folded.dim() not in (2, 4) or kernels is None:
         total = int(torch.count_nonzero(folded)) if folded.is_cpu else folded.numel()

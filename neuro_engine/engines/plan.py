@@ -8,10 +8,10 @@ from typing import NamedTuple
 import torch
 
 from neuro_engine.kernels.native import Geometry
-from neuro_engine.synapse import ConvSynapse, ConvTransposeSynapse, LinearSynapse, Partners, Synapse
+from neuro_engine.synapse import ConvSynapse, ConvTransposeSynapse, FanOut, LinearSynapse, Synapse
 
 
-class Plan(NamedTuple):
+class SynapsePlan(NamedTuple):
     """A synapse with the shapes of its input and its weights."""
 
     output_shape: torch.Size
@@ -22,18 +22,18 @@ class Plan(NamedTuple):
     """The map in the opposite direction, from outputs to inputs."""
     dense_ops: int
     """Operations of one engine if nothing is skipped."""
-    forward_partners: Partners
+    forward_partners: FanOut
     """FP operations of a non-zero input."""
-    backward_partners: Partners
+    backward_partners: FanOut
     """BP operations of a non-zero gradient."""
 
 
 @lru_cache(maxsize=1024)
-def plan(synapse: Synapse, input_shape: torch.Size, weight_shape: torch.Size) -> Plan:
+def plan_synapse(synapse: Synapse, input_shape: torch.Size, weight_shape: torch.Size) -> SynapsePlan:
     """The plan for inputs (N, C, ...) and weights of these shapes."""
     output_shape = synapse.output_shape(input_shape, weight_shape)
     g = _geometry(synapse, input_shape, output_shape, weight_shape[2:])
-    return Plan(
+    return SynapsePlan(
         output_shape,
         g,
         Geometry(g.n, g.oh, g.ow, g.oc, g.h, g.w, g.c, g.kh, g.kw, g.stride, g.padding, 1 - g.transposed),

@@ -9,7 +9,7 @@ import torch.nn.functional as F
 from torch import Tensor
 from torch.autograd.function import once_differentiable
 
-from neuro_engine.engines.untraced import untraced
+from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
 
@@ -26,13 +26,13 @@ class _MaxPool(torch.autograd.Function):
 
     @staticmethod
     @once_differentiable
-    @untraced
+    @exclude_from_compile
     def backward(ctx: Any, grad: Tensor) -> tuple[Tensor, None]:
         (winner,) = ctx.saved_tensors
         return ctx.kernels.pool_backward(grad, winner, ctx.shape, ctx.kernel_size), None
 
 
-@untraced
+@exclude_from_compile
 def max_pool(x: Tensor, kernel_size: int) -> Tensor:
     """Maximum over square windows of maps (N, C, H, W), differentiably. Of equal values the first one is chosen.
 

@@ -18,16 +18,16 @@ import torch
 from torch import Tensor
 from torch.autograd.function import once_differentiable
 
-from neuro_engine.engines.counting import Counted, counted
+from neuro_engine.engines.counting import StepCounts, read_counts
 from neuro_engine.engines.forward import LayerSpec
+from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.storage import to_storage
-from neuro_engine.engines.untraced import untraced
 from neuro_engine.geometry import Geometry
 from neuro_engine.kernels.native import Steps
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount
 
 
-class _Nonzeros(NamedTuple):
+class _NonzeroCounts(NamedTuple):
     """How many values of matrices (T, B, ..., M, N) are not zero, in each row and in each column."""
 
     rows: Tensor
@@ -36,7 +36,7 @@ class _Nonzeros(NamedTuple):
     values: bool
 
     @classmethod
-    def of(cls, x: Tensor, values: bool) -> _Nonzeros:
+    def of(cls, x: Tensor, values: bool) -> _NonzeroCounts:
         ones = torch.ne(x, 0, out=torch.empty_like(x))  # sums of floats are much faster than those of truth values
         return cls(ones.sum(-1).long(), ones.sum(-2).long(), x.numel(), values)
 
@@ -46,14 +46,14 @@ class _Nonzeros(NamedTuple):
         return EngineCount(reads={TensorClass.SPIKES: TensorCount.bitmap(self.elements, sum(events))})
 
 
-def _by_step(*counts: Tensor) -> list[Counted]:
-    return [counted(x.flatten(1).sum(1)) for x in counts]
+def _sum_by_step(*counts: Tensor) -> list[StepCounts]:
+    return [read_counts(x.flatten(1).sum(1)) for x in counts]
 
 
-def _wide(x: Tensor) -> Tensor:
+def _widen_matrices(x: Tensor) -> Tensor:
     """Stored matrices in the type of the accumulators, each in one piece of memory."""
     if x.stride(-2) < x.stride(-1):  # transposing memory is slow, and the product does not need it
-        return _wide(x.mT).mT
+        return _widen_matrices(x.mT).mT
     return x.to(torch.promote_types(x.dtype, torch.float32), memory_format=torch.contiguous_format).contiguous()
 
 
@@ -62,28 +62,28 @@ def _product_like(like: Tensor, a: Tensor, b: Tensor) -> Tensor:
     return (b.mT @ a.mT).mT if like.stride(-2) < like.stride(-1) else a @ b
 
 
-class _Product(torch.autograd.Function):
+class _ProductFunction(torch.autograd.Function):
     @staticmethod
     def forward(ctx: Any, a: Tensor, b: Tensor, values: tuple[bool, bool], spec: LayerSpec) -> Tensor:
         a, b = (to_storage(x, replace(spec.precision, stochastic=False)) for x in (a, b))
         ctx.save_for_backward(a, b)
-        ctx.spec, a, b = spec, _wide(a), _wide(b)
+        ctx.spec, a, b = spec, _widen_matrices(a), _widen_matrices(b)
         if spec.trace is not None:
-            ctx.counts = _Nonzeros.of(a, values[0]), _Nonzeros.of(b, values[1])
+            ctx.counts = _NonzeroCounts.of(a, values[0]), _NonzeroCounts.of(b, values[1])
             _count_forward(ctx.counts[0], ctx.counts[1], spec)
             spec.trace.describe(spec.name, _geometry(a.shape, b.shape[-1]))
         return a @ b
 
     @staticmethod
     @once_differentiable
-    @untraced
+    @exclude_from_compile
     def backward(ctx: Any, grad: Tensor) -> tuple[Tensor | None, Tensor | None, None, None]:
         (a, b), spec, wanted = ctx.saved_tensors, ctx.spec, ctx.needs_input_grad
-        grad = _wide(to_storage(grad, spec.precision))
+        grad = _widen_matrices(to_storage(grad, spec.precision))
         if spec.trace is not None:
-            _count_backward(_Nonzeros.of(grad, True), ctx.counts[0], ctx.counts[1], spec, wanted)
-        grad_a = to_storage(_product_like(a, grad, _wide(b).mT), spec.precision) if wanted[0] else None
-        grad_b = to_storage(_product_like(b, _wide(a).mT, grad), spec.precision) if wanted[1] else None
+            _count_backward(_NonzeroCounts.of(grad, True), ctx.counts[0], ctx.counts[1], spec, wanted)
+        grad_a = to_storage(_product_like(a, grad, _widen_matrices(b).mT), spec.precision) if wanted[0] else None
+        grad_b = to_storage(_product_like(b, _widen_matrices(a).mT, grad), spec.precision) if wanted[1] else None
         return grad_a, grad_b, None, None
 
 
@@ -93,33 +93,35 @@ def _geometry(shape: torch.Size, columns: int) -> Geometry:
     return Geometry(heads * shape[-1], heads * columns, size, size, groups=heads, steps=shape[0], per_sample=True)
 
 
-def _operations(a: _Nonzeros, b: _Nonzeros, ops: Steps, *, multiplies: bool) -> EngineCount:
+def _operation_count(a: _NonzeroCounts, b: _NonzeroCounts, ops: Steps, *, multiplies: bool) -> EngineCount:
     return EngineCount(a.elements * b.columns.shape[-1], sum(ops), multiplies, step_ops=ops)
 
 
-def _count_forward(a: _Nonzeros, b: _Nonzeros, spec: LayerSpec) -> None:
-    def record(found: Sequence[Steps]) -> None:
+def _count_forward(a: _NonzeroCounts, b: _NonzeroCounts, spec: LayerSpec) -> None:
+    def record(step_counts: Sequence[Steps]) -> None:
         assert spec.trace is not None
-        count = _operations(a, b, found[0], multiplies=a.values and b.values)
-        spec.trace.record(spec.name, Engine.FP, count + a.read(found[1]) + b.read(found[2]))
+        count = _operation_count(a, b, step_counts[0], multiplies=a.values and b.values)
+        spec.trace.record(spec.name, Engine.FP, count + a.read(step_counts[1]) + b.read(step_counts[2]))
 
-    spec.record_when_known(Engine.FP, _by_step(a.columns * b.rows, a.rows, b.rows), record)
+    spec.record_when_known(Engine.FP, _sum_by_step(a.columns * b.rows, a.rows, b.rows), record)
 
 
-def _count_backward(grad: _Nonzeros, a: _Nonzeros, b: _Nonzeros, spec: LayerSpec, wanted: Sequence[bool]) -> None:
-    def record(found: Sequence[Steps]) -> None:
+def _count_backward(
+    grad: _NonzeroCounts, a: _NonzeroCounts, b: _NonzeroCounts, spec: LayerSpec, wanted: Sequence[bool]
+) -> None:
+    def record(step_counts: Sequence[Steps]) -> None:
         assert spec.trace is not None
-        ops_a, ops_b, events, events_a, events_b = found
+        ops_a, ops_b, events, events_a, events_b = step_counts
         gradient = {TensorClass.GRADIENT: TensorCount.sparse(grad.elements, sum(events))}
         spec.trace.record(spec.name, Engine.BP, EngineCount(reads=gradient, writes=gradient, step_events=events))
         if wanted[0]:
-            spec.trace.record(spec.name, Engine.BP, _operations(a, b, ops_a, multiplies=True) + b.read(events_b))
+            spec.trace.record(spec.name, Engine.BP, _operation_count(a, b, ops_a, multiplies=True) + b.read(events_b))
         if wanted[1]:
-            count = _operations(a, b, ops_b, multiplies=a.values) + a.read(events_a)
+            count = _operation_count(a, b, ops_b, multiplies=a.values) + a.read(events_a)
             result = EngineCount(writes={TensorClass.CURRENT: TensorCount.values(b.elements, b.elements)})
             spec.trace.record(spec.name, Engine.WG, count + result)
 
-    numbers = _by_step(grad.columns * b.columns, grad.rows * a.rows, grad.rows, a.rows, b.rows)
+    numbers = _sum_by_step(grad.columns * b.columns, grad.rows * a.rows, grad.rows, a.rows, b.rows)
     spec.record_when_known(Engine.BP, numbers, record)
 
 
@@ -135,5 +137,5 @@ def run_product(a: Tensor, b: Tensor, values: tuple[bool, bool], spec: LayerSpec
     Returns:
         (T, B, ..., M, N), at least float32.
     """
-    product: Tensor = _Product.apply(a, b, values, spec)  # type: ignore[no-untyped-call]
+    product: Tensor = _ProductFunction.apply(a, b, values, spec)  # type: ignore[no-untyped-call]
     return product

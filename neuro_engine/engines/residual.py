@@ -14,8 +14,8 @@ from torch.autograd.function import once_differentiable
 from neuro_engine.engines import whole_layer
 from neuro_engine.engines.forward import LayerSpec, neuron_forward, synapse_forward
 from neuro_engine.engines.function import run_neuron, run_synapse
-from neuro_engine.engines.storage import stored
-from neuro_engine.engines.untraced import untraced
+from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.engines.storage import round_weights
 
 _Gradients = tuple[Tensor | None, Tensor | None, Tensor | None, Tensor | None, None]
 
@@ -27,7 +27,7 @@ class _ResidualLayer(torch.autograd.Function):
     def forward(
         ctx: Any, x: Tensor, weight: Tensor, bias: Tensor | None, skip: Tensor | None, spec: LayerSpec
     ) -> tuple[Tensor, Tensor]:
-        weight = stored(weight, spec.precision, spec.deferred)
+        weight = round_weights(weight, spec.precision, spec.deferred)
         current, operand = synapse_forward(x, weight, bias, spec)
         if skip is not None:
             current.add_(skip)
@@ -39,25 +39,25 @@ class _ResidualLayer(torch.autograd.Function):
 
     @staticmethod
     @once_differentiable
-    @untraced
+    @exclude_from_compile
     def backward(ctx: Any, grad_spikes: Tensor | None, grad_current: Tensor | None) -> _Gradients:
         weight, membrane, *saved = ctx.saved_tensors
-        operand, wanted = ctx.operand.restored(tuple(saved)), ctx.needs_input_grad
-        grad_x, grad_weight, found = whole_layer.run_backward(
+        operand, wanted = ctx.operand.with_tensors(tuple(saved)), ctx.needs_input_grad
+        grad_x, grad_weight, result = whole_layer.run_backward(
             torch.zeros_like(membrane) if grad_spikes is None else grad_spikes,
             membrane, weight, operand, ctx.spec, wanted[:2], grad_current,
             total=wanted[3] or grad_current is not None,
         )  # fmt: skip
-        order, grad_bias, grad_skip = _order(grad_current), None, None
+        order, grad_bias, grad_skip = _memory_order(grad_current), None, None
         if wanted[2]:
-            grad_bias = ctx.spec.synapse.bias_gradient(found.gradient.to(torch.float32, memory_format=order))
+            grad_bias = ctx.spec.synapse.bias_gradient(result.gradient.to(torch.float32, memory_format=order))
         if wanted[3]:
-            assert found.total is not None
-            grad_skip = found.total.to(torch.float32, memory_format=order).unflatten(0, membrane.shape[:2])
+            assert result.total is not None
+            grad_skip = result.total.to(torch.float32, memory_format=order).unflatten(0, membrane.shape[:2])
         return grad_x, grad_weight, grad_bias, grad_skip, None
 
 
-def _order(grad: Tensor | None) -> torch.memory_format:
+def _memory_order(grad: Tensor | None) -> torch.memory_format:
     """The order in memory of a sum that begins with `grad`. Torch adds up the bias's gradient in this order."""
     planar = grad is not None and grad.dim() == 5 and grad.stride(2) > grad.stride(4)
     return torch.contiguous_format if planar else torch.preserve_format
@@ -80,8 +80,8 @@ def run_residual(
     """
     single = all(t is None or t.dtype == torch.float32 for t in (weight, bias, skip))
     if single and whole_layer.accepts(x, spec):
-        found: tuple[Tensor, Tensor] = _ResidualLayer.apply(x, weight, bias, skip, spec)  # type: ignore[no-untyped-call]
-        return found
+        outputs: tuple[Tensor, Tensor] = _ResidualLayer.apply(x, weight, bias, skip, spec)  # type: ignore[no-untyped-call]
+        return outputs
     current = run_synapse(x, weight, bias, spec)
     current = current if skip is None else current + skip
     return run_neuron(current, spec), current

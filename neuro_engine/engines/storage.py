@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import torch
 from torch import Tensor
 
-from neuro_engine.engines.deferred import Deferred
+from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.precision import Precision
@@ -29,11 +29,11 @@ def to_storage(x: Tensor, precision: Precision) -> Tensor:
     if x.dtype in (torch.float64, precision.storage):
         return x
     if precision.stochastic:
-        return _dithered(x.to(torch.float32)).to(precision.storage)
+        return _round_stochastically(x.to(torch.float32)).to(precision.storage)
     return x.to(precision.storage)
 
 
-def stored(weight: Tensor, precision: Precision, deferred: Deferred | None = None) -> Tensor:
+def round_weights(weight: Tensor, precision: Precision, deferred: DeferredReads | None = None) -> Tensor:
     """Convert weights to the type in which they are stored. float64 is not changed.
 
     Args:
@@ -56,7 +56,7 @@ def stored(weight: Tensor, precision: Precision, deferred: Deferred | None = Non
         rounded = weight if weight.dtype == torch.float64 else to_storage(weight, precision)
         check = torch.isfinite(rounded.sum(dtype=torch.promote_types(rounded.dtype, torch.float32)))
         if deferred is not None and not check.is_cpu:
-            deferred.add([check], lambda found: _require_finite(found[0][0], weight.shape, precision))
+            deferred.add([check], lambda flags: _require_finite(flags[0][0], weight.shape, precision))
             return rounded
         finite = bool(check)
     _require_finite(finite, weight.shape, precision)
@@ -71,7 +71,7 @@ def _require_finite(finite: int, shape: Sequence[int], precision: Precision) -> 
         )
 
 
-def _dithered(x: Tensor) -> Tensor:
+def _round_stochastically(x: Tensor) -> Tensor:
     """Round float32 to binary16, up or down, with the probability of the remainder. Uses torch's random generator."""
     seed = int(torch.randint(1, _SEEDS, ()))
     if kernels_of(x) is native:
@@ -82,6 +82,6 @@ def _dithered(x: Tensor) -> Tensor:
     return bits.view(torch.float32)
 
 
-def widened(x: Tensor) -> Tensor:
+def widen(x: Tensor) -> Tensor:
     """Convert stored values to the type in which they are computed: at least float32."""
     return x if x.dtype == torch.float64 else x.to(torch.float32)

@@ -12,17 +12,17 @@ import torch
 from torch import Tensor
 
 from neuro_engine.engines import dispatch
-from neuro_engine.engines.backward import Gradient
+from neuro_engine.engines.backward import CurrentGradient
 from neuro_engine.engines.counting import pair_counts
 from neuro_engine.engines.forward import LayerSpec, input_count
 from neuro_engine.engines.operand import Operand
-from neuro_engine.engines.plan import plan
+from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.kernels.native import Steps
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount
 
 
 def weight_gradient(
-    grad: Gradient, operand: Operand, weight_shape: torch.Size, spec: LayerSpec, *, wanted: tuple[bool, bool]
+    grad: CurrentGradient, operand: Operand, weight_shape: torch.Size, spec: LayerSpec, *, wanted: tuple[bool, bool]
 ) -> tuple[Tensor | None, Tensor | None]:
     """Run the WG engine on one layer. It does nothing if the weights are frozen.
 
@@ -41,7 +41,9 @@ def weight_gradient(
         if spec.trace is not None:
             counted = pair_counts(spec.synapse, operand, grad.by_position(spec.synapse.groups), weight_shape)
             shapes = operand.without_tensors(), weight_shape, spec
-            spec.record_when_known(Engine.WG, counted, lambda found: count_weights(found[0], found[1][0], *shapes))
+            spec.record_when_known(
+                Engine.WG, counted, lambda step_counts: count_weights(step_counts[0], step_counts[1][0], *shapes)
+            )
         grad_weight = dispatch.weight_gradient(operand, grad.folded, weight_shape, spec.synapse, spec.precision)
     if not wanted[1]:
         return grad_weight, None
@@ -56,7 +58,7 @@ def count_weights(ops: Steps, nonzeros: int, operand: Operand, weight_shape: tor
     assert spec.trace is not None
     weights = weight_shape.numel()
     count = EngineCount(
-        dense_ops=plan(spec.synapse, operand.folded_shape, weight_shape).dense_ops,
+        dense_ops=plan_synapse(spec.synapse, operand.folded_shape, weight_shape).dense_ops,
         executed_ops=sum(ops),
         step_ops=ops,
         multiplies=spec.analog_input,

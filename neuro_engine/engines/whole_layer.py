@@ -13,8 +13,8 @@ from torch import Tensor
 from neuro_engine.engines import dispatch
 from neuro_engine.engines.backward import count_membrane, count_synapse_backward
 from neuro_engine.engines.forward import LayerSpec, count_neuron, count_synapse, neuron_forward, runs_native
-from neuro_engine.engines.operand import Operand, fold, is_constant
-from neuro_engine.engines.plan import plan
+from neuro_engine.engines.operand import Operand, fold_input, is_constant
+from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.engines.weight_gradient import count_weights
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
@@ -24,7 +24,7 @@ from neuro_engine.precision import Precision
 from neuro_engine.surrogate import Surrogate
 from neuro_engine.synapse import Synapse
 
-Gradients = tuple[Tensor | None, Tensor | None, native.Returned]
+Gradients = tuple[Tensor | None, Tensor | None, native.BackwardResult]
 """Of the input and the weights, and what the kernels computed."""
 
 
@@ -56,24 +56,24 @@ def run_forward(x: Tensor, weight: Tensor, bias: Tensor | None, spec: LayerSpec)
     Returns:
         Spikes and membrane (T, B, ...), and the input as BP and WG need it.
     """
-    folded = fold(x, spec.precision)
-    layer = _layer(spec, folded.shape, weight.shape, x.shape[0])
+    folded = fold_input(x, spec.precision)
+    layer = _native_layer(spec, folded.shape, weight.shape, x.shape[0])
     g = layer.geometry
     limits = crossover(GATHER, g.c, g.oc), crossover(VALUED, g.c, g.oc)
-    found = layer.forward(folded, weight, bias, limits)
-    total = sum(found.events)
-    if found.values:
-        operand = Operand(x.shape, folded.shape, total, False, None, folded, found.input.counts)
+    result = layer.forward(folded, weight, bias, limits)
+    total = sum(result.events)
+    if result.values:
+        operand = Operand(x.shape, folded.shape, total, False, None, folded, result.input.counts)
     else:
-        operand = Operand(x.shape, folded.shape, total, False, found.input)
+        operand = Operand(x.shape, folded.shape, total, False, result.input)
     if spec.trace is not None:
-        count_synapse(operand, weight, spec, (found.events, found.ops))
-    if found.spikes is None or found.membrane is None:
+        count_synapse(operand, weight, spec, (result.events, result.ops))
+    if result.spikes is None or result.membrane is None:
         current = dispatch.current(operand, weight, bias, spec.synapse, spec.precision)
         return *neuron_forward(current.unflatten(0, x.shape[:2]), spec), operand
     if spec.trace is not None:
-        count_neuron(found.spikes.numel(), found.fired, spec)
-    return found.spikes.unflatten(0, x.shape[:2]), found.membrane.unflatten(0, x.shape[:2]), operand
+        count_neuron(result.spikes.numel(), result.fired, spec)
+    return result.spikes.unflatten(0, x.shape[:2]), result.membrane.unflatten(0, x.shape[:2]), operand
 
 
 def run_backward(
@@ -101,29 +101,29 @@ def run_backward(
     """
     propagate, learn = wanted
     synapse, precision = spec.synapse, spec.precision
-    layer = _layer(spec, operand.folded_shape, weight.shape, operand.steps)
+    layer = _native_layer(spec, operand.folded_shape, weight.shape, operand.steps)
     g = layer.geometry
-    found = layer.backward(
+    result = layer.backward(
         grad_output.flatten(0, 1), membrane.flatten(0, 1), weight, operand.events, operand.counts(1),
         crossover(VALUED, g.oc, g.c), propagate=propagate, count=learn and spec.trace is not None,
         learn=learn and operand.density() < crossover(SCATTER, g.c, g.oc),
         more=None if more is None else more.flatten(0, 1), total=total,
     )  # fmt: skip
     if spec.trace is not None:
-        _count_backward(found, membrane, weight, operand, spec, wanted)
-    grad_x, grad_weight = found.error, found.weights
+        _count_backward(result, membrane, weight, operand, spec, wanted)
+    grad_x, grad_weight = result.error, result.weights
     if propagate and grad_x is None:
-        density = sum(found.events) / found.gradient.numel()
-        grad_x = dispatch.input_gradient(found.gradient, density, weight, operand.folded_shape, synapse, precision)
+        density = sum(result.events) / result.gradient.numel()
+        grad_x = dispatch.input_gradient(result.gradient, density, weight, operand.folded_shape, synapse, precision)
     if learn and grad_weight is None:
-        grad_weight = dispatch.weight_gradient(operand, found.gradient, weight.shape, synapse, precision)
+        grad_weight = dispatch.weight_gradient(operand, result.gradient, weight.shape, synapse, precision)
     if grad_x is not None:
         grad_x = grad_x.unflatten(0, (operand.steps, -1))
-    return grad_x, grad_weight, found
+    return grad_x, grad_weight, result
 
 
 def _count_backward(
-    found: native.Returned,
+    result: native.BackwardResult,
     membrane: Tensor,
     weight: Tensor,
     operand: Operand,
@@ -131,19 +131,19 @@ def _count_backward(
     wanted: tuple[bool, bool],
 ) -> None:
     count_membrane(membrane, spec)
-    counted = found.events, found.ops
-    count_synapse_backward(counted, found.gradient.numel(), weight, operand, spec, propagate=wanted[0])
+    counted = result.events, result.ops
+    count_synapse_backward(counted, result.gradient.numel(), weight, operand, spec, propagate=wanted[0])
     if wanted[1]:
-        count_weights(found.pairs, operand.total, operand, weight.shape, spec)
+        count_weights(result.pairs, operand.total, operand, weight.shape, spec)
 
 
-def _layer(spec: LayerSpec, input_shape: torch.Size, weight_shape: torch.Size, steps: int) -> native.Layer:
+def _native_layer(spec: LayerSpec, input_shape: torch.Size, weight_shape: torch.Size, steps: int) -> native.Layer:
     assert spec.surrogate is not None
-    return _prepared(spec.synapse, spec.neuron, spec.surrogate, spec.precision, input_shape, weight_shape, steps)
+    return _prepare_layer(spec.synapse, spec.neuron, spec.surrogate, spec.precision, input_shape, weight_shape, steps)
 
 
 @lru_cache(maxsize=1024)
-def _prepared(
+def _prepare_layer(
     synapse: Synapse,
     neuron: LIF,
     surrogate: Surrogate,
@@ -152,7 +152,7 @@ def _prepared(
     weight_shape: torch.Size,
     steps: int,
 ) -> native.Layer:
-    shapes = plan(synapse, input_shape, weight_shape)
+    shapes = plan_synapse(synapse, input_shape, weight_shape)
     partners = shapes.forward_partners, shapes.backward_partners
     return native.Layer(
         shapes.forward, shapes.backward, input_shape, shapes.output_shape, weight_shape, partners, steps, neuron,

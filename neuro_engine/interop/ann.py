@@ -15,12 +15,12 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.interop.convert_layers import SYNAPSES, stateless
-from neuro_engine.interop.convert_neurons import Neurons
-from neuro_engine.interop.traced import build, record
-from neuro_engine.interop.values import Node, Time, Value, leading_to
+from neuro_engine.interop.convert_layers import SYNAPSES, convert_stateless
+from neuro_engine.interop.convert_neurons import ConvertedNeurons
+from neuro_engine.interop.recorded_graph import Node, TensorOrigin, TimeLayout, find_ancestors
+from neuro_engine.interop.traced import build_network, record_forward
+from neuro_engine.layer_names import prefix_errors
 from neuro_engine.layers import BatchNorm, Operation, RateMaxPool2d, SpikingLayer
-from neuro_engine.named import named
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import triangle
@@ -56,18 +56,23 @@ def from_ann(module: nn.Module, batch: Tensor, *, percentile: float = 99.0, max_
             f"{max_spikes}"
         )
     module = copy.deepcopy(module).eval()
-    recorded, output, steps = record(module, lambda part: None, batch[:2])
+    recorded, output, steps = record_forward(module, lambda part: None, batch[:2])
     if steps > 1:
         raise ValueError("expected a network without time steps: use slices, not single positions, of its input")
     last = output.node
-    if last and _kind(recorded[last]) in ("softmax", "log_softmax"):
+    if last and _node_type(recorded[last]) in ("softmax", "log_softmax"):
         (last,) = recorded[last].inputs
-    nodes, mean = {name: recorded[name] for name in leading_to(last, recorded)}, Value(last, Time.MEAN, 1)
-    spiking = _Spiking(_peaks(nodes, mean, batch, percentile), max_spikes)
+    nodes, mean = (
+        {name: recorded[name] for name in find_ancestors(last, recorded)},
+        TensorOrigin(last, TimeLayout.MEAN, 1),
+    )
+    spiking = _SpikingGraphBuilder(_activation_peaks(nodes, mean, batch, percentile), max_spikes)
     for name, node in nodes.items():
-        with named(name):
+        with prefix_errors(name):
             spiking.visit(name, node)
-    network = build(spiking.nodes, spiking.neurons.get, Value(spiking.unscaled(last), Time.MEAN, 1), 1)
+    network = build_network(
+        spiking.nodes, spiking.neurons.get, TensorOrigin(spiking.unscale(last), TimeLayout.MEAN, 1), 1
+    )
     for _, layer in network.engine_layers():
         if isinstance(layer, SpikingLayer) and isinstance(layer.norm, BatchNorm):
             layer.fold_norm()
@@ -75,13 +80,15 @@ def from_ann(module: nn.Module, batch: Tensor, *, percentile: float = 99.0, max_
     return network.eval()
 
 
-def _kind(node: Node) -> str:
+def _node_type(node: Node) -> str:
     part = node.part
     return part if isinstance(part, str) else part.method if isinstance(part, Operation) else type(part).__name__
 
 
 @torch.no_grad()
-def _peaks(nodes: dict[str, Node], output: Value, batch: Tensor, percentile: float) -> dict[str, float]:
+def _activation_peaks(
+    nodes: dict[str, Node], output: TensorOrigin, batch: Tensor, percentile: float
+) -> dict[str, float]:
     """The percentile of each ReLU's positive outputs; 1.0 if it has none."""
     peaks: dict[str, float] = {}
 
@@ -94,23 +101,23 @@ def _peaks(nodes: dict[str, Node], output: Value, batch: Tensor, percentile: flo
     for name, node in nodes.items():
         if isinstance(node.part, Operation) and node.part.method == "relu":
             node.part.register_forward_hook(partial(observe, name))
-    build(nodes, lambda part: None, output, 1).eval()(batch[None])
+    build_network(nodes, lambda part: None, output, 1).eval()(batch[None])
     if not peaks:
         raise ValueError("expected a network with ReLUs, got none: other activations have no equal in firing rates")
     return peaks
 
 
-class _Spiking:
+class _SpikingGraphBuilder:
     """The nodes of the spiking network. What a spike stands for becomes part of the next weights."""
 
     def __init__(self, peaks: dict[str, float], max_spikes: int) -> None:
         self.nodes: dict[str, Node] = {}
-        self.neurons: dict[nn.Module, Neurons] = {}
+        self.neurons: dict[nn.Module, ConvertedNeurons] = {}
         self._peaks, self._max_spikes = peaks, max_spikes
         self._units: dict[str, float] = {}  # activation for an output of 1, for the nodes that depend on spikes
 
     def visit(self, name: str, node: Node) -> None:
-        kind, inputs, unit = _kind(node), node.inputs, 1.0
+        kind, inputs, unit = _node_type(node), node.inputs, 1.0
         part: Any = node.part
         if kind != "relu" and not any(source in self._units for source in inputs):
             self.nodes[name] = node
@@ -121,19 +128,19 @@ class _Spiking:
             part = copy.deepcopy(part)
             part.weight.data *= self._units[inputs[0]]
         elif kind in _AFFINE:
-            inputs = tuple(map(self.unscaled, inputs))
+            inputs = tuple(map(self.unscale, inputs))
         else:
             raise ValueError(f"{kind} has no equal for firing rates: expected only linear layers, ReLUs and 2D pools")
         if kind == "MaxPool2d":
-            pool: Any = stateless(part)
+            pool: Any = convert_stateless(part)
             part = RateMaxPool2d(pool.kernel_size, pool.stride, pool.padding)
         if kind == "relu":
             unit = self._peaks[name] / self._max_spikes
             neuron = LIF(1.0, threshold=unit / 2, reset="soft", reset_by=unit, max_spikes=self._max_spikes)
-            self.neurons[part] = Neurons(neuron, triangle(unit))
+            self.neurons[part] = ConvertedNeurons(neuron, triangle(unit))
         self.nodes[name], self._units[name] = Node(part, inputs), unit
 
-    def unscaled(self, name: str) -> str:
+    def unscale(self, name: str) -> str:
         """A node whose mean output is the activation of the node `name`."""
         if self._units.get(name, 1.0) == 1.0:
             return name

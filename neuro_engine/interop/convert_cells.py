@@ -15,7 +15,7 @@ from neuro_engine.surrogate import Surrogate
 
 
 @torch.no_grad()
-def _filled(layer: nn.Module, sources: Sequence[Tensor | None]) -> nn.Module:
+def _set_parameters(layer: nn.Module, sources: Sequence[Tensor | None]) -> nn.Module:
     """The layer with these parameters, in their order. None stands for a bias that stays 0."""
     for parameter, source in zip(layer.to(sources[0]).parameters(), sources, strict=True):
         parameter.copy_(torch.zeros(()) if source is None else source.view_as(parameter))
@@ -23,41 +23,43 @@ def _filled(layer: nn.Module, sources: Sequence[Tensor | None]) -> nn.Module:
     return layer
 
 
-def parallel(module: Any, surrogate: Surrogate) -> nn.Module:
+def convert_parallel(module: Any, surrogate: Surrogate) -> nn.Module:
     """The layer for PSN and SlidingPSN."""
     layer = ParallelNeurons(len(module.weight), sliding=module.weight.dim() == 1, surrogate=surrogate)
-    return _filled(layer, (module.weight, module.bias))
+    return _set_parameters(layer, (module.weight, module.bias))
 
 
-def gated(module: Any, surrogate: Surrogate) -> nn.Module:
+def convert_gated(module: Any, surrogate: Surrogate) -> nn.Module:
     """The layers for SpikingLSTM and SpikingGRU."""
     kind = SpikingLSTM if type(module).__name__ == "SpikingLSTM" else SpikingGRU
     layers: dict[str, nn.Module] = {}
     for n, cell in enumerate(module.cells):
         if n and module.dropout_p:
             layers[f"dropout{n}"] = Dropout(module.dropout_p)
-        fed, back = cell.linear_ih, cell.linear_hh
+        input_linear, recurrent_linear = cell.linear_ih, cell.linear_hh
         layer = kind(cell.input_size, cell.hidden_size, surrogate=surrogate)
-        layers[str(n)] = _filled(layer, (fed.weight, fed.bias, back.weight, back.bias))
+        layers[str(n)] = _set_parameters(
+            layer, (input_linear.weight, input_linear.bias, recurrent_linear.weight, recurrent_linear.bias)
+        )
     return Chain(layers) if len(layers) > 1 else layers["0"]
 
 
-def slstm(module: Any, threshold: float, surrogate: Surrogate) -> nn.Module:
+def convert_slstm(module: Any, threshold: float, surrogate: Surrogate) -> nn.Module:
     """The layer for SLSTM."""
     cell = module.lstm_cell
     layer = ThresholdLSTM(cell.input_size, cell.hidden_size, threshold=threshold, surrogate=surrogate)
-    if not _remembers(module):
+    if not _keeps_state(module):
         layer.remembers = False
         warnings.warn(
             "this snnTorch clears the state of an SLSTM at each step if input_size is not hidden_size. The converted "
             "layer does the same: set its attribute `remembers` to True to keep the state",
             stacklevel=2,
         )
-    return _filled(layer, (cell.weight_ih, cell.bias_ih, cell.weight_hh, cell.bias_hh))
+    return _set_parameters(layer, (cell.weight_ih, cell.bias_ih, cell.weight_hh, cell.bias_hh))
 
 
 @torch.no_grad()
-def _remembers(module: Any) -> bool:
+def _keeps_state(module: Any) -> bool:
     """Whether the same input gives another state at the second step."""
     states = [x for x in (*module.buffers(), *vars(module).values()) if isinstance(x, Tensor)]
     probe = copy.deepcopy(module, {id(x): x.detach().clone() for x in states}).float()

@@ -9,7 +9,8 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.interop.convert_neurons import Neurons, need
+from neuro_engine.interop.convert_neurons import ConvertedNeurons, require_attribute
+from neuro_engine.layer_names import prefix_errors
 from neuro_engine.layers import (
     AvgPool2d,
     BatchNorm,
@@ -35,7 +36,6 @@ from neuro_engine.layers import (
     Vote,
 )
 from neuro_engine.layers import Neurons as NeuronsAlone
-from neuro_engine.named import named
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import triangle
 
@@ -74,7 +74,7 @@ class PooledCurrent(Norm):
 
 
 @dataclass(slots=True)
-class Pending:
+class PendingSynapse:
     """A synapse whose neurons have not come yet, with the norm and the pool after it."""
 
     name: str
@@ -88,37 +88,37 @@ class Pending:
         return self.norm is None and self.pool is None
 
 
-def _one(module: nn.Module, attribute: str) -> int:
+def _same_for_both_axes(module: nn.Module, attribute: str) -> int:
     """The value of an attribute that must be the same number for both axes."""
     value: Any = getattr(module, attribute)
-    both = (value[0], value[-1]) if isinstance(value, tuple | list) else (value, value)
-    if both[0] != both[1] or not isinstance(both[0], int):
+    sides = (value[0], value[-1]) if isinstance(value, tuple | list) else (value, value)
+    if sides[0] != sides[1] or not isinstance(sides[0], int):
         raise ValueError(f"expected the same {attribute} for both axes, got {value!r}")
-    return both[0]
+    return sides[0]
 
 
-def stateless(module: Any) -> nn.Module:
+def convert_stateless(module: Any) -> nn.Module:
     """Layers without weights."""
     if isinstance(module, nn.Module) and type(module).__module__.startswith("neuro_engine."):
         return module
     kind = type(module).__name__
     if kind in POOLS:
-        window = [_one(module, attribute) for attribute in ("kernel_size", "stride", "padding")]
-        need(module, dilation=1, ceil_mode=False, return_indices=False, divisor_override=None)
+        window = [_same_for_both_axes(module, attribute) for attribute in ("kernel_size", "stride", "padding")]
+        require_attribute(module, dilation=1, ceil_mode=False, return_indices=False, divisor_override=None)
         if window[2]:
-            need(module, count_include_pad=True)
+            require_attribute(module, count_include_pad=True)
         return MaxPool2d(*window) if kind == "MaxPool2d" else AvgPool2d(*window)
     if kind == "Flatten":
-        need(module, start_dim=1, end_dim=-1)
+        require_attribute(module, start_dim=1, end_dim=-1)
         return Flatten()
     if kind == "Unflatten":
-        need(module, dim=1)
+        require_attribute(module, dim=1)
     if kind == "AdaptiveAvgPool2d" and module.output_size not in (1, (1, 1)):
         kind = ""
     builders: dict[str, Callable[[], nn.Module]] = {
         "AdaptiveAvgPool2d": GlobalAvgPool2d,
         "Dropout": lambda: Dropout(module.p),
-        "SynapseFilter": lambda: _filter(module),
+        "SynapseFilter": lambda: _convert_filter(module),
         "Unflatten": lambda: Unflatten(module.unflattened_size),
         "VotingLayer": lambda: Vote(module.voting_size),
     }
@@ -130,25 +130,25 @@ def stateless(module: Any) -> nn.Module:
     )
 
 
-def _filter(module: Any) -> SynapseFilter:
+def _convert_filter(module: Any) -> SynapseFilter:
     if not module.learnable:
         return SynapseFilter(module.tau)
     layer = SynapseFilter(1.0 / float(torch.sigmoid(module.w.detach())), learn=True)
-    layer.rate_logit = _copied(module.w, module.w)
+    layer.rate_logit = _copy_parameter(module.w, module.w)
     return layer
 
 
-def batch_norm(module: Any) -> BatchNorm:
+def convert_batch_norm(module: Any) -> BatchNorm:
     """The norm with the parameters and the statistics of a batch norm."""
     if module.momentum is None:
         raise ValueError("expected a batch norm with a momentum, got momentum=None (an average over all batches)")
-    need(module, eps=1e-5, affine=True, track_running_stats=True)
+    require_attribute(module, eps=1e-5, affine=True, track_running_stats=True)
     norm = BatchNorm(module.num_features, momentum=module.momentum).to(module.weight)
     norm.load_state_dict({key: getattr(module, key) for key in norm.state_dict()})
     return norm
 
 
-def spiking_layer(pending: Pending, neurons: Neurons) -> SpikingLayer:
+def build_spiking_layer(pending: PendingSynapse, neurons: ConvertedNeurons) -> SpikingLayer:
     """The layer for a synapse, what came after it, and neurons."""
     source, norm, pool = pending.synapse, pending.norm, pending.pool
 
@@ -157,9 +157,9 @@ def spiking_layer(pending: Pending, neurons: Neurons) -> SpikingLayer:
         return plain if pool is None else PooledCurrent(channels, norm, pool)
 
     options: dict[str, Any] = {"norm": made, "neuron": neurons.neuron, "surrogate": neurons.surrogate}
-    with named(pending.name):
+    with prefix_errors(pending.name):
         recurrent = neurons.recurrent
-        layer = _synapse(source, options, recurrent=recurrent is not None).to(source.weight)
+        layer = _build_synapse(source, options, recurrent=recurrent is not None).to(source.weight)
     with torch.no_grad():
         layer.weight.copy_(source.weight.view_as(layer.weight))
         if source.bias is not None and norm is not None:
@@ -175,42 +175,42 @@ def spiking_layer(pending: Pending, neurons: Neurons) -> SpikingLayer:
                 bias.add_(recurrent.bias)
     for key in ("leak_logit", "threshold"):
         if (parameter := getattr(neurons, key)) is not None:
-            setattr(layer, key, own := _copied(parameter, source.weight))
-            if isinstance(layer, SpikingConv1d) and own.dim() > 1:
-                own.data = own.data.unsqueeze(-2)
+            setattr(layer, key, copied := _copy_parameter(parameter, source.weight))
+            if isinstance(layer, SpikingConv1d) and copied.dim() > 1:
+                copied.data = copied.data.unsqueeze(-2)
     return layer
 
 
-def fuses(pending: Pending, neurons: Neurons) -> bool:
+def can_fuse(pending: PendingSynapse, neurons: ConvertedNeurons) -> bool:
     """Whether a synapse and neurons can be one spiking layer."""
     linear = all(type(part).__name__ == "Linear" for part in (pending.synapse, neurons.recurrent))
     return neurons.fires and not neurons.membranes and neurons.layer is None and (neurons.recurrent is None or linear)
 
 
-def _copied(parameter: nn.Parameter, like: Tensor) -> nn.Parameter:
+def _copy_parameter(parameter: nn.Parameter, like: Tensor) -> nn.Parameter:
     return nn.Parameter(parameter.detach().clone().to(like), parameter.requires_grad)
 
 
-def neurons_alone(neurons: Neurons) -> nn.Module:
+def build_neuron_layer(neurons: ConvertedNeurons) -> nn.Module:
     """The layer for neurons that do not directly follow a synapse."""
     if neurons.layer is not None:
         return neurons.layer
     kind = Membranes if neurons.membranes and neurons.fires else NeuronsAlone
     layer = kind(neurons.neuron, neurons.surrogate, fires=neurons.fires)
     if neurons.leak_logit is not None:
-        layer.leak_logit = _copied(neurons.leak_logit, neurons.leak_logit)
+        layer.leak_logit = _copy_parameter(neurons.leak_logit, neurons.leak_logit)
     if neurons.threshold is not None:
-        layer.threshold = _copied(neurons.threshold, neurons.threshold)
-    return layer if neurons.recurrent is None else _loop(layer, neurons.recurrent)
+        layer.threshold = _copy_parameter(neurons.threshold, neurons.threshold)
+    return layer if neurons.recurrent is None else _build_loop(layer, neurons.recurrent)
 
 
-def _loop(neurons: nn.Module, connection: Any) -> Loop:
+def _build_loop(neurons: nn.Module, connection: Any) -> Loop:
     """Neurons whose spikes return to them."""
     kind = type(connection).__name__
     if kind == "RecurrentOneToOne":
         back: nn.Module = Scale(connection.V).requires_grad_(connection.V.requires_grad)
     else:
-        back = current(Pending("recurrent", connection))
+        back = build_current_layer(PendingSynapse("recurrent", connection))
     sources = {"back": ["neurons"], "neurons": ["", "back"]}
     if kind != "Conv1d":
         return Loop({"back": back, "neurons": neurons}, sources)
@@ -220,42 +220,44 @@ def _loop(neurons: nn.Module, connection: Any) -> Loop:
     return Loop({"neurons": neurons, "back": back, "output": nn.Identity()}, {**sources, "output": ["neurons"]})
 
 
-def _synapse(source: Any, options: dict[str, Any], *, recurrent: bool) -> SpikingLayer:
+def _build_synapse(source: Any, options: dict[str, Any], *, recurrent: bool) -> SpikingLayer:
     """A layer with the geometry of a synapse."""
     if type(source).__name__ == "Linear":
         kind = SpikingRecurrent if recurrent else SpikingLinear
         return kind(source.in_features, source.out_features, **options)
-    need(source, padding_mode="zeros")
+    require_attribute(source, padding_mode="zeros")
     channels, stride, dilation = (
         (source.in_channels, source.out_channels),
-        _one(source, "stride"),
-        _one(source, "dilation"),
+        _same_for_both_axes(source, "stride"),
+        _same_for_both_axes(source, "dilation"),
     )
     options = {"groups": source.groups, **options}
     if type(source).__name__ == "Conv2d":
         return SpikingConv2d(*channels, source.kernel_size, stride, source.padding, dilation=dilation, **options)
-    side, padding = _one(source, "kernel_size"), source.padding
+    side, padding = _same_for_both_axes(source, "kernel_size"), source.padding
     if type(source).__name__ == "Conv1d":
         padding = padding if isinstance(padding, str) else padding[0]
         return SpikingConv1d(*channels, side, stride, padding, dilation=dilation, **options)
     if dilation != 1:
         raise ValueError(f"expected a dilation of 1 for a transposed convolution, got {source.dilation}")
-    more = _one(source, "output_padding")
-    return SpikingConvTranspose2d(*channels, side, stride, _one(source, "padding"), more, **options)
+    output_padding = _same_for_both_axes(source, "output_padding")
+    return SpikingConvTranspose2d(
+        *channels, side, stride, _same_for_both_axes(source, "padding"), output_padding, **options
+    )
 
 
-def current(pending: Pending) -> Current:
+def build_current_layer(pending: PendingSynapse) -> Current:
     """The layer for a synapse that no neurons follow directly."""
-    return Current(spiking_layer(pending, Neurons(LIF(), triangle())))
+    return Current(build_spiking_layer(pending, ConvertedNeurons(LIF(), triangle())))
 
 
-def ends_in_readout(pending: Pending, neurons: Neurons | None = None) -> bool:
+def ends_in_readout(pending: PendingSynapse, neurons: ConvertedNeurons | None = None) -> bool:
     """Whether a synapse, alone or with neurons that do not fire, can become a `Readout`."""
     plain = neurons is None or (neurons.leak_logit is None and neurons.threshold is None)
     return type(pending.synapse).__name__ == "Linear" and pending.plain and plain
 
 
-def readout(pending: Pending, neuron: LIF | None = None, *, mean: bool = True) -> Readout:
+def build_readout(pending: PendingSynapse, neuron: LIF | None = None, *, mean: bool = True) -> Readout:
     """The layer for a linear synapse whose neurons do not fire. Without neurons it has no memory."""
     source = pending.synapse
     layer = Readout(source.in_features, source.out_features, leak=0.0, mean=mean).to(source.weight)

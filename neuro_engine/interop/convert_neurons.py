@@ -18,7 +18,7 @@ from neuro_engine.surrogate import Surrogate, atan, erf, fast_sigmoid, rectangle
 
 
 @dataclass(frozen=True, slots=True)
-class Neurons:
+class ConvertedNeurons:
     """The neurons of a layer.
 
     Attributes:
@@ -44,7 +44,7 @@ class Neurons:
     layer: nn.Module | None = None
 
 
-def need(module: nn.Module, **wanted: Any) -> None:
+def require_attribute(module: nn.Module, **wanted: Any) -> None:
     """Raise an error if an attribute of the module has another value. Attributes that do not exist are accepted."""
     for attribute, value in wanted.items():
         got = getattr(module, attribute, value)
@@ -52,58 +52,61 @@ def need(module: nn.Module, **wanted: Any) -> None:
             raise ValueError(f"expected {type(module).__name__} with {attribute}={value!r}, got {got!r}")
 
 
-def _number(module: nn.Module, attribute: str) -> float:
+def _read_scalar(module: nn.Module, attribute: str) -> float:
     value = torch.as_tensor(getattr(module, attribute)).detach()
     if value.numel() != 1:
         raise ValueError(f"expected the same {attribute} for all neurons, got a tensor of shape {tuple(value.shape)}")
     return float(value.item())
 
 
-def _learned(module: nn.Module, attribute: str) -> bool:
+def _is_learned(module: nn.Module, attribute: str) -> bool:
     value = getattr(module, attribute, None)
     return isinstance(value, nn.Parameter) and value.requires_grad
 
 
-def snntorch_neurons(module: Any, surrogate: Surrogate | None) -> Neurons | None:
+def convert_snntorch_neurons(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons | None:
     """Convert neurons of snnTorch. Returns None if the module is not a known neuron."""
     kind = type(module).__name__
     if kind not in ("Leaky", "Synaptic", "RLeaky", "RSynaptic", "Lapicque", "Alpha", "SLSTM"):
         return None
-    need(module, inhibition=False, state_quant=False, surrogate_disable=False)
+    require_attribute(module, inhibition=False, state_quant=False, surrogate_disable=False)
     reset = module.reset_mechanism
     if reset == "subtract" or kind != "Leaky":  # after "zero" the membrane is 0 with and without the delay
-        need(module, reset_delay=True)
+        require_attribute(module, reset_delay=True)
     for fixed in ("alpha", "graded_spikes_factor"):
-        if _learned(module, fixed):
+        if _is_learned(module, fixed):
             raise ValueError(f"cannot convert a learned {fixed}: fix it with {fixed}.requires_grad_(False)")
-    if _number(module, "graded_spikes_factor") != 1.0:
+    if _read_scalar(module, "graded_spikes_factor") != 1.0:
         raise ValueError(f"expected spikes of size 1, got graded spikes of size {module.graded_spikes_factor.item()}")
-    chosen = surrogate or _function_surrogate(module.spike_grad)
+    chosen = surrogate or _convert_snntorch_surrogate(module.spike_grad)
     if kind in ("Alpha", "SLSTM"):
-        return Neurons(LIF(), chosen, layer=_other_than_lif(module, chosen))
+        return ConvertedNeurons(LIF(), chosen, layer=_convert_non_lif(module, chosen))
     if kind != "Leaky" and reset == "zero":
         raise ValueError(f"cannot convert {kind} with reset_mechanism='zero': use 'subtract' or 'none'")
-    neuron, logit = _leaky(module, reset)
+    neuron, logit = _convert_leaky(module, reset)
     if kind in ("Synaptic", "RSynaptic"):
-        neuron = replace(neuron, synapse_leak=min(max(_number(module, "alpha"), 0.0), 1.0))
+        neuron = replace(neuron, synapse_leak=min(max(_read_scalar(module, "alpha"), 0.0), 1.0))
     threshold = module.threshold.detach()
     parameter = None
     if neuron.learn_threshold:
         parameter = nn.Parameter(
             (threshold.squeeze() if threshold.numel() == 1 else threshold).clone(),
-            requires_grad=_learned(module, "threshold"),
+            requires_grad=_is_learned(module, "threshold"),
         )
-    return Neurons(neuron, chosen, logit, parameter, getattr(module, "recurrent", None))
+    return ConvertedNeurons(neuron, chosen, logit, parameter, getattr(module, "recurrent", None))
 
 
-def _leaky(module: Any, reset: str) -> tuple[LIF, nn.Parameter | None]:
+def _convert_leaky(module: Any, reset: str) -> tuple[LIF, nn.Parameter | None]:
     """The membrane of neurons of snnTorch, and the logit of a leak that is learned or differs between neurons."""
-    beta, learned = module.beta.detach().clamp(0.0, 1.0), _learned(module, "beta")
+    beta, learned = module.beta.detach().clamp(0.0, 1.0), _is_learned(module, "beta")
     gain = 1.0
     if type(module).__name__ == "Lapicque":  # an Euler step of an RC circuit, which does not use beta
-        gain = _number(module, "time_step") / _number(module, "C")
-        beta, learned = torch.tensor(1.0 - gain / _number(module, "R")), False
-    differ, learn_threshold = beta.numel() > 1 or learned, _learned(module, "threshold") or module.threshold.numel() > 1
+        gain = _read_scalar(module, "time_step") / _read_scalar(module, "C")
+        beta, learned = torch.tensor(1.0 - gain / _read_scalar(module, "R")), False
+    differ, learn_threshold = (
+        beta.numel() > 1 or learned,
+        _is_learned(module, "threshold") or module.threshold.numel() > 1,
+    )
     threshold = float(module.threshold.detach().double().mean())
     if not (differ or learn_threshold):
         return replace(leaky(float(beta), threshold, reset), gain=gain), None
@@ -115,114 +118,114 @@ def _leaky(module: Any, reset: str) -> tuple[LIF, nn.Parameter | None]:
     return neuron, nn.Parameter(torch.logit(beta), requires_grad=learned) if differ else None
 
 
-def _other_than_lif(module: Any, surrogate: Surrogate) -> nn.Module:
+def _convert_non_lif(module: Any, surrogate: Surrogate) -> nn.Module:
     for fixed in ("beta", "threshold"):
-        if _learned(module, fixed):
+        if _is_learned(module, fixed):
             raise ValueError(f"cannot convert a learned {fixed} here: fix it with {fixed}.requires_grad_(False)")
-    threshold, alpha = _number(module, "threshold"), type(module).__name__ == "Alpha"
-    need(module, reset_mechanism="zero" if alpha else "none")
+    threshold, alpha = _read_scalar(module, "threshold"), type(module).__name__ == "Alpha"
+    require_attribute(module, reset_mechanism="zero" if alpha else "none")
     if alpha:
-        return AlphaNeurons(_number(module, "alpha"), _number(module, "beta"), threshold, surrogate)
-    return convert_cells.slstm(module, threshold, surrogate)
+        return AlphaNeurons(_read_scalar(module, "alpha"), _read_scalar(module, "beta"), threshold, surrogate)
+    return convert_cells.convert_slstm(module, threshold, surrogate)
 
 
-def _function_surrogate(spike_grad: Any) -> Surrogate:
+def _convert_snntorch_surrogate(spike_grad: Any) -> Surrogate:
     """The surrogate of `snntorch.surrogate`: a function, or after version 1.0 an object such as `ATanSurrogate`."""
     builders: dict[str, Callable[[float], Surrogate]] = {"atan": atan, "fastsigmoid": fast_sigmoid, "sigmoid": sigmoid}
     is_function = inspect.isfunction(spike_grad)
-    made_by = spike_grad.__qualname__.split(".")[0] if is_function else type(spike_grad).__name__
-    held = inspect.getclosurevars(spike_grad).nonlocals if is_function else vars(spike_grad)
-    build = builders.get(made_by.removesuffix("Surrogate").replace("_", "").lower())
-    if made_by == "straight_through_estimator" and spike_grad.__module__.startswith("snntorch."):
+    family = spike_grad.__qualname__.split(".")[0] if is_function else type(spike_grad).__name__
+    parameters = inspect.getclosurevars(spike_grad).nonlocals if is_function else vars(spike_grad)
+    build = builders.get(family.removesuffix("Surrogate").replace("_", "").lower())
+    if family == "straight_through_estimator" and spike_grad.__module__.startswith("snntorch."):
         return straight_through()
-    if build is None or len(held) != 1 or not getattr(spike_grad, "__module__", "").startswith("snntorch."):
+    if build is None or len(parameters) != 1 or not getattr(spike_grad, "__module__", "").startswith("snntorch."):
         raise ValueError(
-            f"expected a surrogate of ['atan', 'fast_sigmoid', 'sigmoid'], got {made_by}: pass surrogate=... to "
+            f"expected a surrogate of ['atan', 'fast_sigmoid', 'sigmoid'], got {family}: pass surrogate=... to "
             f"replace it"
         )
-    return build(*map(float, held.values()))
+    return build(*map(float, parameters.values()))
 
 
-def spikingjelly_neurons(module: Any, surrogate: Surrogate | None) -> Neurons | None:
+def convert_spikingjelly_neurons(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons | None:
     """Convert neurons of SpikingJelly. Returns None if the module is not a known neuron."""
     kind = type(module).__name__
     return _SPIKINGJELLY[kind](module, surrogate) if kind in _SPIKINGJELLY else None
 
 
-def _integrator(module: Any, surrogate: Surrogate | None) -> Neurons:
+def _convert_integrator(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons:
     neuron = lif_node(float(module.tau), getattr(module, "decay_input", True)) if hasattr(module, "tau") else if_node()
     if not hasattr(module, "decode"):  # users write such a class themselves, so its name proves nothing
         probe, current = copy.copy(module), torch.linspace(-9, 9, 24).view(4, 2, 3)
         probe._memories = {**module._memories, "v": 0.0}
-        found = torch.stack([probe.single_step_forward(frame).clone() for frame in current])
-        if not torch.allclose(found, integrate(current, neuron), atol=1e-5):
+        membranes = torch.stack([probe.single_step_forward(frame).clone() for frame in current])
+        if not torch.allclose(membranes, integrate(current, neuron), atol=1e-5):
             raise ValueError(f"expected {type(module).__name__} to return the membrane of a leaky integrator")
-    return Neurons(replace(neuron, reset="none"), atan(), fires=False)
+    return ConvertedNeurons(replace(neuron, reset="none"), atan(), fires=False)
 
 
-def _current_based(module: Any, surrogate: Surrogate | None) -> Neurons:
+def _convert_current_based(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons:
     neuron = if_node(module.v_threshold, module.v_reset, getattr(module, "detach_reset", False))
     neuron = replace(neuron, leak=module.v_decay, synapse_leak=module.c_decay)
-    chosen = surrogate or _module_surrogate(module.surrogate_function)
-    return Neurons(neuron, chosen, recurrent=getattr(module, "conn", None))
+    chosen = surrogate or _convert_spikingjelly_surrogate(module.surrogate_function)
+    return ConvertedNeurons(neuron, chosen, recurrent=getattr(module, "conn", None))
 
 
-def _integer(module: Any, surrogate: Surrogate | None) -> Neurons:
+def _convert_integer(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons:
     """ILIFNode rounds its membrane to whole thresholds, so its first spike comes at half a threshold."""
-    unit, most = module.v_threshold, module.surrogate_function.max_spike_count
+    unit, max_spikes = module.v_threshold, module.surrogate_function.max_spike_count
     if surrogate is None:
-        need(module.surrogate_function, grad_min=0, grad_max=most)
+        require_attribute(module.surrogate_function, grad_min=0, grad_max=max_spikes)
     neuron = lif_node(float(module.tau), False, unit / 2, None, module.detach_reset)
-    return Neurons(replace(neuron, reset_by=unit, max_spikes=most), surrogate or rectangle(1 / unit))
+    return ConvertedNeurons(replace(neuron, reset_by=unit, max_spikes=max_spikes), surrogate or rectangle(1 / unit))
 
 
-def _parallel(module: Any, surrogate: Surrogate | None) -> Neurons:
-    chosen = surrogate or _module_surrogate(module.surrogate_function)
-    return Neurons(LIF(), chosen, layer=convert_cells.parallel(module, chosen))
+def _convert_parallel(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons:
+    chosen = surrogate or _convert_spikingjelly_surrogate(module.surrogate_function)
+    return ConvertedNeurons(LIF(), chosen, layer=convert_cells.convert_parallel(module, chosen))
 
 
-def _gated(module: Any, surrogate: Surrogate | None) -> Neurons:
-    need(module, bidirectional=False)
+def _convert_gated(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons:
+    require_attribute(module, bidirectional=False)
     if surrogate is None:
-        need(module.cells[0], surrogate_function2=None)
-    chosen = surrogate or _module_surrogate(module.cells[0].surrogate_function1)
-    return Neurons(LIF(), chosen, layer=convert_cells.gated(module, chosen))
+        require_attribute(module.cells[0], surrogate_function2=None)
+    chosen = surrogate or _convert_spikingjelly_surrogate(module.cells[0].surrogate_function1)
+    return ConvertedNeurons(LIF(), chosen, layer=convert_cells.convert_gated(module, chosen))
 
 
-def _node(module: Any, surrogate: Surrogate | None) -> Neurons:
+def _convert_node(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons:
     kind = type(module).__name__
-    chosen = surrogate or _module_surrogate(module.surrogate_function)
+    chosen = surrogate or _convert_spikingjelly_surrogate(module.surrogate_function)
     shared = (module.v_threshold, module.v_reset, module.detach_reset)
     if kind == "IFNode":
-        return Neurons(if_node(*shared), chosen)
+        return ConvertedNeurons(if_node(*shared), chosen)
     if kind == "LIFNode":
-        return Neurons(lif_node(float(module.tau), module.decay_input, *shared), chosen)
+        return ConvertedNeurons(lif_node(float(module.tau), module.decay_input, *shared), chosen)
     logit = -module.w.detach()
     tau = 1.0 / torch.sigmoid(-logit.double()).item()
-    return Neurons(parametric_lif_node(tau, module.decay_input, *shared), chosen, nn.Parameter(logit))
+    return ConvertedNeurons(parametric_lif_node(tau, module.decay_input, *shared), chosen, nn.Parameter(logit))
 
 
-def _container(module: Any, surrogate: Surrogate | None) -> Neurons:
+def _convert_recurrent_container(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons:
     """A linear layer that takes its input and the spikes of the neurons in it."""
-    neurons = spikingjelly_neurons(module.sub_module, surrogate)
+    neurons = convert_spikingjelly_neurons(module.sub_module, surrogate)
     if neurons is None or neurons.recurrent is not None or neurons.layer is not None or not neurons.fires:
         raise ValueError(f"expected neurons in LinearRecurrentContainer, got {module.sub_module}")
     size = module.rc.out_features
     return replace(
         neurons,
-        synapse=linear_of(module.rc.weight[:, :size], module.rc.bias),
-        recurrent=linear_of(module.rc.weight[:, size:], None),
+        synapse=make_linear(module.rc.weight[:, :size], module.rc.bias),
+        recurrent=make_linear(module.rc.weight[:, size:], None),
     )
 
 
-def linear_of(weight: Tensor, bias: Tensor | None) -> nn.Linear:
+def make_linear(weight: Tensor, bias: Tensor | None) -> nn.Linear:
     """A linear layer of torch with these weights (O, I)."""
     layer = nn.Linear(weight.shape[1], weight.shape[0], bias is not None, device="meta")
     layer.load_state_dict({"weight": weight.detach(), **({} if bias is None else {"bias": bias.detach()})}, assign=True)
     return layer
 
 
-def _module_surrogate(function: Any) -> Surrogate:
+def _convert_spikingjelly_surrogate(function: Any) -> Surrogate:
     """Convert a surrogate of `spikingjelly.activation_based.surrogate`."""
     builders: dict[str, Callable[[float], Surrogate]] = {
         "ATan": atan,
@@ -243,12 +246,12 @@ def _module_surrogate(function: Any) -> Surrogate:
     return builders[kind](float(getattr(function, "alpha", 1.0)))
 
 
-_SPIKINGJELLY: dict[str, Callable[[Any, Surrogate | None], Neurons]] = {
-    **dict.fromkeys(("IFNode", "LIFNode", "ParametricLIFNode"), _node),
-    **dict.fromkeys(("NonSpikingIFNode", "NonSpikingLIFNode"), _integrator),
-    **dict.fromkeys(("CUBALIFNode", "ILCCUBALIFNode"), _current_based),
-    **dict.fromkeys(("PSN", "SlidingPSN"), _parallel),
-    **dict.fromkeys(("SpikingGRU", "SpikingLSTM"), _gated),
-    "ILIFNode": _integer,
-    "LinearRecurrentContainer": _container,
+_SPIKINGJELLY: dict[str, Callable[[Any, Surrogate | None], ConvertedNeurons]] = {
+    **dict.fromkeys(("IFNode", "LIFNode", "ParametricLIFNode"), _convert_node),
+    **dict.fromkeys(("NonSpikingIFNode", "NonSpikingLIFNode"), _convert_integrator),
+    **dict.fromkeys(("CUBALIFNode", "ILCCUBALIFNode"), _convert_current_based),
+    **dict.fromkeys(("PSN", "SlidingPSN"), _convert_parallel),
+    **dict.fromkeys(("SpikingGRU", "SpikingLSTM"), _convert_gated),
+    "ILIFNode": _convert_integer,
+    "LinearRecurrentContainer": _convert_recurrent_container,
 }

@@ -15,7 +15,7 @@ from torch import nn
 
 from neuro_engine.interop.nir_wiring import Edges
 
-_MOST_PROBED = 1 << 22
+_MAX_PROBED = 1 << 22
 """Graphs with more inputs than this are not run to check their shapes."""
 
 
@@ -30,41 +30,41 @@ class Output:
     """Stands for a node of NIR that a graph left out."""
 
 
-def of_kind(nodes: Mapping[str, Any], kind: str) -> list[str]:
+def nodes_of_type(nodes: Mapping[str, Any], kind: str) -> list[str]:
     """The names of the nodes of a type, sorted: files do not keep the order of the nodes."""
     return sorted(name for name, node in nodes.items() if type(node).__name__ == kind)
 
 
-def completed(nodes: dict[str, Any], edges: Edges) -> tuple[dict[str, Any], Edges]:
+def add_missing_ports(nodes: dict[str, Any], edges: Edges) -> tuple[dict[str, Any], Edges]:
     """A graph without any Input gets one before each node that nothing feeds. The same goes for Output."""
-    fed, feeding = {target for _, target in edges}, {source for source, _ in edges}
-    first = [] if of_kind(nodes, "Input") else [name for name in nodes if name not in fed]
-    last = [] if of_kind(nodes, "Output") else [name for name in nodes if name not in feeding]
+    targets, sources = {target for _, target in edges}, {source for source, _ in edges}
+    first = [] if nodes_of_type(nodes, "Input") else [name for name in nodes if name not in targets]
+    last = [] if nodes_of_type(nodes, "Output") else [name for name in nodes if name not in sources]
     ports: dict[str, Any] = {f"{name}:input": Input(nodes[name].input_type) for name in first}
     ports |= {f"{name}:output": Output() for name in last}
     links = [(f"{name}:input", name) for name in first] + [(name, f"{name}:output") for name in last]
     return nodes | ports, edges + links
 
 
-def returning(nodes: Mapping[str, Any], edges: Edges) -> Edges:
+def find_back_edges(nodes: Mapping[str, Any], edges: Edges) -> Edges:
     """The edges that close a loop, on the way from the inputs."""
     targets: dict[str, list[str]] = {}
     for source, target in sorted(edges, reverse=True):
         targets.setdefault(source, []).append(target)
-    found = []
-    for start in (*of_kind(nodes, "Input"), *nodes):
+    back_edges = []
+    for start in (*nodes_of_type(nodes, "Input"), *nodes):
         path = [start]
         while path:
             if not targets.get(path[-1]):
                 path.pop()
             elif (target := targets[path[-1]].pop()) in path:
-                found.append((path[-1], target))
+                back_edges.append((path[-1], target))
             else:
                 path.append(target)
-    return found
+    return back_edges
 
 
-def features(node: Any) -> tuple[int, ...]:
+def feature_shape(node: Any) -> tuple[int, ...]:
     """The shape of a node's output; empty if the graph does not have it."""
     shape = next(iter((node.output_type or {}).values()), None)
     return () if shape is None else tuple(int(side) for side in np.atleast_1d(shape))
@@ -77,7 +77,7 @@ def check_shapes(network: nn.Module, layers: Mapping[str, nn.Module], shape: Seq
     Raises:
         ValueError: if a layer does not fit the output of those before it; the message names it.
     """
-    if not shape or not 0 < math.prod(shape) <= _MOST_PROBED:
+    if not shape or not 0 < math.prod(shape) <= _MAX_PROBED:
         return
     failures, done = [], set[str]()
     with ExitStack() as hooks:

@@ -11,11 +11,24 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.interop.nir_differing import Differing, differ, differing
-from neuro_engine.interop.nir_graph import check_shapes, completed, features, of_kind, returning
-from neuro_engine.interop.nir_layers import neurons, neurons_alone, readout, spiking, stateless
+from neuro_engine.interop.nir_graph import (
+    add_missing_ports,
+    check_shapes,
+    feature_shape,
+    find_back_edges,
+    nodes_of_type,
+)
+from neuro_engine.interop.nir_heterogeneous import HeterogeneousNeurons, is_heterogeneous, read_heterogeneous
+from neuro_engine.interop.nir_layers import (
+    build_neuron_layer,
+    build_neurons,
+    build_readout,
+    build_spiking_layer,
+    convert_stateless,
+)
 from neuro_engine.interop.nir_neuron import DT, FIRING, SILENT, Population, Reset, from_node
-from neuro_engine.interop.nir_wiring import inlined, wiring
+from neuro_engine.interop.nir_wiring import inline_subgraphs, read_wiring
+from neuro_engine.layer_names import prefix_errors
 from neuro_engine.layers import (
     Chain,
     Concatenate,
@@ -28,7 +41,6 @@ from neuro_engine.layers import (
     Readout,
     Unflatten,
 )
-from neuro_engine.named import named
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 
@@ -62,7 +74,7 @@ def from_nir(
     """
     importer = _Importer(graph, dt, reset)
     for name in importer.order:
-        with named(name):
+        with prefix_errors(name):
             importer.visit(name)
     network = importer.network()
     if analog_input:
@@ -74,18 +86,18 @@ class _Importer:
     """Builds the layers node by node, and stores which layers feed each of them."""
 
     def __init__(self, graph: Any, dt: float, reset: Reset | None) -> None:
-        nodes, edges = completed(*inlined(graph.nodes, graph.edges))
+        nodes, edges = add_missing_ports(*inline_subgraphs(graph.nodes, graph.edges))
         self.nodes, self.dt, self.reset = {name: _with_arrays(node) for name, node in nodes.items()}, dt, reset
-        self.recurrent = {neurons: synapse for synapse, neurons in self._loops(edges)}
+        self.recurrent = {neurons: synapse for synapse, neurons in self._find_loops(edges)}
         back = set(self.recurrent.values())
         nodes = {name: node for name, node in nodes.items() if name not in back}
         edges = [edge for edge in edges if not back.intersection(edge)]
-        self.late = returning(nodes, edges)
-        order, self.before, self.after = wiring(nodes, [edge for edge in edges if edge not in self.late])
+        self.late = find_back_edges(nodes, edges)
+        order, self.before, self.after = read_wiring(nodes, [edge for edge in edges if edge not in self.late])
         for source, target in self.late:
             self.before[target].append(source)
             self.after[source].append(target)
-        self.inputs, self.outputs = of_kind(nodes, "Input"), of_kind(nodes, "Output")
+        self.inputs, self.outputs = nodes_of_type(nodes, "Input"), nodes_of_type(nodes, "Output")
         if not (self.inputs and self.outputs):
             raise ValueError(f"{next(iter(nodes), 'graph')}: expected an Input and an Output, got only {list(nodes)}")
         self.order = [name for name in order if name not in self.outputs] + self.outputs
@@ -97,16 +109,19 @@ class _Importer:
         """The network, after all nodes were visited."""
         if len(self.outputs) > 1:
             self.layers[":outputs"], self.sources[":outputs"] = Concatenate(), self.outputs
-        layers, sources = self.layers, {key: [self._layer_of[s] for s in fed] for key, fed in self.sources.items()}
+        layers, sources = (
+            self.layers,
+            {key: [self._layer_of[s] for s in inputs] for key, inputs in self.sources.items()},
+        )
         if self.late:
-            shapes = {self._layer_of[source]: features(self.nodes[source]) for source, _ in self.late}
+            shapes = {self._layer_of[source]: feature_shape(self.nodes[source]) for source, _ in self.late}
             readouts = [layer for layer in layers.values() if isinstance(layer, Readout)]
             for layer in readouts:
                 layer.mean = False
             network = SpikingNetwork(
                 {"graph": Loop(layers, sources, shapes), **({"mean": OverTime()} if readouts else {})}
             )
-        elif all(fed == [source] for fed, source in zip(sources.values(), ["", *layers], strict=False)):
+        elif all(inputs == [source] for inputs, source in zip(sources.values(), ["", *layers], strict=False)):
             network = SpikingNetwork({name: m for name, m in layers.items() if not isinstance(m, nn.Identity)})
         else:
             network = SpikingNetwork({"graph": Graph(layers, sources)})
@@ -117,7 +132,7 @@ class _Importer:
     def shape(self, name: str) -> tuple[int, ...]:
         """The shape of an input. The weights of a linear node after it count more than what the node says."""
         linear = [self.nodes[after] for after in self.after[name] if self.kind(after) in _LINEAR]
-        return linear[0].weight.shape[-1:] if linear else features(self.nodes[name])
+        return linear[0].weight.shape[-1:] if linear else feature_shape(self.nodes[name])
 
     def input(self, name: str) -> None:
         """Add the layer that takes one of several inputs from the network's input."""
@@ -126,7 +141,7 @@ class _Importer:
             *sizes, size = (math.prod(self.shape(other)) for other in self.inputs[: self.inputs.index(name) + 1])
             self.before[name].append("")
             part = Operation("narrow", -1, sum(sizes), size)
-            self.put(name, Chain({"part": part, "shape": Unflatten(self.shape(name))}), name)
+            self.add_layer(name, Chain({"part": part, "shape": Unflatten(self.shape(name))}), name)
 
     def kind(self, name: str) -> str:
         return type(self.nodes[name]).__name__
@@ -137,18 +152,18 @@ class _Importer:
         if kind == "Input":
             self.input(name)
         elif kind == "Output":
-            self.put(name, Flatten() if len(self.outputs) > 1 else nn.Identity(), name)
+            self.add_layer(name, Flatten() if len(self.outputs) > 1 else nn.Identity(), name)
         elif kind in (*FIRING, *SILENT):
-            self.neurons(name)
+            self.add_neurons(name)
         elif kind in _SYNAPSES:
-            if kind in _LINEAR and self.ends(name):
-                self.put(name, readout(node, Population(LIF(leak=0.0, reset="none"))), name)
+            if kind in _LINEAR and self.is_output(name):
+                self.add_layer(name, build_readout(node, Population(LIF(leak=0.0, reset="none"))), name)
             elif not self.feeds_neurons(name):
-                self.put(name, Current(spiking(node, Population(LIF()))), name)
+                self.add_layer(name, Current(build_spiking_layer(node, Population(LIF()))), name)
         else:
-            self.put(name, stateless(node, self.dt), name)
+            self.add_layer(name, convert_stateless(node, self.dt), name)
 
-    def put(self, name: str, layer: nn.Module, node: str) -> None:
+    def add_layer(self, name: str, layer: nn.Module, node: str) -> None:
         """Add a layer whose first node is `name` and whose last node is `node`."""
         key = name.replace(".", "_")
         if key in self.layers:
@@ -163,7 +178,7 @@ class _Importer:
         after = self.after[name]
         return len(after) == 1 and self.kind(after[0]) in (*FIRING, *SILENT) and self.before[after[0]] == [name]
 
-    def ends(self, name: str) -> bool:
+    def is_output(self, name: str) -> bool:
         """Whether a node's output is all that the graph returns, or is added only to those of its like."""
         if len(self.outputs) > 1 or self.after[name] != self.outputs:
             return False
@@ -172,38 +187,44 @@ class _Importer:
 
     def _reads_out(self, name: str) -> bool:
         """Whether a node is linear, or equal integrators after a linear node."""
-        if self.kind(name) not in SILENT or differ(self.nodes[name]):
+        if self.kind(name) not in SILENT or is_heterogeneous(self.nodes[name]):
             return self.kind(name) in _LINEAR
         return all(self.kind(source) in _LINEAR and self.feeds_neurons(source) for source in self.before[name])
 
-    def neurons(self, name: str) -> None:
+    def add_neurons(self, name: str) -> None:
         """Add neurons, together with the synapse before them if nothing else takes its output."""
         node, before, fires = self.nodes[name], self.before[name], self.kind(name) in FIRING
-        found: Population | Differing = (differing if differ(node) else from_node)(node, self.dt, self.reset)
+        population: Population | HeterogeneousNeurons = (read_heterogeneous if is_heterogeneous(node) else from_node)(
+            node, self.dt, self.reset
+        )
         back = self.nodes.get(self.recurrent.get(name, ""))
         synapse = before[0] if len(before) == 1 and self.kind(before[0]) in _SYNAPSES else ""
         if not synapse or not self.feeds_neurons(synapse):
-            self.put(name, neurons_alone(found, np.asarray(node.r), fires=fires), name)
+            self.add_layer(name, build_neuron_layer(population, np.asarray(node.r), fires=fires), name)
             return
-        with named(synapse):
+        with prefix_errors(synapse):
             part, linear = self.nodes[synapse], self.kind(synapse) in _LINEAR
             if fires:
-                self.put(synapse, spiking(part, found, back), name)
-            elif linear and self.ends(name) and not found.neuron.learn_leak:
-                self.put(synapse, readout(part, found), name)
+                self.add_layer(synapse, build_spiking_layer(part, population, back), name)
+            elif linear and self.is_output(name) and not population.neuron.learn_leak:
+                self.add_layer(synapse, build_readout(part, population), name)
             else:
-                self.put(synapse, Current(spiking(part, found)), synapse)
+                self.add_layer(synapse, Current(build_spiking_layer(part, population)), synapse)
         if not fires and name not in self._layer_of:
-            self.put(name, neurons(found, part.weight[0], fires=False), name)
+            self.add_layer(name, build_neurons(population, part.weight[0], fires=False), name)
 
-    def _loops(self, edges: Sequence[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+    def _find_loops(self, edges: Sequence[tuple[str, str]]) -> Iterator[tuple[str, str]]:
         """The synapses that only lead from neurons back to them, and these neurons, if they make one layer."""
         for name in self.nodes:
             sources, targets = [s for s, t in edges if t == name], [t for s, t in edges if s == name]
-            alone = self.kind(name) in _LINEAR and len(sources) == 1 and sources == targets
-            if alone and sources[0] in self.nodes and self.kind(sources[0]) in FIRING:
-                fed = [s for s, t in edges if t == sources[0] and s != name and s in self.nodes]
-                if len(fed) == 1 and self.kind(fed[0]) in _LINEAR and [t for s, t in edges if s == fed[0]] == sources:
+            is_loop = self.kind(name) in _LINEAR and len(sources) == 1 and sources == targets
+            if is_loop and sources[0] in self.nodes and self.kind(sources[0]) in FIRING:
+                inputs = [s for s, t in edges if t == sources[0] and s != name and s in self.nodes]
+                if (
+                    len(inputs) == 1
+                    and self.kind(inputs[0]) in _LINEAR
+                    and [t for s, t in edges if s == inputs[0]] == sources
+                ):
                     yield name, sources[0]
 
 
@@ -219,6 +240,6 @@ def _with_arrays(node: Any) -> Any:
         arrays["weight"] = weight.astype(np.float32)
     if not arrays:
         return node
-    changed = copy.copy(node)
-    vars(changed).update(arrays)
-    return changed
+    copied = copy.copy(node)
+    vars(copied).update(arrays)
+    return copied

@@ -8,7 +8,7 @@ import numpy as np
 import torch
 from torch import nn
 
-from neuro_engine.interop.nir_differing import Differing
+from neuro_engine.interop.nir_heterogeneous import HeterogeneousNeurons
 from neuro_engine.interop.nir_neuron import Population
 from neuro_engine.layers import (
     AvgPool2d,
@@ -28,37 +28,37 @@ from neuro_engine.layers import (
 from neuro_engine.neuron import LIF
 
 
-def readout(node: Any, found: Population | Differing) -> Readout:
+def build_readout(node: Any, population: Population | HeterogeneousNeurons) -> Readout:
     """A linear node at the end of the graph, with integrators. Their gain is multiplied into the weights."""
-    neuron, (outputs, inputs) = found.neuron, _sizes(node, 2)
-    analog_input = isinstance(found, Population) and found.analog_input
+    neuron, (outputs, inputs) = population.neuron, _weight_shape(node, 2)
+    analog_input = isinstance(population, Population) and population.analog_input
     layer = Readout(inputs, outputs, leak=neuron.leak, analog_input=analog_input)
-    _fill(layer, *_scaled(node, found, neuron.gain))
+    _set_weights(layer, *_scale_by_gain(node, population, neuron.gain))
     return layer
 
 
-def _scaled(node: Any, found: Population | Differing, gain: float = 1.0) -> tuple[Any, Any]:
+def _scale_by_gain(node: Any, population: Population | HeterogeneousNeurons, gain: float = 1.0) -> tuple[Any, Any]:
     """The weights and the bias of a synapse, times the gain of its neurons."""
     weight, bias = node.weight, _bias(node)
     if np.shape(bias) != weight.shape[:1]:
         raise ValueError(f"expected a bias for each of {len(weight)} outputs, got the shape {np.shape(bias)}")
-    if isinstance(found, Population):
+    if isinstance(population, Population):
         return (weight, bias) if gain == 1.0 else (weight * gain, bias * gain)
-    if len(found.factor) not in (1, len(weight)):
-        raise ValueError(f"expected {len(weight)} neurons after this node, got {len(found.factor)}")
-    factor = found.factor.astype(weight.dtype)
-    return weight * _by_row(factor, weight), (bias * factor + found.shift).astype(weight.dtype)
+    if len(population.factor) not in (1, len(weight)):
+        raise ValueError(f"expected {len(weight)} neurons after this node, got {len(population.factor)}")
+    factor = population.factor.astype(weight.dtype)
+    return weight * _by_row(factor, weight), (bias * factor + population.shift).astype(weight.dtype)
 
 
 def _by_row(values: Any, weight: Any) -> Any:
     return values.reshape(-1, *[1] * (weight.ndim - 1))
 
 
-def stateless(node: Any, dt: float) -> nn.Module:
+def convert_stateless(node: Any, dt: float) -> nn.Module:
     """The layer for a node without weights and neurons."""
     kind = type(node).__name__
     if kind in ("AvgPool2d", "SumPool2d"):
-        window = [_one(node, field) for field in ("kernel_size", "stride", "padding")]
+        window = [_same_for_both_axes(node, field) for field in ("kernel_size", "stride", "padding")]
         return AvgPool2d(*window) if kind == "AvgPool2d" else SumPool2d(*window)
     if kind == "Flatten" and node.start_dim in (0, 1) and node.end_dim == -1:  # 1 if the shape has a batch axis
         return Flatten()
@@ -67,13 +67,13 @@ def stateless(node: Any, dt: float) -> nn.Module:
     if kind == "Scale":
         return Scale(torch.tensor(node.scale, dtype=torch.get_default_dtype()))
     if kind == "Threshold":
-        return _comparison(np.asarray(node.threshold))
+        return _build_threshold(np.asarray(node.threshold))
     if kind == "Delay":
         return Delay(torch.tensor(np.rint(np.asarray(node.delay) / dt).astype(np.int64)))
     raise ValueError(f"there is no layer for a node of type {kind}")
 
 
-def _comparison(threshold: Any) -> nn.Module:
+def _build_threshold(threshold: Any) -> nn.Module:
     """Neurons without memory, which fire at a threshold."""
     if np.unique(threshold).size == 1:
         return Neurons(LIF(leak=0.0, threshold=float(threshold.flat[0]), reset="none"))
@@ -83,80 +83,84 @@ def _comparison(threshold: Any) -> nn.Module:
     return Chain({"scale": scale, "neurons": Neurons(LIF(leak=0.0, reset="none"))})
 
 
-def neurons(found: Population | Differing, like: Any, *, fires: bool) -> Neurons:
+def build_neurons(population: Population | HeterogeneousNeurons, like: Any, *, fires: bool) -> Neurons:
     """The layer for neurons after a synapse that already has their factors. `like` has their axes."""
-    layer = Neurons(found.neuron, found.surrogate if isinstance(found, Population) else None, fires=fires)
-    if isinstance(found, Differing) and found.leak is not None:
-        layer.leak_logit = _logit(_by_row(found.leak, like), torch.get_default_dtype())
+    layer = Neurons(
+        population.neuron, population.surrogate if isinstance(population, Population) else None, fires=fires
+    )
+    if isinstance(population, HeterogeneousNeurons) and population.leak is not None:
+        layer.leak_logit = _leak_logit(_by_row(population.leak, like), torch.get_default_dtype())
     return layer
 
 
-def neurons_alone(found: Population | Differing, like: Any, *, fires: bool) -> nn.Module:
+def build_neuron_layer(population: Population | HeterogeneousNeurons, like: Any, *, fires: bool) -> nn.Module:
     """The layer for neurons that do not directly follow a synapse. `like` has their axes."""
-    if isinstance(found, Population):
-        return neurons(found, like, fires=fires)
-    if np.any(found.shift):
+    if isinstance(population, Population):
+        return build_neurons(population, like, fires=fires)
+    if np.any(population.shift):
         raise ValueError("expected v_leak to be 0 for neurons that do not directly follow a synapse")
-    scale = Scale(torch.tensor(_by_row(found.factor, like), dtype=torch.get_default_dtype()))
-    return Chain({"scale": scale, "neurons": neurons(found, like, fires=fires)})
+    scale = Scale(torch.tensor(_by_row(population.factor, like), dtype=torch.get_default_dtype()))
+    return Chain({"scale": scale, "neurons": build_neurons(population, like, fires=fires)})
 
 
-def _logit(leak: Any, dtype: torch.dtype) -> nn.Parameter:
+def _leak_logit(leak: Any, dtype: torch.dtype) -> nn.Parameter:
     """The leaks of single neurons, which do not learn."""
     return nn.Parameter(torch.logit(torch.tensor(leak)).to(dtype), requires_grad=False)
 
 
-def spiking(node: Any, found: Population | Differing, back: Any = None) -> SpikingLinear | SpikingConv2d:
+def build_spiking_layer(
+    node: Any, population: Population | HeterogeneousNeurons, back: Any = None
+) -> SpikingLinear | SpikingConv2d:
     """The layer for a synapse and neurons.
 
     Args:
         node: the synapse.
-        found: the neurons.
+        population: the neurons.
         back: the synapse from the neurons to themselves, or None.
     """
-    options: dict[str, Any] = {"norm": "none", "neuron": found.neuron}
-    if isinstance(found, Population):
-        options |= {"surrogate": found.surrogate, "analog_input": found.analog_input}
+    options: dict[str, Any] = {"norm": "none", "neuron": population.neuron}
+    if isinstance(population, Population):
+        options |= {"surrogate": population.surrogate, "analog_input": population.analog_input}
     layer: SpikingLinear | SpikingConv2d
     if type(node).__name__ in ("Conv1d", "Conv2d"):
-        layer = _convolution(node, options)
+        layer = _build_convolution(node, options)
     else:
-        outputs, inputs = _sizes(node, 2)
+        outputs, inputs = _weight_shape(node, 2)
         layer = (SpikingLinear if back is None else SpikingRecurrent)(inputs, outputs, **options)
-    weight, bias = _scaled(node, found)
+    weight, bias = _scale_by_gain(node, population)
     weight = weight.reshape(layer.weight.shape)
-    if isinstance(found, Differing) and found.leak is not None:
-        layer.leak_logit = _logit(_by_row(found.leak, weight[0]), torch.tensor(weight).dtype)
-    _fill(layer, weight, bias)
+    if isinstance(population, HeterogeneousNeurons) and population.leak is not None:
+        layer.leak_logit = _leak_logit(_by_row(population.leak, weight[0]), torch.tensor(weight).dtype)
+    _set_weights(layer, weight, bias)
     if isinstance(layer, SpikingRecurrent) and layer.bias is not None:
-        weight, bias = _scaled(back, found)
-        shift = found.shift if isinstance(found, Differing) else 0.0  # already in the first bias
+        weight, bias = _scale_by_gain(back, population)
+        shift = population.shift if isinstance(population, HeterogeneousNeurons) else 0.0  # already in the first bias
         layer.recurrent_weight = nn.Parameter(torch.tensor(weight))
         layer.bias.data += torch.tensor(bias - shift).to(layer.bias)
     return layer
 
 
-def _convolution(node: Any, options: dict[str, Any]) -> SpikingConv2d:
-    outputs, inputs, *kernel = _sizes(node, 3 if type(node).__name__ == "Conv1d" else 4)
-    stride, groups = _one(node, "stride"), int(node.groups)
-    options = {"groups": groups, "dilation": _one(node, "dilation"), **options}
+def _build_convolution(node: Any, options: dict[str, Any]) -> SpikingConv2d:
+    outputs, inputs, *kernel = _weight_shape(node, 3 if type(node).__name__ == "Conv1d" else 4)
+    stride, groups = _same_for_both_axes(node, "stride"), int(node.groups)
+    options = {"groups": groups, "dilation": _same_for_both_axes(node, "dilation"), **options}
     padding: Any = node.padding.decode() if isinstance(node.padding, bytes) else node.padding
     named = isinstance(padding, str)
     if len(kernel) == 1:
-        padding = padding if named else _one(node, "padding")
+        padding = padding if named else _same_for_both_axes(node, "padding")
         return SpikingConv1d(inputs * groups, outputs, kernel[0], stride, padding, **options)
     padding = padding if named else tuple(map(int, np.broadcast_to(padding, 2)))
     return SpikingConv2d(inputs * groups, outputs, (kernel[0], kernel[1]), stride, padding, **options)
 
 
-def _sizes(node: Any, axes: int) -> tuple[int, ...]:
+def _weight_shape(node: Any, axes: int) -> tuple[int, ...]:
     """The shape of a node's weights."""
     if node.weight.ndim != axes:
         raise ValueError(f"expected weights of {axes} dimensions, got {tuple(node.weight.shape)}")
     return tuple(node.weight.shape)
 
 
-def _one(node: Any, field: str) -> int:
+def _same_for_both_axes(node: Any, field: str) -> int:
     """The value of a field that must be the same number for both axes."""
     values = np.unique(getattr(node, field))
     if values.size != 1:
@@ -169,6 +173,6 @@ def _bias(node: Any) -> Any:
     return np.zeros(len(node.weight), node.weight.dtype) if bias is None else bias
 
 
-def _fill(layer: Readout | SpikingLinear | SpikingConv2d, weight: Any, bias: Any) -> None:
+def _set_weights(layer: Readout | SpikingLinear | SpikingConv2d, weight: Any, bias: Any) -> None:
     layer.weight = nn.Parameter(torch.tensor(weight))
     layer.bias = nn.Parameter(torch.tensor(bias, dtype=layer.weight.dtype))

@@ -48,7 +48,7 @@ class Population:
     analog_input: bool = False
 
 
-def _constants(neuron: LIF, dt: float, fires: bool) -> tuple[str, dict[str, float]]:
+def _node_constants(neuron: LIF, dt: float, fires: bool) -> tuple[str, dict[str, float]]:
     """The type of the NIR node for a neuron, and the node's constants."""
     if neuron.adaptation:
         raise ValueError("NIR has no neuron with adaptation: set adaptation to 0")
@@ -80,7 +80,7 @@ def to_node(nir: Any, population: Population, shape: tuple[int, ...], dtype: np.
     Raises:
         ValueError: if NIR has no node for such a neuron.
     """
-    kind, constants = _constants(population.neuron, dt, population.surrogate is not None)
+    kind, constants = _node_constants(population.neuron, dt, population.surrogate is not None)
     node = getattr(nir, kind)(**{name: np.full(shape, value, dtype) for name, value in constants.items()})
     node.metadata = {_METADATA: json.dumps(asdict(population))}
     return node
@@ -98,10 +98,10 @@ def from_node(node: Any, dt: float, reset: Reset | None) -> Population:
         ValueError: if the neurons are not all alike, rest at or reset to another potential than 0, or do not match the
             metadata.
     """
-    population = _carried(node)
+    population = _read_metadata(node)
     if population is None:
-        return Population(_euler(node, dt, reset))
-    kind, constants = _constants(population.neuron, dt, type(node).__name__ in FIRING)
+        return Population(_discretise(node, dt, reset))
+    kind, constants = _node_constants(population.neuron, dt, type(node).__name__ in FIRING)
     if kind != type(node).__name__ or not all(
         np.allclose(getattr(node, constant), value, rtol=1e-5, atol=0.0) for constant, value in constants.items()
     ):
@@ -112,14 +112,14 @@ def from_node(node: Any, dt: float, reset: Reset | None) -> Population:
     return population
 
 
-def _carried(node: Any) -> Population | None:
+def _read_metadata(node: Any) -> Population | None:
     text = getattr(node, "metadata", {}).get(_METADATA)
     if text is None:
         return None
     try:
-        said = json.loads(text)
-        surrogate = None if said["surrogate"] is None else Surrogate(**said["surrogate"])
-        return Population(LIF(**said["neuron"]), surrogate, said["analog_input"])
+        metadata = json.loads(text)
+        surrogate = None if metadata["surrogate"] is None else Surrogate(**metadata["surrogate"])
+        return Population(LIF(**metadata["neuron"]), surrogate, metadata["analog_input"])
     except (KeyError, TypeError, ValueError) as error:
         raise ValueError(
             f"expected metadata {_METADATA!r} as to_nir writes them, got {text!r} ({error}): delete them to use the "
@@ -127,39 +127,39 @@ def _carried(node: Any) -> Population | None:
         ) from None
 
 
-def _uniform(node: Any, constant: str) -> float:
+def _read_uniform(node: Any, constant: str) -> float:
     values = np.unique(getattr(node, constant))
     if values.size != 1:
         raise ValueError(f"expected the same {constant} for all neurons, got {values.min()} to {values.max()}")
     return float(values[0])
 
 
-def rate(node: Any, constant: str, dt: float) -> float:
+def decay_rate(node: Any, constant: str, dt: float) -> float:
     """Fraction by which a state decays in one step of dt, from its time constant."""
-    tau = _uniform(node, constant)
+    tau = _read_uniform(node, constant)
     if not tau >= dt * (1 - _ROUNDING):
         raise ValueError(f"expected {constant} to be at least dt={dt}, got {tau}: pass a smaller dt")
     return min(dt / tau, 1.0)
 
 
-def _euler(node: Any, dt: float, reset: Reset | None) -> LIF:
+def _discretise(node: Any, dt: float, reset: Reset | None) -> LIF:
     """The neuron that has the node's constants."""
     for rest in ("v_leak", "v_reset"):
         if np.any(getattr(node, rest, 0.0)):
             raise ValueError(f"expected {rest} to be 0, got {getattr(node, rest)}")
     kind = type(node).__name__
     leaks = kind not in ("IF", "I")
-    membrane = rate(node, "tau_mem" if kind == "CubaLIF" else "tau", dt) if leaks else 1.0
-    synapse = rate(node, "tau_syn", dt) if kind == "CubaLIF" else 1.0
-    gain = _uniform(node, "r") * (membrane if leaks else dt)
+    membrane = decay_rate(node, "tau_mem" if kind == "CubaLIF" else "tau", dt) if leaks else 1.0
+    synapse = decay_rate(node, "tau_syn", dt) if kind == "CubaLIF" else 1.0
+    gain = _read_uniform(node, "r") * (membrane if leaks else dt)
     neuron = LIF(
         leak=1.0 - membrane if leaks else 1.0,
-        gain=gain * _uniform(node, "w_in") * synapse if kind == "CubaLIF" else gain,
-        threshold=_uniform(node, "v_threshold") if kind in FIRING else 1.0,
+        gain=gain * _read_uniform(node, "w_in") * synapse if kind == "CubaLIF" else gain,
+        threshold=_read_uniform(node, "v_threshold") if kind in FIRING else 1.0,
         reset="none",
         synapse_leak=1.0 - synapse,
     )
-    return neuron if kind in SILENT else _resetting(neuron, reset or node_reset(node))
+    return neuron if kind in SILENT else _with_reset(neuron, reset or node_reset(node))
 
 
 def node_reset(node: Any) -> Reset:
@@ -167,7 +167,7 @@ def node_reset(node: Any) -> Reset:
     return "hard" if hasattr(node, "v_reset") else "soft"
 
 
-def _resetting(neuron: LIF, reset: Reset) -> LIF:
+def _with_reset(neuron: LIF, reset: Reset) -> LIF:
     if reset != "subtract":
         return replace(neuron, reset=reset)
     return replace(neuron, reset="soft", reset_by=leaky(neuron.leak, neuron.threshold).reset_by)

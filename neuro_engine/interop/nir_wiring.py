@@ -19,7 +19,7 @@ class Wiring(NamedTuple):
     """The nodes that each node feeds."""
 
 
-def wiring(nodes: Mapping[str, Any], edges: Iterable[tuple[str, str]]) -> Wiring:
+def read_wiring(nodes: Mapping[str, Any], edges: Iterable[tuple[str, str]]) -> Wiring:
     """Read the connections of a graph.
 
     Raises:
@@ -42,24 +42,27 @@ def wiring(nodes: Mapping[str, Any], edges: Iterable[tuple[str, str]]) -> Wiring
 Edges = list[tuple[str, str]]
 
 
-def inlined(nodes: Mapping[str, Any], edges: Iterable[tuple[str, str]]) -> tuple[dict[str, Any], Edges]:
+def inline_subgraphs(nodes: Mapping[str, Any], edges: Iterable[tuple[str, str]]) -> tuple[dict[str, Any], Edges]:
     """The nodes and edges of a graph, with those of nested graphs in their place. Their names are GRAPH.NODE."""
     flat: dict[str, Any] = {}
     links: Edges = []
     edges = list(edges)
-    if odd := [edge for edge in edges if isinstance(edge, str) or len(edge) != 2]:
-        raise ValueError(f"expected edges that are pairs of names, got {odd[0]!r}")
+    if malformed := [edge for edge in edges if isinstance(edge, str) or len(edge) != 2]:
+        raise ValueError(f"expected edges that are pairs of names, got {malformed[0]!r}")
     for name, node in nodes.items():
         if not hasattr(node, "nodes"):
             flat[name] = node
             continue
         try:
-            inner, between = inlined(node.nodes, node.edges)
+            inner, between = inline_subgraphs(node.nodes, node.edges)
         except ValueError as error:
             raise ValueError(f"{name}: {error}") from None
         flat |= {f"{name}.{key}": part for key, part in inner.items()}
         links += [(f"{name}.{source}", f"{name}.{target}") for source, target in between]
-    links += [(_end(source, "Output", nodes, flat), _end(target, "Input", nodes, flat)) for source, target in edges]
+    links += [
+        (_edge_endpoint(source, "Output", nodes, flat), _edge_endpoint(target, "Input", nodes, flat))
+        for source, target in edges
+    ]
     for name in [name for name, node in flat.items() if name not in nodes and _is_port(node)]:
         ends = [s for s, t in links if t == name], [t for s, t in links if s == name]
         links = [link for link in links if name not in link] + list(product(*ends))
@@ -71,7 +74,7 @@ def _is_port(node: Any) -> bool:
     return type(node).__name__ in ("Input", "Output")
 
 
-def _end(name: str, port: str, nodes: Mapping[str, Any], flat: Mapping[str, Any]) -> str:
+def _edge_endpoint(name: str, port: str, nodes: Mapping[str, Any], flat: Mapping[str, Any]) -> str:
     """The node at one end of an edge, which may also lead to a graph, or to `NODE.input` and `NODE.output`."""
     if name in flat:
         return name

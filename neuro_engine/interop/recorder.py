@@ -18,10 +18,10 @@ import torch
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
-from neuro_engine.interop.convert_layers import NORMS, SYNAPSES, stateless
+from neuro_engine.interop.convert_layers import NORMS, SYNAPSES, convert_stateless
+from neuro_engine.interop.recorded_graph import RecordedGraph, TensorOrigin, TimeLayout
 from neuro_engine.interop.torch_functions import RULES, record_layer
-from neuro_engine.interop.values import Time, Value, Values
-from neuro_engine.named import named
+from neuro_engine.layer_names import prefix_errors
 
 _LIBRARIES = ("torch.nn.modules.", "snntorch.", "spikingjelly.")
 _TRANSPARENT = (
@@ -46,21 +46,23 @@ _STATES = {
 """The states that neurons of snnTorch take and return. The recurrent ones also take their spikes."""
 
 
-class _Tally(float):
+class _OpaqueNumber(float):
     """What `item()` returns in a recorded run: a NaN that may be added up and printed, but decides nothing."""
 
     def _keep(self, *others: object) -> Any:
         return self
 
     def _refuse(self, *others: object) -> Any:
-        raise ValueError(f"the forward method looks at values (item){_line()}: expected the same layers for all inputs")
+        raise ValueError(
+            f"the forward method looks at values (item){_source_line()}: expected the same layers for all inputs"
+        )
 
     __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = __truediv__ = __rtruediv__ = _keep
     __abs__ = __neg__ = __pow__ = _keep
     __bool__ = __eq__ = __ne__ = __lt__ = __le__ = __gt__ = __ge__ = __float__ = __int__ = __hash__ = _refuse
 
 
-class Recorder(Values, TorchFunctionMode):
+class Recorder(RecordedGraph, TorchFunctionMode):
     """Records a run of a network.
 
     Args:
@@ -72,24 +74,26 @@ class Recorder(Values, TorchFunctionMode):
         super().__init__(network)
         self._network, self._is_neuron = network, is_neuron
         self._calls: dict[str, int] = {}
-        self._fed: dict[str, str] = {}
+        self._input_of: dict[str, str] = {}
         self._paused = False
 
     def run(self, examples: Sequence[Tensor], output: Callable[[Any], Any] | None) -> Any:
         """Run the network's forward method, and `output` on its result."""
         # With gradients, requires_grad shows what is computed from parameters
-        with ExitStack() as undo, torch.inference_mode(False), torch.enable_grad():
+        with ExitStack() as cleanup, torch.inference_mode(False), torch.enable_grad():
             for name, module in self._network.named_modules():
                 counters = {key: value for key, value in vars(module).items() if isinstance(value, int | float)}
-                undo.callback(vars(module).update, counters)
+                cleanup.callback(vars(module).update, counters)
                 if _is_layer(module):
-                    module.forward = self._stand_in(name.replace(".", "_") or "layer", module, module.forward)
-                    undo.callback(delattr, module, "forward")
+                    module.forward = self._recording_forward(name.replace(".", "_") or "layer", module, module.forward)
+                    cleanup.callback(delattr, module, "forward")
                     if hasattr(module, "v"):
-                        undo.callback(setattr, module, "v", module.v)
+                        cleanup.callback(setattr, module, "v", module.v)
             inputs = [x.detach().clone() for x in examples]
             for n, x in enumerate(inputs):
-                self.note(x, Value(self.node(f"input{n}", "input", ("",)) if len(inputs) > 1 else "", Time.WHOLE))
+                self.note(
+                    x, TensorOrigin(self.node(f"input{n}", "input", ("",)) if len(inputs) > 1 else "", TimeLayout.WHOLE)
+                )
             with self:
                 result = self._network(*inputs)
                 return result if output is None else output(result)
@@ -97,52 +101,54 @@ class Recorder(Values, TorchFunctionMode):
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         """Run a torch function and note what its result holds."""
         kwargs = kwargs or {}
-        first = self._held(args[0]) if args and id(args[0]) in self._values and not self._paused else None
+        first = self._lookup(args[0]) if args and id(args[0]) in self._values and not self._paused else None
         result = func(*args, **kwargs)
         if first is not None and result is args[0]:  # in place: the rule needs what the tensor held before
             self.note(result, first)
         name = (func.__self__ if func.__name__ == "__get__" else func).__name__.strip("_")
         if name.startswith(_RANDOM) and not self._paused:
-            self.note(result, f"cannot convert the random numbers{_line()}: draw them before the network")
+            self.note(result, f"cannot convert the random numbers{_source_line()}: draw them before the network")
         if self._paused or not self.knows([*args, *kwargs.values()]):
             return result
         if name == "item":
-            return _Tally("nan")
+            return _OpaqueNumber("nan")
         if func.__name__ in _DECISIONS and not _checks_distribution():
             raise ValueError(
-                f"the forward method looks at values ({name}){_line()}: expected the same layers for all inputs"
+                f"the forward method looks at values ({name}){_source_line()}: expected the same layers for all inputs"
             )
         results = [args[0]] if name == "setitem" else result if isinstance(result, tuple | list) else [result]
         if not isinstance(results[0] if results else None, Tensor):
             return result
-        held: Value | Sequence[Value] | str | None
+        content: TensorOrigin | Sequence[TensorOrigin] | str | None
         with self._pause():
             try:
-                held = RULES[name](self, result, *args, **kwargs)
+                content = RULES[name](self, result, *args, **kwargs)
             except (KeyError, TypeError, ValueError) as error:
                 reason = f" ({error})" if isinstance(error, ValueError) else ""
-                held = f"cannot convert the operation {name!r}{_line()}{reason}"
+                content = f"cannot convert the operation {name!r}{_source_line()}{reason}"
                 if str(error).startswith("cannot convert"):  # an operand could not: that is the cause
-                    held = str(error)
-        if held is not None:
-            for tensor, value in zip(results, held if isinstance(held, list) else [held] * len(results), strict=True):
+                    content = str(error)
+        if content is not None:
+            for tensor, value in zip(
+                results, content if isinstance(content, list) else [content] * len(results), strict=True
+            ):
                 self.note(tensor, value)
         return result
 
-    def _stand_in(self, name: str, module: Any, forward: Callable[..., Any]) -> Callable[..., Any]:
+    def _recording_forward(self, name: str, module: Any, forward: Callable[..., Any]) -> Callable[..., Any]:
         """A forward method that records the layer."""
 
         def run(x: Any, *others: Any, **keywords: Any) -> Any:
             if self._paused or not self.knows([x, *others, *keywords.values()]):
                 return forward(x, *others, **keywords)
-            with named(name), self._pause(), torch.no_grad():
+            with prefix_errors(name), self._pause(), torch.no_grad():
                 if self._is_neuron(module):
-                    return self._fire(name, module, x, [*others, *keywords.values()])
+                    return self._record_neurons(name, module, x, [*others, *keywords.values()])
                 if type(module).__name__ == "SynapseFilter":
-                    self._one_input(name, self.value(x))
+                    self._check_single_input(name, self.value(x))
                 skipped = any(word in type(module).__name__ for word in _SKIPPED)
                 if type(module).__name__ not in (*SYNAPSES, *NORMS, "AdaptiveAvgPool2d", "Identity"):
-                    stateless(module)  # refuses an unknown layer before it runs and changes its state
+                    convert_stateless(module)  # refuses an unknown layer before it runs and changes its state
                 result = x.clone() if skipped else forward(x, *others, **keywords)
                 result = result.detach()  # a tensor of its own, also if the layer returns its input
                 self.note(result, record_layer(self, name, module, x))
@@ -150,69 +156,87 @@ class Recorder(Values, TorchFunctionMode):
 
         return run
 
-    def _one_input(self, name: str, value: Value) -> None:
+    def _check_single_input(self, name: str, value: TensorOrigin) -> None:
         """Raise an error if a module with a state ran on another input before."""
-        if self._fed.setdefault(name, value.node) != value.node:
+        if self._input_of.setdefault(name, value.node) != value.node:
             raise ValueError(
-                f"these neurons already run on the output of {self._fed[name] or 'the input'}: use a copy "
+                f"these neurons already run on the output of {self._input_of[name] or 'the input'}: use a copy "
                 f"(copy.deepcopy) for the output of {value.node or 'the input'}"
             )
 
-    def _fire(self, name: str, module: Any, x: Tensor, states: Sequence[Any]) -> Any:
+    def _record_neurons(self, name: str, module: Any, x: Tensor, states: Sequence[Any]) -> Any:
         """Record a call of neurons. They do not run, and keep their state."""
         value, step = self.value(x), self._calls.get(name, 0)
-        self._one_input(name, value)
+        self._check_single_input(name, value)
         node = self.node(name, module, (value.node,))
         if hasattr(module, "hidden_size"):
             x = x.new_zeros(*x.shape[:-1], module.hidden_size)
         if _takes_all_steps(module):
-            if value.time not in (Time.WHOLE, Time.ALL) or step or any(state is not None for state in states):
+            if (
+                value.time not in (TimeLayout.WHOLE, TimeLayout.ALL)
+                or step
+                or any(state is not None for state in states)
+            ):
                 raise ValueError("expected all time steps (T, B, ...) in one call, without a state, in step_mode='m'")
-            self.has_time(value, 0)
+            self.note_time_axis(value, 0)
             self._calls[name] = 1
-            return self._all_steps(module, x, node)
-        if value.time is not Time.WHOLE and value != replace(value, time=Time.STEP, steps=step):
+            return self._record_all_steps(module, x, node)
+        if value.time is not TimeLayout.WHOLE and value != replace(value, time=TimeLayout.STEP, steps=step):
             raise ValueError(f"expected the input of time step {step} at call {step + 1}: call neurons once a step")
         self._calls[name] = step + 1
-        spikes = self._output(x, Value(node, Time.STEP, step))
-        self._show_membrane(module, x, Value(node, Time.STEP, step))
-        kept = _STATES.get(type(module).__name__, ())
-        taken = [*(f"{name}.{state}" for state in kept), *([node] if type(module).__name__.startswith("R") else [])]
-        before = [Value(state, Time.STEP, step - 1) for state in taken]
+        spikes = self._record_output(x, TensorOrigin(node, TimeLayout.STEP, step))
+        self._show_membrane(module, x, TensorOrigin(node, TimeLayout.STEP, step))
+        state_names = _STATES.get(type(module).__name__, ())
+        state_nodes = [
+            *(f"{name}.{state}" for state in state_names),
+            *([node] if type(module).__name__.startswith("R") else []),
+        ]
+        before = [TensorOrigin(state, TimeLayout.STEP, step - 1) for state in state_nodes]
         for state in states:
-            if isinstance(state, Tensor) and not (self.value(state) in before if self.knows(state) else _zero(state)):
+            if isinstance(state, Tensor) and not (
+                self.value(state) in before if self.knows(state) else _is_zero(state)
+            ):
                 raise ValueError("expected the neurons' own state of the time step before, or zeros at the first")
-        if not kept or (module.init_hidden and not module.output):
+        if not state_names or (module.init_hidden and not module.output):
             return spikes
-        nodes = [self.node(f"{name}.{state}", "state", (value.node,)) for state in kept]
-        return spikes, *(self._output(x, Value(state, Time.STEP, step)) for state in nodes)
+        nodes = [self.node(f"{name}.{state}", "state", (value.node,)) for state in state_names]
+        return spikes, *(self._record_output(x, TensorOrigin(state, TimeLayout.STEP, step)) for state in nodes)
 
-    def _show_membrane(self, module: Any, x: Tensor, value: Value) -> None:
+    def _show_membrane(self, module: Any, x: Tensor, value: TensorOrigin) -> None:
         """A forward method may read the attribute `v` of SpikingJelly's neurons."""
         if hasattr(module, "v"):
             silent = type(module).__name__.startswith("NonSpiking")
-            module.v = self._output(x, value if silent else "cannot convert the attribute v of neurons that fire")
+            module.v = self._record_output(
+                x, value if silent else "cannot convert the attribute v of neurons that fire"
+            )
 
-    def _all_steps(self, module: Any, x: Tensor, node: str) -> Any:
+    def _record_all_steps(self, module: Any, x: Tensor, node: str) -> Any:
         """The output of neurons that run all time steps at once."""
         decode = getattr(module, "decode", "")
-        self._show_membrane(module, x[-1], Value(node, Time.STEP, len(x) - 1))
+        self._show_membrane(module, x[-1], TensorOrigin(node, TimeLayout.STEP, len(x) - 1))
         if hasattr(module, "cells"):
-            state = self._output(x[-1].expand(len(module.cells), -1, -1), "cannot convert a last state: use output[-1]")
-            return self._output(x, Value(node, Time.ALL, len(x))), (state, state) if module.states_num() > 1 else state
+            state = self._record_output(
+                x[-1].expand(len(module.cells), -1, -1), "cannot convert a last state: use output[-1]"
+            )
+            return self._record_output(x, TensorOrigin(node, TimeLayout.ALL, len(x))), (
+                state,
+                state,
+            ) if module.states_num() > 1 else state
         if decode == "max-mem":
-            return self._output(x[-1], self.reduced(Value(node, Time.ALL, len(x)), "max"))
+            return self._record_output(x[-1], self.reduce_time(TensorOrigin(node, TimeLayout.ALL, len(x)), "max"))
         if decode == "last_mem":
-            return self._output(x[-1], Value(node, Time.STEP, len(x) - 1))
+            return self._record_output(x[-1], TensorOrigin(node, TimeLayout.STEP, len(x) - 1))
         if decode == "mean-mem":
-            return self._output(x[-1], Value(node, Time.MEAN, len(x)))
+            return self._record_output(x[-1], TensorOrigin(node, TimeLayout.MEAN, len(x)))
         if decode is None:
-            return [self._output(frame, Value(node, Time.STEP, step)) for step, frame in enumerate(x)]
+            return [
+                self._record_output(frame, TensorOrigin(node, TimeLayout.STEP, step)) for step, frame in enumerate(x)
+            ]
         if decode:
             raise ValueError(f"expected decode to be 'last_mem', 'mean-mem', 'max-mem' or None, got {decode!r}")
-        return self._output(x, Value(node, Time.ALL, len(x)))
+        return self._record_output(x, TensorOrigin(node, TimeLayout.ALL, len(x)))
 
-    def _output(self, x: Tensor, value: Value | str) -> Tensor:
+    def _record_output(self, x: Tensor, value: TensorOrigin | str) -> Tensor:
         result = x.clone()
         self.note(result, value)
         return result
@@ -229,15 +253,19 @@ class Recorder(Values, TorchFunctionMode):
 
 def _is_layer(module: nn.Module) -> bool:
     """Whether a module is recorded as one layer. The forward methods of the others are followed."""
-    home = type(module).forward.__module__ + "."
+    package = type(module).forward.__module__ + "."
     if type(module) is nn.Flatten and (module.start_dim, module.end_dim) != (1, -1):
         return False
-    return home.startswith(_LIBRARIES) and not home.startswith(_TRANSPARENT) and type(module).__name__ not in _FOLLOWED
+    return (
+        package.startswith(_LIBRARIES)
+        and not package.startswith(_TRANSPARENT)
+        and type(module).__name__ not in _FOLLOWED
+    )
 
 
 def _takes_all_steps(module: Any) -> bool:
-    always = any(base.__name__ in ("MultiStepModule", "SpikingRNNBase") for base in type(module).__mro__)
-    return always or getattr(module, "step_mode", "s") == "m"
+    multi_step = any(base.__name__ in ("MultiStepModule", "SpikingRNNBase") for base in type(module).__mro__)
+    return multi_step or getattr(module, "step_mode", "s") == "m"
 
 
 def _checks_distribution() -> bool:
@@ -245,15 +273,15 @@ def _checks_distribution() -> bool:
     return str(sys._getframe(2).f_globals.get("__name__")).startswith("torch.distributions.")
 
 
-def _zero(x: Tensor) -> bool:
+def _is_zero(x: Tensor) -> bool:
     return not torch.count_nonzero(x)
 
 
-def _line() -> str:
+def _source_line() -> str:
     """The line of the network's source that is running, for a message."""
     frame = sys._getframe(1)
-    ours = str(Path(__file__).parent)
-    while frame.f_back and frame.f_code.co_filename.startswith((ours, str(Path(torch.__file__).parent))):
+    interop_folder = str(Path(__file__).parent)
+    while frame.f_back and frame.f_code.co_filename.startswith((interop_folder, str(Path(torch.__file__).parent))):
         frame = frame.f_back
     code = linecache.getline(frame.f_code.co_filename, frame.f_lineno).strip()
     return f" in line {frame.f_lineno} of {Path(frame.f_code.co_filename).name}{f': {code}' if code else ''}"

@@ -8,67 +8,78 @@ from typing import Any, Literal
 
 from torch import Tensor, nn
 
-from neuro_engine.interop.values import Rule, Time, Value, Values
+from neuro_engine.interop.recorded_graph import RecordedGraph, Rule, TensorOrigin, TimeLayout
 from neuro_engine.layers import GlobalAvgPool2d
 
-_SEQUENCES = (Time.ALL, Time.MOVED)
+_SEQUENCES = (TimeLayout.ALL, TimeLayout.MOVED)
 
 
-def _sequence(node: str, steps: int, axis: int) -> Value:
-    return Value(node, Time.MOVED if axis else Time.ALL, steps, axis)
+def _sequence_value(node: str, steps: int, axis: int) -> TensorOrigin:
+    return TensorOrigin(node, TimeLayout.MOVED if axis else TimeLayout.ALL, steps, axis)
 
 
-def _stack(run: Values, result: Tensor, tensors: Sequence[Tensor], dim: int = 0) -> Value:
+def _record_stack(run: RecordedGraph, result: Tensor, tensors: Sequence[Tensor], dim: int = 0) -> TensorOrigin:
     values = [run.value(x) for x in tensors]
     if len({value.node for value in values}) > 1:
         raise ValueError("only the time steps of one layer can be stacked")
-    steps = [value.steps if value.time is Time.STEP else None for value in values]
-    if steps != list(range(len(values))) and any(value.time is not Time.WHOLE for value in values):
+    steps = [value.steps if value.time is TimeLayout.STEP else None for value in values]
+    if steps != list(range(len(values))) and any(value.time is not TimeLayout.WHOLE for value in values):
         raise ValueError("expected all time steps in their order")
-    return _sequence(values[0].node, len(values), dim % result.dim())
+    return _sequence_value(values[0].node, len(values), dim % result.dim())
 
 
-def _reduction(how: Literal["mean", "sum", "max"]) -> Rule:
+def _reduction_rule(how: Literal["mean", "sum", "max"]) -> Rule:
     """The mean, sum or maximum over time, over features, or both."""
 
-    def rule(run: Values, result: Any, x: Tensor, dim: Any = None, keepdim: bool = False, dtype: Any = None) -> Any:
+    def rule(
+        run: RecordedGraph, result: Any, x: Tensor, dim: Any = None, keepdim: bool = False, dtype: Any = None
+    ) -> Any:
         if isinstance(dim, Tensor):
             raise ValueError("expected an axis, got a second tensor")
         value = run.value(x)
         axes = sorted(axis % x.dim() for axis in ((dim,) if isinstance(dim, int) else dim or range(x.dim())))
         over_time = value.time in _SEQUENCES and value.axis in axes and not keepdim
         features = tuple(run.axis(value, axis, x.dim()) for axis in axes if not over_time or axis != value.axis)
-        if how == "mean" and features == (-2, -1) and x.dim() == value.leading + 3 and value.time is not Time.WHOLE:
+        if (
+            how == "mean"
+            and features == (-2, -1)
+            and x.dim() == value.leading + 3
+            and value.time is not TimeLayout.WHOLE
+        ):
             value = run.layer("adaptiveavgpool2d", GlobalAvgPool2d(keepdim=keepdim), value)
         elif features and not isinstance(result, Tensor):
             value = run.operation(value, "max", *features, keepdim)
         elif features:
             value = run.operation(value, "amax" if how == "max" else how, features, keepdim)
         if over_time:
-            value = run.reduced(value, how) if how == "max" else Value(value.node, Time[how.upper()], value.steps)
+            value = (
+                run.reduce_time(value, how)
+                if how == "max"
+                else TensorOrigin(value.node, TimeLayout[how.upper()], value.steps)
+            )
         return value if isinstance(result, Tensor) else [value, "cannot convert the position of a maximum"]
 
     return rule
 
 
-def _reshape(run: Values, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> Value:
+def _record_reshape(run: RecordedGraph, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> TensorOrigin:
     """Other features, or the axes of time and batch folded to one or unfolded."""
     before, old, new = run.value(x), x.shape, result.shape
-    if before.time is Time.WHOLE and new == (1, *old):
-        return Value(before.node, Time.ALL, 1)
+    if before.time is TimeLayout.WHOLE and new == (1, *old):
+        return TensorOrigin(before.node, TimeLayout.ALL, 1)
     value, lead = before, before.leading
     folds = len(old) > 1 and new[:1] == (old[0] * old[1],) and new[:2] != old[:2]
-    if folds and (before.time is Time.ALL or (before.time is Time.WHOLE and old[1] > 1)):
-        run.has_time(before, 0)
-        value, lead = Value(before.node, Time.FOLDED, old[0]), 2
-    elif before.time is Time.FOLDED and new[:2] == (before.steps, old[0] // before.steps):
-        value = replace(before, time=Time.ALL)
+    if folds and (before.time is TimeLayout.ALL or (before.time is TimeLayout.WHOLE and old[1] > 1)):
+        run.note_time_axis(before, 0)
+        value, lead = TensorOrigin(before.node, TimeLayout.FOLDED, old[0]), 2
+    elif before.time is TimeLayout.FOLDED and new[:2] == (before.steps, old[0] // before.steps):
+        value = replace(before, time=TimeLayout.ALL)
     elif new[:lead] != old[:lead]:
         raise ValueError("it mixes the axis of the batch with others")
     features = new[value.leading :]
     if features == old[lead:]:
         return value
-    if value.time is Time.WHOLE and len(new) > 2 and new[1] == old[1]:  # axis 1 may be the batch
+    if value.time is TimeLayout.WHOLE and len(new) > 2 and new[1] == old[1]:  # axis 1 may be the batch
         if len(old) == 2:
             return run.operation(run.operation(value, "unsqueeze", -1), "unflatten", -1, tuple(new[2:]))
         if len(old) < 5:
@@ -79,83 +90,87 @@ def _reshape(run: Values, result: Tensor, x: Tensor, *args: Any, **keywords: Any
     return run.layer(type(part).__name__.lower(), part, value)
 
 
-def _repeat(run: Values, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> Value:
+def _record_repeat(run: RecordedGraph, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> TensorOrigin:
     """The same input at all time steps."""
     value = run.value(x)
-    once = x[0] if value.time is Time.ALL and len(x) == 1 else x
-    if value.time not in (Time.WHOLE, Time.ALL) or result.shape[1:] != once.shape:
+    once = x[0] if value.time is TimeLayout.ALL and len(x) == 1 else x
+    if value.time not in (TimeLayout.WHOLE, TimeLayout.ALL) or result.shape[1:] != once.shape:
         raise ValueError("only the network's input can be repeated, on a new first axis for the time steps")
-    return Value(value.node, Time.ALL, len(result))
+    return TensorOrigin(value.node, TimeLayout.ALL, len(result))
 
 
-def _item(run: Values, result: Tensor, x: Tensor, index: Any) -> Value:
+def _record_index(run: RecordedGraph, result: Tensor, x: Tensor, index: Any) -> TensorOrigin:
     """One time step, or some features. A single position on any axis of the network's input is a time step."""
     value, indices = run.value(x), list(index) if isinstance(index, tuple) else [index]
     if not all(i is None or i is Ellipsis or type(i) is int or isinstance(i, slice) for i in indices):
         raise ValueError("expected numbers and slices as indices")
     if None in indices and result.numel() == x.numel():
-        return _reshape(run, result, x)
+        return _record_reshape(run, result, x)
     if Ellipsis in indices:
         at = indices.index(Ellipsis)
         indices[at : at + 1] = [slice(None)] * (x.dim() - len(indices) + 1)
-    gone = 0
+    dropped_axes = 0
     for axis, (i, size) in enumerate(zip(indices, x.shape, strict=False)):
-        if isinstance(i, int) and (value.time is Time.WHOLE or (value.time in _SEQUENCES and axis == value.axis)):
-            run.has_time(value, axis)
-            run.steps, value = max(run.steps, size), Value(value.node, Time.STEP, i % size)
+        if isinstance(i, int) and (value.time is TimeLayout.WHOLE or (value.time in _SEQUENCES and axis == value.axis)):
+            run.note_time_axis(value, axis)
+            run.steps, value = max(run.steps, size), TensorOrigin(value.node, TimeLayout.STEP, i % size)
         elif isinstance(i, int):
-            value = run.operation(value, "select", run.axis(value, axis - gone, x.dim() - gone), i)
+            value = run.operation(value, "select", run.axis(value, axis - dropped_axes, x.dim() - dropped_axes), i)
         elif i is None or i.step not in (None, 1):
             raise ValueError("expected slices without a step and without new axes")
         elif len(part := range(size)[i]) < size:
-            value = run.operation(value, "narrow", run.axis(value, axis - gone, x.dim() - gone), part.start, len(part))
-        gone += isinstance(i, int)
+            value = run.operation(
+                value, "narrow", run.axis(value, axis - dropped_axes, x.dim() - dropped_axes), part.start, len(part)
+            )
+        dropped_axes += isinstance(i, int)
     return value
 
 
-def _unbind(run: Values, result: Sequence[Tensor], x: Tensor, dim: int = 0) -> list[Value]:
-    return [_item(run, part, x, (*[slice(None)] * (dim % x.dim()), n)) for n, part in enumerate(result)]
+def _record_unbind(run: RecordedGraph, result: Sequence[Tensor], x: Tensor, dim: int = 0) -> list[TensorOrigin]:
+    return [_record_index(run, part, x, (*[slice(None)] * (dim % x.dim()), n)) for n, part in enumerate(result)]
 
 
-def _split(run: Values, result: Sequence[Tensor], x: Tensor, sizes: Any, dim: int = 0) -> list[Value]:
+def _record_split(
+    run: RecordedGraph, result: Sequence[Tensor], x: Tensor, sizes: Any, dim: int = 0
+) -> list[TensorOrigin]:
     value, lengths = run.value(x), [part.shape[dim] for part in result]
     axis = run.axis(value, dim, x.dim())
     return [run.operation(value, "narrow", axis, sum(lengths[:n]), length) for n, length in enumerate(lengths)]
 
 
-def _transpose(run: Values, result: Tensor, x: Tensor, dim0: int, dim1: int) -> Value:
+def _record_transpose(run: RecordedGraph, result: Tensor, x: Tensor, dim0: int, dim1: int) -> TensorOrigin:
     order = list(range(x.dim()))
     order[dim0], order[dim1] = order[dim1], order[dim0]
-    return _permute(run, result, x, order)
+    return _record_permute(run, result, x, order)
 
 
-def _permute(run: Values, result: Tensor, x: Tensor, *axes: Any) -> Value:
+def _record_permute(run: RecordedGraph, result: Tensor, x: Tensor, *axes: Any) -> TensorOrigin:
     """Another place for the time steps, or another order of the features."""
     value = run.value(x)
     order = [axis % x.dim() for axis in (axes[0] if isinstance(axes[0], tuple | list) else axes)]
-    if value.time is Time.WHOLE and order[0]:
-        run.has_time(value, order[0])
-        value = _sequence(value.node, len(result), order[0])
+    if value.time is TimeLayout.WHOLE and order[0]:
+        run.note_time_axis(value, order[0])
+        value = _sequence_value(value.node, len(result), order[0])
     others = [axis for axis in order if axis != value.axis]
     if value.time in _SEQUENCES and others == sorted(others):
-        return _sequence(value.node, value.steps, order.index(value.axis))
+        return _sequence_value(value.node, value.steps, order.index(value.axis))
     moved = [place for place, axis in enumerate(order) if axis != place]
     sources = tuple(run.axis(value, order[place], x.dim()) for place in moved)
     return run.operation(value, "movedim", sources, tuple(place - x.dim() for place in moved))
 
 
 SHAPE_RULES: dict[str, Rule] = {
-    **dict.fromkeys(("flatten", "reshape", "reshape_as", "squeeze", "unflatten", "unsqueeze"), _reshape),
-    **dict.fromkeys(("view", "view_as"), _reshape),
-    **dict.fromkeys(("expand", "repeat"), _repeat),
-    **dict.fromkeys(("swapaxes", "transpose"), _transpose),
-    **dict.fromkeys(("chunk", "split"), _split),
-    **dict.fromkeys(("amax", "max"), _reduction("max")),
-    "mean": _reduction("mean"),
-    "sum": _reduction("sum"),
-    "mT": lambda run, result, x: _transpose(run, result, x, -2, -1),
-    "permute": _permute,
-    "stack": _stack,
-    "getitem": _item,
-    "unbind": _unbind,
+    **dict.fromkeys(("flatten", "reshape", "reshape_as", "squeeze", "unflatten", "unsqueeze"), _record_reshape),
+    **dict.fromkeys(("view", "view_as"), _record_reshape),
+    **dict.fromkeys(("expand", "repeat"), _record_repeat),
+    **dict.fromkeys(("swapaxes", "transpose"), _record_transpose),
+    **dict.fromkeys(("chunk", "split"), _record_split),
+    **dict.fromkeys(("amax", "max"), _reduction_rule("max")),
+    "mean": _reduction_rule("mean"),
+    "sum": _reduction_rule("sum"),
+    "mT": lambda run, result, x: _record_transpose(run, result, x, -2, -1),
+    "permute": _record_permute,
+    "stack": _record_stack,
+    "getitem": _record_index,
+    "unbind": _record_unbind,
 }

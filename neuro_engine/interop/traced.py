@@ -13,19 +13,20 @@ from neuro_engine.interop.convert_layers import (
     NORMS,
     POOLS,
     SYNAPSES,
-    Pending,
-    batch_norm,
-    current,
+    PendingSynapse,
+    build_current_layer,
+    build_neuron_layer,
+    build_readout,
+    build_spiking_layer,
+    can_fuse,
+    convert_batch_norm,
+    convert_stateless,
     ends_in_readout,
-    fuses,
-    neurons_alone,
-    readout,
-    spiking_layer,
-    stateless,
 )
-from neuro_engine.interop.convert_neurons import Neurons
+from neuro_engine.interop.convert_neurons import ConvertedNeurons
+from neuro_engine.interop.recorded_graph import Node, TensorOrigin, TimeLayout, find_ancestors
 from neuro_engine.interop.recorder import Recorder
-from neuro_engine.interop.values import Node, Time, Value, leading_to
+from neuro_engine.layer_names import prefix_errors
 from neuro_engine.layers import (
     Chain,
     Complement,
@@ -39,7 +40,6 @@ from neuro_engine.layers import (
     Readout,
     Unflatten,
 )
-from neuro_engine.named import named
 from neuro_engine.network import SpikingNetwork
 
 _OPERATIONS: dict[str, Callable[[], nn.Module]] = {
@@ -47,17 +47,17 @@ _OPERATIONS: dict[str, Callable[[], nn.Module]] = {
     "multiply": Multiply,
     "complement": Complement,
 }
-_REDUCED = {Time.SUM: "sum", Time.MEAN: "mean", Time.REDUCED: "last"}
-NeuronsOf = Callable[[nn.Module], Neurons | None]
+_REDUCED = {TimeLayout.SUM: "sum", TimeLayout.MEAN: "mean", TimeLayout.REDUCED: "last"}
+NeuronsOf = Callable[[nn.Module], ConvertedNeurons | None]
 """Converts neurons. Returns None for other modules."""
 
 
-def record(
+def record_forward(
     module: nn.Module,
     neurons_of: NeuronsOf,
     example: Tensor | tuple[Tensor, ...],
     output: Callable[[Any], Any] | None = None,
-) -> tuple[dict[str, Node], Value, int]:
+) -> tuple[dict[str, Node], TensorOrigin, int]:
     """Run a forward method once. Returns the nodes, the output, and the number of time steps.
 
     Args:
@@ -74,7 +74,7 @@ def record(
     if len(tensors) < len(examples):
         raise ValueError(f"expected a tensor as the example, got {', '.join(type(x).__name__ for x in examples)}")
     recorder = Recorder(module, lambda part: neurons_of(part) is not None)
-    value, start = _output(recorder, recorder.run(tensors, output)), 0
+    value, start = _select_output(recorder, recorder.run(tensors, output)), 0
     for n, x in enumerate(tensors if len(tensors) > 1 else []):
         axis = recorder.time_axes.get(f"input{n}")
         features = (x if axis is None else x.select(axis, 0)).shape[1:]
@@ -83,26 +83,26 @@ def record(
     return recorder.nodes, value, recorder.steps
 
 
-def build(nodes: dict[str, Node], neurons_of: NeuronsOf, output: Value, steps: int) -> SpikingNetwork:
-    """The network for what `record` returns."""
-    builder = _Builder(nodes, neurons_of, output.node)
+def build_network(nodes: dict[str, Node], neurons_of: NeuronsOf, output: TensorOrigin, steps: int) -> SpikingNetwork:
+    """The network for what `record_forward` returns."""
+    builder = _NetworkBuilder(nodes, neurons_of, output.node)
     builder.finish(output, steps)
     layers, sources = builder.layers, builder.sources
     before = ["", *layers]
-    if all(fed == [source] for fed, source in zip(sources.values(), before, strict=False)):
+    if all(inputs == [source] for inputs, source in zip(sources.values(), before, strict=False)):
         return SpikingNetwork(layers)
     return SpikingNetwork({"graph": Graph(layers, sources)})
 
 
-def _output(recorder: Recorder, result: Any) -> Value:
+def _select_output(recorder: Recorder, result: Any) -> TensorOrigin:
     """The first output that is not a neuron's state, as the spikes in `return spikes, membranes`."""
-    with named("the network's output"):
+    with prefix_errors("the network's output"):
         results = list(result.values()) if isinstance(result, dict) else result
-        if isinstance(results, Tensor) or _steps(recorder, results) is not None:
+        if isinstance(results, Tensor) or _stack_steps(recorder, results) is not None:
             results = [results]
         first = None
         for x in filter(recorder.knows, results if isinstance(results, tuple | list) else []):
-            value = _steps(recorder, x) or recorder.value(x)
+            value = _stack_steps(recorder, x) or recorder.value(x)
             if not _is_state(recorder.nodes, value.node):
                 return value
             first = first or value
@@ -111,7 +111,7 @@ def _output(recorder: Recorder, result: Any) -> Value:
         return first
 
 
-def _steps(recorder: Recorder, x: Any) -> Value | None:
+def _stack_steps(recorder: Recorder, x: Any) -> TensorOrigin | None:
     """What a list holds that has all time steps of one layer; None if it is another list, or a tensor."""
     if (
         not isinstance(x, tuple | list)
@@ -119,18 +119,22 @@ def _steps(recorder: Recorder, x: Any) -> Value | None:
         or not all(isinstance(step, Tensor) and recorder.knows(step) for step in x)
     ):
         return None
-    if recorder.value(x[0]).time is not Time.STEP:
+    if recorder.value(x[0]).time is not TimeLayout.STEP:
         return None
     values = [recorder.value(step) for step in x]
-    steps = [Value(values[0].node, Time.STEP, step) for step in range(len(x))]
-    return Value(values[0].node, Time.ALL, len(x)) if values == steps and len(x) == recorder.steps > 1 else None
+    steps = [TensorOrigin(values[0].node, TimeLayout.STEP, step) for step in range(len(x))]
+    return (
+        TensorOrigin(values[0].node, TimeLayout.ALL, len(x))
+        if values == steps and len(x) == recorder.steps > 1
+        else None
+    )
 
 
 def _is_state(nodes: dict[str, Node], name: str) -> bool:
     return name in nodes and nodes[name].part == "state"
 
 
-class _Builder:
+class _NetworkBuilder:
     """Builds the layers that lead to an output. A synapse, its norm, its pool and its neurons become one layer."""
 
     def __init__(self, nodes: dict[str, Node], neurons_of: NeuronsOf, output: str) -> None:
@@ -139,117 +143,124 @@ class _Builder:
         self._nodes, self._neurons_of = nodes, neurons_of
         self._layer_of = {"": ""}
         self._made: dict[nn.Module, nn.Module] = {}  # the first layer of each synapse and norm
-        self._pending: dict[str, tuple[Pending, str]] = {}  # synapses whose neurons have not come, and their inputs
-        needed = leading_to(output, nodes)
-        fed = [source for name in needed for source in nodes[name].inputs]
-        self._shared = {source for source in fed if fed.count(source) > 1}
+        self._pending: dict[
+            str, tuple[PendingSynapse, str]
+        ] = {}  # synapses whose neurons have not come, and their inputs
+        needed = find_ancestors(output, nodes)
+        inputs = [source for name in needed for source in nodes[name].inputs]
+        self._shared = {source for source in inputs if inputs.count(source) > 1}
         self._uses = Counter(nodes[name].part for name in needed)
         self._learned: dict[tuple[str, str], nn.Parameter] = {}
         for name in needed:
-            with named(name):
+            with prefix_errors(name):
                 self._visit(name, nodes[name])
 
-    def finish(self, output: Value, steps: int) -> None:
+    def finish(self, output: TensorOrigin, steps: int) -> None:
         """Add what comes after the last layer: a readout for a synapse without neurons, and a sum or mean over time."""
-        with named("the network's output"):
-            complete = output.time in (Time.WHOLE, Time.ALL) or output.steps == steps
-            last = output.time is Time.STEP and output.steps == steps - 1
-            if output.time is Time.FOLDED or not (complete or last):
+        with prefix_errors("the network's output"):
+            complete = output.time in (TimeLayout.WHOLE, TimeLayout.ALL) or output.steps == steps
+            last = output.time is TimeLayout.STEP and output.steps == steps - 1
+            if output.time is TimeLayout.FOLDED or not (complete or last):
                 raise ValueError("expected all time steps (T, B, ...), their sum or mean, or the last one")
-        held = self._pending.get(output.node)
-        if held is not None and ends_in_readout(held[0]):
+        pending = self._pending.get(output.node)
+        if pending is not None and ends_in_readout(pending[0]):
             del self._pending[output.node]
-            last_layer = self._shared_weights(held[0], readout(held[0], mean=False))
-            self._put(held[0].name, last_layer, [held[1]], output.node)
-        source = self._source(output.node)
+            last_layer = self._share_weights(pending[0], build_readout(pending[0], mean=False))
+            self._add_layer(pending[0].name, last_layer, [pending[1]], output.node)
+        source = self._source_layer(output.node)
         how = _REDUCED.get(output.time, "last" if last and steps > 1 else "")
         layer = self.layers.get(source)
         if isinstance(layer, Readout) and how == "mean":
             layer.mean = True
         elif how:
-            self._put(f"{how}_over_time", OverTime(how), [source], "")  # type: ignore[arg-type]
+            self._add_layer(f"{how}_over_time", OverTime(how), [source], "")  # type: ignore[arg-type]
 
     def _visit(self, name: str, node: Node) -> None:
         part, inputs = node.part, node.inputs
         if part == "state":
-            self._membrane(name, inputs[0])
+            self._add_membrane(name, inputs[0])
             return
         if isinstance(part, str | Concatenate | MatMul):
             join = _OPERATIONS[part]() if isinstance(part, str) else part
-            self._put(name, join, [self._source(source) for source in inputs], name)
+            self._add_layer(name, join, [self._source_layer(source) for source in inputs], name)
             return
         (source,), kind, neurons = inputs, type(part).__name__, self._neurons_of(part)
-        held = self._pending.get(source) if source not in self._shared else None
-        if held is not None and (self._uses[held[0].synapse] > 1 or (kind in NORMS and self._uses[part] > 1)):
-            held = None  # what is used twice stays a layer of its own, so that both places can share it
+        pending = self._pending.get(source) if source not in self._shared else None
+        if pending is not None and (self._uses[pending[0].synapse] > 1 or (kind in NORMS and self._uses[part] > 1)):
+            pending = None  # what is used twice stays a layer of its own, so that both places can share it
         if neurons is not None:
-            self._fire(name, neurons, source)
+            self._add_neurons(name, neurons, source)
         elif kind in SYNAPSES:
-            self._pending[name] = Pending(name, part), self._source(source)
-        elif held is not None and kind in NORMS and held[0].plain:
-            held[0].norm = batch_norm(part)
+            self._pending[name] = PendingSynapse(name, part), self._source_layer(source)
+        elif pending is not None and kind in NORMS and pending[0].plain:
+            pending[0].norm = convert_batch_norm(part)
             self._pending[name] = self._pending.pop(source)
-        elif held is not None and kind in POOLS and held[0].pool is None and held[0].synapse.weight.dim() == 4:
-            held[0].pool = stateless(part)
+        elif pending is not None and kind in POOLS and pending[0].pool is None and pending[0].synapse.weight.dim() == 4:
+            pending[0].pool = convert_stateless(part)
             self._pending[name] = self._pending.pop(source)
         elif kind == "Identity":
-            self._layer_of[name] = self._source(source)
+            self._layer_of[name] = self._source_layer(source)
         else:
-            layer = self._made.setdefault(part, batch_norm(part)) if kind in NORMS else stateless(part)
-            self._put(name, layer, [self._source(source)], name)
+            layer = self._made.setdefault(part, convert_batch_norm(part)) if kind in NORMS else convert_stateless(part)
+            self._add_layer(name, layer, [self._source_layer(source)], name)
 
-    def _fire(self, name: str, neurons: Neurons, source: str) -> None:
+    def _add_neurons(self, name: str, neurons: ConvertedNeurons, source: str) -> None:
         """Add neurons, as one layer with the synapse before them if nothing else takes its output."""
         if neurons.synapse is not None:
-            self._pending[source := f"{name}.synapse"] = Pending(name, neurons.synapse), self._source(source)
-        held = self._pending.get(source) if source not in self._shared else None
-        if held is not None and fuses(held[0], neurons):
-            layer: nn.Module = self._shared_neurons(name, spiking_layer(held[0], neurons))
-        elif held is not None and not neurons.fires and ends_in_readout(held[0], neurons):
-            layer = readout(held[0], neurons.neuron, mean=False)
+            self._pending[source := f"{name}.synapse"] = (
+                PendingSynapse(name, neurons.synapse),
+                self._source_layer(source),
+            )
+        pending = self._pending.get(source) if source not in self._shared else None
+        if pending is not None and can_fuse(pending[0], neurons):
+            layer: nn.Module = self._share_neurons(name, build_spiking_layer(pending[0], neurons))
+        elif pending is not None and not neurons.fires and ends_in_readout(pending[0], neurons):
+            layer = build_readout(pending[0], neurons.neuron, mean=False)
         else:
-            alone = self._shared_neurons(name, neurons_alone(neurons))
-            self._put(name.replace(".", "_"), alone, [self._source(source)], name)
+            neuron_layer = self._share_neurons(name, build_neuron_layer(neurons))
+            self._add_layer(name.replace(".", "_"), neuron_layer, [self._source_layer(source)], name)
             return
         del self._pending[source]
-        self._put(held[0].name, self._shared_weights(held[0], layer), [held[1]], name)
+        self._add_layer(pending[0].name, self._share_weights(pending[0], layer), [pending[1]], name)
 
-    def _membrane(self, name: str, source: str) -> None:
+    def _add_membrane(self, name: str, source: str) -> None:
         """Add neurons whose membrane is the output."""
-        of, _, state = name.rpartition(".")
-        module = self._nodes[of].part
+        owner, _, state = name.rpartition(".")
+        module = self._nodes[owner].part
         neurons = self._neurons_of(module) if isinstance(module, nn.Module) else None
         plain = neurons is not None and neurons.recurrent is None and neurons.layer is None
         if neurons is None or not plain or state != "mem" or not getattr(module, "reset_delay", True):
             raise ValueError(
                 "cannot convert this state: expected `mem` of Leaky, Lapicque or Synaptic with reset_delay"
             )
-        self._fire(name, replace(neurons, fires=neurons.neuron.reset != "none", membranes=True), source)
+        self._add_neurons(name, replace(neurons, fires=neurons.neuron.reset != "none", membranes=True), source)
 
-    def _shared_neurons(self, name: str, layer: nn.Module) -> nn.Module:
+    def _share_neurons(self, name: str, layer: nn.Module) -> nn.Module:
         """Neurons whose spikes and membranes are both used run twice, with the same leak and threshold."""
         for key in ("leak_logit", "threshold"):
             if (parameter := getattr(layer, key, None)) is not None:
                 setattr(layer, key, self._learned.setdefault((name.removesuffix(".mem"), key), parameter))
         return layer
 
-    def _source(self, name: str) -> str:
+    def _source_layer(self, name: str) -> str:
         """The layer with a node's output. A synapse whose neurons do not follow directly becomes a layer here."""
         if name in self._pending:
-            held, source = self._pending.pop(name)
-            with named(held.name):
-                self._put(held.name, self._shared_weights(held, current(held)), [source], name)
+            pending, source = self._pending.pop(name)
+            with prefix_errors(pending.name):
+                self._add_layer(
+                    pending.name, self._share_weights(pending, build_current_layer(pending)), [source], name
+                )
         return self._layer_of[name]
 
-    def _shared_weights(self, held: Pending, layer: nn.Module) -> nn.Module:
+    def _share_weights(self, pending: PendingSynapse, layer: nn.Module) -> nn.Module:
         """The layer, with the weights of the first one that has the same synapse."""
-        first = self._made.setdefault(held.synapse, layer)
+        first = self._made.setdefault(pending.synapse, layer)
         if first is not layer:
             own, other = (part.layer if isinstance(part, Current) else part for part in (layer, first))
             own.weight, own.bias = other.weight, other.bias
         return layer
 
-    def _put(self, key: str, layer: nn.Module, sources: list[str], node: str) -> None:
+    def _add_layer(self, key: str, layer: nn.Module, sources: list[str], node: str) -> None:
         if hasattr(nn.ModuleDict(), key):  # such as "values"
             key += "_"
         if key in self.layers:

@@ -16,23 +16,23 @@ from collections.abc import Sequence
 import torch
 from torch import Tensor
 
-LEAST_BYTES = 1 << 20
+MIN_BYTES = 1 << 20
 """Smaller tensors use torch's own memory."""
 _PAGE_BYTES = 1 << 21
 _SLACK = 1.25
 """A block may be this many times larger than the tensor in it."""
 
 
-def _references(blocks: Sequence[object]) -> list[int]:
+def _count_references(blocks: Sequence[object]) -> list[int]:
     """Number of references to each block, including that of this function."""
     return [sys.getrefcount(block) for block in blocks]
 
 
-_UNUSED_REFERENCES = _references([object()])[0]
+_UNUSED_REFERENCES = _count_references([object()])[0]
 """Number of references to a block that no tensor uses. It is measured, because it depends on the version of Python."""
 
 
-class _Blocks:
+class _BlockPool:
     """Blocks of memory, free or used."""
 
     def __init__(self) -> None:
@@ -43,17 +43,17 @@ class _Blocks:
         """A free block of at least `size_bytes`."""
         wanted = -(-size_bytes // _PAGE_BYTES) * _PAGE_BYTES
         with self._lock:
-            counts = _references(self._blocks)
+            counts = _count_references(self._blocks)
             free = [block for block, count in zip(self._blocks, counts, strict=True) if count <= _UNUSED_REFERENCES]
             fitting = [block for block in free if wanted <= len(block) <= wanted * _SLACK]
-            return min(fitting, key=len) if fitting else self._new(wanted, free)
+            return min(fitting, key=len) if fitting else self._allocate(wanted, free)
 
-    def _new(self, size_bytes: int, free: list[mmap.mmap]) -> mmap.mmap:
+    def _allocate(self, size_bytes: int, free: list[mmap.mmap]) -> mmap.mmap:
         """A new block. If more memory is free than used, the sizes have changed, and all free blocks are released."""
         free_bytes = sum(map(len, free))
         if free_bytes > sum(map(len, self._blocks)) - free_bytes:
-            given_back = {id(block) for block in free}
-            self._blocks = [block for block in self._blocks if id(block) not in given_back]
+            released = {id(block) for block in free}
+            self._blocks = [block for block in self._blocks if id(block) not in released]
         block = mmap.mmap(-1, size_bytes, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
         if hasattr(mmap, "MADV_HUGEPAGE"):
             block.madvise(mmap.MADV_HUGEPAGE)
@@ -61,7 +61,7 @@ class _Blocks:
         return block
 
 
-_blocks = _Blocks()
+_blocks = _BlockPool()
 
 
 def empty(shape: Sequence[int], dtype: torch.dtype) -> Tensor:
@@ -69,7 +69,7 @@ def empty(shape: Sequence[int], dtype: torch.dtype) -> Tensor:
     layout = torch.channels_last if len(shape) == 4 else torch.contiguous_format
     count = math.prod(shape)
     size_bytes = count * dtype.itemsize
-    if size_bytes < LEAST_BYTES:
+    if size_bytes < MIN_BYTES:
         return torch.empty(tuple(shape), dtype=dtype, memory_format=layout)
     flat = torch.frombuffer(_blocks.take(size_bytes), dtype=dtype, count=count)
     if len(shape) != 4:

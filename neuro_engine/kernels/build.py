@@ -28,7 +28,7 @@ LEVELS: dict[str, tuple[str, ...]] = {
 """Levels of x86-64 that have kernels, best first, and the CPU flags that each needs."""
 ARM = "aarch64"
 _FLAGS = ("-std=gnu11", "-O3", "-ffp-contract=fast", "-fno-math-errno", "-shared", "-fPIC")
-_LONG_S = 30.0
+_SLOW_COMPILE_S = 30.0
 _LOG = logging.getLogger(__name__)
 
 
@@ -102,14 +102,14 @@ def compile_library(folder: Path, level: str) -> Path:
         OSError: if there is no compiler, or `folder` cannot be written.
         subprocess.SubprocessError: if the compiler fails.
     """
-    found = compiler()
-    if found is None:
+    program = compiler()
+    if program is None:
         raise FileNotFoundError("there is no C compiler: install gcc or clang, or set CC")
     folder.mkdir(parents=True, exist_ok=True)
     target = folder / library_name(level)
     with tempfile.TemporaryDirectory(dir=folder) as scratch:
         built = Path(scratch) / target.name
-        command = [found, *options(level), "-o", str(built), *map(str, sorted(SOURCES.glob("*.c")))]
+        command = [program, *options(level), "-o", str(built), *map(str, sorted(SOURCES.glob("*.c")))]
         try:
             run_compiler([*command, "-fopenmp"])
         except subprocess.CalledProcessError:  # Clang without OpenMP: the kernels then use one thread
@@ -129,13 +129,13 @@ def run_compiler(command: list[str]) -> None:
         command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
     ) as process:
         try:
-            _, errors = process.communicate(timeout=_LONG_S)
+            _, errors = process.communicate(timeout=_SLOW_COMPILE_S)
         except subprocess.TimeoutExpired:
             _LOG.warning(
                 "%s has compiled the kernels for %g s and goes on. This happens once on this machine. To avoid it, "
                 "install a wheel that was built with a compiler",
                 command[0],
-                _LONG_S,
+                _SLOW_COMPILE_S,
             )
             _, errors = process.communicate()
     if process.returncode:

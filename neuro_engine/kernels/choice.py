@@ -26,35 +26,35 @@ def kernels_of(x: Tensor) -> ModuleType | None:
 
     The C kernels (`native`) serve the CPU, on machines that have them. The Triton kernels (`fused`) serve GPUs.
     """
-    if x.is_cpu and not _interpreted():
+    if x.is_cpu and not _uses_interpreter():
         return native if native.library() is not None else None
-    return _fused(x.device) if as_on_gpu(x) else None
+    return _load_triton_kernels(x.device) if as_on_gpu(x) else None
 
 
 def as_on_gpu(x: Tensor) -> bool:
     """True if the engines compute with `x` as on a GPU: dense, and in the type in which values are stored."""
-    return x.is_cuda or (x.is_cpu and _interpreted())
+    return x.is_cuda or (x.is_cpu and _uses_interpreter())
 
 
 @functools.cache
-def _interpreted() -> bool:
+def _uses_interpreter() -> bool:
     """True if Triton's interpreter runs the kernels for GPUs on the CPU. It is slow, and for tests only."""
     if os.environ.get("NEUROFED_KERNELS") != "fused":
         return False
-    if os.environ.get("TRITON_INTERPRET") != "1" or _missing():
+    if os.environ.get("TRITON_INTERPRET") != "1" or _missing_for_triton():
         raise RuntimeError(
             f"NEUROFED_KERNELS=fused: expected TRITON_INTERPRET=1 and triton, got "
-            f"TRITON_INTERPRET={os.environ.get('TRITON_INTERPRET')!r} and {_missing() or 'triton'}"
+            f"TRITON_INTERPRET={os.environ.get('TRITON_INTERPRET')!r} and {_missing_for_triton() or 'triton'}"
         )
     return True
 
 
 @functools.cache
-def _fused(device: torch.device) -> ModuleType | None:
+def _load_triton_kernels(device: torch.device) -> ModuleType | None:
     """The Triton kernels, if one of them starts on this device. Otherwise None, with one warning."""
     if os.environ.get("NEUROFED_KERNELS") == "reference":
         return None
-    if not (problem := _missing()):
+    if not (problem := _missing_for_triton()):
         try:
             fused = importlib.import_module("neuro_engine.kernels.fused")
             fused.neuron_forward(torch.zeros(2, 8, device=device), 2, LIF(), triangle(), torch.float32)
@@ -69,7 +69,7 @@ def _fused(device: torch.device) -> ModuleType | None:
     return None
 
 
-def _missing() -> str:
+def _missing_for_triton() -> str:
     """What Triton needs and this machine lacks; empty if nothing is missing."""
     if importlib.util.find_spec("triton") is None:
         return "triton is not installed: install a torch for CUDA, which brings it"

@@ -29,9 +29,9 @@ GATHER, VALUED, SCATTER = "gather", "gather-valued", "scatter"
 INPUTS, OUTPUTS = (2, 16, 64, 256), (16, 64, 256)
 """Numbers of channels that are measured. A layer uses the nearest."""
 _SPARSE, _DENSE = 0.05, 0.25
-_LOWEST, _HIGHEST = 0.0, 0.9
+_MIN_CROSSOVER, _MAX_CROSSOVER = 0.0, 0.9
 _REPEATS = 3
-_SIDE, _STEPS, _MOST_IMAGES = 16, 4, 512
+_SIDE, _STEPS, _MAX_IMAGES = 16, 4, 512
 _NEURON, _SURROGATE = LIF(), triangle()
 _PRODUCTS = 1 << 25
 """Pixels x inputs x outputs in a measurement."""
@@ -48,10 +48,10 @@ def crossover(kernel: str, inputs: int, outputs: int) -> float:
     fixed = os.environ.get("NEUROFED_CROSSOVER")
     if fixed is not None:
         return float(fixed)
-    return _measured()[_key(kernel, _nearest(INPUTS, inputs), _nearest(OUTPUTS, outputs))]
+    return _machine_crossovers()[_key(kernel, _nearest_width(INPUTS, inputs), _nearest_width(OUTPUTS, outputs))]
 
 
-def _nearest(widths: tuple[int, ...], channels: int) -> int:
+def _nearest_width(widths: tuple[int, ...], channels: int) -> int:
     return min(widths, key=lambda w: max(w, channels) / max(1, min(w, channels)))
 
 
@@ -60,31 +60,31 @@ def _key(kernel: str, inputs: int, outputs: int) -> str:
 
 
 @functools.cache
-def _measured() -> dict[str, float]:
+def _machine_crossovers() -> dict[str, float]:
     """The crossovers of this machine, by kernel and channels."""
     try:
         path = build.cache_folder() / file_name()
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.with_suffix(".lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            return _kept(path) or _keep(path, measure())
+            return _read_cache(path) or _write_cache(path, measure())
     except OSError:  # no place for the file: this process measures for itself
         return measure()
 
 
-def _kept(path: Path) -> dict[str, float] | None:
+def _read_cache(path: Path) -> dict[str, float] | None:
     try:
-        found = json.loads(path.read_text())
-        return {key: float(found[key]) for key in _keys()}
+        crossovers = json.loads(path.read_text())
+        return {key: float(crossovers[key]) for key in _keys()}
     except (OSError, ValueError, TypeError, KeyError):  # missing, damaged, or of another version
         return None
 
 
-def _keep(path: Path, found: dict[str, float]) -> dict[str, float]:
+def _write_cache(path: Path, crossovers: dict[str, float]) -> dict[str, float]:
     scratch = path.with_suffix(".new")
-    scratch.write_text(json.dumps(found, indent=1))
+    scratch.write_text(json.dumps(crossovers, indent=1))
     scratch.replace(path)
-    return found
+    return crossovers
 
 
 def file_name() -> str:
@@ -99,23 +99,23 @@ def _keys() -> list[str]:
 
 def measure() -> dict[str, float]:
     """Measure all crossovers. This takes some seconds."""
-    found = {}
+    crossovers = {}
     for inputs, outputs in itertools.product(INPUTS, OUTPUTS):
-        dense, sparse = (_Bench(inputs, outputs, density) for density in (_DENSE, _SPARSE))
+        dense, sparse = (_ConvBenchmark(inputs, outputs, density) for density in (_DENSE, _SPARSE))
         for kernel in (GATHER, VALUED, SCATTER):
             low, high = sparse.event_s(kernel), dense.event_s(kernel)
             slope = (high - low) / (_DENSE - _SPARSE)
-            density = _SPARSE + (dense.dense_s(kernel) - low) / slope if slope > 0 else _HIGHEST
-            found[_key(kernel, inputs, outputs)] = round(min(max(density, _LOWEST), _HIGHEST), 2)
-    return found
+            density = _SPARSE + (dense.dense_s(kernel) - low) / slope if slope > 0 else _MAX_CROSSOVER
+            crossovers[_key(kernel, inputs, outputs)] = round(min(max(density, _MIN_CROSSOVER), _MAX_CROSSOVER), 2)
+    return crossovers
 
 
-class _Bench:
+class _ConvBenchmark:
     """A 3x3 convolution at one density, including firing and conversion from and to stored types, as in the engines."""
 
     def __init__(self, inputs: int, outputs: int, density: float) -> None:
         generator, layout = torch.Generator().manual_seed(0), torch.channels_last
-        images = _STEPS * max(1, min(_MOST_IMAGES, _PRODUCTS // (inputs * outputs * _SIDE**2)) // _STEPS)
+        images = _STEPS * max(1, min(_MAX_IMAGES, _PRODUCTS // (inputs * outputs * _SIDE**2)) // _STEPS)
         shape, self._shape = (images, inputs, _SIDE, _SIDE), (images, outputs, _SIDE, _SIDE)
         mask = (torch.rand(shape, generator=generator) < density).to(torch.float16).contiguous(memory_format=layout)
         self._values = mask * torch.rand(shape, generator=generator).to(torch.float16)
@@ -130,10 +130,10 @@ class _Bench:
         """CPU time of the event-driven kernel. The spikes are already packed, as in the engines."""
         weight, geometry, half = self._weight, self._geometry, torch.float16
         if kernel == SCATTER:
-            return _time(lambda: native.scatter(self._spikes, self._grad, geometry, weight.shape))
+            return _time_call(lambda: native.scatter(self._spikes, self._grad, geometry, weight.shape))
         if kernel == VALUED:
-            return _time(lambda: native.gather(self._values, weight, None, geometry, self._shape, half))
-        return _time(
+            return _time_call(lambda: native.gather(self._values, weight, None, geometry, self._shape, half))
+        return _time_call(
             lambda: native.layer_forward(
                 self._spikes, weight, None, geometry, self._shape, _STEPS, _NEURON, _SURROGATE, half
             )
@@ -144,20 +144,20 @@ class _Bench:
         synapse, wide, half = ConvSynapse(stride=1, padding=1), torch.float32, torch.float16
         if kernel == SCATTER:
             x = native.unpack(self._spikes, wide)
-            return _time(lambda: synapse.weight_gradient(self._grad.to(wide), x, self._weight.shape))
+            return _time_call(lambda: synapse.weight_gradient(self._grad.to(wide), x, self._weight.shape))
         if kernel == VALUED:
-            return _time(lambda: synapse.current(self._values.to(wide), self._weight, None).to(half))
+            return _time_call(lambda: synapse.current(self._values.to(wide), self._weight, None).to(half))
         x = native.unpack(self._spikes, wide)
-        return _time(
+        return _time_call(
             lambda: native.neuron_forward(synapse.current(x, self._weight, None), _STEPS, _NEURON, _SURROGATE, half)
         )
 
 
-def _time(call: Callable[[], object]) -> float:
+def _time_call(call: Callable[[], object]) -> float:
     call()
     times = []
     for _ in range(_REPEATS):
-        began = time.process_time()
+        start_s = time.process_time()
         call()
-        times.append(time.process_time() - began)
+        times.append(time.process_time() - start_s)
     return min(times)

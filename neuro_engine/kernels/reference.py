@@ -24,12 +24,12 @@ def count_nonzeros(x: Tensor) -> Tensor:
     return synapse.count_nonzeros(x).squeeze(1)
 
 
-def _map(x: Tensor) -> Tensor:
+def _as_map(x: Tensor) -> Tensor:
     """A map (N, C, H, W) in float64; (N, C) becomes one pixel."""
     return x.to(torch.float64).view(*x.shape[:2], *(x.shape[2:] or (1, 1)))
 
 
-def _kernel(weight: Tensor) -> Tensor:
+def _as_kernel(weight: Tensor) -> Tensor:
     return weight.to(torch.float64).view(*weight.shape[:2], *(weight.shape[2:] or (1, 1)))
 
 
@@ -44,13 +44,13 @@ def gather(
     transposed: bool = False,
 ) -> Tensor:
     """See `native.gather`; `x` is a map."""
-    kernel = _kernel(weight)
+    kernel = _as_kernel(weight)
     kernel = kernel.transpose(0, 1) if transposed else kernel  # (outputs, listed, kh, kw)
     if geometry.transposed:
         out_shape = [geometry.n, geometry.oc, geometry.oh, geometry.ow]
-        out: Tensor = conv2d_input(out_shape, kernel.transpose(0, 1), _map(x), geometry.stride, geometry.padding)
+        out: Tensor = conv2d_input(out_shape, kernel.transpose(0, 1), _as_map(x), geometry.stride, geometry.padding)
     else:
-        out = F.conv2d(_map(x), kernel, None, geometry.stride, geometry.padding)
+        out = F.conv2d(_as_map(x), kernel, None, geometry.stride, geometry.padding)
     if bias is not None:
         out = out + bias.to(torch.float64).view(1, -1, 1, 1)
     return out.reshape(tuple(shape)).to(dtype)
@@ -61,10 +61,12 @@ def scatter(x: Tensor, grad: Tensor, geometry: Geometry, weight_shape: Sequence[
     outputs, inputs = weight_shape[:2]
     taps = [geometry.kh, geometry.kw]
     if geometry.transposed:  # here the inputs take the place of a convolution's outputs
-        weight: Tensor = conv2d_weight(_map(grad), [inputs, outputs, *taps], _map(x), geometry.stride, geometry.padding)
+        weight: Tensor = conv2d_weight(
+            _as_map(grad), [inputs, outputs, *taps], _as_map(x), geometry.stride, geometry.padding
+        )
         weight = weight.transpose(0, 1)
     else:
-        weight = conv2d_weight(_map(x), [outputs, inputs, *taps], _map(grad), geometry.stride, geometry.padding)
+        weight = conv2d_weight(_as_map(x), [outputs, inputs, *taps], _as_map(grad), geometry.stride, geometry.padding)
     return weight.reshape(tuple(weight_shape)).to(torch.float32)
 
 
@@ -82,9 +84,9 @@ def count_pairs(geometry: Geometry, counts: Tensor, grad_counts: Tensor) -> Tens
     single.c = single.oc = 1
     maps = counts.to(torch.float64).view(geometry.n, 1, geometry.h, geometry.w)
     shape = (geometry.n, 1, geometry.oh, geometry.ow)
-    met = gather(maps, one, None, single, shape, torch.float64)
-    met = met * grad_counts.to(torch.float64).view(shape)
-    return met.sum((1, 2, 3)).to(torch.int64)
+    connections = gather(maps, one, None, single, shape, torch.float64)
+    connections = connections * grad_counts.to(torch.float64).view(shape)
+    return connections.sum((1, 2, 3)).to(torch.int64)
 
 
 def neuron_forward(

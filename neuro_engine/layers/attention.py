@@ -7,8 +7,8 @@ from typing import Any, Literal, get_args
 
 from torch import Tensor, nn
 
+from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.product import run_product
-from neuro_engine.engines.untraced import untraced
 from neuro_engine.layers.base import EngineLayer
 from neuro_engine.layers.blocks import Chain, Residual
 from neuro_engine.layers.current import Neurons
@@ -33,7 +33,7 @@ class MatMul(EngineLayer):
         super().__init__(LinearSynapse(), LIF(), None, analog_input=False)  # synapse and neuron never run
         self.analog_inputs = analog_inputs
 
-    @untraced
+    @exclude_from_compile
     def forward(self, a: Tensor, b: Tensor) -> Tensor:
         """Multiply the matrices of each time step and sample.
 
@@ -52,10 +52,10 @@ class MatMul(EngineLayer):
         return product
 
 
-class _Attending(Neurons):
+class _AttentionNeurons(Neurons):
     """Neurons whose current is a matrix product. It stays in the accumulators."""
 
-    @untraced
+    @exclude_from_compile
     def forward(self, spikes: Tensor, other: Tensor, values: bool) -> Tensor:  # type: ignore[override]
         """(T, B, heads, M, K) and (T, B, heads, K, N) to spikes (T, B, heads N, M, 1)."""
         current = run_product(spikes, other, (self.neuron.max_spikes > 1, values), self.spec)
@@ -112,7 +112,7 @@ class SpikingSelfAttention(nn.Module):
         self.heads = heads if full else channels
         self.query, self.key, self.value = linear(), linear(), linear()
         self.key_value = MatMul((lif.max_spikes > 1,) * 2) if full else None
-        self.attend = _Attending(replace(halved, gain=gain, leak_by_channel=False), surrogate)
+        self.attend = _AttentionNeurons(replace(halved, gain=gain, leak_by_channel=False), surrogate)
         self.project = linear()
 
     def forward(self, x: Tensor) -> Tensor:
@@ -122,22 +122,22 @@ class SpikingSelfAttention(nn.Module):
             ValueError: if the input has the wrong shape.
         """
         maps = x.unsqueeze(3) if x.dim() == 4 else x
-        q, k, v = self.query(maps), self._by_head(self.key(maps)), self._by_head(self.value(maps))
+        q, k, v = self.query(maps), self._split_heads(self.key(maps)), self._split_heads(self.value(maps))
         if self.key_value is None:
             attended = q * self.attend(k.mT, v, self.attend.neuron.max_spikes > 1)
         else:
-            attended = self.attend(self._by_head(q), self.key_value(k.mT, v), True).reshape(maps.shape)
+            attended = self.attend(self._split_heads(q), self.key_value(k.mT, v), True).reshape(maps.shape)
         output: Tensor = self.project(attended)
         return output.squeeze(3) if x.dim() == 4 else output
 
-    def _by_head(self, maps: Tensor) -> Tensor:
+    def _split_heads(self, maps: Tensor) -> Tensor:
         """(T, B, C, H, W) to (T, B, heads, H W, C / heads). Channels stay neighbours in memory, also in BP."""
         return (
             maps.permute(0, 1, 3, 4, 2).reshape(*maps.shape[:2], maps.shape[3:].numel(), self.heads, -1).transpose(2, 3)
         )
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`."""
+        """See `PropagatesInputKind`."""
         outputs = [layer.follow(values) for layer in (self.query, self.key, self.value)]
         return self.project.follow(any(outputs))
 

@@ -8,7 +8,7 @@ from typing import Protocol, runtime_checkable
 
 from torch import Tensor, nn
 
-from neuro_engine.engines.deferred import Deferred
+from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import FP32, Precision
@@ -16,14 +16,14 @@ from neuro_engine.surrogate import Surrogate
 from neuro_engine.synapse import Synapse
 from neuro_engine.trace import Trace
 
-Variables = dict[str, Tensor]
+StateVariables = dict[str, Tensor]
 """The state of a layer after a time step, by name. Each tensor is (B, ...). A variable that is missing is 0."""
 
 
-class Temporal(nn.Module):
+class TemporalLayer(nn.Module):
     """A layer whose time steps depend on each other. `keep_state`, `record_membranes` and `Masked` act on it."""
 
-    _kept: dict[nn.Module, Variables] | None = None
+    _kept: dict[nn.Module, StateVariables] | None = None
     _membranes: dict[str, Tensor] | None = None
     _mask: Tensor | None = None
 
@@ -31,7 +31,7 @@ class Temporal(nn.Module):
     def _watched(self) -> bool:
         return self._kept is not None or self._membranes is not None
 
-    def _variables(self, x: Tensor) -> Variables:
+    def _variables(self, x: Tensor) -> StateVariables:
         """The state with which the input (T, B, ...) begins. The layer updates it."""
         if self._kept is None:
             return {}
@@ -44,7 +44,7 @@ class Temporal(nn.Module):
         return state
 
 
-def masked(x: Tensor, mask: Tensor | None) -> Tensor:
+def apply_mask(x: Tensor, mask: Tensor | None) -> Tensor:
     """Set (T, B, ...) to 0 where the mask (T, B) is False. What is already reduced over time does not change."""
     if mask is None or len(x) != len(mask):
         return x
@@ -53,10 +53,10 @@ def masked(x: Tensor, mask: Tensor | None) -> Tensor:
 
 def mean_over_time(x: Tensor, mask: Tensor | None) -> Tensor:
     """The mean of (T, B, ...) over the time steps where the mask (T, B) is True."""
-    return x.mean(0) if mask is None else masked(x, mask).sum(0) / masked(x.new_ones(x.shape), mask).sum(0)
+    return x.mean(0) if mask is None else apply_mask(x, mask).sum(0) / apply_mask(x.new_ones(x.shape), mask).sum(0)
 
 
-class EngineLayer(Temporal):
+class EngineLayer(TemporalLayer):
     """A layer that runs on the engines. A network sets its name, and its trace while `recording`.
 
     Args:
@@ -76,7 +76,7 @@ class EngineLayer(Temporal):
         self.synapse, self.neuron, self.surrogate, self.analog_input = synapse, neuron, surrogate, analog_input
         self.name = type(self).__name__
         self.trace: Trace | None = None
-        self._deferred: Deferred | None = None
+        self._deferred: DeferredReads | None = None
 
     @property
     def spec(self) -> LayerSpec:
@@ -87,7 +87,7 @@ class EngineLayer(Temporal):
         )  # fmt: skip
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. The output is spikes, except that of a readout, and numbers of spikes."""
+        """See `PropagatesInputKind`. The output is spikes, except that of a readout, and numbers of spikes."""
         self.analog_input |= values
         return self.surrogate is None or self.neuron.max_spikes > 1
 
@@ -114,7 +114,9 @@ def engine_layers(module: nn.Module) -> Iterator[tuple[str, EngineLayer]]:
 
 
 @contextmanager
-def counting_into(layers: Iterable[tuple[str, EngineLayer]], trace: Trace | None, deferred: Deferred) -> Iterator[None]:
+def counting_into(
+    layers: Iterable[tuple[str, EngineLayer]], trace: Trace | None, deferred: DeferredReads
+) -> Iterator[None]:
     """Context manager: the layers count into `trace`, and their numbers on a GPU wait in `deferred`."""
     before = [(layer, layer.trace, layer._deferred) for _, layer in layers]
     for layer, _, _ in before:
@@ -122,12 +124,12 @@ def counting_into(layers: Iterable[tuple[str, EngineLayer]], trace: Trace | None
     try:
         yield
     finally:
-        for layer, its_trace, its_deferred in before:
-            layer.trace, layer._deferred = its_trace, its_deferred
+        for layer, old_trace, old_deferred in before:
+            layer.trace, layer._deferred = old_trace, old_deferred
 
 
 @runtime_checkable
-class Follows(Protocol):
+class PropagatesInputKind(Protocol):
     """A module that can tell whether its output is spikes or values."""
 
     def follow(self, values: bool) -> bool:
@@ -137,7 +139,7 @@ class Follows(Protocol):
 
 def follow(module: nn.Module, values: bool) -> bool:
     """Call `follow` of any module. Without that method its output counts as values, so that no cost is left out."""
-    if isinstance(module, Follows):
+    if isinstance(module, PropagatesInputKind):
         return module.follow(values)
     if isinstance(module, nn.Sequential):
         for layer in module:

@@ -34,13 +34,13 @@ class Chain(nn.ModuleDict):
         return x
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. Goes through the chain layer by layer."""
+        """See `PropagatesInputKind`. Goes through the chain layer by layer."""
         for layer in self.values():
             values = follow(layer, values)
         return values
 
 
-def _chain(layers: nn.Module | Mapping[str, nn.Module]) -> nn.Module:
+def _as_module(layers: nn.Module | Mapping[str, nn.Module]) -> nn.Module:
     return layers if isinstance(layers, nn.Module) else Chain(layers)
 
 
@@ -73,8 +73,8 @@ class Residual(nn.Module):
         super().__init__()
         if connect not in get_args(Connect):
             raise ValueError(f"expected connect to be one of {sorted(get_args(Connect))}, got {connect!r}")
-        self.body, self.connect = _chain(body), connect
-        self.shortcut = nn.Identity() if shortcut is None else _chain(shortcut)
+        self.body, self.connect = _as_module(body), connect
+        self.shortcut = nn.Identity() if shortcut is None else _as_module(shortcut)
 
     def forward(self, x: Tensor) -> Tensor:
         """Run both branches on the input (T, B, ...) and combine them.
@@ -92,6 +92,6 @@ class Residual(nn.Module):
         return a * s if self.connect == "and" else (1 - a) * s  # type: ignore[no-any-return]
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. A sum counts as values."""
+        """See `PropagatesInputKind`. A sum counts as values."""
         branches = [follow(self.body, values), follow(self.shortcut, values)]
         return self.connect == "add" or any(branches)

@@ -11,9 +11,9 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.engines.forward import LayerSpec
-from neuro_engine.engines.storage import widened
-from neuro_engine.engines.untraced import untraced
-from neuro_engine.layers.base import EngineLayer, Variables, check_sequence, follow
+from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.engines.storage import widen
+from neuro_engine.layers.base import EngineLayer, StateVariables, check_sequence, follow
 from neuro_engine.layers.spiking import SpikingLayer
 from neuro_engine.layers.stepping import fire_once, lif_step, run_lif, run_steps
 from neuro_engine.neuron import LIF
@@ -40,11 +40,11 @@ class Current(nn.Module):
         """Compute the current."""
         current = self.layer.current(x)
         if self.layer.trace is not None:
-            _count(self.layer.trace, self.layer.name, current, read=False)
+            _count_current(self.layer.trace, self.layer.name, current, read=False)
         return current
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. A current is values."""
+        """See `PropagatesInputKind`. A current is values."""
         follow(self.layer, values)
         return True
 
@@ -82,7 +82,7 @@ class Neurons(EngineLayer):
         """The learned leak, between 0 and 1; None if the leak is fixed."""
         return None if self.leak_logit is None else torch.sigmoid(self.leak_logit)
 
-    @untraced
+    @exclude_from_compile
     def forward(self, current: Tensor) -> Tensor:
         """Run the neurons on the current, or on the sum of several outputs. Returns spikes or membranes.
 
@@ -91,8 +91,8 @@ class Neurons(EngineLayer):
         """
         check_sequence(self.name, current)
         if self.trace is not None:
-            _count(self.trace, self.name, current, read=True)
-        return self._fire(widened(current))
+            _count_current(self.trace, self.name, current, read=True)
+        return self._fire(widen(current))
 
     def _fire(self, current: Tensor) -> Tensor:
         return run_lif(self, current, self.leak, self.threshold)
@@ -105,7 +105,7 @@ class Membranes(Neurons):
         return run_steps(self, current, lif_step(self.neuron, self.leak, self.threshold), membranes=True)
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. A membrane is values."""
+        """See `PropagatesInputKind`. A membrane is values."""
         return True
 
 
@@ -134,7 +134,7 @@ class AlphaNeurons(Neurons):
     def _fire(self, current: Tensor) -> Tensor:
         return run_steps(self, current, self._step)
 
-    def _step(self, current: Tensor, state: Variables, spec: LayerSpec) -> tuple[Tensor, Tensor]:
+    def _step(self, current: Tensor, state: StateVariables, spec: LayerSpec) -> tuple[Tensor, Tensor]:
         neuron, silent = self.neuron, 1 - state.get("spikes", 0.0)
         state["e"] = silent * (neuron.synapse_leak * state.get("e", 0.0) + current)
         state["i"] = silent * (neuron.leak * state.get("i", 0.0) - current)
@@ -143,7 +143,7 @@ class AlphaNeurons(Neurons):
         return spikes, membrane
 
 
-def _count(trace: Trace, name: str, current: Tensor, *, read: bool) -> None:
+def _count_current(trace: Trace, name: str, current: Tensor, *, read: bool) -> None:
     """Record that a layer reads or writes a current, and its gradient the other way round."""
     elements = (current[:1] if current.stride(0) == 0 else current).numel()
     moved = {TensorClass.CURRENT: TensorCount.values(elements, elements)}

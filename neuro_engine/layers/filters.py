@@ -5,8 +5,8 @@ from __future__ import annotations
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.engines.storage import widened
-from neuro_engine.layers.base import Temporal
+from neuro_engine.engines.storage import widen
+from neuro_engine.layers.base import TemporalLayer
 
 
 class Scale(nn.Module):
@@ -22,10 +22,10 @@ class Scale(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Scale each time step."""
-        return widened(x) * widened(self.scale)
+        return widen(x) * widen(self.scale)
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. A product with a factor counts as values."""
+        """See `PropagatesInputKind`. A product with a factor counts as values."""
         return True
 
 
@@ -39,14 +39,14 @@ class Constant(nn.Module):
 
     def __init__(self, value: Tensor, *, learn: bool = True) -> None:
         super().__init__()
-        self.value = nn.Parameter(widened(value.detach()).clone(), learn)
+        self.value = nn.Parameter(widen(value.detach()).clone(), learn)
 
     def forward(self, x: Tensor) -> Tensor:
         """Return the tensor, whatever the input is."""
         return self.value
 
 
-class Delay(Temporal):
+class Delay(TemporalLayer):
     """Pass each feature on some time steps later, and zeros before.
 
     Args:
@@ -66,18 +66,18 @@ class Delay(Temporal):
         state, new = self._variables(x), len(x)
         x = torch.cat([state["past"].transpose(0, 1), x]) if state else x
         state["past"] = x[max(0, len(x) - int(self.steps.max())) :].transpose(0, 1)
-        late = torch.zeros_like(x)
+        delayed = torch.zeros_like(x)
         for steps in self.steps.unique().tolist():
-            kept = (self.steps == steps).to(x.dtype)
-            late[steps:] += x[: max(0, len(x) - steps)] * kept
-        return late[-new:]
+            selected = (self.steps == steps).to(x.dtype)
+            delayed[steps:] += x[: max(0, len(x) - steps)] * selected
+        return delayed[-new:]
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. Spikes stay spikes."""
+        """See `PropagatesInputKind`. Spikes stay spikes."""
         return values
 
 
-class SynapseFilter(Temporal):
+class SynapseFilter(TemporalLayer):
     """A current that each spike raises by 1, and that decays while no spike comes: (T, B, ...) to values (T, B, ...).
 
         i[t] = i[t-1] - (1 - x[t]) i[t-1] / tau + x[t]
@@ -106,12 +106,12 @@ class SynapseFilter(Temporal):
         """Filter the spikes."""
         rate = 1.0 / self.tau if self.rate_logit is None else torch.sigmoid(self.rate_logit)
         state, currents = self._variables(x), []
-        for frame in widened(x):
+        for frame in widen(x):
             before = state.get("current", 0.0)
             state["current"] = before - (1 - frame) * before * rate + frame
             currents.append(state["current"])
         return torch.stack(currents)
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. A current is values."""
+        """See `PropagatesInputKind`. A current is values."""
         return True

@@ -10,16 +10,16 @@ from torch import Tensor, nn
 
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.function import run_synapse
-from neuro_engine.engines.storage import widened
-from neuro_engine.engines.untraced import untraced
-from neuro_engine.layers.base import EngineLayer, Variables, check_input, masked
-from neuro_engine.layers.stepping import at_step, fire_once, recurrent_current
+from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.engines.storage import widen
+from neuro_engine.layers.base import EngineLayer, StateVariables, apply_mask, check_input
+from neuro_engine.layers.stepping import fire_once, recurrent_current, spec_at_step
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate, triangle
 from neuro_engine.synapse import LinearSynapse
 
 
-class _Gated(EngineLayer):
+class _GatedLayer(EngineLayer):
     """What the layers share. Their state "h" returns through the recurrent synapse."""
 
     _GATES: int
@@ -44,7 +44,7 @@ class _Gated(EngineLayer):
         self.weight, self.bias = fresh(in_features), fresh()
         self.recurrent_weight, self.recurrent_bias = fresh(out_features), fresh()
 
-    @untraced
+    @exclude_from_compile
     def forward(self, x: Tensor) -> Tensor:
         """Run the layer on the input (T, B, I) and return its spikes (T, B, O).
 
@@ -54,23 +54,23 @@ class _Gated(EngineLayer):
         check_input(self.name, x, self.weight.shape[1])
         state, spec, outputs = self._variables(x), self.spec, []
         first = int("h" not in state)
-        for t, fed in enumerate(run_synapse(x, self.weight, self.bias, spec)):
-            here, back = at_step(spec, t, len(x), first), widened(self.recurrent_bias)
+        for t, input_current in enumerate(run_synapse(x, self.weight, self.bias, spec)):
+            step_spec, recurrent = spec_at_step(spec, t, len(x), first), widen(self.recurrent_bias)
             if "h" in state:
-                synapse = replace(here, analog_input=self._RETURNS_VALUES)
-                back = back + recurrent_current(state["h"], self.recurrent_weight, synapse)
-            outputs.append(self._step(fed, back, state, here))
-        return masked(torch.stack(outputs), self._mask)
+                synapse = replace(step_spec, analog_input=self._RETURNS_VALUES)
+                recurrent = recurrent + recurrent_current(state["h"], self.recurrent_weight, synapse)
+            outputs.append(self._step(input_current, recurrent, state, step_spec))
+        return apply_mask(torch.stack(outputs), self._mask)
 
-    def _step(self, fed: Tensor, back: Tensor, state: Variables, spec: LayerSpec) -> Tensor:
+    def _step(self, input_current: Tensor, recurrent: Tensor, state: StateVariables, spec: LayerSpec) -> Tensor:
         """Update the state from the currents of the two synapses, and return the spikes."""
         raise NotImplementedError
 
     def _fire(self, current: Tensor, spec: LayerSpec) -> Tensor:
-        return widened(fire_once(current, self.neuron.threshold, spec)[0])
+        return widen(fire_once(current, self.neuron.threshold, spec)[0])
 
 
-class SpikingLSTM(_Gated):
+class SpikingLSTM(_GatedLayer):
     """An LSTM whose gates, cell and output are spikes (Lotfi Rezaabad and Vishwanath 2020): (T, B, I) to (T, B, O).
 
         i, f, g, o = fire(W x[t] + b + R h[t-1] + b')
@@ -89,15 +89,15 @@ class SpikingLSTM(_Gated):
 
     _GATES = 4
 
-    def _step(self, fed: Tensor, back: Tensor, state: Variables, spec: LayerSpec) -> Tensor:
-        i, f, g, o = self._fire(fed + back, spec).chunk(4, -1)
+    def _step(self, input_current: Tensor, recurrent: Tensor, state: StateVariables, spec: LayerSpec) -> Tensor:
+        i, f, g, o = self._fire(input_current + recurrent, spec).chunk(4, -1)
         cell = f * state.get("c", 0.0) + i * g
         state["c"] = cell - (cell.detach() - 1).relu()
         state["h"] = o * state["c"]
         return state["h"]
 
 
-class SpikingGRU(_Gated):
+class SpikingGRU(_GatedLayer):
     """A GRU whose gates and output are spikes. Arguments and `state_dict` are those of `SpikingLSTM`.
 
     With u = W x[t] + b and v = R h[t-1] + b':
@@ -107,15 +107,15 @@ class SpikingGRU(_Gated):
 
     _GATES = 3
 
-    def _step(self, fed: Tensor, back: Tensor, state: Variables, spec: LayerSpec) -> Tensor:
+    def _step(self, input_current: Tensor, recurrent: Tensor, state: StateVariables, spec: LayerSpec) -> Tensor:
         gates = 2 * self.recurrent_weight.shape[1]
-        r, z = self._fire((fed + back)[:, :gates], spec).chunk(2, -1)
-        new = self._fire(fed[:, gates:] + r * back[..., gates:], spec)
+        r, z = self._fire((input_current + recurrent)[:, :gates], spec).chunk(2, -1)
+        new = self._fire(input_current[:, gates:] + r * recurrent[..., gates:], spec)
         state["h"] = (1 - z) * new + z * state.get("h", 0.0)
         return state["h"]
 
 
-class ThresholdLSTM(_Gated):
+class ThresholdLSTM(_GatedLayer):
     """An ordinary LSTM that fires where its output reaches the threshold. Arguments are those of `SpikingLSTM`.
 
     Attributes:
@@ -125,8 +125,8 @@ class ThresholdLSTM(_Gated):
     _GATES, _RETURNS_VALUES = 4, True
     remembers = True
 
-    def _step(self, fed: Tensor, back: Tensor, state: Variables, spec: LayerSpec) -> Tensor:
-        i, f, g, o = (fed + back).chunk(4, -1)
+    def _step(self, input_current: Tensor, recurrent: Tensor, state: StateVariables, spec: LayerSpec) -> Tensor:
+        i, f, g, o = (input_current + recurrent).chunk(4, -1)
         cell = f.sigmoid() * state.get("c", 0.0) + i.sigmoid() * g.tanh()
         output = o.sigmoid() * cell.tanh()
         if self.remembers:

@@ -10,11 +10,11 @@ from typing import Literal, get_args
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.engines.storage import widened
+from neuro_engine.engines.storage import widen
 from neuro_engine.layers.attention import MatMul
-from neuro_engine.layers.base import Temporal, engine_layers, follow, masked, mean_over_time
-from neuro_engine.layers.stateful import setting
-from neuro_engine.layers.stepping import at_step
+from neuro_engine.layers.base import TemporalLayer, apply_mask, engine_layers, follow, mean_over_time
+from neuro_engine.layers.stateful import override_attribute
+from neuro_engine.layers.stepping import spec_at_step
 
 
 class Graph(nn.Module):
@@ -39,7 +39,7 @@ class Graph(nn.Module):
         x = outputs[""]
         for name, layer in self.layers.items():
             first, *others = (outputs[source] for source in self.sources[name])
-            outputs[name] = x = layer(first, *others) if _joins(layer) else layer(sum(others, first))
+            outputs[name] = x = layer(first, *others) if _joins_inputs(layer) else layer(sum(others, first))
         return x
 
     def follow(self, values: bool) -> bool:
@@ -49,18 +49,18 @@ class Graph(nn.Module):
     def _follow(self, flows: dict[str, bool]) -> bool:
         values = flows[""]
         for name, layer in self.layers.items():
-            fed = [flows[source] for source in self.sources[name]]
+            inputs = [flows[source] for source in self.sources[name]]
             if isinstance(layer, MatMul):
-                layer.analog_inputs = fed[0], fed[1]
-            flows[name] = values = follow(layer, any(fed) if _joins(layer) else len(fed) > 1 or fed[0])
+                layer.analog_inputs = inputs[0], inputs[1]
+            flows[name] = values = follow(layer, any(inputs) if _joins_inputs(layer) else len(inputs) > 1 or inputs[0])
         return values
 
 
-def _joins(layer: nn.Module) -> bool:
+def _joins_inputs(layer: nn.Module) -> bool:
     return isinstance(layer, Multiply | MatMul | Concatenate)
 
 
-class Loop(Graph, Temporal):
+class Loop(Graph, TemporalLayer):
     """A `Graph` that runs step by step. A source that is not before a layer gives its output of the step before.
 
     Args:
@@ -86,12 +86,12 @@ class Loop(Graph, Temporal):
             state.setdefault(name, x.new_zeros(x.shape[1], *self.shapes.get(name, x.shape[2:])))
         specs = {layer: layer.spec for _, layer in engine_layers(self)}
         membranes = {layer: list[Tensor]() for layer in specs}
-        with setting(inner, "_kept", {} if self._kept is None else self._kept), ExitStack() as undo:
+        with override_attribute(inner, "_kept", {} if self._kept is None else self._kept), ExitStack() as cleanup:
             for layer in specs:
-                undo.callback(setattr, layer, "trace", layer.trace)
+                cleanup.callback(setattr, layer, "trace", layer.trace)
             for t, frame in enumerate(x):
                 for layer, spec in specs.items():
-                    layer.trace = at_step(spec, t, len(x)).trace
+                    layer.trace = spec_at_step(spec, t, len(x)).trace
                 outputs = {name: y[None] for name, y in {"": frame, **state}.items()}
                 results.append(self._run(outputs))
                 state.update({name: outputs[name][0] for name in self._returning})
@@ -101,7 +101,7 @@ class Loop(Graph, Temporal):
         for layer, steps in membranes.items():
             if steps and layer._membranes is not None:
                 layer._membranes[layer.name] = torch.cat(steps)
-        return masked(torch.cat(results), self._mask)
+        return apply_mask(torch.cat(results), self._mask)
 
     def follow(self, values: bool) -> bool:
         """See `Graph`. It goes round once more for each connection that returns."""
@@ -119,7 +119,7 @@ class Multiply(nn.Module):
         return math.prod(outputs[1:], start=outputs[0])
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. Spikes stay spikes."""
+        """See `PropagatesInputKind`. Spikes stay spikes."""
         return values
 
 
@@ -139,7 +139,7 @@ class Concatenate(nn.Module):
         return torch.cat(outputs, self.dim)
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. Spikes stay spikes."""
+        """See `PropagatesInputKind`. Spikes stay spikes."""
         return values
 
 
@@ -151,14 +151,14 @@ class Complement(nn.Module):
         return 1 - x
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. Spikes stay spikes."""
+        """See `PropagatesInputKind`. Spikes stay spikes."""
         return values
 
 
 Reduction = Literal["mean", "sum", "max", "last"]
 
 
-class OverTime(Temporal):
+class OverTime(TemporalLayer):
     """One value for all time steps: (T, B, ...) to (B, ...).
 
     Args:
@@ -184,9 +184,9 @@ class OverTime(Temporal):
         if self.how == "last":
             return x[-1] if mask is None else x[mask.sum(0) - 1, torch.arange(x.shape[1], device=x.device)]
         if self.how == "max":
-            return (x if mask is None else masked(x, mask) + masked(x[:1].expand_as(x), ~mask)).max(0).values
-        return mean_over_time(widened(x), mask) if self.how == "mean" else masked(widened(x), mask).sum(0)
+            return (x if mask is None else apply_mask(x, mask) + apply_mask(x[:1].expand_as(x), ~mask)).max(0).values
+        return mean_over_time(widen(x), mask) if self.how == "mean" else apply_mask(widen(x), mask).sum(0)
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. Only the last step of spikes is spikes."""
+        """See `PropagatesInputKind`. Only the last step of spikes is spikes."""
         return values or self.how != "last"

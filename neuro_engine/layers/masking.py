@@ -8,16 +8,16 @@ from contextlib import ExitStack
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.engines.storage import widened
-from neuro_engine.layers.base import masked
+from neuro_engine.engines.storage import widen
+from neuro_engine.layers.base import apply_mask
 from neuro_engine.layers.blocks import Chain
 from neuro_engine.layers.norms import BatchNorm
-from neuro_engine.layers.stateful import setting
+from neuro_engine.layers.stateful import override_attribute
 
 
 def pad_sequences(sequences: Sequence[Tensor]) -> Tensor:
     """Sequences (T_i, ...) as one batch (T, B, ...) for `Masked`, with NaN after the end of each."""
-    return nn.utils.rnn.pad_sequence([widened(x) for x in sequences], padding_value=torch.nan)
+    return nn.utils.rnn.pad_sequence([widen(x) for x in sequences], padding_value=torch.nan)
 
 
 class Masked(Chain):
@@ -40,7 +40,7 @@ class Masked(Chain):
         if lengths.shape != x.shape[1:2] or not ((lengths >= 1) & (lengths <= len(x))).all():
             raise ValueError(f"Masked: expected {x.shape[1]} lengths from 1 to {len(x)}, got {lengths.tolist()}")
         mask = torch.arange(len(x), device=x.device)[:, None] < lengths
-        x = masked(x, mask)
+        x = apply_mask(x, mask)
         if x.isnan().any():
             raise ValueError("Masked: expected NaN only after the end of a sequence, got some before it")
 
@@ -52,7 +52,7 @@ class Masked(Chain):
                 return y
             return y.new_zeros(*mask.shape, *y.shape[2:]).index_put((mask,), y[0])
 
-        with setting(self.modules(), "_mask", mask), ExitStack() as hooks:
+        with override_attribute(self.modules(), "_mask", mask), ExitStack() as hooks:
             for part in self.modules():
                 if isinstance(part, BatchNorm) and part.training:
                     hooks.enter_context(part.register_forward_pre_hook(pack))

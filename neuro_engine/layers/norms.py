@@ -23,9 +23,9 @@ from torch.autograd.function import once_differentiable
 
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.function import run_neuron, run_synapse
+from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.normalised import can_run, run_normalised_layer
-from neuro_engine.engines.storage import widened
-from neuro_engine.engines.untraced import untraced
+from neuro_engine.engines.storage import widen
 from neuro_engine.kernels import reference
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.neuron import LIF
@@ -45,20 +45,20 @@ class _Standardise(torch.autograd.Function):
     @staticmethod
     def forward(ctx: Any, weight: Tensor, gain: Tensor) -> Tensor:
         y: Tensor
-        y, mean, r = _kernels(weight).standardise(weight, gain, _EPSILON)
+        y, mean, r = _standardising_kernels(weight).standardise(weight, gain, _EPSILON)
         ctx.save_for_backward(weight, gain, mean, r)
         return y
 
     @staticmethod
     @once_differentiable
-    @untraced
+    @exclude_from_compile
     def backward(ctx: Any, grad: Tensor) -> tuple[Tensor, Tensor]:
         weight, gain, mean, r = ctx.saved_tensors
-        result: tuple[Tensor, Tensor] = _kernels(weight).standardise_backward(grad, weight, gain, mean, r)
+        result: tuple[Tensor, Tensor] = _standardising_kernels(weight).standardise_backward(grad, weight, gain, mean, r)
         return result
 
 
-def _kernels(weight: Tensor) -> ModuleType:
+def _standardising_kernels(weight: Tensor) -> ModuleType:
     """The kernels that standardise these weights."""
     return (kernels_of(weight) or reference) if weight.dtype == torch.float32 else reference
 
@@ -182,21 +182,21 @@ class BatchNorm(Norm):
                 f"a batch norm needs more than one value per channel in training, got {tuple(current.shape)}: use a "
                 f"larger batch"
             )
-        kept = self.running_mean, self.running_var
-        mean, variance, weight, bias = (x.to(folded.dtype) for x in (*kept, self.weight, self.bias))
+        running = self.running_mean, self.running_var
+        mean, variance, weight, bias = (x.to(folded.dtype) for x in (*running, self.weight, self.bias))
         normal = F.batch_norm(
             folded, mean, variance, weight * self.factor, bias, self.training, self.momentum, _EPSILON
         )
         if self.training and mean is not self.running_mean:  # half precision: only the copies were updated
-            for buffer, changed in zip(kept, (mean, variance), strict=True):
-                buffer.copy_(changed)
+            for buffer, updated in zip(running, (mean, variance), strict=True):
+                buffer.copy_(updated)
         return normal.view(-1, *current.shape[1:]).expand(current.shape)
 
     def fire(self, x: Tensor, weight: Tensor, spec: LayerSpec, leak: Tensor | None) -> Tensor:
         """See `Norm.fire`. In training it runs in one pass if the native kernels support the layer."""
         if not self.training or leak is not None or not can_run(x, weight, spec):
             return super().fire(x, weight, spec, leak)
-        gamma = widened(self.weight) * self.factor
+        gamma = widen(self.weight) * self.factor
         spikes, mean, variance = run_normalised_layer(x, weight, gamma, self.bias, _EPSILON, spec)
         values = spikes[0, :, 0].numel() * (1 if x.stride(0) == 0 else x.shape[0])
         if values < 2:
@@ -206,8 +206,8 @@ class BatchNorm(Norm):
             )
         with torch.no_grad():
             unbiased = variance * (values / (values - 1))
-            for kept, now in ((self.running_mean, mean), (self.running_var, unbiased)):
-                kept.lerp_(now.to(kept.dtype), self.momentum)
+            for running, now in ((self.running_mean, mean), (self.running_var, unbiased)):
+                running.lerp_(now.to(running.dtype), self.momentum)
         return spikes
 
     @torch.no_grad()

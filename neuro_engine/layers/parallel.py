@@ -8,8 +8,8 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.engines.function import run_neuron, run_synapse
-from neuro_engine.engines.untraced import untraced
-from neuro_engine.layers.base import EngineLayer, check_sequence, masked
+from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.layers.base import EngineLayer, apply_mask, check_sequence
 from neuro_engine.neuron import LIF
 from neuro_engine.padded_synapse import conv_synapse
 from neuro_engine.surrogate import Surrogate, triangle
@@ -42,7 +42,7 @@ class ParallelNeurons(EngineLayer):
         fresh = 2.0 ** torch.arange(1 - steps, 1) if sliding else torch.empty(steps, steps).uniform_(-bound, bound)
         self.weight, self.bias = nn.Parameter(fresh), nn.Parameter(-torch.ones(1 if sliding else steps))
 
-    @untraced
+    @exclude_from_compile
     def forward(self, current: Tensor) -> Tensor:
         """Run the neurons.
 
@@ -50,7 +50,7 @@ class ParallelNeurons(EngineLayer):
             ValueError: without `sliding`, if the input has another number of steps or the state is kept.
         """
         check_sequence(self.name, current)
-        rows = masked(current, self._mask).flatten(2).transpose(0, 1)
+        rows = apply_mask(current, self._mask).flatten(2).transpose(0, 1)
         membrane = self._slide(rows, current) if self.sliding else self._mix(rows)
 
         def by_step(x: Tensor) -> Tensor:
@@ -58,7 +58,7 @@ class ParallelNeurons(EngineLayer):
 
         if self._membranes is not None:
             self._record(by_step(membrane))
-        return masked(by_step(run_neuron(membrane, self.spec)), self._mask)
+        return apply_mask(by_step(run_neuron(membrane, self.spec)), self._mask)
 
     def _mix(self, rows: Tensor) -> Tensor:
         """The time steps of (B, T, F) are the channels of a 1x1 convolution."""

@@ -14,8 +14,8 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.engines.forward import LayerSpec
-from neuro_engine.engines.untraced import untraced
-from neuro_engine.layers.base import Variables
+from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.layers.base import StateVariables
 from neuro_engine.layers.norms import NormFactory, NormName
 from neuro_engine.layers.spiking import SpikingLinear
 from neuro_engine.layers.stepping import lif_step, recurrent_current, run_steps
@@ -57,7 +57,7 @@ class SpikingRecurrent(SpikingLinear):
         bound = 1.0 / math.sqrt(out_features)
         self.recurrent_weight = nn.Parameter(torch.empty(out_features, out_features).uniform_(-bound, bound))
 
-    @untraced
+    @exclude_from_compile
     def forward(self, x: Tensor) -> Tensor:
         """Run the layer on the input (T, B, I) and return its spikes (T, B, O).
 
@@ -66,7 +66,7 @@ class SpikingRecurrent(SpikingLinear):
         """
         fire = lif_step(self.neuron, self.leak, self.threshold)
 
-        def step(current: Tensor, state: Variables, spec: LayerSpec) -> tuple[Tensor, Tensor]:
+        def step(current: Tensor, state: StateVariables, spec: LayerSpec) -> tuple[Tensor, Tensor]:
             if "spikes" in state:
                 synapse = replace(spec, analog_input=self.neuron.max_spikes > 1)
                 current = current + recurrent_current(state["spikes"], self.recurrent_weight, synapse)

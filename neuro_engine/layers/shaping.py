@@ -10,8 +10,8 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 
 from neuro_engine.engines.pool import max_pool
-from neuro_engine.engines.storage import widened
-from neuro_engine.layers.base import Temporal, check_input
+from neuro_engine.engines.storage import widen
+from neuro_engine.layers.base import TemporalLayer, check_input
 
 
 def _check_maps(module: nn.Module, x: Tensor, kernel_size: int = 1) -> None:
@@ -24,7 +24,7 @@ def _check_maps(module: nn.Module, x: Tensor, kernel_size: int = 1) -> None:
         )
 
 
-def _window(kernel_size: int, stride: int | None, padding: int) -> tuple[int, int]:
+def _resolve_window(kernel_size: int, stride: int | None, padding: int) -> tuple[int, int]:
     """The stride and the padding of a pool. Raises a ValueError if an argument is out of range."""
     chosen = kernel_size if stride is None else stride
     if kernel_size < 1 or chosen < 1 or not 0 <= 2 * padding <= kernel_size:
@@ -35,7 +35,7 @@ def _window(kernel_size: int, stride: int | None, padding: int) -> tuple[int, in
     return chosen, padding
 
 
-def _pooled(pool: MaxPool2d | AvgPool2d | SumPool2d, x: Tensor, function: Callable[[Tensor], Tensor]) -> Tensor:
+def _pool_all_steps(pool: MaxPool2d | AvgPool2d | SumPool2d, x: Tensor, function: Callable[[Tensor], Tensor]) -> Tensor:
     """Apply a function to the maps of all time steps."""
     _check_maps(pool, x, pool.kernel_size - 2 * pool.padding)
     pooled = function(x.flatten(0, 1))
@@ -54,21 +54,21 @@ class MaxPool2d(nn.Module):
     def __init__(self, kernel_size: int, stride: int | None = None, padding: int = 0) -> None:
         super().__init__()
         self.kernel_size = kernel_size
-        self.stride, self.padding = _window(kernel_size, stride, padding)
+        self.stride, self.padding = _resolve_window(kernel_size, stride, padding)
 
     def forward(self, x: Tensor) -> Tensor:
         """Pool each time step."""
         window = self.kernel_size, self.stride, self.padding
         if self.stride == self.kernel_size and not self.padding:
-            return _pooled(self, x, lambda maps: max_pool(maps, self.kernel_size))
-        return _pooled(self, x, lambda maps: F.max_pool2d(widened(maps), *window).to(x.dtype))
+            return _pool_all_steps(self, x, lambda maps: max_pool(maps, self.kernel_size))
+        return _pool_all_steps(self, x, lambda maps: F.max_pool2d(widen(maps), *window).to(x.dtype))
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. Spikes stay spikes."""
+        """See `PropagatesInputKind`. Spikes stay spikes."""
         return values
 
 
-class RateMaxPool2d(MaxPool2d, Temporal):
+class RateMaxPool2d(MaxPool2d, TemporalLayer):
     """A pool that fires as often as the most active neuron of its window. `MaxPool2d` fires whenever any of them does.
 
     Its output is the increase of the largest number of spikes so far. The arguments are those of `MaxPool2d`.
@@ -78,8 +78,8 @@ class RateMaxPool2d(MaxPool2d, Temporal):
         """Pool the sums over time."""
         _check_maps(self, x)
         state = self._variables(x)
-        before = state["sums"][None] if state else torch.zeros_like(widened(x[:1]))
-        sums = torch.cat([before, widened(x)]).cumsum(0)
+        before = state["sums"][None] if state else torch.zeros_like(widen(x[:1]))
+        sums = torch.cat([before, widen(x)]).cumsum(0)
         state["sums"] = sums[-1]
         return super().forward(sums).diff(dim=0).to(x.dtype)
 
@@ -96,15 +96,15 @@ class AvgPool2d(nn.Module):
     def __init__(self, kernel_size: int, stride: int | None = None, padding: int = 0) -> None:
         super().__init__()
         self.kernel_size = kernel_size
-        self.stride, self.padding = _window(kernel_size, stride, padding)
+        self.stride, self.padding = _resolve_window(kernel_size, stride, padding)
 
     def forward(self, x: Tensor) -> Tensor:
         """Pool each time step."""
         window = self.kernel_size, self.stride, self.padding
-        return _pooled(self, x, lambda maps: F.avg_pool2d(widened(maps), *window))
+        return _pool_all_steps(self, x, lambda maps: F.avg_pool2d(widen(maps), *window))
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. A mean counts as values."""
+        """See `PropagatesInputKind`. A mean counts as values."""
         return True
 
 
@@ -120,15 +120,15 @@ class SumPool2d(nn.Module):
     def __init__(self, kernel_size: int, stride: int | None = None, padding: int = 0) -> None:
         super().__init__()
         self.kernel_size = kernel_size
-        self.stride, self.padding = _window(kernel_size, stride, padding)
+        self.stride, self.padding = _resolve_window(kernel_size, stride, padding)
 
     def forward(self, x: Tensor) -> Tensor:
         """Pool each time step."""
         window = self.kernel_size, self.stride, self.padding
-        return _pooled(self, x, lambda maps: F.avg_pool2d(widened(maps), *window, divisor_override=1))
+        return _pool_all_steps(self, x, lambda maps: F.avg_pool2d(widen(maps), *window, divisor_override=1))
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. A sum counts as values."""
+        """See `PropagatesInputKind`. A sum counts as values."""
         return True
 
 
@@ -146,10 +146,10 @@ class GlobalAvgPool2d(nn.Module):
     def forward(self, x: Tensor) -> Tensor:
         """Pool each time step."""
         _check_maps(self, x)
-        return widened(x).mean((3, 4), self.keepdim)
+        return widen(x).mean((3, 4), self.keepdim)
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. A mean counts as values."""
+        """See `PropagatesInputKind`. A mean counts as values."""
         return True
 
 
@@ -161,7 +161,7 @@ class Flatten(nn.Module):
         return x.flatten(2)
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. Spikes stay spikes."""
+        """See `PropagatesInputKind`. Spikes stay spikes."""
         return values
 
 
@@ -187,7 +187,7 @@ class Unflatten(nn.Module):
         return x.reshape(*x.shape[:2], *self.shape)
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. Spikes stay spikes."""
+        """See `PropagatesInputKind`. Spikes stay spikes."""
         return values
 
 
@@ -211,10 +211,10 @@ class Vote(nn.Module):
         check_input("Vote", x, "I")
         if x.shape[2] % self.voters:
             raise ValueError(f"Vote: expected a multiple of {self.voters} neurons, got {tuple(x.shape)}")
-        return widened(x).view(*x.shape[:2], -1, self.voters).mean(3)
+        return widen(x).view(*x.shape[:2], -1, self.voters).mean(3)
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. A mean counts as values."""
+        """See `PropagatesInputKind`. A mean counts as values."""
         return True
 
 
@@ -242,11 +242,11 @@ class Dropout(nn.Module):
         if not self.training or not self.p:
             return x
         # Drawn on the CPU: a seed then gives the same mask on every device
-        kept = torch.empty_like(x[:1], device="cpu", requires_grad=False).bernoulli_(1.0 - self.p).to(x.device)
-        return x * (kept / (1.0 - self.p) if self.scaled else kept)
+        mask = torch.empty_like(x[:1], device="cpu", requires_grad=False).bernoulli_(1.0 - self.p).to(x.device)
+        return x * (mask / (1.0 - self.p) if self.scaled else mask)
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. Scaled spikes count as values."""
+        """See `PropagatesInputKind`. Scaled spikes count as values."""
         return values or self.scaled
 
 
@@ -282,13 +282,13 @@ class Operation(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Call the method. Of values and their positions, it returns the values."""
-        result: Tensor | tuple[Tensor, ...] = getattr(
-            x if self.method in self._KEEP_SPIKES else widened(x), self.method
-        )(*self.arguments)
+        result: Tensor | tuple[Tensor, ...] = getattr(x if self.method in self._KEEP_SPIKES else widen(x), self.method)(
+            *self.arguments
+        )
         return result if isinstance(result, Tensor) else result[0]
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. Spikes stay spikes if they are only moved or selected."""
+        """See `PropagatesInputKind`. Spikes stay spikes if they are only moved or selected."""
         return values or self.method not in self._KEEP_SPIKES
 
     def extra_repr(self) -> str:

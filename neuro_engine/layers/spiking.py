@@ -8,9 +8,9 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.engines.function import run_layer, run_synapse
+from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.residual import run_residual
-from neuro_engine.engines.storage import widened
-from neuro_engine.engines.untraced import untraced
+from neuro_engine.engines.storage import widen
 from neuro_engine.layers.base import EngineLayer, check_input, mean_over_time
 from neuro_engine.layers.norms import BatchNorm, NormFactory, NormName, WeightNorm, make_norm
 from neuro_engine.layers.stepping import run_lif
@@ -60,15 +60,15 @@ class SpikingLayer(EngineLayer):
     ) -> None:
         neuron = neuron or LIF()
         super().__init__(synapse, neuron, surrogate or triangle(), analog_input)
-        made = make_norm(norm, out_channels, neuron)
+        norm_module = make_norm(norm, out_channels, neuron)
         fan_in = math.prod(weight_shape) // out_channels
-        if isinstance(made, WeightNorm) and fan_in == 1:
+        if isinstance(norm_module, WeightNorm) and fan_in == 1:
             raise ValueError('norm="weight" needs at least two inputs for each output, got one: use norm="none"')
         self._features = features
-        self.weight = nn.Parameter(made.fresh(weight_shape, fan_in))
-        self.register_parameter("gain", nn.Parameter(torch.ones(out_channels)) if made.has_gain else None)
-        self.register_parameter("bias", nn.Parameter(torch.zeros(out_channels)) if made.has_bias else None)
-        self.norm = made
+        self.weight = nn.Parameter(norm_module.fresh(weight_shape, fan_in))
+        self.register_parameter("gain", nn.Parameter(torch.ones(out_channels)) if norm_module.has_gain else None)
+        self.register_parameter("bias", nn.Parameter(torch.zeros(out_channels)) if norm_module.has_bias else None)
+        self.norm = norm_module
         logit = torch.logit(torch.tensor(neuron.leak)) if neuron.learn_leak else None
         if logit is not None and neuron.leak_by_channel:
             logit = logit.repeat(out_channels, *[1] * (len(features) - 1))
@@ -81,7 +81,7 @@ class SpikingLayer(EngineLayer):
         """The learned leak, between 0 and 1; None if the leak is fixed."""
         return None if self.leak_logit is None else torch.sigmoid(self.leak_logit)
 
-    @untraced
+    @exclude_from_compile
     def forward(self, x: Tensor) -> Tensor:
         """Run the layer on the input (T, B, ...) and return its spikes (T, B, ...).
 
@@ -96,7 +96,7 @@ class SpikingLayer(EngineLayer):
             return self.norm.fire(x, self.synapse_weights()[0], self.spec, self.leak)
         return run_layer(x, *self.synapse_weights(), self.spec, self.leak)
 
-    @untraced
+    @exclude_from_compile
     def current(self, x: Tensor) -> Tensor:
         """Compute the current (T, B, ...) that the neurons receive, from the input (T, B, ...)."""
         return self._current(x)
@@ -106,7 +106,7 @@ class SpikingLayer(EngineLayer):
         self._count_norm(x)
         return self.norm(run_synapse(x, *self.synapse_weights(), self.spec))  # type: ignore[no-any-return]
 
-    @untraced
+    @exclude_from_compile
     def residual(self, x: Tensor, skip: Tensor | None = None) -> tuple[Tensor, Tensor]:
         """Run the layer with another current added to its own.
 
@@ -126,8 +126,8 @@ class SpikingLayer(EngineLayer):
 
     def synapse_weights(self) -> tuple[Tensor, Tensor | None]:
         """The weights and the bias (O,) that the synapse uses, after the norm; at least float32."""
-        gain = None if self.gain is None else widened(self.gain)
-        rows, bias = self.norm.synapse(self.synapse.by_output(widened(self.weight)), gain, self.bias)
+        gain = None if self.gain is None else widen(self.gain)
+        rows, bias = self.norm.synapse(self.synapse.by_output(widen(self.weight)), gain, self.bias)
         return self.synapse.from_rows(rows, self.weight.shape), bias
 
     def fold_norm(self) -> None:
@@ -348,7 +348,7 @@ class Readout(EngineLayer):
         self.weight = nn.Parameter(torch.empty(out_features, in_features).uniform_(-bound, bound))
         self.bias = nn.Parameter(torch.zeros(out_features))
 
-    @untraced
+    @exclude_from_compile
     def forward(self, x: Tensor) -> Tensor:
         """Return the mean membrane (B, O), or the membrane (T, B, O), for the input spikes (T, B, I).
 

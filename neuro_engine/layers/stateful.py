@@ -7,14 +7,14 @@ from contextlib import contextmanager
 
 from torch import Tensor, nn
 
-from neuro_engine.layers.base import Temporal, Variables, engine_layers
+from neuro_engine.layers.base import StateVariables, TemporalLayer, engine_layers
 
 
 class KeptState:
     """The state of all layers of a network between two calls."""
 
     def __init__(self) -> None:
-        self._layers: dict[nn.Module, Variables] = {}
+        self._layers: dict[nn.Module, StateVariables] = {}
 
     def reset(self) -> None:
         """Begin a new sequence: all state is 0 at the next call."""
@@ -27,9 +27,9 @@ class KeptState:
 
 
 @contextmanager
-def setting(modules: Iterable[nn.Module], attribute: str, value: object) -> Iterator[None]:
-    """Context manager: sets an attribute of the modules that are `Temporal`."""
-    before = {part: getattr(part, attribute) for part in modules if isinstance(part, Temporal)}
+def override_attribute(modules: Iterable[nn.Module], attribute: str, value: object) -> Iterator[None]:
+    """Context manager: sets an attribute of the modules that are `TemporalLayer`."""
+    before = {part: getattr(part, attribute) for part in modules if isinstance(part, TemporalLayer)}
     for part in before:
         setattr(part, attribute, value)
     try:
@@ -48,7 +48,7 @@ def keep_state(network: nn.Module, state: KeptState | None = None) -> Iterator[K
         state: the state of an earlier context, to continue its sequence.
     """
     state = state or KeptState()
-    with setting(network.modules(), "_kept", state._layers):
+    with override_attribute(network.modules(), "_kept", state._layers):
         yield state
 
 
@@ -73,5 +73,5 @@ def record_membranes(network: nn.Module, names: Iterable[str] | None = None) -> 
     if unknown := wanted.difference(known):
         raise ValueError(f"expected names of the layers {known}, got {sorted(unknown)}")
     membranes: dict[str, Tensor] = {}
-    with setting((layer for layer in layers if layer.name in wanted), "_membranes", membranes):
+    with override_attribute((layer for layer in layers if layer.name in wanted), "_membranes", membranes):
         yield membranes

@@ -13,14 +13,14 @@ import torch
 from torch import Tensor
 from torch.autograd.function import once_differentiable
 
-from neuro_engine.engines.counting import counted
+from neuro_engine.engines.counting import read_counts
 from neuro_engine.engines.forward import LayerSpec, count_neuron
 from neuro_engine.engines.function import run_neuron, run_synapse
-from neuro_engine.engines.storage import widened
-from neuro_engine.engines.untraced import untraced
+from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.engines.storage import widen
 from neuro_engine.geometry import Geometry
 from neuro_engine.kernels.native import Steps
-from neuro_engine.layers.base import EngineLayer, Variables, masked
+from neuro_engine.layers.base import EngineLayer, StateVariables, apply_mask
 from neuro_engine.neuron import LIF, after_reset
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
 
@@ -61,7 +61,7 @@ class StepTrace(Trace):
         )
 
 
-def at_step(spec: LayerSpec, step: int, of_steps: int, first: int = 0) -> LayerSpec:
+def spec_at_step(spec: LayerSpec, step: int, of_steps: int, first: int = 0) -> LayerSpec:
     """The layer at one time step. `first` is the step at which its synapse runs for the first time."""
     return spec if spec.trace is None else replace(spec, trace=StepTrace(spec.trace, step, of_steps, first))
 
@@ -71,7 +71,7 @@ def recurrent_current(before: Tensor, weight: Tensor, spec: LayerSpec) -> Tensor
     return run_synapse(before[None], weight, None, replace(spec, name=spec.name + _RECURRENT))[0]
 
 
-class _Fire(torch.autograd.Function):
+class _FireFunction(torch.autograd.Function):
     """Rounds the membrane of one step and fires. The backward pass uses the surrogate gradient."""
 
     @staticmethod
@@ -81,20 +81,22 @@ class _Fire(torch.autograd.Function):
         above = membrane - threshold
         spikes = (above >= 0).to(storage)
         if spec.neuron.max_spikes > 1:
-            levels, most = above / spec.neuron.drop, spec.neuron.max_spikes
-            spikes = (levels.floor() + 1).clamp(0, most).to(storage)
-            above = above - levels.round().clamp(0, most - 1) * spec.neuron.drop
+            levels, max_spikes = above / spec.neuron.drop, spec.neuron.max_spikes
+            spikes = (levels.floor() + 1).clamp(0, max_spikes).to(storage)
+            above = above - levels.round().clamp(0, max_spikes - 1) * spec.neuron.drop
         ctx.save_for_backward(above)
         ctx.spec = spec
         if spec.trace is not None:
             elements = h.numel()
-            fired = counted(torch.count_nonzero(spikes).view(1))
-            spec.record_when_known(Engine.FP, [fired], lambda found: _count(elements, found[0], spec))
+            fired = read_counts(torch.count_nonzero(spikes).view(1))
+            spec.record_when_known(
+                Engine.FP, [fired], lambda step_counts: _count_firing(elements, step_counts[0], spec)
+            )
         return spikes, membrane
 
     @staticmethod
     @once_differentiable
-    @untraced
+    @exclude_from_compile
     def backward(ctx: Any, grad_spikes: Tensor, grad_membrane: Tensor) -> tuple[Tensor, Tensor, None]:
         (above,) = ctx.saved_tensors
         spec = ctx.spec
@@ -103,36 +105,38 @@ class _Fire(torch.autograd.Function):
             reads = {TensorClass.MEMBRANE: TensorCount.values(elements, elements)}
             count = EngineCount(multiplies=True, neuron_updates=elements, reads=reads)
             spec.trace.record(spec.name, Engine.BP, count)
-        through_spikes = widened(grad_spikes) * spec.surrogate.derivative(above)
+        through_spikes = widen(grad_spikes) * spec.surrogate.derivative(above)
         return through_spikes + grad_membrane, -through_spikes, None
 
 
-def _count(elements: int, fired: Steps, spec: LayerSpec) -> None:
+def _count_firing(elements: int, fired: Steps, spec: LayerSpec) -> None:
     count_neuron(elements, fired, spec)
     if spec.trace is not None and spec.neuron.max_spikes > 1:  # numbers of spikes are stored as values, not as bits
-        more = TensorCount.values(elements, 0).bytes - TensorCount.bitmap(elements, 0).bytes
-        spec.trace.record(spec.name, Engine.FP, EngineCount(writes={TensorClass.SPIKES: TensorCount(bytes=more)}))
+        extra_bytes = TensorCount.values(elements, 0).bytes - TensorCount.bitmap(elements, 0).bytes
+        spec.trace.record(
+            spec.name, Engine.FP, EngineCount(writes={TensorClass.SPIKES: TensorCount(bytes=extra_bytes)})
+        )
 
 
 def fire_once(h: Tensor, threshold: float | Tensor, spec: LayerSpec) -> tuple[Tensor, Tensor]:
     """The spikes for the membrane of one time step, and that membrane as it is stored."""
     if not isinstance(threshold, Tensor):
         threshold = h.new_full((), threshold)
-    return _Fire.apply(h, threshold.expand_as(h), spec)  # type: ignore[no-untyped-call, no-any-return]
+    return _FireFunction.apply(h, threshold.expand_as(h), spec)  # type: ignore[no-untyped-call, no-any-return]
 
 
-Step = Callable[[Tensor, Variables, LayerSpec], tuple[Tensor, Tensor]]
+StepFunction = Callable[[Tensor, StateVariables, LayerSpec], tuple[Tensor, Tensor]]
 """Runs one time step: takes the current and the state, updates the state, and returns output and membrane."""
 
 
-def lif_step(neuron: LIF, learned_leak: Tensor | None, learned_threshold: Tensor | None) -> Step:
+def lif_step(neuron: LIF, learned_leak: Tensor | None, learned_threshold: Tensor | None) -> StepFunction:
     """The time step of the neurons of `neuro_engine.neuron`."""
     leak = neuron.leak if learned_leak is None else learned_leak
     threshold = neuron.threshold if learned_threshold is None else learned_threshold
     drop = threshold if neuron.reset_by is None else neuron.reset_by
     gain = neuron.gain * (1 - leak) if neuron.decay_input else neuron.gain
 
-    def step(current: Tensor, state: Variables, spec: LayerSpec) -> tuple[Tensor, Tensor]:
+    def step(current: Tensor, state: StateVariables, spec: LayerSpec) -> tuple[Tensor, Tensor]:
         if neuron.synapse_leak:
             current = state["i"] = current + neuron.synapse_leak * state.get("i", 0.0)
         h = gain * current + leak * state.get("v", 0.0) - state.get("late", 0.0)
@@ -140,7 +144,7 @@ def lif_step(neuron: LIF, learned_leak: Tensor | None, learned_threshold: Tensor
             h = state["v"] = run_neuron(h[None], replace(spec, neuron=LIF(reset="none")))[0]
             return h, h
         spikes, h = fire_once(h, threshold + neuron.adaptation * state.get("a", 0.0), spec)
-        s = widened(spikes).detach() if neuron.detach_reset else widened(spikes)
+        s = widen(spikes).detach() if neuron.detach_reset else widen(spikes)
         if neuron.adaptation:
             state["a"] = neuron.adaptation_leak * state.get("a", 0.0) + s
         if neuron.reset_after_leak:
@@ -152,15 +156,17 @@ def lif_step(neuron: LIF, learned_leak: Tensor | None, learned_threshold: Tensor
     return step
 
 
-def run_steps(layer: EngineLayer, current: Tensor, step: Step, *, membranes: bool = False) -> Tensor:
+def run_steps(layer: EngineLayer, current: Tensor, step: StepFunction, *, membranes: bool = False) -> Tensor:
     """Run a layer's neurons step by step on their current (T, B, ...). Returns their output, or their membranes."""
     state, spec = layer._variables(current), layer.spec
     first = int(not state)  # without a state, a recurrent synapse has no input at step 0
-    frames = enumerate(masked(current, layer._mask))
-    outputs, potentials = zip(*(step(x, state, at_step(spec, t, len(current), first)) for t, x in frames), strict=True)
+    frames = enumerate(apply_mask(current, layer._mask))
+    outputs, potentials = zip(
+        *(step(x, state, spec_at_step(spec, t, len(current), first)) for t, x in frames), strict=True
+    )
     if layer._membranes is not None:
         layer._record(torch.stack(potentials))
-    return masked(torch.stack(potentials if membranes else outputs), layer._mask)
+    return apply_mask(torch.stack(potentials if membranes else outputs), layer._mask)
 
 
 def run_lif(layer: EngineLayer, current: Tensor, leak: Tensor | None, threshold: Tensor | None) -> Tensor:
@@ -174,4 +180,4 @@ def run_lif(layer: EngineLayer, current: Tensor, leak: Tensor | None, threshold:
     """
     if layer._stepwise:
         return run_steps(layer, current, lif_step(layer.neuron, leak, threshold))
-    return masked(run_neuron(masked(current, layer._mask), layer.spec, leak), layer._mask)
+    return apply_mask(run_neuron(apply_mask(current, layer._mask), layer.spec, leak), layer._mask)

@@ -27,7 +27,7 @@ Work = tuple[LayerWork, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Setup:
+class MappingSetup:
     """The properties of the chip that matter for the mapping, and how a batch runs.
 
     Attributes:
@@ -61,7 +61,7 @@ class Setup:
             raise ValueError(f"expected link, DRAM and buffer sizes above 0 bytes, got {rates}")
 
     @classmethod
-    def of(cls, chip: Chip, micro_batches: int, tiles: int = 1) -> Setup:
+    def of(cls, chip: Chip, micro_batches: int, tiles: int = 1) -> MappingSetup:
         """The setup for a batch on a chip. Bytes per cycle follow from its links, DRAM and clock."""
         return cls(
             chip.cores.count,
@@ -75,7 +75,7 @@ class Setup:
 
 
 @dataclass(frozen=True, slots=True)
-class Estimate:
+class CycleEstimate:
     """Cycles of a batch.
 
     Attributes:
@@ -96,7 +96,7 @@ class Estimate:
 
 
 @dataclass(frozen=True, slots=True)
-class Costs:
+class StageCosts:
     """The cost of each possible stage: arrays over first layer, last layer and shape.
 
     Attributes:
@@ -112,7 +112,7 @@ class Costs:
     refetch: Array
 
 
-def estimate(work: Work, mapping: CoreMapping, setup: Setup) -> Estimate:
+def estimate_cycles(work: Work, mapping: CoreMapping, setup: MappingSetup) -> CycleEstimate:
     """Cycles of a batch in closed form.
 
     Args:
@@ -121,7 +121,7 @@ def estimate(work: Work, mapping: CoreMapping, setup: Setup) -> Estimate:
         setup: the chip and how the batch runs.
     """
     if not work:
-        return Estimate(0.0, 0.0, 0.0)
+        return CycleEstimate(0.0, 0.0, 0.0)
     costs = stage_costs(work, setup)
     first, fill, steady, refetch = 0, 0.0, 0.0, 0.0
     for stage in mapping.stages:
@@ -130,10 +130,10 @@ def estimate(work: Work, mapping: CoreMapping, setup: Setup) -> Estimate:
         steady = max(steady, float(costs.steady[at]))
         refetch += float(costs.refetch[at])
         first += len(stage.layers)
-    return Estimate(fill, steady, refetch)
+    return CycleEstimate(fill, steady, refetch)
 
 
-def stage(work: Work, cores: int, replicas: int, setup: Setup) -> Stage:
+def build_stage(work: Work, cores: int, replicas: int, setup: MappingSetup) -> Stage:
     """A stage with the layers `work`, each with its best split."""
     load = sum(layer.load for layer in work)
     splits = tuple(best_split(layer, cores, setup) for layer in work)
@@ -141,7 +141,7 @@ def stage(work: Work, cores: int, replicas: int, setup: Setup) -> Stage:
 
 
 @lru_cache(maxsize=8192)
-def best_split(layer: LayerWork, cores: int, setup: Setup) -> Split:
+def best_split(layer: LayerWork, cores: int, setup: MappingSetup) -> Split:
     """The grid of `cores` cores on which the layer takes the fewest cycles for a micro-batch.
 
     If a layer is split by rows, its cores read less input but share weights, and must sum up their gradients once per
@@ -165,26 +165,28 @@ def best_split(layer: LayerWork, cores: int, setup: Setup) -> Split:
     return min(grids, key=cycles)
 
 
-def refetch_fraction(resident_bytes: float, setup: Setup) -> float:
+def refetch_fraction(resident_bytes: float, setup: MappingSetup) -> float:
     """The fraction of a core's weights and weight gradients that does not fit its buffers, from 0 to 1."""
     return 1 - setup.buffer_bytes / resident_bytes if resident_bytes > setup.buffer_bytes else 0.0
 
 
 @lru_cache(maxsize=16)
-def stage_costs(work: Work, setup: Setup) -> Costs:
+def stage_costs(work: Work, setup: MappingSetup) -> StageCosts:
     """The costs of every run of layers on every possible number of cores and replicas."""
     cores = range(1, setup.cores + 1)
     shapes = tuple((total // n, n) for total in cores for n in range(1, total + 1) if total % n == 0)
     splits = [[best_split(layer, k, setup) for k in cores] for layer in work]
-    fill, pace, last = _trips(work, splits, setup)
-    each, replicas = np.array(shapes).T
+    fill, pace, last = _trip_cycles(work, splits, setup)
+    replica_cores, replicas = np.array(shapes).T
     rounds = -(-setup.micro_batches // replicas) - 1
-    end = _runs(_ends(work, splits, each, replicas, setup))
-    steady = rounds * pace[:, :, each - 1] + last[:, :, each - 1] + end
-    return Costs(shapes, fill[:, :, each - 1], steady, _refetch(work, splits, setup)[:, :, each - 1])
+    end = _sum_over_runs(_closing_cycles(work, splits, replica_cores, replicas, setup))
+    steady = rounds * pace[:, :, replica_cores - 1] + last[:, :, replica_cores - 1] + end
+    return StageCosts(
+        shapes, fill[:, :, replica_cores - 1], steady, _refetch_cycles(work, splits, setup)[:, :, replica_cores - 1]
+    )
 
 
-def _trips(work: Work, splits: list[list[Split]], setup: Setup) -> tuple[Array, Array, Array]:
+def _trip_cycles(work: Work, splits: list[list[Split]], setup: MappingSetup) -> tuple[Array, Array, Array]:
     """One micro-batch in a stage of one replica, as arrays (first, last, cores).
 
     Returns:
@@ -192,32 +194,35 @@ def _trips(work: Work, splits: list[list[Split]], setup: Setup) -> tuple[Array, 
         has come as far. Cycles until the micro-batch has left, beyond the first value.
     """
     share = np.array(
-        [[busiest_share(of.geometry, split, of.grain) for split in row] for of, row in zip(work, splits, strict=True)]
+        [
+            [busiest_share(layer_work.geometry, split, layer_work.grain) for split in row]
+            for layer_work, row in zip(work, splits, strict=True)
+        ]
     )
-    fp, bp, wg = (share * np.array([[of.cycles[engine]] for of in work]) for engine in range(3))
-    (taken, given), (taken_inside, given_inside) = _ports(work, splits, setup)
-    forward, backward, weights = _runs(fp), _runs(bp), _runs(wg)
+    fp, bp, wg = (share * np.array([[layer_work.cycles[engine]] for layer_work in work]) for engine in range(3))
+    (received, sent), (received_inside, sent_inside) = _port_cycles(work, splits, setup)
+    forward, backward, weights = _sum_over_runs(fp), _sum_over_runs(bp), _sum_over_runs(wg)
     if setup.tiles == 1:  # with more tiles, the first tiles are sent while the last are computed
-        forward, backward = forward + taken_inside, backward + given_inside
+        forward, backward = forward + received_inside, backward + sent_inside
     # A stage works layer by layer and tile by tile. The next stage can start with the first tile of the last layer.
     last = (1 - 1 / setup.tiles) * (fp[None, :] + bp[:, None])
-    fill = forward + backward - last + (taken + given) / setup.tiles
+    fill = forward + backward - last + (received + sent) / setup.tiles
     if setup.shared_engines:
         fill += weights - wg[:, None]  # BP of the first layer runs after WG of the others
     fill[0] += wg[0] / setup.tiles  # no later work hides the last WG
     fill[np.tril_indices(len(work), -1)] = math.inf
     arrays = [forward + backward + weights] if setup.shared_engines else [forward, backward, weights]
-    return fill, np.maximum.reduce([*arrays, taken + taken_inside, given + given_inside]), last
+    return fill, np.maximum.reduce([*arrays, received + received_inside, sent + sent_inside]), last
 
 
-def _runs(values: Array) -> Array:
+def _sum_over_runs(values: Array) -> Array:
     """Sums over runs of layers: from values (layer, x) to sums (first, last, x)."""
     layers = len(values)
     inside = np.arange(layers)[:, None] <= np.arange(layers)
     return np.cumsum(np.where(inside[:, :, None], values, 0.0), axis=1)
 
 
-def _ports(work: Work, splits: list[list[Split]], setup: Setup) -> tuple[Array, Array]:
+def _port_cycles(work: Work, splits: list[list[Split]], setup: MappingSetup) -> tuple[Array, Array]:
     """Cycles in which a core's port receives spikes and sends gradients: two arrays of (first, last, cores) each.
 
     Returns:
@@ -240,25 +245,27 @@ def _ports(work: Work, splits: list[list[Split]], setup: Setup) -> tuple[Array, 
     return np.cumsum(outside, axis=2), np.cumsum(inside, axis=2)
 
 
-def _refetch(work: Work, splits: list[list[Split]], setup: Setup) -> Array:
+def _refetch_cycles(work: Work, splits: list[list[Split]], setup: MappingSetup) -> Array:
     """Cycles in which the DRAM moves weights that do not fit the buffers, for one batch: (first, last, cores).
 
     A core with parts of several layers keeps the same fraction of each. Cores that share weights have a copy each.
     """
     channels = np.array([[split.channels for split in row] for row in splits])
-    resident = _runs(np.array([[layer.resident.bytes] for layer in work]) / channels)
-    refetched = _runs(np.array([[sum(layer.resident.refetched)] for layer in work]) / channels)
+    resident = _sum_over_runs(np.array([[layer.resident.bytes] for layer in work]) / channels)
+    refetched = _sum_over_runs(np.array([[sum(layer.resident.refetched)] for layer in work]) / channels)
     fraction = np.maximum(0.0, 1 - setup.buffer_bytes / np.maximum(resident, 1.0))
     moved: Array = setup.micro_batches * np.arange(1, len(splits[0]) + 1) * fraction * refetched
     return moved / setup.dram_bytes_per_cycle
 
 
-def _ends(work: Work, splits: list[list[Split]], each: Shape, replicas: Shape, setup: Setup) -> Array:
+def _closing_cycles(
+    work: Work, splits: list[list[Split]], replica_cores: Shape, replicas: Shape, setup: MappingSetup
+) -> Array:
     """Cycles after a batch, to sum the weight gradients over cores that share them and to update: (layer, shape)."""
-    channels = np.array([[split.channels for split in row] for row in splits])[:, each - 1]
-    members = np.array([[split.rows for split in row] for row in splits])[:, each - 1] * replicas
+    channels = np.array([[split.channels for split in row] for row in splits])[:, replica_cores - 1]
+    members = np.array([[split.rows for split in row] for row in splits])[:, replica_cores - 1] * replicas
     summed = np.array([[layer.exchanged.weight_gradients] for layer in work]) / channels
     # Each member of a ring of n sends, and receives, 2 (n - 1) / n of the bytes.
     ring: Array = 2 * (members - 1) / members * summed / setup.link_bytes_per_cycle
-    update: Array = np.array([[layer.cycles.update] for layer in work]) / (each * replicas)
+    update: Array = np.array([[layer.cycles.update] for layer in work]) / (replica_cores * replicas)
     return ring + update

@@ -78,10 +78,10 @@ def map_layers(loads: Mapping[str, float], cores: int) -> CoreMapping:
     for layer, load in loads.items():
         if not (load >= 0 and math.isfinite(load)):
             raise ValueError(f"layer {layer!r}: expected a finite load of at least 0, got {load}")
-    return CoreMapping(_split(loads, cores) if len(loads) <= cores else _partition(loads, cores))
+    return CoreMapping(_split_layers(loads, cores) if len(loads) <= cores else _partition(loads, cores))
 
 
-def _split(loads: Mapping[str, float], cores: int) -> tuple[Stage, ...]:
+def _split_layers(loads: Mapping[str, float], cores: int) -> tuple[Stage, ...]:
     """Give every layer its own cores."""
     shares = dict.fromkeys(loads, 1)
     for _ in range(cores - len(loads) if any(loads.values()) else 0):

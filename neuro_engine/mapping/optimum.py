@@ -9,29 +9,37 @@ from functools import lru_cache
 
 import numpy as np
 
-from neuro_engine.mapping.closed_form import Array, Costs, Setup, Work, estimate, stage, stage_costs
+from neuro_engine.mapping.closed_form import (
+    Array,
+    MappingSetup,
+    StageCosts,
+    Work,
+    build_stage,
+    estimate_cycles,
+    stage_costs,
+)
 from neuro_engine.mapping.greedy import CoreMapping, map_layers
 
 
 @lru_cache(maxsize=1024)
-def greedy(work: Work, setup: Setup) -> CoreMapping:
+def greedy_mapping(work: Work, setup: MappingSetup) -> CoreMapping:
     """The mapping of `map_layers` for the load of each layer's slowest engine, without replicas."""
     stages, first = [], 0
-    for given in map_layers({layer.name: layer.load for layer in work}, setup.cores).stages:
-        last = first + len(given.layers)
-        stages.append(stage(work[first:last], given.cores, 1, setup))
+    for greedy_stage in map_layers({layer.name: layer.load for layer in work}, setup.cores).stages:
+        last = first + len(greedy_stage.layers)
+        stages.append(build_stage(work[first:last], greedy_stage.cores, 1, setup))
         first = last
     return CoreMapping(tuple(stages))
 
 
 @lru_cache(maxsize=1024)
-def search(work: Work, setup: Setup) -> CoreMapping:
-    """Find the mapping with the lowest `estimate` among all pipelines of contiguous stages.
+def search_mapping(work: Work, setup: MappingSetup) -> CoreMapping:
+    """Find the mapping with the lowest `estimate_cycles` among all pipelines of contiguous stages.
 
     A stage is a run of layers on n replicas of k cores. The search covers every division into stages with every k and
-    n. `greedy` is one of them, so the result is never worse than `greedy`.
+    n. `greedy_mapping` is one of them, so the result is never worse than `greedy_mapping`.
 
-    `estimate` is a sum over the stages (fill) plus a maximum (steady). For a given limit on the maximum, dynamic
+    `estimate_cycles` is a sum over the stages (fill) plus a maximum (steady). For a given limit on the maximum, dynamic
     programming over layers and cores finds the smallest sum. Branch and bound finds the best limit. The result is exact
     if all weights fit the buffers. If not, the refetches are a second sum, and the best of three mappings is returned:
     one that ignores refetches, one that adds them to the fill (both within 1 % of the best), and the greedy one.
@@ -43,26 +51,28 @@ def search(work: Work, setup: Setup) -> CoreMapping:
     if not work:
         return CoreMapping(())
     costs = stage_costs(work, setup)
-    aims = [costs]
+    objectives = [costs]
     if costs.refetch.any():
-        aims.append(replace(costs, fill=costs.fill + costs.refetch))
-    gap = 0.01 if len(aims) > 1 else 0.0
-    candidates = [_pipeline(work, aim, setup, gap) for aim in aims] + [greedy(work, setup)]
-    return min(candidates, key=lambda mapping: estimate(work, mapping, setup).cycles)
+        objectives.append(replace(costs, fill=costs.fill + costs.refetch))
+    gap = 0.01 if len(objectives) > 1 else 0.0
+    candidates = [_best_pipeline(work, objective, setup, gap) for objective in objectives] + [
+        greedy_mapping(work, setup)
+    ]
+    return min(candidates, key=lambda mapping: estimate_cycles(work, mapping, setup).cycles)
 
 
-def _pipeline(work: Work, costs: Costs, setup: Setup, gap: float) -> CoreMapping:
+def _best_pipeline(work: Work, costs: StageCosts, setup: MappingSetup, gap: float) -> CoreMapping:
     """The mapping with the smallest sum of fill and steady part, or one within the fraction `gap` of it."""
     limit = _best_limit(costs, setup.cores, gap)
     return CoreMapping(
         tuple(
-            stage(work[first : last + 1], *costs.shapes[shape], setup)
-            for first, last, shape in _stages(costs, limit, setup.cores)
+            build_stage(work[first : last + 1], *costs.shapes[shape], setup)
+            for first, last, shape in _best_stages(costs, limit, setup.cores)
         )
     )
 
 
-def _best_limit(costs: Costs, cores: int, gap: float) -> float:
+def _best_limit(costs: StageCosts, cores: int, gap: float) -> float:
     """Find the limit on the steady part with the smallest sum of limit and fill.
 
     With a higher limit the fill can only get smaller. For all limits between two known ones, the sum is therefore at
@@ -70,7 +80,7 @@ def _best_limit(costs: Costs, cores: int, gap: float) -> float:
     tried.
     """
     limits = np.unique(costs.steady[np.isfinite(costs.fill)])
-    fills = {-1: math.inf, len(limits) - 1: _least_fill(costs, limits[-1], cores)}
+    fills = {-1: math.inf, len(limits) - 1: _min_fill(costs, limits[-1], cores)}
     best, chosen = fills[len(limits) - 1] + limits[-1], len(limits) - 1
     between = [(0.0, -1, len(limits) - 1)]  # smallest possible sum, and the positions of two known limits
     while between:
@@ -78,7 +88,7 @@ def _best_limit(costs: Costs, cores: int, gap: float) -> float:
         if bound >= best * (1 - gap) or high - low < 2:
             continue
         middle = (low + high) // 2
-        fills[middle] = _least_fill(costs, limits[middle], cores)
+        fills[middle] = _min_fill(costs, limits[middle], cores)
         if fills[middle] + limits[middle] < best:
             best, chosen = fills[middle] + limits[middle], middle
         for start, end in ((low, middle), (middle, high)):
@@ -86,11 +96,11 @@ def _best_limit(costs: Costs, cores: int, gap: float) -> float:
     return float(limits[chosen])
 
 
-def _least_fill(costs: Costs, limit: float, cores: int) -> float:
-    return float(_tables(costs, limit, cores)[0][-1, cores])
+def _min_fill(costs: StageCosts, limit: float, cores: int) -> float:
+    return float(_fill_tables(costs, limit, cores)[0][-1, cores])
 
 
-def _tables(costs: Costs, limit: float, cores: int) -> tuple[Array, Array]:
+def _fill_tables(costs: StageCosts, limit: float, cores: int) -> tuple[Array, Array]:
     """The smallest fill of the first layers by number of cores, and that of each run of layers by exact number."""
     totals = np.array([k * n for k, n in costs.shapes])
     allowed = np.where(costs.steady <= limit, costs.fill, math.inf)
@@ -98,7 +108,7 @@ def _tables(costs: Costs, limit: float, cores: int) -> tuple[Array, Array]:
     layers = len(runs)
     table = np.full((layers + 1, cores + 2), math.inf)  # the last column stands for a negative number of cores
     table[0, : cores + 1] = 0.0
-    left = _left(cores)
+    left = _remaining_cores(cores)
     for last in range(layers):
         options = table[: last + 1, left] + runs[: last + 1, last, None, :]
         table[last + 1, : cores + 1] = options.min(axis=(0, 2))
@@ -106,16 +116,16 @@ def _tables(costs: Costs, limit: float, cores: int) -> tuple[Array, Array]:
 
 
 @lru_cache(maxsize=64)
-def _left(cores: int) -> np.ndarray[tuple[int, int], np.dtype[np.int_]]:
+def _remaining_cores(cores: int) -> np.ndarray[tuple[int, int], np.dtype[np.int_]]:
     """Cores that are left: of a number of cores (rows) after a stage takes one, two, ... (columns)."""
     left = np.arange(cores + 1)[:, None] - np.arange(1, cores + 1)
     return np.where(left < 0, cores + 1, left)
 
 
-def _stages(costs: Costs, limit: float, cores: int) -> list[tuple[int, int, int]]:
+def _best_stages(costs: StageCosts, limit: float, cores: int) -> list[tuple[int, int, int]]:
     """First layer, last layer and shape of each stage, with the smallest fill within the limit."""
-    table, runs = _tables(costs, limit, cores)
-    left = _left(cores)
+    table, runs = _fill_tables(costs, limit, cores)
+    left = _remaining_cores(cores)
     stages: list[tuple[int, int, int]] = []
     last = len(runs) - 1
     while last >= 0:

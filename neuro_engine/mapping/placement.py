@@ -12,7 +12,7 @@ import numpy as np
 
 from neuro_engine.mapping.closed_form import Array, Work
 from neuro_engine.mapping.greedy import CoreMapping, Stage
-from neuro_engine.mapping.split import Split, core_shares, margin, row_spans
+from neuro_engine.mapping.split import Split, core_shares, halo_rows, row_spans
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ def first_cores(mapping: CoreMapping) -> tuple[int, ...]:
     return tuple(accumulate((stage.cores * stage.replicas for stage in mapping.stages[:-1]), initial=0))
 
 
-def flows(work: Work, mapping: CoreMapping, source: int, target: int, micro_batch: int) -> tuple[Flow, ...]:
+def find_flows(work: Work, mapping: CoreMapping, source: int, target: int, micro_batch: int) -> tuple[Flow, ...]:
     """What layer `target` reads of layer `source`, in the replicas that process the micro-batch.
 
     Args:
@@ -45,29 +45,31 @@ def flows(work: Work, mapping: CoreMapping, source: int, target: int, micro_batc
         target: position of the layer that reads.
         micro_batch: number of the micro-batch. It decides which replicas are used.
     """
-    (first_a, split_a), (first_b, split_b) = (grid(mapping, place, micro_batch) for place in (source, target))
-    halo = margin(work[target].geometry) / 2 if split_b.rows > 1 else 0.0
+    (first_a, split_a), (first_b, split_b) = (
+        first_core_of_layer(mapping, place, micro_batch) for place in (source, target)
+    )
+    halo = halo_rows(work[target].geometry) / 2 if split_b.rows > 1 else 0.0
     return tuple(
         Flow(first_a + core, readers, fraction)
-        for core, parts, fraction in _parts(work, source, target, split_a, split_b, halo)
+        for core, parts, fraction in _readers_by_core(work, source, target, split_a, split_b, halo)
         if (readers := tuple(first_b + reader for reader in parts if first_b + reader != first_a + core))
     )
 
 
-def grid(mapping: CoreMapping, place: int, micro_batch: int) -> tuple[int, Split]:
+def first_core_of_layer(mapping: CoreMapping, place: int, micro_batch: int) -> tuple[int, Split]:
     """The first core of a layer in the replica that processes the micro-batch, and the layer's grid."""
-    index, within = locate(mapping)[place]
+    index, position = locate_layers(mapping)[place]
     stage = mapping.stages[index]
-    return first_cores(mapping)[index] + stage.cores * (micro_batch % stage.replicas), stage.splits[within]
+    return first_cores(mapping)[index] + stage.cores * (micro_batch % stage.replicas), stage.splits[position]
 
 
 @lru_cache(maxsize=256)
-def locate(mapping: CoreMapping) -> tuple[tuple[int, int], ...]:
+def locate_layers(mapping: CoreMapping) -> tuple[tuple[int, int], ...]:
     """For each layer, its stage and its position in that stage."""
     return tuple((index, place) for index, stage in enumerate(mapping.stages) for place in range(len(stage.layers)))
 
 
-def _parts(
+def _readers_by_core(
     work: Work, source: int, target: int, split_a: Split, split_b: Split, halo: float
 ) -> Iterator[tuple[int, list[int], float]]:
     """For each core of the source: the target's cores that read the same rows, and the fraction of the output."""
@@ -83,7 +85,7 @@ def _parts(
                 yield core, readers, share * common / (end - start)
 
 
-def place(work: Work, mapping: CoreMapping, rows: int, columns: int) -> tuple[int, ...]:
+def place_cores(work: Work, mapping: CoreMapping, rows: int, columns: int) -> tuple[int, ...]:
     """Choose a node of the mesh for each core so that bytes travel over few links.
 
     Cores start along a snake, row after row, so that neighbours in the pipeline are neighbours on the mesh. If there
@@ -91,17 +93,17 @@ def place(work: Work, mapping: CoreMapping, rows: int, columns: int) -> tuple[in
     times links most is swapped, until no swap helps (steepest descent). Each reader counts with its own route, although
     multicast packets share links.
     """
-    each = max(1, -(-mapping.cores // (rows * columns)))
-    node = np.repeat(np.arange(rows * columns), each)
+    cores_per_node = max(1, -(-mapping.cores // (rows * columns)))
+    node = np.repeat(np.arange(rows * columns), cores_per_node)
     row, column = np.divmod(node, columns)
     hops = np.abs(row[:, None] - row) + np.abs(column[:, None] - column)
     order = np.lexsort((np.where(row % 2, -column, column), row))
-    bytes_ = _bytes(work, mapping, len(node))
+    bytes_ = _exchanged_bytes(work, mapping, len(node))
     for _ in range(4 * len(node)):
-        apart = hops[order][:, order]
-        reached = bytes_ @ apart
+        distances = hops[order][:, order]
+        reached = bytes_ @ distances
         own = np.diagonal(reached)
-        gain = own[:, None] + own - reached - reached.T - 2 * bytes_ * apart
+        gain = own[:, None] + own - reached - reached.T - 2 * bytes_ * distances
         a, b = np.unravel_index(np.argmax(gain), gain.shape)
         if gain[a, b] <= 1e-9 * own.sum():
             break
@@ -109,7 +111,7 @@ def place(work: Work, mapping: CoreMapping, rows: int, columns: int) -> tuple[in
     return tuple(int(at) for at in node[order][: mapping.cores])
 
 
-def _bytes(work: Work, mapping: CoreMapping, places: int) -> Array:
+def _exchanged_bytes(work: Work, mapping: CoreMapping, places: int) -> Array:
     """Mean number of bytes that each pair of cores exchanges for one micro-batch. The matrix is symmetric."""
     between = np.zeros((places, places))
     for target, layer in enumerate(work):
@@ -117,12 +119,12 @@ def _bytes(work: Work, mapping: CoreMapping, places: int) -> Array:
             moved = work[source].exchanged.spikes + work[source].exchanged.gradients
             pairs = replica_pairs(mapping, source, target)
             for micro_batch in range(pairs):
-                for flow in flows(work, mapping, source, target, micro_batch):
+                for flow in find_flows(work, mapping, source, target, micro_batch):
                     between[flow.producer, list(flow.consumers)] += moved * flow.fraction / pairs
     return between + between.T
 
 
 def replica_pairs(mapping: CoreMapping, source: int, target: int) -> int:
     """Number of micro-batches after which the same replicas of two layers work together again."""
-    stages: list[Stage] = [mapping.stages[locate(mapping)[place][0]] for place in (source, target)]
+    stages: list[Stage] = [mapping.stages[locate_layers(mapping)[place][0]] for place in (source, target)]
     return lcm(*(stage.replicas for stage in stages))

@@ -20,15 +20,17 @@ class Split(NamedTuple):
         return self.channels * self.rows
 
 
-def parts(count: int, ways: int) -> tuple[int, ...]:
-    """Split `count` units into `ways` parts, as evenly as whole units allow, the larger parts first."""
-    return tuple(count // ways + (part < count % ways) for part in range(ways))
+def split_evenly(count: int, part_count: int) -> tuple[int, ...]:
+    """Split `count` units into `part_count` parts, as evenly as whole units allow, the larger parts first."""
+    return tuple(count // part_count + (part < count % part_count) for part in range(part_count))
 
 
 def row_spans(geometry: Geometry, split: Split) -> tuple[tuple[float, float], ...]:
     """First and last row of each part, as fractions of the output's height, from 0 to 1."""
     rows = geometry.out_size[0]
-    return tuple((start / rows, end / rows) for start, end in pairwise(accumulate(parts(rows, split.rows), initial=0)))
+    return tuple(
+        (start / rows, end / rows) for start, end in pairwise(accumulate(split_evenly(rows, split.rows), initial=0))
+    )
 
 
 def core_shares(geometry: Geometry, split: Split, grain: int = 1) -> tuple[float, ...]:
@@ -42,7 +44,9 @@ def core_shares(geometry: Geometry, split: Split, grain: int = 1) -> tuple[float
     """
     units, rows = -(-geometry.out_channels // grain), geometry.out_size[0]
     return tuple(
-        part * height / (units * rows) for part in parts(units, split.channels) for height in parts(rows, split.rows)
+        part * height / (units * rows)
+        for part in split_evenly(units, split.channels)
+        for height in split_evenly(rows, split.rows)
     )
 
 
@@ -57,9 +61,9 @@ def input_fraction(geometry: Geometry, split: Split) -> float:
     if split.rows == 1:
         return 1.0
     rows = geometry.out_size[0]
-    return min(1.0, -(-rows // split.rows) / rows + margin(geometry))
+    return min(1.0, -(-rows // split.rows) / rows + halo_rows(geometry))
 
 
-def margin(geometry: Geometry) -> float:
+def halo_rows(geometry: Geometry) -> float:
     """Rows of input that a core reads beyond its own rows, on both sides together, as a fraction of the height."""
     return (geometry.kernel[0] - 1) / geometry.in_size[0]

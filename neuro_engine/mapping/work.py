@@ -20,7 +20,7 @@ class PerEngine(NamedTuple):
     update: float = 0.0
 
 
-class Exchanged(NamedTuple):
+class ExchangedBytes(NamedTuple):
     """Bytes that a layer exchanges.
 
     Attributes:
@@ -34,16 +34,16 @@ class Exchanged(NamedTuple):
     weight_gradients: float = 0.0
 
     @classmethod
-    def of(cls, geometry: Geometry) -> Exchanged:
+    def of(cls, geometry: Geometry) -> ExchangedBytes:
         """Bytes of one sample without compression: bitmaps, 16-bit gradients, 32-bit weight gradients."""
         outputs = geometry.neurons * geometry.steps
         return cls(outputs / 8, outputs * 2.0, geometry.weights * 4.0)
 
 
-_Values = TypeVar("_Values", PerEngine, Exchanged)
+_Values = TypeVar("_Values", PerEngine, ExchangedBytes)
 
 
-class Resident(NamedTuple):
+class ResidentWeights(NamedTuple):
     """A layer's weights and weight gradients, which stay in the buffers of its cores if they fit.
 
     Attributes:
@@ -55,7 +55,7 @@ class Resident(NamedTuple):
     refetched: PerEngine = PerEngine()
 
     @classmethod
-    def of(cls, geometry: Geometry) -> Resident:
+    def of(cls, geometry: Geometry) -> ResidentWeights:
         """16-bit weights, which FP and BP read, and 32-bit gradients, which WG reads and writes."""
         weights = float(geometry.weights)
         return cls(6 * weights, PerEngine(2 * weights, 2 * weights, 8 * weights))
@@ -79,8 +79,8 @@ class LayerWork:
     name: str
     cycles: PerEngine
     geometry: Geometry
-    exchanged: Exchanged
-    resident: Resident
+    exchanged: ExchangedBytes
+    resident: ResidentWeights
     dram_bytes: PerEngine
     inputs: tuple[int, ...] = ()
     grain: int = 1
@@ -94,7 +94,7 @@ class LayerWork:
 def layer_work(
     loads: Mapping[str, Mapping[Engine, float]],
     geometry: Mapping[str, Geometry],
-    exchanged: Mapping[str, Exchanged] | None = None,
+    exchanged: Mapping[str, ExchangedBytes] | None = None,
     dram_bytes: Mapping[str, Mapping[Engine, float]] | None = None,
     samples: int = 1,
     grain: int = 1,
@@ -127,14 +127,14 @@ def layer_work(
         for source in shape.sources:
             if places.get(source, len(places)) > places[layer]:
                 raise ValueError(f"layer {layer!r}: it reads {source!r}, which must come before it")
-        moved = _checked(layer, (exchanged or {}).get(layer, Exchanged.of(shape)))
+        moved = _check_values(layer, (exchanged or {}).get(layer, ExchangedBytes.of(shape)))
         work.append(
             LayerWork(
                 layer,
                 _per_engine(layer, cycles, samples),
                 shape,
-                Exchanged(moved.spikes * samples, moved.gradients * samples, moved.weight_gradients),
-                Resident.of(shape),
+                ExchangedBytes(moved.spikes * samples, moved.gradients * samples, moved.weight_gradients),
+                ResidentWeights.of(shape),
                 _per_engine(layer, (dram_bytes or {}).get(layer, {}), samples),
                 tuple(places[source] for source in shape.sources),
                 grain,
@@ -144,11 +144,11 @@ def layer_work(
 
 
 def _per_engine(layer: str, values: Mapping[Engine, float], samples: int) -> PerEngine:
-    fp, bp, wg, update = _checked(layer, PerEngine(*(float(values.get(engine, 0.0)) for engine in Engine)))
+    fp, bp, wg, update = _check_values(layer, PerEngine(*(float(values.get(engine, 0.0)) for engine in Engine)))
     return PerEngine(fp * samples, bp * samples, wg * samples, update)
 
 
-def _checked(layer: str, values: _Values) -> _Values:
+def _check_values(layer: str, values: _Values) -> _Values:
     for value in values:
         if not (value >= 0 and math.isfinite(value)):
             raise ValueError(f"layer {layer!r}: expected finite numbers of at least 0, got {value}")

@@ -33,7 +33,7 @@ class RectifiedConv2d(SpikingConv2d):
         return self.current(x).relu()
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. The output is values."""
+        """See `PropagatesInputKind`. The output is values."""
         super().follow(values)
         return True
 

@@ -14,14 +14,14 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine import layers
-from neuro_engine.engines.deferred import Deferred
+from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.layers import norms
-from neuro_engine.layers.base import Temporal
-from neuro_engine.replay.captured import Captured
+from neuro_engine.layers.base import TemporalLayer
+from neuro_engine.replay.captured import CapturedLayers
 from neuro_engine.trace import Trace
 
-MOST_GRAPHS = 4
+MAX_GRAPHS = 4
 """Number of inputs that get graphs. Each keeps the memory of a whole training step."""
 _LOG = logging.getLogger(__name__)
 _REPLAYABLE = (
@@ -45,9 +45,9 @@ class Graphs:
         self.replays = 0
         self._state: list[object] = []
         self._seen: set[Hashable] = set()
-        self._captured: dict[Hashable, Captured] = {}
+        self._captured: dict[Hashable, CapturedLayers] = {}
 
-    def run(self, chain: layers.Chain, x: Tensor, trace: Trace | None, deferred: Deferred) -> Tensor | None:
+    def run(self, chain: layers.Chain, x: Tensor, trace: Trace | None, deferred: DeferredReads) -> Tensor | None:
         """Run the layers by a graph, differentiably. Returns None if there is none for them and this input.
 
         Args:
@@ -59,21 +59,21 @@ class Graphs:
         if not self.enabled or x.is_cpu or x.requires_grad or not torch.is_grad_enabled() or kernels_of(x) is None:
             return None
         modules = list(chain.modules())[1:]
-        if not all(map(_replayable, modules)) or not any(p.requires_grad for p in chain.parameters()):
+        if not all(map(_is_replayable, modules)) or not any(p.requires_grad for p in chain.parameters()):
             return None
-        if (state := [trace is None, *map(_state, modules)]) != self._state:
+        if (state := [trace is None, *map(_fingerprint, modules)]) != self._state:
             self._state, self._seen, self._captured = state, set(), {}
-        captured = self._find(chain, x, counting=trace is not None)
+        captured = self._find_or_capture(chain, x, counting=trace is not None)
         if captured is None or captured.step is deferred:  # a second pass would overwrite what BP needs of the first
             return None
         self.replays += 1
         return captured.run(x, trace, deferred)
 
-    def _find(self, chain: layers.Chain, x: Tensor, *, counting: bool) -> Captured | None:
+    def _find_or_capture(self, chain: layers.Chain, x: Tensor, *, counting: bool) -> CapturedLayers | None:
         key = x.shape, x.stride(), x.dtype
-        if key in self._seen and key not in self._captured and len(self._captured) < MOST_GRAPHS:
+        if key in self._seen and key not in self._captured and len(self._captured) < MAX_GRAPHS:
             try:
-                self._captured[key] = Captured(chain, x, counting=counting)
+                self._captured[key] = CapturedLayers(chain, x, counting=counting)
             except RuntimeError as error:
                 _LOG.warning("the GPU trains slower, without CUDA graphs: %s", str(error).partition("\n")[0])
                 self.enabled, self._captured = False, {}
@@ -81,18 +81,18 @@ class Graphs:
         return self._captured.get(key)
 
 
-def _replayable(module: nn.Module) -> bool:
+def _is_replayable(module: nn.Module) -> bool:
     """True if a module starts the same kernels in each step, and needs nothing of the host. Subclasses may not."""
     if module._forward_hooks or module._forward_pre_hooks or module._backward_hooks or module._backward_pre_hooks:
         return False
     if isinstance(module, layers.EngineLayer) and (module.precision.stochastic or not module.synapse.plain):
         return False
-    if isinstance(module, Temporal) and module._watched:
+    if isinstance(module, TemporalLayer) and module._watched:
         return False
     return type(module) in _REPLAYABLE or vars(type(module)).get("replayable") is True
 
 
-def _state(module: nn.Module) -> object:
+def _fingerprint(module: nn.Module) -> object:
     """What a graph has fixed of a module: its settings, and the places of its tensors."""
     settings = [value for name, value in vars(module).items() if name[0] != "_" and name != "trace"]
     values = (*settings, *module._parameters.values(), *module._buffers.values())

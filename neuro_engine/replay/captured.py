@@ -11,7 +11,7 @@ from torch import Tensor
 from torch.autograd.function import once_differentiable
 from torch.func import functional_call
 
-from neuro_engine.engines.deferred import Deferred, Use
+from neuro_engine.engines.deferred import DeferredReads, ReadCallback
 from neuro_engine.engines.operand import is_constant
 from neuro_engine.geometry import Geometry
 from neuro_engine.layers import Chain
@@ -20,7 +20,7 @@ from neuro_engine.replay import cuda
 from neuro_engine.trace import Engine, EngineCount, Trace
 
 
-class _Redirected(Trace):
+class _RedirectedTrace(Trace):
     """Records into `target`. The engines keep the trace of the capture, but each step has its own."""
 
     def __init__(self) -> None:
@@ -37,15 +37,15 @@ class _Redirected(Trace):
 
 
 @dataclass(frozen=True, slots=True)
-class _Pass:
+class _CapturedPass:
     """A graph, the counts that follow from shapes alone, and those that it computes."""
 
     replay: Callable[[], None]
     fixed: Trace
-    computed: tuple[Tensor, Use] | None
+    computed: tuple[Tensor, ReadCallback] | None
 
 
-class Captured:
+class CapturedLayers:
     """Captures layers for inputs like `x`. Weights and running statistics do not change by this.
 
     Attributes:
@@ -56,7 +56,7 @@ class Captured:
     """
 
     def __init__(self, chain: Chain, x: Tensor, *, counting: bool) -> None:
-        self.step, self._trace = Deferred(), _Redirected()
+        self.step, self._trace = DeferredReads(), _RedirectedTrace()
         trained = {name: p for name, p in chain.named_parameters() if p.requires_grad}
         self._parameters = tuple(trained.values())
         self._input = (x[:1] if is_constant(x) else x).clone()
@@ -84,14 +84,14 @@ class Captured:
             self._backward = self._end_pass(replay)
         self._output: Tensor = output.detach()
 
-    def _end_pass(self, replay: Callable[[], None]) -> _Pass:
+    def _end_pass(self, replay: Callable[[], None]) -> _CapturedPass:
         fixed, self._trace.target = self._trace.target, Trace()
-        return _Pass(replay, fixed, self.step.take())
+        return _CapturedPass(replay, fixed, self.step.take())
 
-    def run(self, x: Tensor, trace: Trace | None, deferred: Deferred) -> Tensor:
+    def run(self, x: Tensor, trace: Trace | None, deferred: DeferredReads) -> Tensor:
         """The output of the layers, differentiably. Call it at most once in a training step."""
         self._trace.target, self.step = trace or Trace(), deferred
-        output: Tensor = _Replayed.apply(self, x, *self._parameters)  # type: ignore[no-untyped-call]
+        output: Tensor = _ReplayFunction.apply(self, x, *self._parameters)  # type: ignore[no-untyped-call]
         return output
 
     def forward(self, x: Tensor) -> Tensor:
@@ -106,7 +106,7 @@ class Captured:
         self._replay(self._backward)
         return [None if gradient is None else gradient.detach() for gradient in self._gradients]
 
-    def _replay(self, captured: _Pass) -> None:
+    def _replay(self, captured: _CapturedPass) -> None:
         captured.replay()
         self._trace.target += captured.fixed
         if captured.computed:
@@ -114,9 +114,9 @@ class Captured:
             self.step.add([numbers], use)
 
 
-class _Replayed(torch.autograd.Function):
+class _ReplayFunction(torch.autograd.Function):
     @staticmethod
-    def forward(ctx: Any, captured: Captured, x: Tensor, *parameters: Tensor) -> Tensor:
+    def forward(ctx: Any, captured: CapturedLayers, x: Tensor, *parameters: Tensor) -> Tensor:
         ctx.captured = captured
         return captured.forward(x)
 

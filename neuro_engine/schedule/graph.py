@@ -9,20 +9,28 @@ from functools import cached_property
 from typing import NamedTuple
 
 from neuro_engine.cost.noc import NocParameters
-from neuro_engine.mapping import CoreMapping, LayerWork, Setup, Stage, busiest_share, core_shares, refetch_fraction
-from neuro_engine.mapping.placement import locate
-from neuro_engine.schedule.transfers import Load, Transfers
+from neuro_engine.mapping import (
+    CoreMapping,
+    LayerWork,
+    MappingSetup,
+    Stage,
+    busiest_share,
+    core_shares,
+    refetch_fraction,
+)
+from neuro_engine.mapping.placement import locate_layers
+from neuro_engine.schedule.transfers import TransferLoad, Transfers
 from neuro_engine.trace import Engine
 
 _ARRAYS = (Engine.FP, Engine.BP, Engine.WG)
 _PLACE = {engine: place for place, engine in enumerate(Engine)}
 
 
-class Need(NamedTuple):
+class Dependency(NamedTuple):
     """A task that must end first, and the transfer of its result."""
 
     task: int
-    load: Load | None = None
+    load: TransferLoad | None = None
 
 
 class LaneKey(NamedTuple):
@@ -56,9 +64,9 @@ class Task:
     tile: int
     cycles: float
     previous: int
-    needs: list[Need] = field(default_factory=list)
+    needs: list[Dependency] = field(default_factory=list)
     frees: list[int] = field(default_factory=list)
-    gathered: Load | None = None
+    gathered: TransferLoad | None = None
     dram_bytes: float = 0.0
 
     @property
@@ -68,7 +76,7 @@ class Task:
         return own + [need.task for need in self.needs] + self.frees
 
 
-class Graph:
+class TaskGraph:
     """The tasks of one batch.
 
     - FP of a layer follows FP of the layers that it reads, tile by tile.
@@ -97,7 +105,7 @@ class Graph:
         self,
         work: tuple[LayerWork, ...],
         mapping: CoreMapping,
-        setup: Setup,
+        setup: MappingSetup,
         noc: NocParameters | None = None,
         in_flight: int | None = None,
     ) -> None:
@@ -108,10 +116,10 @@ class Graph:
         self.tasks = [Task(-1, 0, 0, 0, 0.0, -1) for _ in range(tasks)]
         for index, stage in enumerate(mapping.stages):
             for replica in range(stage.replicas):
-                self._replica(index, stage, replica)
-            self._updates(index, stage)
+                self._add_replica(index, stage, replica)
+            self._add_updates(index, stage)
 
-    def number(self, engine: Engine, layer: int, micro_batch: int = 0, tile: int = 0) -> int:
+    def task_index(self, engine: Engine, layer: int, micro_batch: int = 0, tile: int = 0) -> int:
         """The position of a task in `tasks`."""
         batch, tiles, layers = self.setup.micro_batches, self.setup.tiles, len(self.work)
         if engine is Engine.UPDATE:
@@ -125,11 +133,11 @@ class Graph:
 
     def core_cycles(self, key: LaneKey, layer: int) -> tuple[float, ...]:
         """Cycles of a layer's task, over all tiles, on each core of a lane."""
-        stage, of = self.mapping.stages[key.stage], self.work[layer]
+        stage, work = self.mapping.stages[key.stage], self.work[layer]
         if key.engine is Engine.UPDATE:
-            return (of.cycles.update / (stage.cores * stage.replicas),) * (stage.cores * stage.replicas)
-        split = stage.splits[locate(self.mapping)[layer][1]]
-        return tuple(of.cycles[_PLACE[key.engine]] * share for share in core_shares(of.geometry, split, of.grain))
+            return (work.cycles.update / (stage.cores * stage.replicas),) * (stage.cores * stage.replicas)
+        split = stage.splits[locate_layers(self.mapping)[layer][1]]
+        return tuple(work.cycles[_PLACE[key.engine]] * share for share in core_shares(work.geometry, split, work.grain))
 
     @cached_property
     def limits(self) -> list[int]:
@@ -140,9 +148,11 @@ class Graph:
         engines busy. One more covers the transfers. If the engines share one array, this is the number of 1F1B: the
         number of stages minus the position of the stage.
         """
-        stages, times = self.mapping.stages, [self._times(index) for index in range(len(self.mapping.stages))]
+        stages, times = self.mapping.stages, [self._stage_cycles(index) for index in range(len(self.mapping.stages))]
         join = sum if self.setup.shared_engines else max
-        pace = max((join(own) / stage.replicas for own, stage in zip(times, stages, strict=True)), default=0.0)
+        pace = max(
+            (join(stage_times) / stage.replicas for stage_times, stage in zip(times, stages, strict=True)), default=0.0
+        )
         limits: list[int] = []
         for index, stage in enumerate(stages):
             trip = sum(fp + bp for fp, bp, _ in times[index:]) + times[index][2]
@@ -153,30 +163,35 @@ class Graph:
             if self.setup.shared_engines:
                 # Otherwise BP could wait for FP of a micro-batch that an earlier stage only starts after that BP.
                 before = zip(limits, stages, strict=False)
-                limit = min([limit, *(math.ceil(held * of.replicas / stage.replicas) for held, of in before)])
+                limit = min(
+                    [
+                        limit,
+                        *(math.ceil(in_flight * earlier.replicas / stage.replicas) for in_flight, earlier in before),
+                    ]
+                )
             limits.append(limit)
         return limits
 
-    def _times(self, index: int) -> tuple[float, float, float]:
+    def _stage_cycles(self, index: int) -> tuple[float, float, float]:
         """Cycles of FP, BP and WG of a stage for one micro-batch."""
         fp, bp, wg = (sum(self._cycles(layer, engine) for layer in self.layers(index)) for engine in _ARRAYS)
         return fp, bp, wg
 
     def _cycles(self, layer: int, engine: Engine) -> float:
-        index, within = locate(self.mapping)[layer]
-        of, split = self.work[layer], self.mapping.stages[index].splits[within]
-        return of.cycles[_PLACE[engine]] * busiest_share(of.geometry, split, of.grain)
+        index, position = locate_layers(self.mapping)[layer]
+        work, split = self.work[layer], self.mapping.stages[index].splits[position]
+        return work.cycles[_PLACE[engine]] * busiest_share(work.geometry, split, work.grain)
 
-    def _replica(self, index: int, stage: Stage, replica: int) -> None:
+    def _add_replica(self, index: int, stage: Stage, replica: int) -> None:
         """Add FP, BP and WG of one replica, in the order of each array."""
         layers, tiles = self.layers(index), range(self.setup.tiles)
         batches = range(replica, self.setup.micro_batches, stage.replicas)
         lanes = {engine: len(self.lanes) + place for place, engine in enumerate(_ARRAYS)}
         self.lanes += [LaneKey(index, replica, engine) for engine in _ARRAYS]
-        each = [(engine, layer) for engine in _ARRAYS for layer in layers]
-        cycles = {key: self._cycles(key[1], key[0]) / self.setup.tiles for key in each}
-        dram = {key: self._dram_bytes(stage, layers, key[1], _PLACE[key[0]]) for key in each}
-        for turns in self._turns(batches, self.limits[index]):
+        layer_engines = [(engine, layer) for engine in _ARRAYS for layer in layers]
+        cycles = {key: self._cycles(key[1], key[0]) / self.setup.tiles for key in layer_engines}
+        dram = {key: self._dram_bytes(stage, layers, key[1], _PLACE[key[0]]) for key in layer_engines}
+        for turns in self._work_order(batches, self.limits[index]):
             previous = -1
             for engines, micro_batch in turns:
                 forward = Engine.FP in engines
@@ -186,15 +201,15 @@ class Graph:
                             key = engine, layer
                             task = Task(lanes[engine], layer, micro_batch, tile, cycles[key], previous)
                             task.dram_bytes = dram[key]
-                            task.needs = self._needs(engine, layer, micro_batch, tile)
-                            previous = self.number(engine, layer, micro_batch, tile)
+                            task.needs = self._dependencies(engine, layer, micro_batch, tile)
+                            previous = self.task_index(engine, layer, micro_batch, tile)
                             self.tasks[previous] = task
-        for gone, entering in zip(batches, batches[self.limits[index] :], strict=False):
-            self.tasks[self.number(Engine.FP, layers[0], entering)].frees = [
-                self.number(engine, layers[0], gone) for engine in (Engine.BP, Engine.WG)
+        for leaving, entering in zip(batches, batches[self.limits[index] :], strict=False):
+            self.tasks[self.task_index(Engine.FP, layers[0], entering)].frees = [
+                self.task_index(engine, layers[0], leaving) for engine in (Engine.BP, Engine.WG)
             ]
 
-    def _turns(self, batches: Sequence[int], limit: int) -> list[list[tuple[tuple[Engine, ...], int]]]:
+    def _work_order(self, batches: Sequence[int], limit: int) -> list[list[tuple[tuple[Engine, ...], int]]]:
         """The order of work on each array, by micro-batch: one engine, or all of them in the order of 1F1B."""
         if not self.setup.shared_engines:
             return [[((engine,), batch) for batch in batches] for engine in _ARRAYS]
@@ -204,35 +219,40 @@ class Graph:
             turns += [((Engine.FP,), entering) for entering in batches[limit + place : limit + place + 1]]
         return [turns]
 
-    def _updates(self, index: int, stage: Stage) -> None:
+    def _add_updates(self, index: int, stage: Stage) -> None:
         """Add UPDATE of a stage's layers, the last layer first, on the cores of all replicas."""
         last = self.setup.micro_batches - 1
         lane, previous = len(self.lanes), -1
         self.lanes.append(LaneKey(index, 0, Engine.UPDATE))
         for layer in self.layers(index)[::-1]:
-            of = self.work[layer]
-            cycles = of.cycles.update / (stage.cores * stage.replicas)
-            task = Task(lane, layer, last, 0, cycles, previous, dram_bytes=of.dram_bytes.update)
+            work = self.work[layer]
+            cycles = work.cycles.update / (stage.cores * stage.replicas)
+            task = Task(lane, layer, last, 0, cycles, previous, dram_bytes=work.dram_bytes.update)
             working = range(max(0, last + 1 - stage.replicas), last + 1)
-            task.needs = [Need(self.number(Engine.WG, layer, micro_batch)) for micro_batch in working]
+            task.needs = [Dependency(self.task_index(Engine.WG, layer, micro_batch)) for micro_batch in working]
             task.gathered = self.transfers.weight_gradients(layer)
-            previous = self.number(Engine.UPDATE, layer)
+            previous = self.task_index(Engine.UPDATE, layer)
             self.tasks[previous] = task
 
-    def _needs(self, engine: Engine, layer: int, micro_batch: int, tile: int) -> list[Need]:
+    def _dependencies(self, engine: Engine, layer: int, micro_batch: int, tile: int) -> list[Dependency]:
         if engine is Engine.WG:
-            return [Need(self.number(Engine.BP, layer, micro_batch, tile))]
+            return [Dependency(self.task_index(Engine.BP, layer, micro_batch, tile))]
         if engine is Engine.FP:
             return [
-                Need(self.number(engine, source, micro_batch, tile), self.transfers.spikes(source, layer, micro_batch))
+                Dependency(
+                    self.task_index(engine, source, micro_batch, tile),
+                    self.transfers.spikes(source, layer, micro_batch),
+                )
                 for source in self.work[layer].inputs
                 if source != layer
             ]
         readers = self._readers[layer]
         if not readers:  # the loss reads the outputs of all time steps
-            return [Need(self.number(Engine.FP, layer, micro_batch, self.setup.tiles - 1))]
+            return [Dependency(self.task_index(Engine.FP, layer, micro_batch, self.setup.tiles - 1))]
         return [
-            Need(self.number(engine, reader, micro_batch, tile), self.transfers.gradients(layer, reader, micro_batch))
+            Dependency(
+                self.task_index(engine, reader, micro_batch, tile), self.transfers.gradients(layer, reader, micro_batch)
+            )
             for reader in readers
         ]
 
@@ -244,7 +264,7 @@ class Graph:
     def _dram_bytes(self, stage: Stage, layers: range, layer: int, engine: int) -> float:
         """DRAM bytes of a tile. Includes the weights that do not fit into the stage's buffers."""
         pairs = zip(layers, stage.splits, strict=True)
-        resident = sum(self.work[of].resident.bytes / split.channels for of, split in pairs)
+        resident = sum(self.work[index_in_work].resident.bytes / split.channels for index_in_work, split in pairs)
         rows = stage.splits[layer - layers[0]].rows  # cores that share weights have a copy each
         refetched = refetch_fraction(resident, self.setup) * self.work[layer].resident.refetched[engine] * rows
         return (self.work[layer].dram_bytes[engine] + refetched) / self.setup.tiles

@@ -50,7 +50,7 @@ class Lane:
 
 
 @dataclass(frozen=True, slots=True)
-class Event:
+class TaskEvent:
     """One task.
 
     Attributes:
@@ -87,7 +87,7 @@ class Schedule:
 
     cycles: float
     lanes: tuple[Lane, ...] = ()
-    events: tuple[Event, ...] = ()
+    events: tuple[TaskEvent, ...] = ()
     in_flight: tuple[int, ...] = ()
     dram_bytes: float = 0.0
     dram_busy: float = 0.0

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from neuro_engine.cost.noc import NocParameters
-from neuro_engine.mapping import CoreMapping, LayerWork, Setup, search
+from neuro_engine.mapping import CoreMapping, LayerWork, MappingSetup, search_mapping
 from neuro_engine.schedule.simulate import schedule
 
 
 @dataclass(frozen=True, slots=True)
-class Scaling:
+class ScalingResult:
     """A batch on a given number of cores.
 
     Attributes:
@@ -31,13 +31,13 @@ class Scaling:
     mapping: CoreMapping
 
 
-def scaling(
+def simulate_scaling(
     work: tuple[LayerWork, ...],
-    setup: Setup,
+    setup: MappingSetup,
     noc: NocParameters | None = None,
     cores: Sequence[int] = (1, 2, 5, 10, 20),
-) -> tuple[Scaling, ...]:
-    """Simulate one batch on several numbers of cores, each with the mapping that `search` finds.
+) -> tuple[ScalingResult, ...]:
+    """Simulate one batch on several numbers of cores, each with the mapping that `search_mapping` finds.
 
     Args:
         work: the layers.
@@ -46,14 +46,14 @@ def scaling(
         cores: numbers of cores.
     """
     links = noc.bytes_per_cycle if noc else setup.link_bytes_per_cycle
-    rows: dict[int, Scaling] = {}
+    rows: dict[int, ScalingResult] = {}
     for count in (1, *cores):
         if count in rows:
             continue
         chip = replace(setup, cores=count, link_bytes_per_cycle=links)
-        mapping = search(work, chip)
+        mapping = search_mapping(work, chip)
         run = schedule(work, mapping, chip, noc)
-        alone = rows[1].cycles if rows else run.cycles
-        speedup = alone / run.cycles if run.cycles else 1.0
-        rows[count] = Scaling(count, run.cycles, speedup, run.bubble, run.balance, mapping)
+        base_cycles = rows[1].cycles if rows else run.cycles
+        speedup = base_cycles / run.cycles if run.cycles else 1.0
+        rows[count] = ScalingResult(count, run.cycles, speedup, run.bubble, run.balance, mapping)
     return tuple(rows[count] for count in cores)

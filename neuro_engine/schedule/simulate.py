@@ -19,18 +19,18 @@ from itertools import count
 import numpy as np
 
 from neuro_engine.cost.noc import NocParameters
-from neuro_engine.mapping import CoreMapping, LayerWork, Setup
+from neuro_engine.mapping import CoreMapping, LayerWork, MappingSetup
 from neuro_engine.mapping.placement import first_cores
-from neuro_engine.schedule.graph import Graph, LaneKey, Task
-from neuro_engine.schedule.result import Event, Lane, Schedule, Stall
-from neuro_engine.schedule.transfers import Load
+from neuro_engine.schedule.graph import LaneKey, Task, TaskGraph
+from neuro_engine.schedule.result import Lane, Schedule, Stall, TaskEvent
+from neuro_engine.schedule.transfers import TransferLoad
 from neuro_engine.trace import Engine
 
 
 def schedule(
     work: tuple[LayerWork, ...],
     mapping: CoreMapping,
-    setup: Setup,
+    setup: MappingSetup,
     noc: NocParameters | None = None,
     in_flight: int | None = None,
 ) -> Schedule:
@@ -54,45 +54,45 @@ def schedule(
         raise ValueError(f"expected room for at least one micro-batch, got {in_flight}")
     if not work:
         return Schedule(0.0)
-    graph = Graph(work, mapping, setup, noc, in_flight)
-    return _Run(graph).result(_order(graph.tasks))
+    graph = TaskGraph(work, mapping, setup, noc, in_flight)
+    return _Simulation(graph).result(_order_events(graph.tasks))
 
 
-def _order(tasks: list[Task]) -> list[tuple[int, bool]]:
+def _order_events(tasks: list[Task]) -> list[tuple[int, bool]]:
     """Starts (False) and ends (True) of the tasks, in the order of their times if network and DRAM take no time."""
     waiting = [0] * len(tasks)
     followers: list[list[int]] = [[] for _ in tasks]
-    for number, task in enumerate(tasks):
+    for task_index, task in enumerate(tasks):
         for other in task.before:
-            waiting[number] += 1
-            followers[other].append(number)
+            waiting[task_index] += 1
+            followers[other].append(task_index)
     # If two events have the same time, the one that was found first comes first.
-    heap = [(0.0, number, number, False) for number, before in enumerate(waiting) if not before]
+    heap = [(0.0, task_index, task_index, False) for task_index, before in enumerate(waiting) if not before]
     known = count(len(tasks))
     order = []
     while heap:
-        time, _, number, ended = heapq.heappop(heap)
-        order.append((number, ended))
+        time, _, task_index, ended = heapq.heappop(heap)
+        order.append((task_index, ended))
         if not ended:
-            heapq.heappush(heap, (time + tasks[number].cycles, next(known), number, True))
+            heapq.heappush(heap, (time + tasks[task_index].cycles, next(known), task_index, True))
             continue
-        for follower in followers[number]:
+        for follower in followers[task_index]:
             waiting[follower] -= 1
             if not waiting[follower]:
                 heapq.heappush(heap, (time, next(known), follower, False))
     return order
 
 
-class _Run:
+class _Simulation:
     """The second pass. It holds the state of links, DRAM and engines while it finds the time of each task."""
 
-    def __init__(self, graph: Graph) -> None:
+    def __init__(self, graph: TaskGraph) -> None:
         self.graph = graph
         self.starts, self.ends, self.computed, self.arrived = ([0.0] * len(graph.tasks) for _ in range(4))
-        self.readers: list[list[tuple[int, Load | None]]] = [[] for _ in graph.tasks]
-        for number, task in enumerate(graph.tasks):
+        self.readers: list[list[tuple[int, TransferLoad | None]]] = [[] for _ in graph.tasks]
+        for task_index, task in enumerate(graph.tasks):
             for need in task.needs:
-                self.readers[need.task].append((number, need.load))
+                self.readers[need.task].append((task_index, need.load))
         self.link_free = np.zeros(len(graph.transfers.links))
         self.link_busy = np.zeros(len(graph.transfers.links))
         self.dram_free = self.dram_bytes = 0.0
@@ -103,13 +103,13 @@ class _Run:
     def result(self, order: list[tuple[int, bool]]) -> Schedule:
         """Start and end the tasks in the given order."""
         graph = self.graph
-        for number, ended in order:
+        for task_index, ended in order:
             if ended:
-                self._end(number)
+                self._end(task_index)
             else:
-                self._start(number)
+                self._start(task_index)
         events = tuple(
-            Event(task.lane, graph.work[task.layer].name, task.micro_batch, task.tile, self.starts[n], self.ends[n])
+            TaskEvent(task.lane, graph.work[task.layer].name, task.micro_batch, task.tile, self.starts[n], self.ends[n])
             for n, task in ((n, graph.tasks[n]) for n, ended in order if not ended)
         )
         return Schedule(
@@ -119,35 +119,35 @@ class _Run:
             tuple(self._most_in_flight(index) for index in range(len(graph.mapping.stages))),
             self.dram_bytes,
             self.dram_bytes / graph.setup.dram_bytes_per_cycle,
-            {link: float(self.link_busy[number]) for link, number in graph.transfers.links.items()},
+            {link: float(self.link_busy[task_index]) for link, task_index in graph.transfers.links.items()},
             dict(self.byte_hops),
         )
 
-    def _start(self, number: int) -> None:
+    def _start(self, task_index: int) -> None:
         """Start a task as soon as its engine, operands, buffers and bytes are ready, and record what it waited for."""
-        task = self.graph.tasks[number]
+        task = self.graph.tasks[task_index]
         free = self.ends[task.previous] if task.previous >= 0 else 0.0
-        computed = self.computed[number]
-        arrived = max(self.arrived[number], self._send(task.gathered, computed, task))
-        room = max((self.ends[other] for other in task.frees), default=0.0)
+        computed = self.computed[task_index]
+        arrived = max(self.arrived[task_index], self._send(task.gathered, computed, task))
+        buffer_free = max((self.ends[other] for other in task.frees), default=0.0)
         fetched = self._fetch(task)
-        causes = (Stall.DEPENDENCY, computed), (Stall.NOC, arrived), (Stall.BUFFER, room), (Stall.DRAM, fetched)
+        causes = (Stall.DEPENDENCY, computed), (Stall.NOC, arrived), (Stall.BUFFER, buffer_free), (Stall.DRAM, fetched)
         at = free
         for cause, ready in causes:
             if ready > at:
                 self.stalls[task.lane, cause] += ready - at
                 at = ready
-        self.starts[number] = at
-        self.ends[number] = self.lane_ends[task.lane] = at + task.cycles
+        self.starts[task_index] = at
+        self.ends[task_index] = self.lane_ends[task.lane] = at + task.cycles
 
-    def _end(self, number: int) -> None:
+    def _end(self, task_index: int) -> None:
         """Send a task's result to the tasks that read it."""
-        end, task = self.ends[number], self.graph.tasks[number]
-        for reader, load in self.readers[number]:
+        end, task = self.ends[task_index], self.graph.tasks[task_index]
+        for reader, load in self.readers[task_index]:
             self.computed[reader] = max(self.computed[reader], end)
             self.arrived[reader] = max(self.arrived[reader], self._send(load, end, task))
 
-    def _send(self, load: Load | None, ready: float, task: Task) -> float:
+    def _send(self, load: TransferLoad | None, ready: float, task: Task) -> float:
         """When the bytes of a task have arrived. Each link first passes on the bytes that came before."""
         if load is None:
             return ready
@@ -161,8 +161,8 @@ class _Run:
         """When the DRAM has moved a task's bytes. It can do so while the task before still runs (two buffers)."""
         if not task.dram_bytes:
             return 0.0
-        asked = self.starts[task.previous] if task.previous >= 0 else 0.0
-        self.dram_free = max(self.dram_free, asked) + task.dram_bytes / self.graph.setup.dram_bytes_per_cycle
+        requested = self.starts[task.previous] if task.previous >= 0 else 0.0
+        self.dram_free = max(self.dram_free, requested) + task.dram_bytes / self.graph.setup.dram_bytes_per_cycle
         self.dram_bytes += task.dram_bytes
         return self.dram_free
 
@@ -182,11 +182,15 @@ class _Run:
 
     def _most_in_flight(self, index: int) -> int:
         graph = self.graph
-        first, most = graph.layers(index)[0], 0
+        first, peak = graph.layers(index)[0], 0
         for replica in range(graph.mapping.stages[index].replicas):
             batches = range(replica, graph.setup.micro_batches, graph.mapping.stages[index].replicas)
-            begun = [self.starts[graph.number(Engine.FP, first, batch)] for batch in batches]
-            gone = [max(self.ends[graph.number(e, first, batch)] for e in (Engine.BP, Engine.WG)) for batch in batches]
+            starts = [self.starts[graph.task_index(Engine.FP, first, batch)] for batch in batches]
+            ends = [
+                max(self.ends[graph.task_index(e, first, batch)] for e in (Engine.BP, Engine.WG)) for batch in batches
+            ]
             # Micro-batches start and finish in order.
-            most = max(most, *(place + 1 - bisect_right(gone, start, 0, place) for place, start in enumerate(begun)), 0)
-        return most
+            peak = max(
+                peak, *(place + 1 - bisect_right(ends, start, 0, place) for place, start in enumerate(starts)), 0
+            )
+        return peak

@@ -18,8 +18,8 @@ from neuro_engine.cost import Efficiencies, cost
 from neuro_engine.cost.networks import NetworkShape, network
 from neuro_engine.cost.sparsity import Sparsity
 from neuro_engine.cost.synthetic import synthetic_trace
-from neuro_engine.studies.comparison import Comparison, compare, reference
-from neuro_engine.studies.profile import check_fits, divisors, fastest_plan, needed_fractions, profile
+from neuro_engine.studies.comparison import GpuComparison, compare, reference_costs
+from neuro_engine.studies.profile import check_fits, fastest_plan, micro_batch_sizes, needed_fractions, profile
 
 TFLOPS_PER_W: Final = 1.05
 """Quoted: at FP16 in 28 nm. The abstract does not say what counts as an operation or as energy."""
@@ -37,7 +37,7 @@ _UNBOUNDED: Final = 1e18
 
 
 @dataclass(frozen=True, slots=True)
-class Case:
+class NetworkCase:
     """A network for which the claims are computed.
 
     Attributes:
@@ -51,17 +51,17 @@ class Case:
     sparsity: Sparsity | None = None
 
     @classmethod
-    def of(cls, name: str) -> Case:
+    def of(cls, name: str) -> NetworkCase:
         """A network of the catalogue, with its batch size from `NETWORKS`."""
         return cls(network(name), NETWORKS.get(name, 16))
 
-    def with_norms(self) -> tuple[Case, ...]:
+    def with_norms(self) -> tuple[NetworkCase, ...]:
         """This case and, if it has a batch norm, the same with weight norms, which keep zeros in BP."""
         return (self, self.without_batch_norm()) if self.shape.normalised_by_batch else (self,)
 
-    def without_batch_norm(self) -> Case:
+    def without_batch_norm(self) -> NetworkCase:
         """The same case with weight norms. Sparsity that was measured with the other norm is dropped."""
-        return Case(replace(self.shape, norm="weight"), self.batch) if self.shape.normalised_by_batch else self
+        return NetworkCase(replace(self.shape, norm="weight"), self.batch) if self.shape.normalised_by_batch else self
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ class DramPoint:
     batch: int
     sparsity: str
     policy: MembranePolicy
-    comparison: Comparison
+    comparison: GpuComparison
 
     @property
     def inside(self) -> bool:
@@ -156,7 +156,7 @@ class Claims:
     federation: tuple[FederationPoint, ...]
 
 
-def claims(chip: Chip, cases: Sequence[Case]) -> Claims:
+def compute_claims(chip: Chip, cases: Sequence[NetworkCase]) -> Claims:
     """Compute our figures for every claim.
 
     Args:
@@ -171,24 +171,26 @@ def claims(chip: Chip, cases: Sequence[Case]) -> Claims:
     variants = [variant for case in cases for variant in case.with_norms()]
     return Claims(
         chip,
-        tuple(efficiency(chip, case) for case in variants),
-        tuple(point for case in variants for point in dram(chip, case)),
-        tuple(point for case in cases for waits in (True, False) for point in scaling(chip, case, waits)),
+        tuple(efficiency_point(chip, case) for case in variants),
+        tuple(point for case in variants for point in dram_points(chip, case)),
+        tuple(point for case in cases for waits in (True, False) for point in scaling_points(chip, case, waits)),
         tuple(FederationPoint(c.shape.name, sum(map(c.shape.parameters, c.shape.layers))) for c in cases),
     )
 
 
-def efficiency(chip: Chip, case: Case) -> EfficiencyPoint:
+def efficiency_point(chip: Chip, case: NetworkCase) -> EfficiencyPoint:
     """The efficiencies of a case. The energy includes the transfers of its schedule over the mesh."""
-    of = profile(case.shape, chip, case.batch, case.sparsity)
-    return EfficiencyPoint(case.shape.name, case.shape.norm, case.batch, of.sparsity.origin, of.bill.efficiencies(chip))
+    step_profile = profile(case.shape, chip, case.batch, case.sparsity)
+    return EfficiencyPoint(
+        case.shape.name, case.shape.norm, case.batch, step_profile.sparsity.origin, step_profile.cost.efficiencies(chip)
+    )
 
 
-def dram(chip: Chip, case: Case) -> tuple[DramPoint, ...]:
+def dram_points(chip: Chip, case: NetworkCase) -> tuple[DramPoint, ...]:
     """The DRAM traffic of a case, for each membrane policy and GPU variant. Weights are read once per batch."""
     shape, sparsity = case.shape, case.sparsity or Sparsity.assumed(case.shape)
     check_fits(shape, chip)
-    trace, bills = synthetic_trace(shape, sparsity, case.batch), reference(shape, case.batch)
+    trace, gpu_costs = synthetic_trace(shape, sparsity, case.batch), reference_costs(shape, case.batch)
     moved = {
         policy: cost(trace, chip.override({"policy.membrane": policy.value})).dram_total_bytes
         for policy in MembranePolicy
@@ -196,11 +198,13 @@ def dram(chip: Chip, case: Case) -> tuple[DramPoint, ...]:
     return tuple(
         DramPoint(shape.name, shape.norm, case.batch, sparsity.origin, policy, comparison)
         for policy, size in moved.items()
-        for comparison in compare(bills, size)
+        for comparison in compare(gpu_costs, size)
     )
 
 
-def scaling(chip: Chip, case: Case, waits_for_dram: bool, cores: Sequence[int] = CORES) -> tuple[ScalingPoint, ...]:
+def scaling_points(
+    chip: Chip, case: NetworkCase, waits_for_dram: bool, cores: Sequence[int] = CORES
+) -> tuple[ScalingPoint, ...]:
     """A case on several numbers of cores, without batch norms, each with its own best size of micro-batches."""
     case = case.without_batch_norm()
     if not waits_for_dram:
@@ -210,14 +214,14 @@ def scaling(chip: Chip, case: Case, waits_for_dram: bool, cores: Sequence[int] =
     runs = {}
     for count in dict.fromkeys((1, *cores)):
         sized = chip.override({"cores.count": count})
-        bill = cost(trace, sized, needed=needed)
-        plan = fastest_plan(bill, trace, sized, divisors(case.batch))
+        step_cost = cost(trace, sized, needed=needed)
+        plan = fastest_plan(step_cost, trace, sized, micro_batch_sizes(case.batch))
         runs[count] = plan.samples, plan.schedule
-    alone = runs[1][1].cycles
+    base_cycles = runs[1][1].cycles
     return tuple(
         ScalingPoint(
             shape.name, shape.norm, case.batch, waits_for_dram, count, samples, run.cycles,
-            alone / run.cycles if run.cycles else 1.0, run.bubble, run.balance,
+            base_cycles / run.cycles if run.cycles else 1.0, run.bubble, run.balance,
         )
         for count, (samples, run) in runs.items()
         if count in cores

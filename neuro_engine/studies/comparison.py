@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from neuro_engine.cost.gpu import GpuBill, Variant, gpu_bill
+from neuro_engine.cost.gpu import GpuCost, Variant, gpu_cost
 from neuro_engine.cost.networks import NetworkShape
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison:
+class GpuComparison:
     """A training step on a chip and on a GPU, both modelled.
 
     Attributes:
@@ -22,7 +22,7 @@ class Comparison:
         chip_bytes: bytes that the chip moves to and from its DRAM.
     """
 
-    gpu: GpuBill
+    gpu: GpuCost
     chip_bytes: float
 
     @property
@@ -42,15 +42,15 @@ def baselines() -> Iterator[tuple[Variant, bool]]:
     return ((variant, folded) for variant in Variant for folded in (True, False))
 
 
-def reference(shape: NetworkShape, batch: int, gpu: str = "a100_40gb") -> tuple[GpuBill, ...]:
+def reference_costs(shape: NetworkShape, batch: int, gpu: str = "a100_40gb") -> tuple[GpuCost, ...]:
     """The cost of a training step on the GPU, for each of `baselines`.
 
     Raises:
-        ValueError: as `gpu_bill`.
+        ValueError: as `gpu_cost`.
     """
-    return tuple(gpu_bill(shape, batch, variant, folded=folded, gpu=gpu) for variant, folded in baselines())
+    return tuple(gpu_cost(shape, batch, variant, folded=folded, gpu=gpu) for variant, folded in baselines())
 
 
-def compare(bills: tuple[GpuBill, ...], chip_bytes: float) -> tuple[Comparison, ...]:
-    """Compare the chip's bytes with each result of `reference`."""
-    return tuple(Comparison(bill, chip_bytes) for bill in bills)
+def compare(gpu_costs: tuple[GpuCost, ...], chip_bytes: float) -> tuple[GpuComparison, ...]:
+    """Compare the chip's bytes with each result of `reference_costs`."""
+    return tuple(GpuComparison(gpu_step, chip_bytes) for gpu_step in gpu_costs)

@@ -17,15 +17,15 @@ from neuro_engine.cost.noc import NocParameters
 from neuro_engine.cost.sparsity import Sparsity
 from neuro_engine.cost.synthetic import synthetic_trace
 from neuro_engine.geometry import Geometry
-from neuro_engine.mapping import CoreMapping, Exchanged, LayerWork, Setup, layer_work, search
+from neuro_engine.mapping import CoreMapping, ExchangedBytes, LayerWork, MappingSetup, layer_work, search_mapping
 from neuro_engine.schedule import Schedule, schedule
 from neuro_engine.trace import Engine, TensorClass, Trace
 
-_MOST_TILES = 4
+_MAX_TILES = 4
 """Largest number of parts into which the time steps are split, so that layers of the pipeline can overlap."""
-_MOST_SLOWER = 2
+_MAX_SLOWDOWN = 2
 """After this many slower sizes of micro-batches in a row, no smaller ones are tried."""
-Mapper = Callable[[Sequence[LayerWork], Setup], CoreMapping]
+Mapper = Callable[[Sequence[LayerWork], MappingSetup], CoreMapping]
 _WEIGHTS = (TensorClass.WEIGHTS, TensorClass.WEIGHT_GRADIENT)
 
 
@@ -39,7 +39,7 @@ class Profile:
         batch: number of samples in the step.
         sparsity: the sparsity of its tensors that was used.
         trace: what the engines do.
-        bill: the cost of `trace`.
+        cost: the cost of `trace`.
         samples: number of samples in a micro-batch of the pipeline.
         mapping: the cores of each layer.
         schedule: when each task runs.
@@ -50,7 +50,7 @@ class Profile:
     batch: int
     sparsity: Sparsity
     trace: Trace
-    bill: Cost
+    cost: Cost
     samples: int
     mapping: CoreMapping
     schedule: Schedule
@@ -87,12 +87,12 @@ def profile(
     sparsity = sparsity or Sparsity.assumed(shape)
     trace = synthetic_trace(shape, sparsity, batch, optimizer_moments)
     needed = needed_fractions(shape, sparsity)
-    bill = cost(trace, chip, needed=needed)
+    step_cost = cost(trace, chip, needed=needed)
     if samples is not None and (samples < 1 or batch % samples):
         raise ValueError(f"expected a micro-batch size that divides the batch of {batch}, got {samples}")
-    plan = fastest_plan(bill, trace, chip, (samples,) if samples else divisors(batch))
-    bill = cost(trace, chip, byte_hops=plan.schedule.byte_hops, needed=needed)
-    return Profile(shape, chip, batch, sparsity, trace, bill, *plan)
+    plan = fastest_plan(step_cost, trace, chip, (samples,) if samples else micro_batch_sizes(batch))
+    step_cost = cost(trace, chip, byte_hops=plan.schedule.byte_hops, needed=needed)
+    return Profile(shape, chip, batch, sparsity, trace, step_cost, *plan)
 
 
 def check_fits(shape: NetworkShape, chip: Chip) -> None:
@@ -105,13 +105,13 @@ def check_fits(shape: NetworkShape, chip: Chip) -> None:
     """
     memory = chip.memory
     for key, bits in (("weight_buffer", memory.word_bits), ("weight_gradient_buffer", memory.accumulator_bits)):
-        room = getattr(memory, f"{key}_bytes")
+        buffer_bytes = getattr(memory, f"{key}_bytes")
         for name, geometry in shape.layers.items():
             least = -(-geometry.weights // geometry.out_channels * bits // 8)
-            if least > room:
+            if least > buffer_bytes:
                 raise ValueError(
                     f"{chip.name}: layer {name!r} does not fit a core: one output channel takes {least} bytes, but "
-                    f"memory.{key}_bytes is {room}"
+                    f"memory.{key}_bytes is {buffer_bytes}"
                 )
 
 
@@ -127,12 +127,12 @@ def needed_fractions(shape: NetworkShape, sparsity: Sparsity) -> dict[str, float
     }
 
 
-def divisors(batch: int) -> tuple[int, ...]:
+def micro_batch_sizes(batch: int) -> tuple[int, ...]:
     """Sizes of micro-batches to try: the powers of two that divide the batch."""
     return tuple(size for size in (2**power for power in range(batch.bit_length())) if batch % size == 0)
 
 
-class Plan(NamedTuple):
+class ExecutionPlan(NamedTuple):
     """How a chip runs a training step: samples in a micro-batch, the cores of each layer, and the schedule."""
 
     samples: int
@@ -140,14 +140,16 @@ class Plan(NamedTuple):
     schedule: Schedule
 
 
-def fastest_plan(bill: Cost, trace: Trace, chip: Chip, sizes: Iterable[int], mapped: Mapper = search) -> Plan:
+def fastest_plan(
+    step_cost: Cost, trace: Trace, chip: Chip, sizes: Iterable[int], mapped: Mapper = search_mapping
+) -> ExecutionPlan:
     """Find the size of micro-batches with the fewest simulated cycles. Of equal ones the largest size is chosen.
 
     The search starts with the largest size, whose schedule is the quickest to simulate. It stops after two sizes in a
     row that are slower than the best.
 
     Args:
-        bill: the cost of `trace`.
+        step_cost: the cost of `trace`.
         trace: one batch. It must have a geometry for each layer.
         chip: the chip.
         sizes: sizes of micro-batches to choose from.
@@ -158,51 +160,51 @@ def fastest_plan(bill: Cost, trace: Trace, chip: Chip, sizes: Iterable[int], map
     """
     best, slower = None, 0
     for samples in sorted(sizes, reverse=True):
-        work = chip_work(bill, trace, chip, samples)
-        setup = Setup.of(chip, trace.samples // samples, tiles_of(trace.geometry))
+        work = chip_work(step_cost, trace, chip, samples)
+        setup = MappingSetup.of(chip, trace.samples // samples, count_tiles(trace.geometry))
         mapping = mapped(work, setup)
-        plan = Plan(samples, mapping, schedule(work, mapping, setup, NocParameters.of(chip)))
+        plan = ExecutionPlan(samples, mapping, schedule(work, mapping, setup, NocParameters.of(chip)))
         if best is None or plan.schedule.cycles < best.schedule.cycles:
             best, slower = plan, 0
-        elif (slower := slower + 1) == _MOST_SLOWER:
+        elif (slower := slower + 1) == _MAX_SLOWDOWN:
             break
     if best is None:
         raise ValueError("expected at least one micro-batch size, got none")
     return best
 
 
-def tiles_of(geometry: Mapping[str, Geometry]) -> int:
+def count_tiles(geometry: Mapping[str, Geometry]) -> int:
     """Number of parts into which a pipeline splits the time steps."""
-    return min(_MOST_TILES, max((shape.steps for shape in geometry.values()), default=1))
+    return min(_MAX_TILES, max((shape.steps for shape in geometry.values()), default=1))
 
 
-def chip_work(bill: Cost, trace: Trace, chip: Chip, samples: int) -> tuple[LayerWork, ...]:
+def chip_work(step_cost: Cost, trace: Trace, chip: Chip, samples: int) -> tuple[LayerWork, ...]:
     """The work of each layer on the chip, for mapping and schedule.
 
     The DRAM bytes do not include weights and weight gradients: the schedule counts how often they are fetched.
 
     Args:
-        bill: the cost of `trace`.
+        step_cost: the cost of `trace`.
         trace: one batch. It must have a geometry for each layer.
         chip: the chip.
         samples: number of samples in a micro-batch.
     """
     loads: dict[str, dict[Engine, float]] = {}
     moved: dict[str, dict[Engine, float]] = {}
-    for (layer, engine), part in bill.layers.items():
+    for (layer, engine), part in step_cost.layers.items():
         share = 1 if engine is Engine.UPDATE else trace.samples
         loads.setdefault(layer, {})[engine] = part.cycles / share
         kept = {} if engine is Engine.UPDATE else dict.fromkeys(_WEIGHTS, 0)
         streamed = sum({**part.dram_reads, **kept}.values()) + sum({**part.dram_writes, **kept}.values())
         moved.setdefault(layer, {})[engine] = streamed / share
-    exchanged = {layer: _exchanged(trace, layer) for layer in loads}
+    exchanged = {layer: _exchanged_bytes(trace, layer) for layer in loads}
     shape = NetworkShape.of_trace(trace)
     geometry = {layer: replace(shape.layers[layer], sources=shape.sources(layer)) for layer in loads}
     return layer_work(loads, geometry, exchanged, moved, samples, grain=chip.lanes.fp_rows)
 
 
-def _exchanged(trace: Trace, layer: str) -> Exchanged:
+def _exchanged_bytes(trace: Trace, layer: str) -> ExchangedBytes:
     """Bytes exchanged between cores for one sample: bitmaps of spikes, sparse gradients, weight gradients."""
     shape = trace.geometry[layer]
     outputs = shape.neurons * shape.steps
-    return Exchanged.of(shape)._replace(gradients=outputs * (1 / 8 + 2 * trace.gradient_density(layer)))
+    return ExchangedBytes.of(shape)._replace(gradients=outputs * (1 / 8 + 2 * trace.gradient_density(layer)))

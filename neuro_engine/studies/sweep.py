@@ -14,18 +14,18 @@ from dataclasses import dataclass, fields
 from enum import StrEnum
 
 from neuro_engine.chip import Chip, ChipError
-from neuro_engine.chip.file import nearest
+from neuro_engine.chip.file import suggest_names
 from neuro_engine.cost import Efficiencies, cost
 from neuro_engine.trace import Trace
 
-MOST_POINTS = 100_000
+MAX_POINTS = 100_000
 """Upper limit of a sweep, about five minutes for a network like VGG-16. More points are probably a mistake."""
 
 Setting = int | float | str
 
 
 @dataclass(frozen=True, slots=True)
-class Axis:
+class SweepAxis:
     """A chip's key and the values to try for it."""
 
     key: str
@@ -33,7 +33,7 @@ class Axis:
 
 
 @dataclass(frozen=True, slots=True)
-class Point:
+class SweepPoint:
     """One chip of a sweep, modelled.
 
     Attributes:
@@ -57,30 +57,30 @@ class Point:
         return {**self.values, **{f"{name}_per_sample": value for name, value in per_sample.items()}, **figures}
 
 
-def setting(chip: Chip, text: str) -> tuple[str, Setting]:
+def parse_setting(chip: Chip, text: str) -> tuple[str, Setting]:
     """Read `KEY=VALUE` as a value of a chip. `Chip.override` checks later whether the value is in its limits.
 
     Raises:
         ChipError: if there is no such key, or the value has the wrong type.
     """
-    key, value = _split(chip, text)
-    return key, _value(chip, key, value)
+    key, value = _split_key(chip, text)
+    return key, _parse_value(chip, key, value)
 
 
-def axis(chip: Chip, text: str) -> Axis:
+def parse_axis(chip: Chip, text: str) -> SweepAxis:
     """Read `KEY=V1,V2,...` or `KEY=START:STOP:xFACTOR` as the values of an axis.
 
     A range starts at START and is multiplied by the factor until it passes STOP. Whole numbers are rounded.
 
     Raises:
-        ChipError: as in `setting`, or if the range is wrong.
+        ChipError: as in `parse_setting`, or if the range is wrong.
     """
-    key, values = _split(chip, text)
-    read: Sequence[Setting] = _range(chip, key, values) if ":" in values else _list(chip, key, values)
-    return Axis(key, tuple(dict.fromkeys(read)))
+    key, values = _split_key(chip, text)
+    read: Sequence[Setting] = _parse_range(chip, key, values) if ":" in values else _parse_list(chip, key, values)
+    return SweepAxis(key, tuple(dict.fromkeys(read)))
 
 
-def grid(axes: Sequence[Axis], points: int | None = None, seed: int = 0) -> Iterator[dict[str, Setting]]:
+def grid(axes: Sequence[SweepAxis], points: int | None = None, seed: int = 0) -> Iterator[dict[str, Setting]]:
     """All combinations of the axes' values, the last axis changing fastest.
 
     Args:
@@ -89,28 +89,28 @@ def grid(axes: Sequence[Axis], points: int | None = None, seed: int = 0) -> Iter
         seed: seed of the random choice.
 
     Raises:
-        ValueError: if there are more than `MOST_POINTS` combinations, or `points` is below 1.
+        ValueError: if there are more than `MAX_POINTS` combinations, or `points` is below 1.
     """
     axes = tuple({axis.key: axis for axis in axes}.values())
     total = math.prod(len(axis.values) for axis in axes)
     if points is not None and points < 1:
         raise ValueError(f"expected at least one point, got {points}")
     count = total if points is None else min(points, total)
-    if count > MOST_POINTS:
+    if count > MAX_POINTS:
         raise ValueError(
-            f"expected at most {MOST_POINTS} points, got {count}: draw some of them at random, or vary fewer values"
+            f"expected at most {MAX_POINTS} points, got {count}: draw some of them at random, or vary fewer values"
         )
-    chosen = range(total) if count == total else _drawn(total, count, seed)
-    return (_combination(axes, number) for number in chosen)
+    chosen = range(total) if count == total else _sample_indices(total, count, seed)
+    return (_combination(axes, index) for index in chosen)
 
 
-def _drawn(total: int, count: int, seed: int) -> list[int]:
+def _sample_indices(total: int, count: int, seed: int) -> list[int]:
     return sorted(random.Random(seed).sample(range(total), count))  # noqa: S311  # nothing secret
 
 
 def sweep(
     trace: Trace, chip: Chip, combinations: Iterator[dict[str, Setting]], needed: Mapping[str, float] | None = None
-) -> tuple[Point, ...]:
+) -> tuple[SweepPoint, ...]:
     """Compute the cost of a trace for every combination of values.
 
     Args:
@@ -122,61 +122,63 @@ def sweep(
     Raises:
         ChipError: if the chip does not allow a value.
     """
-    return tuple(_point(trace, chip, values, needed) for values in combinations)
+    return tuple(_evaluate_point(trace, chip, values, needed) for values in combinations)
 
 
-def pareto(points: Sequence[Point]) -> tuple[Point, ...]:
+def pareto_front(points: Sequence[SweepPoint]) -> tuple[SweepPoint, ...]:
     """The Pareto front: points that no other point beats in both time and energy, fastest first.
 
     If several points are equal in both, all are returned.
     """
-    front: list[Point] = []
+    front: list[SweepPoint] = []
     for point in sorted(points, key=lambda p: (p.seconds, p.energy_j)):
         best = front[-1] if front else None
-        if best is None or point.energy_j < best.energy_j or _same(point, best):
+        if best is None or point.energy_j < best.energy_j or _is_tie(point, best):
             front.append(point)
     return tuple(front)
 
 
-def _same(a: Point, b: Point) -> bool:
+def _is_tie(a: SweepPoint, b: SweepPoint) -> bool:
     return (a.seconds, a.energy_j) == (b.seconds, b.energy_j)
 
 
-def _point(trace: Trace, base: Chip, values: Mapping[str, Setting], needed: Mapping[str, float] | None) -> Point:
+def _evaluate_point(
+    trace: Trace, base: Chip, values: Mapping[str, Setting], needed: Mapping[str, float] | None
+) -> SweepPoint:
     chip = base.override(values)
-    bill = cost(trace, chip, needed=needed)
-    each = 1 / trace.samples
-    return Point(
+    step_cost = cost(trace, chip, needed=needed)
+    per_sample = 1 / trace.samples
+    return SweepPoint(
         values,
-        bill.seconds(chip) * each,
-        bill.energy_j * each,
-        bill.dram_total_bytes * each,
-        bill.efficiencies(chip),
+        step_cost.seconds(chip) * per_sample,
+        step_cost.energy_j * per_sample,
+        step_cost.dram_total_bytes * per_sample,
+        step_cost.efficiencies(chip),
     )
 
 
-def _combination(axes: Sequence[Axis], number: int) -> dict[str, Setting]:
+def _combination(axes: Sequence[SweepAxis], index: int) -> dict[str, Setting]:
     places = []
     for axis in reversed(axes):
-        number, place = divmod(number, len(axis.values))
+        index, place = divmod(index, len(axis.values))
         places.append(place)
     return {axis.key: axis.values[place] for axis, place in zip(axes, reversed(places), strict=True)}
 
 
-def _split(chip: Chip, text: str) -> tuple[str, str]:
+def _split_key(chip: Chip, text: str) -> tuple[str, str]:
     key, separator, value = (part.strip() for part in text.partition("="))
     if not separator or not key or not value:
         raise ChipError(f"expected KEY=VALUE, got {text!r}")
     if key not in chip.values:
-        raise ChipError(f"{chip.name}: unknown key {key}{nearest(key, tuple(chip.values))}")
+        raise ChipError(f"{chip.name}: unknown key {key}{suggest_names(key, tuple(chip.values))}")
     return key, value
 
 
-def _list(chip: Chip, key: str, text: str) -> list[Setting]:
-    return [_value(chip, key, part.strip()) for part in text.split(",")]
+def _parse_list(chip: Chip, key: str, text: str) -> list[Setting]:
+    return [_parse_value(chip, key, part.strip()) for part in text.split(",")]
 
 
-def _range(chip: Chip, key: str, text: str) -> list[Setting]:
+def _parse_range(chip: Chip, key: str, text: str) -> list[Setting]:
     start, stop, step = [*text.split(":"), "", ""][:3]
     try:
         low, high, factor = float(start), float(stop), float(step.removeprefix("x"))
@@ -187,13 +189,13 @@ def _range(chip: Chip, key: str, text: str) -> list[Setting]:
     if not (0 < low <= high < math.inf and 1 < factor < math.inf):
         raise ChipError(f"{key}: expected 0 < START <= STOP and a FACTOR above 1, got {text!r}")
     steps = math.floor(math.log(high / low) / math.log(factor) + 1e-9) + 1
-    if steps > MOST_POINTS:
-        raise ChipError(f"{key}: expected a range of at most {MOST_POINTS} values, got {steps}")
+    if steps > MAX_POINTS:
+        raise ChipError(f"{key}: expected a range of at most {MAX_POINTS} values, got {steps}")
     whole = isinstance(chip.values[key], int)
     return [round(value) if whole else value for value in (low * factor**power for power in range(steps))]
 
 
-def _value(chip: Chip, key: str, text: str) -> Setting:
+def _parse_value(chip: Chip, key: str, text: str) -> Setting:
     """Convert a text to the type of the key's value."""
     now = chip.values[key]
     if isinstance(now, StrEnum):

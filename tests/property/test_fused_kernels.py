@@ -223,9 +223,9 @@ def _step(norm, precision):
 @pytest.mark.parametrize("precision", ["fp16", "fp32"])
 @pytest.mark.parametrize("norm", ["weight", "batch"])
 def test_a_network_trains_as_on_the_c_kernels(monkeypatch, norm, precision):
-    monkeypatch.setattr(choice, "_interpreted", lambda: INTERPRETED)
+    monkeypatch.setattr(choice, "_uses_interpreter", lambda: INTERPRETED)
     found = _step(norm, precision)
-    monkeypatch.setattr(choice, "_interpreted", lambda: False)
+    monkeypatch.setattr(choice, "_uses_interpreter", lambda: False)
     monkeypatch.setitem(globals(), "DEVICE", "cpu")
     wanted = _step(norm, precision)
     assert _equal(found[0], wanted[0])
@@ -236,7 +236,7 @@ def test_a_network_trains_as_on_the_c_kernels(monkeypatch, norm, precision):
 
 def test_layers_keep_few_bytes(monkeypatch):
     """By neuron and step: 2 bytes for the current, a bit for the spike. Counts take 4 bytes a pixel."""
-    monkeypatch.setattr(choice, "_interpreted", lambda: INTERPRETED)
+    monkeypatch.setattr(choice, "_uses_interpreter", lambda: INTERPRETED)
     layers = [SpikingConv2d(64, 64, 1, norm="batch") for _ in range(2)]
     network = SpikingNetwork({str(n): layer for n, layer in enumerate(layers)}).to(DEVICE)
     network.set_precision("fp16")
@@ -292,34 +292,34 @@ def test_the_kernels_compile_for_a_gpu(tmp_path, capability):
 
 
 def test_a_gpu_without_triton_is_served_by_torch(monkeypatch, caplog):
-    monkeypatch.setattr(choice, "_missing", lambda: "triton is not installed")
-    choice._fused.cache_clear()
+    monkeypatch.setattr(choice, "_missing_for_triton", lambda: "triton is not installed")
+    choice._load_triton_kernels.cache_clear()
     try:
-        assert choice._fused(DEVICE) is None
-        assert choice._fused(DEVICE) is None
+        assert choice._load_triton_kernels(DEVICE) is None
+        assert choice._load_triton_kernels(DEVICE) is None
         assert [record.getMessage() for record in caplog.records] == [
             "the GPU trains slower, with torch's own operations for the neurons: triton is not installed"
         ]
     finally:
-        choice._fused.cache_clear()
+        choice._load_triton_kernels.cache_clear()
 
 
 def test_the_kernels_can_be_switched_off(monkeypatch, caplog):
     monkeypatch.setenv("NEUROFED_KERNELS", "reference")
-    choice._fused.cache_clear()
+    choice._load_triton_kernels.cache_clear()
     try:
-        assert choice._fused(DEVICE) is None
+        assert choice._load_triton_kernels(DEVICE) is None
         assert not caplog.records
     finally:
-        choice._fused.cache_clear()
+        choice._load_triton_kernels.cache_clear()
 
 
 def test_the_interpreter_must_be_asked_for(monkeypatch):
     monkeypatch.setenv("NEUROFED_KERNELS", "fused")
     monkeypatch.delenv("TRITON_INTERPRET", raising=False)
-    choice._interpreted.cache_clear()
+    choice._uses_interpreter.cache_clear()
     try:
         with pytest.raises(RuntimeError, match="expected TRITON_INTERPRET=1"):
             choice.kernels_of(torch.ones(1))
     finally:
-        choice._interpreted.cache_clear()
+        choice._uses_interpreter.cache_clear()

@@ -5,7 +5,7 @@ import pytest
 import torch
 from hypothesis import given, settings
 
-from neuro_engine.engines.plan import plan
+from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.kernels import native
 from neuro_engine.kernels.native import Geometry
 from neuro_engine.neuron import LIF
@@ -122,7 +122,7 @@ def test_weights(x, gain, grad):
 
 def _layer(geometry, output_shape, weight_shape):
     """The forward and the backward pass of a layer, as functions of its operands."""
-    shapes = plan(ConvSynapse(1, 1), torch.Size((4, 3, 5, 5)), weight_shape)
+    shapes = plan_synapse(ConvSynapse(1, 1), torch.Size((4, 3, 5, 5)), weight_shape)
     partners = shapes.forward_partners, shapes.backward_partners
     layer = native.Layer(
         geometry, shapes.backward, torch.Size((4, 3, 5, 5)), torch.Size(output_shape), weight_shape, partners, 2,

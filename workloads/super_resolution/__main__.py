@@ -16,7 +16,7 @@ from pathlib import Path
 
 import numpy as np
 
-from neuro_engine.device import choose
+from neuro_engine.device import choose_device
 from neurofed.errors import NeuroFedError
 from workloads import device
 from workloads.settings import override, require
@@ -62,7 +62,7 @@ def _train_on_photos(args: argparse.Namespace, recipe: PhotoRecipe) -> None:
     def progress(name: str, steps: int, done: int, loss: float) -> None:
         sys.stderr.write(f"{name}: {done} of {steps} steps, loss {loss:.4f}\n")
 
-    training_device = choose(args.device)
+    training_device = choose_device(args.device)
     teacher = train_teacher(recipe, dataset, args.folder, training_device, partial(progress, "teacher", recipe.steps))
     if recipe.student_steps:
         train_student(recipe, dataset, args.folder, teacher, partial(progress, "student", recipe.student_steps))

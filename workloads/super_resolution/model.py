@@ -87,7 +87,7 @@ class SpikingBody(nn.Module):
             self._calibrating = False
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. The input of each layer is already set. The output is values."""
+        """See `PropagatesInputKind`. The input of each layer is already set. The output is values."""
         return True
 
     def _block(self, a: SpikingConv2d, b: SpikingConv2d, spikes: Tensor, skip: Tensor) -> tuple[Tensor, Tensor]:

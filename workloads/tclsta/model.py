@@ -13,7 +13,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from neuro_engine.engines.storage import widened
+from neuro_engine.engines.storage import widen
 from neuro_engine.layers import Chain, MaxPool2d, SpikingConv2d, follow
 from neuro_engine.models import MODELS, assemble
 from neuro_engine.models.topology import Block, Conv, Pool, scale_width
@@ -38,7 +38,7 @@ class RectifiedConv2d(SpikingConv2d):
         return F.relu(self.current(x))
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. The output is values."""
+        """See `PropagatesInputKind`. The output is values."""
         super().follow(values)
         return True
 
@@ -121,7 +121,7 @@ class Backbones(nn.Module):
         return torch.stack((self.static(frames.contiguous()), self.motion(events.contiguous())))
 
     def follow(self, values: bool) -> bool:
-        """See `Follows`. Frames and flow are values, events are spikes. The output counts as spikes."""
+        """See `PropagatesInputKind`. Frames and flow are values, events are spikes. The output counts as spikes."""
         follow(self.static, True)
         follow(self.motion, self._flow)
         return False
@@ -145,7 +145,7 @@ class Heads(nn.Module):
         trains = stage.trains_backbones
         static, motion = (
             heads(part, _pass if trains else Tensor.detach)
-            for heads, part in zip((self.static, self.motion), widened(maps), strict=True)
+            for heads, part in zip((self.static, self.motion), widen(maps), strict=True)
         )
         link = _pass if stage is Stage.TOGETHER else Tensor.detach
         verdict = self.collaboration(

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.engines.storage import widened
+from neuro_engine.engines.storage import widen
 from neuro_engine.layers import Chain
 from neuro_engine.models import BuildOptions, build_backbone
 from neuro_engine.network import SpikingNetwork
@@ -69,9 +69,9 @@ class Captioner(SpikingNetwork):
     def encode(self, seen: Seen) -> list[Encoded]:
         """Encode a batch with each branch."""
         count = len(self.branches)
-        frames = widened(self.layers(seen.frames)).chunk(count, 1)
+        frames = widen(self.layers(seen.frames)).chunk(count, 1)
         # Without objects there are no crops, and the core group has nothing to compute for them.
-        objects = widened(self.layers(seen.crops)).chunk(count, 1) if self.layout.objects else frames
+        objects = widen(self.layers(seen.crops)).chunk(count, 1) if self.layout.objects else frames
         return [self.branch(n).encode(frames[n], objects[n], seen.geometry[n]) for n in range(count)]
 
 

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 from neuro_engine.cost.networks.shape import NetworkShape
 from neuro_engine.cost.networks.window import Window
 from neuro_engine.geometry import Geometry
-from neuro_engine.interop.nir_wiring import Wiring, inlined, wiring
-from neuro_engine.named import named
+from neuro_engine.interop.nir_wiring import Wiring, inline_subgraphs, read_wiring
+from neuro_engine.layer_names import prefix_errors
 
 _FIRING_KINDS, _INTEGRATING_KINDS = ("LIF", "IF", "CubaLIF"), ("LI", "I")
 _METADATA_KEY = "neurofed"
@@ -46,10 +46,10 @@ def shape_from_nir(
     Raises:
         ValueError: if there is no layer for a node or its connections; the message names the node.
     """
-    nodes, edges = inlined(graph.nodes, graph.edges)
-    reader = _GraphReader(nodes, wiring(nodes, edges), steps, analog_input, static)
+    nodes, edges = inline_subgraphs(graph.nodes, graph.edges)
+    reader = _GraphReader(nodes, read_wiring(nodes, edges), steps, analog_input, static)
     for node in reader.wiring.order:
-        with named(node):
+        with prefix_errors(node):
             reader.visit(node)
     return NetworkShape(
         name, reader.layers, "none", frozenset(reader.values), frozenset(reader.readouts), reader.windows,

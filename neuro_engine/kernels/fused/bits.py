@@ -11,24 +11,24 @@ import triton
 import triton.language as tl
 from torch import Tensor
 
-from neuro_engine.kernels.fused.launch import empty, load, run, tile, tiles
-from neuro_engine.kernels.native.checks import check, pixels
+from neuro_engine.kernels.fused.launch import empty, load, run, tile, tile_map
+from neuro_engine.kernels.native.checks import check_map, pixels
 from neuro_engine.kernels.native.events import Spikes
 
 
-def remember(x: Tensor, spikes: Spikes) -> None:
+def cache_bits(x: Tensor, spikes: Spikes) -> None:
     """Keep the bits of a map as long as its memory lives. Not in inference mode, where torch does not track changes."""
     if not x.is_inference():
         x.untyped_storage().neuro_engine_spikes = x._version, spikes  # type: ignore[attr-defined]
 
 
-def remembered(x: Tensor) -> Spikes | None:
+def cached_bits(x: Tensor) -> Spikes | None:
     """The bits of a map, or None if they are not known or the map was changed since."""
     if x.is_inference():
         return None
     version, spikes = getattr(x.untyped_storage(), "neuro_engine_spikes", (0, None))
-    same = spikes is not None and spikes.shape == x.shape and x.storage_offset() == 0 and x._version == version
-    return spikes if same else None
+    valid = spikes is not None and spikes.shape == x.shape and x.storage_offset() == 0 and x._version == version
+    return spikes if valid else None
 
 
 @triton.jit
@@ -63,19 +63,19 @@ def _unpack(bits, x, pixels, c, P: tl.constexpr, C: tl.constexpr):
 
 def pack(x: Tensor, *, known: bool = False) -> tuple[Spikes | None, Tensor]:
     """See `native.pack`. Spikes that do not come from neurons get no bits, unless `known` says that they are spikes."""
-    x = check("spikes", x)
-    if spikes := remembered(x):
+    x = check_map("spikes", x)
+    if spikes := cached_bits(x):
         return spikes, spikes.counts
     count, c = pixels(x.shape), x.shape[1]
-    grid, rows, width = tiles(count, c)
+    grid, rows, width = tile_map(count, c)
     bits = empty((count, -(-c // 8)), torch.uint8, x) if known else None
     partial = empty((grid[1], count), torch.int32, x)
     run(_pack, grid, x, bits, partial, count, c, P=rows, C=width)
-    counts = by_pixel(partial).view(x.shape[0], *x.shape[2:])
+    counts = sum_by_pixel(partial).view(x.shape[0], *x.shape[2:])
     return None if bits is None else Spikes(bits, counts, x.shape), counts
 
 
-def by_pixel(partial: Tensor) -> Tensor:
+def sum_by_pixel(partial: Tensor) -> Tensor:
     """The counts of all channels, from those of each tile's channels."""
     return partial[0] if len(partial) == 1 else partial.sum(0, dtype=partial.dtype)
 
@@ -84,6 +84,6 @@ def unpack(spikes: Spikes, dtype: torch.dtype) -> Tensor:
     """See `native.unpack`."""
     x = empty(spikes.shape, dtype, spikes.bits)
     count, c = pixels(spikes.shape), spikes.shape[1]
-    grid, rows, width = tiles(count, c)
+    grid, rows, width = tile_map(count, c)
     run(_unpack, grid, spikes.bits, x, count, c, P=rows, C=width)
     return x

@@ -13,8 +13,8 @@ import triton
 import triton.language as tl
 from torch import Tensor
 
-_VALUES = 1024  # of a tile: 8 for each of 128 threads, so a thread loads 16 bytes of binary16 at once
-_LEAST_WIDTH = 8  # channels of which a byte holds the spikes
+_TILE_VALUES = 1024  # of a tile: 8 for each of 128 threads, so a thread loads 16 bytes of binary16 at once
+_MIN_WIDTH = 8  # channels of which a byte holds the spikes
 
 
 class Tiles(NamedTuple):
@@ -26,10 +26,10 @@ class Tiles(NamedTuple):
     width: int
 
 
-def tiles(pixels: int, channels: int) -> Tiles:
+def tile_map(pixels: int, channels: int) -> Tiles:
     """Cover a map. The tiles depend on its shape alone, so sums have the same order on every GPU."""
-    width = min(_VALUES, max(_LEAST_WIDTH, triton.next_power_of_2(channels)))
-    rows = _VALUES // width
+    width = min(_TILE_VALUES, max(_MIN_WIDTH, triton.next_power_of_2(channels)))
+    rows = _TILE_VALUES // width
     return Tiles((-(-pixels // rows), -(-channels // width)), rows, width)
 
 

@@ -12,9 +12,9 @@ import triton
 import triton.language as tl
 from torch import Tensor
 
-from neuro_engine.kernels.fused.bits import by_pixel, remember, store_bits
-from neuro_engine.kernels.fused.launch import empty, load, run, tile, tiles
-from neuro_engine.kernels.native.checks import by_channel, check, pixels
+from neuro_engine.kernels.fused.bits import cache_bits, store_bits, sum_by_pixel
+from neuro_engine.kernels.fused.launch import empty, load, run, tile, tile_map
+from neuro_engine.kernels.native.checks import check_map, check_per_channel, pixels
 from neuro_engine.kernels.native.events import Spikes
 from neuro_engine.kernels.native.neuron import step_blocks
 from neuro_engine.neuron import LIF
@@ -26,12 +26,12 @@ _RECTANGLE, _TRIANGLE, _ATAN = tl.constexpr(0), tl.constexpr(1), tl.constexpr(2)
 _SURROGATES = {"rectangle": 0, "triangle": 1, "atan": 2, "fast_sigmoid": 3}
 
 
-MOST_STEPS = 16
+MAX_STEPS = 16
 """Up to so many time steps, `neuron_backward_again` can keep the membranes of a neuron in registers."""
 
 
 @triton.jit
-def _normalised(x, factor, summand, SCALED: tl.constexpr, SHIFTED: tl.constexpr):
+def _normalise(x, factor, summand, SCALED: tl.constexpr, SHIFTED: tl.constexpr):
     if SCALED:
         x = x * factor
     if SHIFTED:
@@ -62,7 +62,7 @@ def _forward(
         summand = load(shift, i, i < c)[None, :]
     v = tl.zeros((P, C), tl.float32)
     for _ in range(steps):
-        x = _normalised(load(current, at, inside), factor, summand, scale is not None, shift is not None)
+        x = _normalise(load(current, at, inside), factor, summand, scale is not None, shift is not None)
         stored = tl.fma(v, leak, x * gain).to(spikes.dtype.element_ty)
         h = stored.to(tl.float32)  # the neuron compares what is stored
         fires = (h >= threshold) & inside
@@ -81,7 +81,7 @@ def _forward(
 
 @triton.jit
 def _surrogate(x, k, m, FAMILY: tl.constexpr):
-    """The surrogate gradient, from the factors of `_factors`."""
+    """The surrogate gradient, from the factors of `_surrogate_factors`."""
     size = tl.abs(x)
     if FAMILY == _RECTANGLE:
         return tl.where(size < m, k, 0.0)
@@ -171,7 +171,7 @@ def _backward_again(
     nonzeros += tl.program_id(1).to(tl.int64) * (pixels if CONSTANT else STEPS * pixels)
     v, membranes = tl.zeros((P, C), tl.float32), ()
     for t in tl.static_range(STEPS):
-        x = _normalised(load(current, at, inside), factor, summand, True, True)
+        x = _normalise(load(current, at, inside), factor, summand, True, True)
         stored = tl.fma(v, leak, x * gain).to(out.dtype.element_ty)
         membranes += (stored,)  # type: ignore[assignment]
         h = stored.to(tl.float32)
@@ -205,17 +205,17 @@ def _backward_again(
     tl.store(sums + c + i, tl.sum(product, 0), mask=i < c)
 
 
-def _factors(surrogate: Surrogate) -> tuple[float, float]:
+def _surrogate_factors(surrogate: Surrogate) -> tuple[float, float]:
     """The factors k and m of a surrogate, computed in float32 as the C kernels do."""
     k = np.float32(surrogate.scale)
     half, quarter_turn = np.float32(0.5), np.float32(np.pi / 2)
-    found = {
+    factors = {
         "rectangle": (k, half / k),
         "triangle": (k, np.float32(1) / (k * k)),
         "atan": (half * k, quarter_turn * k),
         "fast_sigmoid": (k, k),
     }[surrogate.name]
-    return float(found[0]), float(found[1])
+    return float(factors[0]), float(factors[1])
 
 
 def neuron_forward(
@@ -231,20 +231,20 @@ def neuron_forward(
     keep: bool = True,
 ) -> tuple[Tensor, Tensor | None, Tensor]:
     """See `native.neuron_forward`. `shift` can be given without `scale`. Without `keep`, there is no membrane."""
-    current = check("current", current)
+    current = check_map("current", current)
     shape = (current.shape[0] * steps, *current.shape[1:]) if constant else tuple(current.shape)
     count, c, _ = step_blocks(shape, steps)
-    scale, shift = (by_channel(name, x, c) for name, x in (("scale", scale), ("shift", shift)))
+    scale, shift = (check_per_channel(name, x, c) for name, x in (("scale", scale), ("shift", shift)))
     spikes, membrane = empty(shape, dtype, current), empty(shape, dtype, current) if keep else None
     bits = empty((steps * count, -(-c // 8)), torch.uint8, current)
-    grid, rows, width = tiles(count, c)
+    grid, rows, width = tile_map(count, c)
     counts = empty((grid[1], steps * count), torch.int32, current)
     run(
         _forward, grid, current, scale, shift, spikes, membrane, bits, counts, steps, count, c, count * c, neuron.leak,
         neuron.gain, neuron.threshold, neuron.drop, CONSTANT=constant, RESET=_RESETS[neuron.reset], P=rows, C=width,
     )  # fmt: skip
-    fired = by_pixel(counts)
-    remember(spikes, Spikes(bits, fired.view(shape[0], *shape[2:]), torch.Size(shape)))
+    fired = sum_by_pixel(counts)
+    cache_bits(spikes, Spikes(bits, fired.view(shape[0], *shape[2:]), torch.Size(shape)))
     return spikes, membrane, fired.view(steps, -1).sum(1)
 
 
@@ -259,26 +259,26 @@ def neuron_backward(
     current: Tensor | None = None,
 ) -> tuple[Tensor, Tensor, Tensor]:
     """See `native.neuron_backward`."""
-    membrane, grad = check("membrane", membrane), check("gradient", grad)
+    membrane, grad = check_map("membrane", membrane), check_map("gradient", grad)
     if grad.shape != membrane.shape:
         raise ValueError(f"gradient: expected {tuple(membrane.shape)}, got {tuple(grad.shape)}")
     count, c, _ = step_blocks(membrane.shape, steps)
     images = membrane.shape[0] // steps if constant else membrane.shape[0]
     out = empty((images, *membrane.shape[1:]), membrane.dtype, membrane)
     if current is not None:
-        current = check("current", current)
+        current = check_map("current", current)
         if current.shape != out.shape:
             raise ValueError(f"current: expected {tuple(out.shape)}, got {tuple(current.shape)}")
-    grid, rows, width = tiles(count, c)
+    grid, rows, width = tile_map(count, c)
     sums = empty((grid[0], 2, c), torch.float32, membrane)
     nonzeros = empty((grid[1], pixels(out.shape)), torch.int32, membrane)
     run(
         _backward, grid, grad, membrane, out, current, sums, nonzeros, steps, count, c, count * c,
-        (steps - 1) * count * c, neuron.leak, neuron.gain, neuron.threshold, neuron.drop, *_factors(surrogate),
-        CONSTANT=constant, RESET=_RESETS[neuron.reset], DETACH=neuron.detach_reset,
+        (steps - 1) * count * c, neuron.leak, neuron.gain, neuron.threshold, neuron.drop,
+        *_surrogate_factors(surrogate), CONSTANT=constant, RESET=_RESETS[neuron.reset], DETACH=neuron.detach_reset,
         FAMILY=_SURROGATES[surrogate.name], P=rows, C=width,
     )  # fmt: skip
-    return out, sums.sum(0, dtype=torch.float64), by_pixel(nonzeros).view(images, *membrane.shape[2:])
+    return out, sums.sum(0, dtype=torch.float64), sum_by_pixel(nonzeros).view(images, *membrane.shape[2:])
 
 
 def neuron_backward_again(
@@ -299,24 +299,24 @@ def neuron_backward_again(
         current: the current before it was normalised, in the type in which spikes and membranes are stored.
         scale: as in `neuron_forward`.
         shift: as in `neuron_forward`.
-        steps: time steps, `MOST_STEPS` at most.
+        steps: time steps, `MAX_STEPS` at most.
         neuron: the neuron's parameters.
         surrogate: the surrogate gradient of the spike.
         constant: True if the current is the same at each step.
     """
-    grad, current = check("gradient", grad), check("current", current)
+    grad, current = check_map("gradient", grad), check_map("current", current)
     count, c, _ = step_blocks(grad.shape, steps)
-    if steps > MOST_STEPS or current.shape[0] * (steps if constant else 1) != grad.shape[0]:
+    if steps > MAX_STEPS or current.shape[0] * (steps if constant else 1) != grad.shape[0]:
         raise ValueError(
-            f"current: expected up to {MOST_STEPS} steps like {tuple(grad.shape)}, got {tuple(current.shape)}"
+            f"current: expected up to {MAX_STEPS} steps like {tuple(grad.shape)}, got {tuple(current.shape)}"
         )
     out = empty(current.shape, current.dtype, current)
-    grid, rows, width = tiles(count, c)
+    grid, rows, width = tile_map(count, c)
     sums = empty((grid[0], 2, c), torch.float32, current)
     nonzeros = empty((grid[1], pixels(out.shape)), torch.int32, current)
     run(
         _backward_again, grid, grad, current, scale, shift, out, sums, nonzeros, count, c, count * c, neuron.leak,
-        neuron.gain, neuron.threshold, neuron.drop, *_factors(surrogate), STEPS=steps, CONSTANT=constant,
+        neuron.gain, neuron.threshold, neuron.drop, *_surrogate_factors(surrogate), STEPS=steps, CONSTANT=constant,
         RESET=_RESETS[neuron.reset], DETACH=neuron.detach_reset, FAMILY=_SURROGATES[surrogate.name], P=rows, C=width,
     )  # fmt: skip
-    return out, sums.sum(0, dtype=torch.float64), by_pixel(nonzeros).view(out.shape[0], *out.shape[2:])
+    return out, sums.sum(0, dtype=torch.float64), sum_by_pixel(nonzeros).view(out.shape[0], *out.shape[2:])

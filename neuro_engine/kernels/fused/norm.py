@@ -7,9 +7,9 @@ import triton
 import triton.language as tl
 from torch import Tensor
 
-from neuro_engine.kernels.fused.bits import by_pixel
-from neuro_engine.kernels.fused.launch import empty, load, run, tile, tiles
-from neuro_engine.kernels.native.checks import by_channel, check, pixels
+from neuro_engine.kernels.fused.bits import sum_by_pixel
+from neuro_engine.kernels.fused.launch import empty, load, run, tile, tile_map
+from neuro_engine.kernels.native.checks import check_map, check_per_channel, pixels
 from neuro_engine.kernels.native.norm import Normalisation
 
 _CHANNELS = 128  # of a program that has no pixels
@@ -45,8 +45,8 @@ def _norm_backward(grad, y, a, b, d, nonzeros, pixels, c, P: tl.constexpr, C: tl
 
 
 @triton.jit
-def _normalisation(sums, y, gamma, beta, found, factors, count, c, epsilon, C: tl.constexpr):
-    """See `native.normalisation`. `found` has mean and inverse, `factors` variance, scale and shift."""
+def _normalisation(sums, y, gamma, beta, moments, factors, count, c, epsilon, C: tl.constexpr):
+    """See `native.normalisation`. `moments` has mean and inverse, `factors` variance, scale and shift."""
     i = tl.program_id(0) * C + tl.arange(0, C)
     inside = i < c
     mean = tl.load(sums + i, mask=inside, other=0.0) / count
@@ -54,16 +54,16 @@ def _normalisation(sums, y, gamma, beta, found, factors, count, c, epsilon, C: t
     mean += load(y, i, inside)
     inverse = 1.0 / tl.sqrt(variance + epsilon)
     scale = load(gamma, i, inside) * inverse
-    tl.store(found + i, mean, mask=inside)
-    tl.store(found + c + i, inverse, mask=inside)
+    tl.store(moments + i, mean, mask=inside)
+    tl.store(moments + c + i, inverse, mask=inside)
     tl.store(factors + i, variance.to(tl.float32), mask=inside)
     tl.store(factors + c + i, scale.to(tl.float32), mask=inside)
     tl.store(factors + 2 * c + i, (load(beta, i, inside) - mean * scale).to(tl.float32), mask=inside)
 
 
 @triton.jit
-def _norm_gradients(sums, gamma, mean, inverse, found, count, c, C: tl.constexpr):
-    """See `native.norm_gradients`. `found` has the gradients of gamma and beta, then a, b and d."""
+def _norm_gradients(sums, gamma, mean, inverse, results, count, c, C: tl.constexpr):
+    """See `native.norm_gradients`. `results` has the gradients of gamma and beta, then a, b and d."""
     i = tl.program_id(0) * C + tl.arange(0, C)
     inside = i < c
     total, m = tl.load(sums + i, mask=inside, other=0.0), tl.load(mean + i, mask=inside, other=0.0)
@@ -71,17 +71,17 @@ def _norm_gradients(sums, gamma, mean, inverse, found, count, c, C: tl.constexpr
     grad_gamma = (tl.load(sums + c + i, mask=inside, other=0.0) - m * total) * r
     a = load(gamma, i, inside) * r
     b = -a * grad_gamma * r / count
-    tl.store(found + i, grad_gamma.to(tl.float32), mask=inside)
-    tl.store(found + c + i, total.to(tl.float32), mask=inside)
-    tl.store(found + 2 * c + i, a.to(tl.float32), mask=inside)
-    tl.store(found + 3 * c + i, b.to(tl.float32), mask=inside)
-    tl.store(found + 4 * c + i, (-a * total / count - b * m).to(tl.float32), mask=inside)
+    tl.store(results + i, grad_gamma.to(tl.float32), mask=inside)
+    tl.store(results + c + i, total.to(tl.float32), mask=inside)
+    tl.store(results + 2 * c + i, a.to(tl.float32), mask=inside)
+    tl.store(results + 3 * c + i, b.to(tl.float32), mask=inside)
+    tl.store(results + 4 * c + i, (-a * total / count - b * m).to(tl.float32), mask=inside)
 
 
 def _shifted_sums(y: Tensor) -> Tensor:
     """Sums over pixels of y - y[0] and of its square, by channel: (2, C) float64."""
     count, c = pixels(y.shape), y.shape[1]
-    (across, along), rows, width = tiles(count, c)
+    (across, along), rows, width = tile_map(count, c)
     programs = -(-across // _TOGETHER)
     sums = empty((programs, 2, c), torch.float32, y)
     run(_sums, (programs, along), y, sums, count, c, TOGETHER=_TOGETHER, P=rows, C=width)
@@ -90,14 +90,14 @@ def _shifted_sums(y: Tensor) -> Tensor:
 
 def normalisation(y: Tensor, gamma: Tensor, beta: Tensor, epsilon: float) -> Normalisation:
     """See `native.normalisation`."""
-    y, c = check("map", y), y.shape[1]
+    y, c = check_map("map", y), y.shape[1]
     gamma, beta = gamma.detach().contiguous(), beta.detach().contiguous()
-    found, factors = empty((2, c), torch.float64, y), empty((3, c), torch.float32, y)
+    moments, factors = empty((2, c), torch.float64, y), empty((3, c), torch.float32, y)
     run(
-        _normalisation, (-(-c // _CHANNELS),), _shifted_sums(y), y, gamma, beta, found, factors, pixels(y.shape), c,
+        _normalisation, (-(-c // _CHANNELS),), _shifted_sums(y), y, gamma, beta, moments, factors, pixels(y.shape), c,
         epsilon, C=_CHANNELS,
     )  # fmt: skip
-    return Normalisation(found[0], factors[0], found[1], factors[1], factors[2])
+    return Normalisation(moments[0], factors[0], moments[1], factors[1], factors[2])
 
 
 def norm_gradients(
@@ -105,19 +105,19 @@ def norm_gradients(
 ) -> tuple[Tensor, Tensor, tuple[Tensor, Tensor, Tensor]]:
     """See `native.norm_gradients`."""
     c = len(gamma)
-    found = empty((5, c), torch.float32, sums)
-    run(_norm_gradients, (-(-c // _CHANNELS),), sums, gamma.contiguous(), mean, inverse, found, count, c, C=_CHANNELS)
-    return found[0], found[1], (found[2], found[3], found[4])
+    results = empty((5, c), torch.float32, sums)
+    run(_norm_gradients, (-(-c // _CHANNELS),), sums, gamma.contiguous(), mean, inverse, results, count, c, C=_CHANNELS)
+    return results[0], results[1], (results[2], results[3], results[4])
 
 
 def norm_backward_(grad: Tensor, y: Tensor, a: Tensor, b: Tensor, d: Tensor) -> Tensor:
     """See `native.norm_backward_`."""
-    y = check("map", y)
+    y = check_map("map", y)
     if y.shape != grad.shape or y.stride() != grad.stride():
         raise ValueError(f"gradient: expected {tuple(y.shape)} in the same order, got {tuple(grad.shape)}")
     count, c = pixels(y.shape), y.shape[1]
-    factors = [by_channel(name, x, c) for name, x in (("a", a), ("b", b), ("d", d))]
-    grid, rows, width = tiles(count, c)
+    factors = [check_per_channel(name, x, c) for name, x in (("a", a), ("b", b), ("d", d))]
+    grid, rows, width = tile_map(count, c)
     nonzeros = empty((grid[1], count), torch.int32, y)
     run(_norm_backward, grid, grad, y, *factors, nonzeros, count, c, P=rows, C=width)
-    return by_pixel(nonzeros).view(y.shape[0], *y.shape[2:])
+    return sum_by_pixel(nonzeros).view(y.shape[0], *y.shape[2:])

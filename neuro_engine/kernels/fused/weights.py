@@ -8,7 +8,7 @@ import triton.language as tl
 from torch import Tensor
 
 from neuro_engine.kernels.fused.launch import empty, load, run
-from neuro_engine.kernels.native.checks import by_channel
+from neuro_engine.kernels.native.checks import check_per_channel
 
 _WIDTH = 1024
 
@@ -60,7 +60,7 @@ def standardise(rows: Tensor, gain: Tensor, epsilon: float) -> tuple[Tensor, Ten
     outputs, fan_in = rows.shape
     out = torch.empty_like(rows)
     mean, inverse = (empty((outputs,), torch.float32, rows) for _ in range(2))
-    factor = by_channel("gain", gain, outputs)
+    factor = check_per_channel("gain", gain, outputs)
     run(_standardise, (outputs,), rows, factor, out, mean, inverse, fan_in, epsilon, C=_WIDTH)
     return out, mean, inverse
 
@@ -73,7 +73,9 @@ def standardise_backward(
     if grad.shape != rows.shape:
         raise ValueError(f"gradient: expected the shape of the rows {tuple(rows.shape)}, got {tuple(grad.shape)}")
     outputs, fan_in = rows.shape
-    factors = [by_channel(name, x, outputs) for name, x in (("gain", gain), ("mean", mean), ("inverse", inverse))]
+    factors = [
+        check_per_channel(name, x, outputs) for name, x in (("gain", gain), ("mean", mean), ("inverse", inverse))
+    ]
     rows_grad, gain_grad = torch.empty_like(rows), empty((outputs,), torch.float32, rows)
     run(_standardise_backward, (outputs,), grad, rows, *factors, rows_grad, gain_grad, fan_in, C=_WIDTH)
     return rows_grad, gain_grad

@@ -4,10 +4,10 @@ Maps are torch tensors whose channels are next to each other in memory: (N, C, H
 (N, C). N is time times batch, with time first. Values are float32 or float16.
 """
 
-from neuro_engine.kernels.native.binding import library, missing
+from neuro_engine.kernels.native.binding import library, unavailable_reason
 from neuro_engine.kernels.native.checks import pixels
 from neuro_engine.kernels.native.events import Geometry, Spikes, count_pairs, pack, tally, unpack
-from neuro_engine.kernels.native.layer import Layer, Returned, Steps
+from neuro_engine.kernels.native.layer import BackwardResult, Layer, Steps
 from neuro_engine.kernels.native.maps import WIDEST_POOL, pool_backward, pool_forward, round_half
 from neuro_engine.kernels.native.neuron import neuron_backward, neuron_forward, supports
 from neuro_engine.kernels.native.norm import (
@@ -22,10 +22,10 @@ from neuro_engine.kernels.native.weights import standardise, standardise_backwar
 
 __all__ = [
     "WIDEST_POOL",
+    "BackwardResult",
     "Geometry",
     "Layer",
     "Normalisation",
-    "Returned",
     "Spikes",
     "Steps",
     "channel_statistics",
@@ -33,7 +33,6 @@ __all__ = [
     "gather",
     "layer_forward",
     "library",
-    "missing",
     "neuron_backward",
     "neuron_forward",
     "norm_backward_",
@@ -50,5 +49,6 @@ __all__ = [
     "supports",
     "tally",
     "to_half",
+    "unavailable_reason",
     "unpack",
 ]

@@ -26,7 +26,7 @@ _MAP = 4  # number of dimensions
 
 @functools.cache
 def library() -> ctypes.CDLL | None:
-    """The kernels, or None if there are none for this machine. `missing` says why."""
+    """The kernels, or None if there are none for this machine. `unavailable_reason` says why."""
     path, _ = build.find()
     if path:
         with contextlib.suppress(OSError):  # the file is damaged or needs a missing library
@@ -35,15 +35,15 @@ def library() -> ctypes.CDLL | None:
         _LOG.warning(
             "expected compiled kernels, got none (%s): training is slower, and results differ in the last bits. "
             "`neurofed doctor` says what to do",
-            missing(),
+            unavailable_reason(),
         )
     return None
 
 
-def missing() -> str:
+def unavailable_reason() -> str:
     """The reason why there are no kernels."""
-    path, why = build.find()
-    return f"cannot load {path}" if path else why
+    path, reason = build.find()
+    return f"cannot load {path}" if path else reason
 
 
 def kernel(name: str) -> ctypes._NamedFuncPointer:
@@ -54,7 +54,7 @@ def kernel(name: str) -> ctypes._NamedFuncPointer:
     """
     loaded = library()
     if loaded is None:
-        raise RuntimeError(f"the native kernels are not available: {missing()}")
+        raise RuntimeError(f"the native kernels are not available: {unavailable_reason()}")
     return getattr(loaded, name)  # type: ignore[no-any-return]  # unlike loaded[name], made once
 
 

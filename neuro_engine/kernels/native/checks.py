@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import torch
 from torch import Tensor
 
-_MOST_PIXELS = 2**31
+_MAX_PIXELS = 2**31
 
 
 def pixels(shape: Sequence[int]) -> int:
@@ -15,7 +15,7 @@ def pixels(shape: Sequence[int]) -> int:
     return int(torch.Size((shape[0], *shape[2:])).numel())
 
 
-def check(name: str, x: Tensor, dims: Sequence[int] = (2, 4)) -> Tensor:
+def check_map(name: str, x: Tensor, dims: Sequence[int] = (2, 4)) -> Tensor:
     """The map with its channels next to each other in memory."""
     if x.dim() not in dims:
         raise ValueError(f"{name}: expected {' or '.join(map(str, dims))} dimensions, got {tuple(x.shape)}")
@@ -26,11 +26,11 @@ def check_shape(name: str, shape: Sequence[int], n: int, c: int, h: int, w: int)
     """Raise a ValueError unless `shape` is (n, c, h, w), or (n, c) with h = w = 1."""
     if tuple(shape) != (n, c, h, w) and (tuple(shape), h, w) != ((n, c), 1, 1):
         raise ValueError(f"{name}: expected the shape {(n, c, h, w)}, got {tuple(shape)}")
-    if pixels(shape) >= _MOST_PIXELS:
-        raise ValueError(f"{name}: expected fewer than {_MOST_PIXELS} pixels, got a map of {tuple(shape)}")
+    if pixels(shape) >= _MAX_PIXELS:
+        raise ValueError(f"{name}: expected fewer than {_MAX_PIXELS} pixels, got a map of {tuple(shape)}")
 
 
-def by_channel(name: str, x: Tensor | None, c: int) -> Tensor | None:
+def check_per_channel(name: str, x: Tensor | None, c: int) -> Tensor | None:
     """Check that `x` has one value for each of `c` channels, or is None."""
     if x is not None and tuple(x.shape) != (c,):
         raise ValueError(f"{name}: expected one value for each of {c} channels, got the shape {tuple(x.shape)}")

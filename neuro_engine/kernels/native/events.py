@@ -10,7 +10,7 @@ from torch import Tensor
 
 from neuro_engine.kernels import buffers
 from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel, pointer
-from neuro_engine.kernels.native.checks import check, check_shape, pixels
+from neuro_engine.kernels.native.checks import check_map, check_shape, pixels
 
 _BITS, _FLOATS, _HALVES = range(3)
 SOURCES = (torch.int64, *VALUES)
@@ -72,7 +72,7 @@ def pack(x: Tensor) -> tuple[Spikes | None, Tensor]:
     Raises:
         ValueError: if `x` is not a map of float32 or float16.
     """
-    x = check("spikes", x)
+    x = check_map("spikes", x)
     count, c = pixels(x.shape), x.shape[1]
     bits = torch.empty(count, -(-c // 64), dtype=torch.int64)
     counts = torch.empty((x.shape[0], *x.shape[2:]), dtype=torch.int32)
@@ -105,7 +105,7 @@ def source_of(x: Tensor | Spikes, geometry: Geometry) -> tuple[int, Tensor]:
     check_shape("events", x.shape, g.n, g.c, g.h, g.w)
     if isinstance(x, Spikes):
         return _BITS, x.bits
-    return (_HALVES if x.dtype == torch.float16 else _FLOATS), check("events", x)
+    return (_HALVES if x.dtype == torch.float16 else _FLOATS), check_map("events", x)
 
 
 def tally(counts: Tensor, steps: int, by_row: Tensor, by_column: Tensor) -> tuple[tuple[int, ...], tuple[int, ...]]:

@@ -10,27 +10,27 @@ from torch import Tensor
 
 from neuro_engine.kernels import buffers
 from neuro_engine.kernels.native.binding import call, kernel, pointer
-from neuro_engine.kernels.native.checks import check, check_shape
+from neuro_engine.kernels.native.checks import check_map, check_shape
 from neuro_engine.kernels.native.events import SOURCES, Geometry, Spikes, source_of
-from neuro_engine.kernels.native.neuron import Parameters, parameters, step_blocks
-from neuro_engine.kernels.native.synapse import check_offsets, chunks_of, row_length, run_length
+from neuro_engine.kernels.native.neuron import NeuronStruct, neuron_struct, step_blocks
+from neuro_engine.kernels.native.synapse import check_offsets, count_chunks, row_length, run_length
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
-from neuro_engine.synapse import Partners
+from neuro_engine.synapse import FanOut
 
 Steps = tuple[int, ...]
 """A number for each time step."""
-_MOST_ROWS = 64
+_MAX_ROWS = 64
 """Most rows of weights for which the kernels multiply a dense input themselves. With more, torch is faster."""
 
 
-class _Layer(ctypes.Structure):
+class _LayerStruct(ctypes.Structure):
     """See `layer` in csrc/layer.c."""
 
     _fields_ = (
         ("forward", Geometry),
         ("backward", Geometry),
-        ("neuron", Parameters),
+        ("neuron", NeuronStruct),
         *((name, ctypes.c_void_p) for name in ("input_rows", "input_columns", "output_rows", "output_columns")),
         *((name, ctypes.c_int64) for name in ("input_factor", "output_factor", "steps")),
         *((name, ctypes.c_int64) for name in ("is_half", "transposed", "narrow")),
@@ -38,7 +38,7 @@ class _Layer(ctypes.Structure):
     )
 
 
-class Fired(NamedTuple):
+class ForwardResult(NamedTuple):
     """What the forward pass of a layer found, and its spikes if it followed the events."""
 
     values: bool
@@ -53,7 +53,7 @@ class Fired(NamedTuple):
     membrane: Tensor | None
 
 
-class Returned(NamedTuple):
+class BackwardResult(NamedTuple):
     """What the backward pass of a layer computed."""
 
     gradient: Tensor
@@ -98,7 +98,7 @@ class Layer:
         input_shape: torch.Size,
         output_shape: torch.Size,
         weight_shape: torch.Size,
-        partners: tuple[Partners, Partners],
+        partners: tuple[FanOut, FanOut],
         steps: int,
         neuron: LIF,
         surrogate: Surrogate,
@@ -114,23 +114,23 @@ class Layer:
         count, _, self._blocks = step_blocks(output_shape, steps)
         self._input_shape, self._output_shape, self._dtype, self._steps = input_shape, output_shape, dtype, steps
         self._partners = partners  # the description has only their addresses
-        row, back_row, chunks = row_length(g.oc), row_length(g.c), chunks_of(g)
+        row, back_row, chunks = row_length(g.oc), row_length(g.c), count_chunks(g)
         taps = g.kh * g.kw
-        narrow = multiply and not g.transposed and taps * g.c <= _MOST_ROWS and 0 not in (g.c, g.oh, g.ow)
+        narrow = multiply and not g.transposed and taps * g.c <= _MAX_ROWS and 0 not in (g.c, g.oh, g.ow)
         self._weight_shape = weight_shape
         self._space = taps * g.c * row
         self._back_space = max(taps * g.oc * back_row, chunks * self._space)
         maps = [pointer("partners", x, torch.int32) for p in partners for x in (p.by_row, p.by_column)]
         back_run = run_length(g.n * g.h * g.w)
-        self._layer = _Layer(
-            forward, backward, parameters(neuron, surrogate), *maps, *(p.factor for p in partners), steps,
+        self._layer = _LayerStruct(
+            forward, backward, neuron_struct(neuron, surrogate), *maps, *(p.factor for p in partners), steps,
             dtype == torch.float16, g.transposed, narrow, row, back_row, run_length(count, steps), back_run, chunks,
         )  # fmt: skip
         self.geometry = forward
         self._reference = ctypes.byref(self._layer)
-        self._found = ctypes.c_int64 * (2 + 3 * steps)
+        self._new_counters = ctypes.c_int64 * (2 + 3 * steps)
 
-    def forward(self, x: Tensor, weight: Tensor, bias: Tensor | None, limits: tuple[float, float]) -> Fired:
+    def forward(self, x: Tensor, weight: Tensor, bias: Tensor | None, limits: tuple[float, float]) -> ForwardResult:
         """Pack the input into bits, count it, and run the synapse and the neurons if that is the faster way.
 
         Args:
@@ -139,22 +139,22 @@ class Layer:
             bias: (O,) float32, added to each current.
             limits: the densities below which events are followed, for spikes and for values.
         """
-        g, dtype, x = self.geometry, self._dtype, check("events", x)
+        g, dtype, x = self.geometry, self._dtype, check_map("events", x)
         check_shape("events", x.shape, g.n, g.c, g.h, g.w)
         bits = torch.empty(g.n * g.h * g.w, -(-g.c // 64), dtype=torch.int64)
         counts = torch.empty((x.shape[0], *x.shape[2:]), dtype=torch.int32)
         spikes, membrane = buffers.empty(self._output_shape, dtype), buffers.empty(self._output_shape, dtype)
         flat = self._flat(weight)
-        rows, found = buffers.empty((self._space,), torch.float32), self._found()
+        rows, counters = buffers.empty((self._space,), torch.float32), self._new_counters()
         call(
             kernel("whole_forward"), self._reference, pointer("events", x, dtype), pointer("weights", flat, dtype),
             pointer("bias", bias, torch.float32), ctypes.c_double(limits[0]), ctypes.c_double(limits[1]),
             pointer("bits", bits, torch.int64), pointer("counts", counts, torch.int32),
             pointer("rows", rows, torch.float32), pointer("spikes", spikes, dtype),
-            pointer("membrane", membrane, dtype), found, tasks=g.n,
+            pointer("membrane", membrane, dtype), counters, tasks=g.n,
         )  # fmt: skip
-        outputs = (spikes, membrane) if found[1] else (None, None)
-        return Fired(bool(found[0]), Spikes(bits, counts, x.shape), *self._by_step(found), *outputs)
+        outputs = (spikes, membrane) if counters[1] else (None, None)
+        return ForwardResult(bool(counters[0]), Spikes(bits, counts, x.shape), *self._by_step(counters), *outputs)
 
     def backward(
         self,
@@ -170,7 +170,7 @@ class Layer:
         count: bool,
         more: Tensor | None = None,
         total: bool = False,
-    ) -> Returned:
+    ) -> BackwardResult:
         """Run the neurons backward, then what is faster by events of the gradients of input and weights.
 
         Args:
@@ -187,17 +187,17 @@ class Layer:
             total: True if the gradient of the current is also wanted in float32.
         """
         g, dtype = self.geometry, self._dtype
-        grad, membrane = check("gradient", grad), check("membrane", membrane)
+        grad, membrane = check_map("gradient", grad), check_map("membrane", membrane)
         for name, x in (("gradient", grad), ("membrane", membrane)):
             check_shape(name, x.shape, g.n, g.oc, g.oh, g.ow)
         if more is not None:
-            more = check("gradient of the current", more)
+            more = check_map("gradient of the current", more)
             check_shape("gradient of the current", more.shape, g.n, g.oc, g.oh, g.ow)
         whole = buffers.empty(self._output_shape, torch.float32) if total else None
         flat = self._flat(weight)
         kind, events = source_of(source, g)
         current, nonzeros = buffers.empty(self._output_shape, dtype), torch.empty((g.n, g.oh, g.ow), dtype=torch.int32)
-        sums, found = torch.empty(self._blocks, 2, g.oc), self._found()
+        sums, counters = torch.empty(self._blocks, 2, g.oc), self._new_counters()
         error = buffers.empty(self._input_shape, dtype) if propagate else None
         weights = buffers.empty((g.oc, g.c * g.kh * g.kw), torch.float32) if learn else None  # as for a convolution
         space = buffers.empty((self._back_space,), torch.float32) if propagate or learn else None
@@ -209,12 +209,14 @@ class Layer:
             pointer("result", current, dtype),
             pointer("sums", sums, torch.float32), pointer("non-zeros", nonzeros, torch.int32),
             pointer("error", error, dtype), pointer("weights", weights, torch.float32),
-            pointer("space", space, torch.float32), found, tasks=g.n,
+            pointer("space", space, torch.float32), counters, tasks=g.n,
         )  # fmt: skip
         if weights is not None:
             weights = self._as_stored(weights)
         by_channel = sums.sum(0, dtype=torch.float64)[0]
-        return Returned(current, by_channel, *self._by_step(found), error if found[0] else None, weights, whole)
+        return BackwardResult(
+            current, by_channel, *self._by_step(counters), error if counters[0] else None, weights, whole
+        )
 
     def _as_stored(self, weights: Tensor) -> Tensor:
         shape = self._weight_shape
@@ -227,6 +229,6 @@ class Layer:
             raise ValueError(f"weights: expected {tuple(self._weight_shape)}, got the shape {tuple(weight.shape)}")
         return weight.contiguous().view(-1)
 
-    def _by_step(self, found: ctypes.Array[ctypes.c_int64]) -> tuple[Steps, Steps, Steps]:
-        numbers, n = found[2:], self._steps
+    def _by_step(self, counters: ctypes.Array[ctypes.c_int64]) -> tuple[Steps, Steps, Steps]:
+        numbers, n = counters[2:], self._steps
         return tuple(numbers[:n]), tuple(numbers[n : 2 * n]), tuple(numbers[2 * n :])

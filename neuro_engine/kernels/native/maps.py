@@ -10,7 +10,7 @@ from torch import Tensor
 
 from neuro_engine.kernels import buffers
 from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel, pointer
-from neuro_engine.kernels.native.checks import check
+from neuro_engine.kernels.native.checks import check_map
 
 WIDEST_POOL = 15
 """Side of the largest window that the kernels can pool over."""
@@ -20,7 +20,7 @@ _SEEDS = 2**32
 
 def pool_forward(x: Tensor, k: int) -> tuple[Tensor, Tensor]:
     """Max-pooling over k x k windows: the maxima, and the position of each in its window, uint8."""
-    x = check("pool", x, (4,))
+    x = check_map("pool", x, (4,))
     n, c, h, w = x.shape
     if not 1 <= k <= WIDEST_POOL or h < k or w < k:
         raise ValueError(
@@ -37,7 +37,7 @@ def pool_forward(x: Tensor, k: int) -> tuple[Tensor, Tensor]:
 
 def pool_backward(grad: Tensor, winner: Tensor, shape: Sequence[int], k: int) -> Tensor:
     """The gradient of the input of `pool_forward`, which has the shape `shape`."""
-    grad = check("gradient", grad, (4,))
+    grad = check_map("gradient", grad, (4,))
     if not 1 <= k <= WIDEST_POOL or len(shape) != 4:
         raise ValueError(
             f"pool: expected a window from 1 to {WIDEST_POOL} and a map of 4 dimensions, got {k} for {shape}"

@@ -10,7 +10,7 @@ from torch import Tensor
 
 from neuro_engine.kernels import buffers
 from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel, pointer
-from neuro_engine.kernels.native.checks import by_channel, check, pixels
+from neuro_engine.kernels.native.checks import check_map, check_per_channel, pixels
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
 
@@ -19,7 +19,7 @@ _RESETS = {"hard": 0, "soft": 1, "none": 2}
 _SURROGATES = {"rectangle": 0, "triangle": 1, "atan": 2, "fast_sigmoid": 3, "sigmoid": 4}
 
 
-class Parameters(ctypes.Structure):
+class NeuronStruct(ctypes.Structure):
     """Parameters of a neuron and its surrogate: see `neuron` in csrc/neuron.h."""
 
     _fields_ = (
@@ -36,9 +36,9 @@ def supports(neuron: LIF, surrogate: Surrogate | None, *, gpu: bool = False) -> 
     )
 
 
-def parameters(neuron: LIF, surrogate: Surrogate) -> Parameters:
+def neuron_struct(neuron: LIF, surrogate: Surrogate) -> NeuronStruct:
     """The kernels' parameters of a neuron. `supports` must accept it."""
-    return Parameters(
+    return NeuronStruct(
         neuron.leak, neuron.gain, neuron.threshold, neuron.drop, surrogate.scale,
         _RESETS[neuron.reset], neuron.detach_reset, _SURROGATES[surrogate.name],
     )  # fmt: skip
@@ -79,14 +79,14 @@ def neuron_forward(
         Spikes, membrane before the reset (both (steps N, C, ...)), and the number of spikes at each step (steps,)
         int64.
     """
-    current = check("current", current)
+    current = check_map("current", current)
     shape = (current.shape[0] * steps, *current.shape[1:]) if constant else tuple(current.shape)
     count, c, blocks = step_blocks(shape, steps)
-    scale, shift = (by_channel(name, x, c) for name, x in (("scale", scale), ("shift", shift)))
+    scale, shift = (check_per_channel(name, x, c) for name, x in (("scale", scale), ("shift", shift)))
     spikes, membrane = buffers.empty(shape, dtype), buffers.empty(shape, dtype)
     fired = torch.zeros(blocks, steps, dtype=torch.int64)
     call(
-        kernel("neuron_forward"), ctypes.byref(parameters(neuron, surrogate)), pointer("current", current, *VALUES),
+        kernel("neuron_forward"), ctypes.byref(neuron_struct(neuron, surrogate)), pointer("current", current, *VALUES),
         current.dtype == torch.float16, constant, pointer("scale", scale, torch.float32),
         pointer("shift", shift, torch.float32), pointer("spikes", spikes, *VALUES),
         pointer("membrane", membrane, *VALUES), dtype == torch.float16, pointer("fired", fired, torch.int64),
@@ -120,7 +120,7 @@ def neuron_backward(
         The gradient of the (normalised) current. By channel, its sum and the sum of its products with `current` (0
         without it), (2, C) float64. Its non-zeros at each pixel, (N, H, W) or (N,) int32.
     """
-    membrane, grad = check("membrane", membrane), check("gradient", grad)
+    membrane, grad = check_map("membrane", membrane), check_map("gradient", grad)
     if grad.shape != membrane.shape or grad.dtype != membrane.dtype:
         raise ValueError(
             f"gradient: expected {tuple(membrane.shape)} {membrane.dtype}, got {tuple(grad.shape)} {grad.dtype}"
@@ -129,13 +129,13 @@ def neuron_backward(
     images = membrane.shape[0] // steps if constant else membrane.shape[0]
     out = buffers.empty((images, *membrane.shape[1:]), membrane.dtype)
     if current is not None:
-        current = check("current", current)
+        current = check_map("current", current)
         if current.shape != out.shape:
             raise ValueError(f"current: expected {tuple(out.shape)}, got {tuple(current.shape)}")
     sums = torch.empty(blocks, 2, c)
     nonzeros = torch.empty((images, *membrane.shape[2:]), dtype=torch.int32)
     call(
-        kernel("neuron_backward"), ctypes.byref(parameters(neuron, surrogate)), pointer("gradient", grad, *VALUES),
+        kernel("neuron_backward"), ctypes.byref(neuron_struct(neuron, surrogate)), pointer("gradient", grad, *VALUES),
         pointer("membrane", membrane, *VALUES), pointer("result", out, *VALUES), membrane.dtype == torch.float16,
         constant, pointer("current", current, membrane.dtype), None, None, pointer("sums", sums, torch.float32),
         pointer("non-zeros", nonzeros, torch.int32), int64(steps), int64(count), int64(c), tasks=blocks,

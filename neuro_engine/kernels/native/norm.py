@@ -8,14 +8,14 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel, pointer
-from neuro_engine.kernels.native.checks import by_channel, check, pixels
+from neuro_engine.kernels.native.checks import check_map, check_per_channel, pixels
 
 _ROWS = 1024  # as in csrc
 
 
 def channel_statistics(y: Tensor) -> tuple[Tensor, Tensor]:
     """Mean and (biased) variance over all pixels of a map, by channel: (C,) float64."""
-    y = check("map", y)
+    y = check_map("map", y)
     count, c = pixels(y.shape), y.shape[1]
     tasks = -(-count // _ROWS)
     sums = torch.empty(tasks, 2, c)
@@ -90,11 +90,11 @@ def norm_backward_(grad: Tensor, y: Tensor, a: Tensor, b: Tensor, d: Tensor) -> 
     Returns:
         The number of non-zeros of the result at each pixel, (N, H, W) or (N,) int32.
     """
-    y = check("map", y)
+    y = check_map("map", y)
     if y.shape != grad.shape:
         raise ValueError(f"gradient: expected {tuple(y.shape)}, got {tuple(grad.shape)}")
     count, c = pixels(y.shape), y.shape[1]
-    factors = [by_channel(name, x, c) for name, x in (("a", a), ("b", b), ("d", d))]
+    factors = [check_per_channel(name, x, c) for name, x in (("a", a), ("b", b), ("d", d))]
     nonzeros = torch.empty((y.shape[0], *y.shape[2:]), dtype=torch.int32)
     call(
         kernel("norm_backward"), pointer("gradient", grad, y.dtype), pointer("map", y, *VALUES),

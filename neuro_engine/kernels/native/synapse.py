@@ -11,26 +11,26 @@ from torch import Tensor
 
 from neuro_engine.kernels import buffers
 from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel, pointer
-from neuro_engine.kernels.native.checks import by_channel, check, check_shape, pixels
+from neuro_engine.kernels.native.checks import check_map, check_per_channel, check_shape, pixels
 from neuro_engine.kernels.native.events import SOURCES, Geometry, Spikes, source_of
-from neuro_engine.kernels.native.neuron import parameters, step_blocks
-from neuro_engine.kernels.native.weights import UNIT, arranged, collected
+from neuro_engine.kernels.native.neuron import neuron_struct, step_blocks
+from neuro_engine.kernels.native.weights import UNIT, arrange_weights, sum_partial_gradients
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
 
 _BLOCK = 64  # as in csrc
-_MOST_OFFSETS = 2**32
+_MAX_OFFSETS = 2**32
 _PARTIALS = 8
 """Smallest number of parts into which WG splits its sum if the layer is too small to keep all threads busy otherwise.
 The split depends on the shape alone, because the order of a sum must not depend on the number of threads."""
-_LONGEST_SUM, _MOST_PARTIAL_BYTES = 8192, 1 << 22
+_LONGEST_SUM, _MAX_PARTIAL_BYTES = 8192, 1 << 22
 """Most pixels in a part, which keeps the rounding error of its sum small, and most bytes for all parts."""
 _SHORTEST_RUN, _LONGEST_RUN, _RUNS = 16, 256, 8
-_LEAST_PIXELS = 1024
+_MIN_PIXELS = 1024
 """Fewest pixels in a part of WG's sum."""
 
 
-def _weights(
+def _prepare_weights(
     weight: Tensor, bias: Tensor | None, geometry: Geometry, *, transposed: bool
 ) -> tuple[Tensor, Tensor | None]:
     """Check the weights. Returns them as the kernels read them, and the bias."""
@@ -40,12 +40,12 @@ def _weights(
     if tuple(weight.shape[:2]) != wanted or taps != g.kh * g.kw:
         raise ValueError(f"weights: expected the shape {wanted} x {g.kh} x {g.kw}, got {tuple(weight.shape)}")
     check_offsets(g)
-    return arranged(weight, transposed=transposed), by_channel("bias", bias, g.oc)
+    return arrange_weights(weight, transposed=transposed), check_per_channel("bias", bias, g.oc)
 
 
 def check_offsets(g: Geometry) -> None:
     """Raise a ValueError if the kernels cannot number the weights of a row of taps."""
-    if g.kw * g.c * (g.oc + UNIT) >= _MOST_OFFSETS:
+    if g.kw * g.c * (g.oc + UNIT) >= _MAX_OFFSETS:
         raise ValueError(f"weights: expected inputs x outputs below 2^32 in a row of taps, got {g.kw} x {g.c} x {g.oc}")
 
 
@@ -80,7 +80,7 @@ def gather(
     """
     kind, source = source_of(x, geometry)
     check_shape("result", shape, geometry.n, geometry.oc, geometry.oh, geometry.ow)
-    rows, bias = _weights(weight, bias, geometry, transposed=transposed)
+    rows, bias = _prepare_weights(weight, bias, geometry, transposed=transposed)
     out, run = buffers.empty(shape, dtype), run_length(pixels(shape))
     call(
         kernel("synapse_gather"), ctypes.byref(geometry), kind, pointer("events", source, SOURCES[kind]),
@@ -122,7 +122,7 @@ def layer_forward(
     """
     kind, source = source_of(x, geometry)
     check_shape("result", shape, geometry.n, geometry.oc, geometry.oh, geometry.ow)
-    rows, bias = _weights(weight, bias, geometry, transposed=transposed)
+    rows, bias = _prepare_weights(weight, bias, geometry, transposed=transposed)
     count, _, _ = step_blocks(shape, steps)
     run = run_length(count, steps)
     spikes, membrane = buffers.empty(shape, dtype), buffers.empty(shape, dtype)
@@ -130,7 +130,7 @@ def layer_forward(
     call(
         kernel("layer_forward"), ctypes.byref(geometry), kind, pointer("events", source, SOURCES[kind]),
         pointer("rows", rows, torch.float32), pointer("bias", bias, torch.float32),
-        ctypes.byref(parameters(neuron, surrogate)), int64(steps), pointer("spikes", spikes, *VALUES),
+        ctypes.byref(neuron_struct(neuron, surrogate)), int64(steps), pointer("spikes", spikes, *VALUES),
         pointer("membrane", membrane, *VALUES), dtype == torch.float16, pointer("fired", fired, torch.int64),
         int64(run), tasks=len(fired),
     )  # fmt: skip
@@ -150,14 +150,14 @@ def scatter(x: Tensor | Spikes, grad: Tensor, geometry: Geometry, weight_shape: 
         (O, I, ...) float32.
     """
     kind, source = source_of(x, geometry)
-    grad = check("gradient", grad)
+    grad = check_map("gradient", grad)
     check_shape("gradient", grad.shape, geometry.n, geometry.oc, geometry.oh, geometry.ow)
     wanted = geometry.oc, geometry.c
     if tuple(weight_shape[:2]) != wanted or math.prod(weight_shape[2:]) != geometry.kh * geometry.kw:
         raise ValueError(
             f"weights: expected the shape {wanted} x {geometry.kh} x {geometry.kw}, got {tuple(weight_shape)}"
         )
-    taps, row, chunks = geometry.kh * geometry.kw, row_length(geometry.oc), chunks_of(geometry)
+    taps, row, chunks = geometry.kh * geometry.kw, row_length(geometry.oc), count_chunks(geometry)
     partial = buffers.empty((chunks * row, taps * geometry.c), torch.float32).view(chunks, row, taps, geometry.c)
     tasks = chunks * -(-geometry.oc // _BLOCK)
     call(
@@ -165,7 +165,7 @@ def scatter(x: Tensor | Spikes, grad: Tensor, geometry: Geometry, weight_shape: 
         pointer("gradient", grad, *VALUES), grad.dtype == torch.float16,
         pointer("parts", partial.view(-1), torch.float32), int64(chunks), tasks=tasks,
     )  # fmt: skip
-    return collected(partial, weight_shape)
+    return sum_partial_gradients(partial, weight_shape)
 
 
 def row_length(channels: int) -> int:
@@ -173,10 +173,10 @@ def row_length(channels: int) -> int:
     return -(-channels // UNIT) * UNIT
 
 
-def chunks_of(g: Geometry) -> int:
+def count_chunks(g: Geometry) -> int:
     """Number of parts into which WG splits its sum over the pixels."""
     count, blocks = g.n * g.oh * g.ow, -(-g.oc // _BLOCK)
     partial_bytes = g.kh * g.kw * g.c * row_length(g.oc) * torch.float32.itemsize
-    for_threads = min(_PARTIALS // max(1, blocks), count // _LEAST_PIXELS)
-    for_precision = min(count // _LONGEST_SUM, _MOST_PARTIAL_BYTES // max(1, partial_bytes))
+    for_threads = min(_PARTIALS // max(1, blocks), count // _MIN_PIXELS)
+    for_precision = min(count // _LONGEST_SUM, _MAX_PARTIAL_BYTES // max(1, partial_bytes))
     return max(1, for_threads, for_precision)

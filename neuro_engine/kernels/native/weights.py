@@ -11,7 +11,7 @@ from torch import Tensor
 
 from neuro_engine.kernels import buffers
 from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel, pointer
-from neuro_engine.kernels.native.checks import by_channel
+from neuro_engine.kernels.native.checks import check_per_channel
 
 UNIT = 16
 """Rows of weights are padded to a multiple of this, as in csrc."""
@@ -49,9 +49,9 @@ def standardise(rows: Tensor, gain: Tensor, epsilon: float) -> tuple[Tensor, Ten
     Returns:
         The rows, and the mean and the inverse norm of each (O,).
     """
-    rows = _rows(rows)
+    rows = _check_rows(rows)
     outputs, fan_in = rows.shape
-    factor = by_channel("gain", gain, outputs)
+    factor = check_per_channel("gain", gain, outputs)
     out, mean, inverse = buffers.empty(rows.shape, torch.float32), torch.empty(outputs), torch.empty(outputs)
     call(
         kernel("standardise"), pointer("weights", rows, torch.float32), pointer("gain", factor, torch.float32),
@@ -65,11 +65,13 @@ def standardise_backward(
     grad: Tensor, rows: Tensor, gain: Tensor, mean: Tensor, inverse: Tensor
 ) -> tuple[Tensor, Tensor]:
     """Gradients of the rows (O, fan-in) and the gain (O,) of `standardise`, from the gradient of its result."""
-    grad, rows = grad.detach().contiguous(), _rows(rows)
+    grad, rows = grad.detach().contiguous(), _check_rows(rows)
     if grad.shape != rows.shape:
         raise ValueError(f"gradient: expected the shape of the rows {tuple(rows.shape)}, got {tuple(grad.shape)}")
     outputs, fan_in = rows.shape
-    factors = [by_channel(name, x, outputs) for name, x in (("gain", gain), ("mean", mean), ("inverse", inverse))]
+    factors = [
+        check_per_channel(name, x, outputs) for name, x in (("gain", gain), ("mean", mean), ("inverse", inverse))
+    ]
     rows_grad, gain_grad = buffers.empty(rows.shape, torch.float32), torch.empty(outputs)
     call(
         kernel("standardise_backward"), pointer("gradient", grad, torch.float32),
@@ -80,7 +82,7 @@ def standardise_backward(
     return rows_grad, gain_grad
 
 
-def arranged(weight: Tensor, *, transposed: bool) -> Tensor:
+def arrange_weights(weight: Tensor, *, transposed: bool) -> Tensor:
     """Weights (O, I, ...) in the order in which the synapses read them.
 
     There is one row of outputs for each kernel position and input. With `transposed`, there is one row of inputs for
@@ -102,11 +104,11 @@ def arranged(weight: Tensor, *, transposed: bool) -> Tensor:
     return out
 
 
-def collected(partial: Tensor, weight_shape: Sequence[int]) -> Tensor:
+def sum_partial_gradients(partial: Tensor, weight_shape: Sequence[int]) -> Tensor:
     """Sum the parts of WG to the gradient of the weights (O, I, ...) float32.
 
     Args:
-        partial: (chunks, row, taps, I), stored in blocks as `arranged` does.
+        partial: (chunks, row, taps, I), stored in blocks as `arrange_weights` does.
         weight_shape: (O, I, ...).
     """
     chunks, row, taps, inputs = partial.shape
@@ -119,7 +121,7 @@ def collected(partial: Tensor, weight_shape: Sequence[int]) -> Tensor:
     return out.view(tuple(weight_shape))
 
 
-def _rows(rows: Tensor) -> Tensor:
+def _check_rows(rows: Tensor) -> Tensor:
     if rows.dim() != 2 or not rows.shape[1]:
         raise ValueError(f"weights: expected rows (outputs, fan-in), got {tuple(rows.shape)}")
     return rows.detach().contiguous()

@@ -133,8 +133,8 @@ def sweep(
 @json_option
 def claims(chip: str, networks: str, preset: str, out: Path | None, as_json: bool) -> None:
     """Compare modelled values with each claim of arXiv:2412.05302, with definitions and reasons for differences."""
-    from neuro_engine.studies.claims import NETWORKS, Case
-    from neuro_engine.studies.claims import claims as compute
+    from neuro_engine.studies.claims import NETWORKS, NetworkCase
+    from neuro_engine.studies.claims import compute_claims as compute
     from neurofed.cli.hardware.data import serialize_claims
     from neurofed.cli.hardware.tables import make_console, show_claims
     from neurofed.cli.hardware.target import WORKLOAD_PREFIX, load_chip, load_target, translate_errors
@@ -146,7 +146,9 @@ def claims(chip: str, networks: str, preset: str, out: Path | None, as_json: boo
         names = [name.strip() for name in networks.split(",")]
     targets = [load_target(name, preset, None) for name in dict.fromkeys(names)]
     with translate_errors("claims"):
-        data = serialize_claims(compute(loaded_chip, [Case(each.shape, each.batch, each.sparsity) for each in targets]))
+        data = serialize_claims(
+            compute(loaded_chip, [NetworkCase(each.shape, each.batch, each.sparsity) for each in targets])
+        )
     if out is not None:
         _write_text(out / "claims.json", _format_json(data))
     if as_json:
@@ -197,7 +199,7 @@ def _compute_sweep(
 
     base = load_chip(chip, settings)
     with translate_errors("--vary"):
-        axes = tuple(engine.axis(base, text) for text in vary)
+        axes = tuple(engine.parse_axis(base, text) for text in vary)
         combinations = engine.grid(axes, points, seed)
     _check_batch(batch)
     network = load_target(target, preset, steps, norm)
@@ -205,7 +207,7 @@ def _compute_sweep(
     trace = synthetic_trace(network.shape, sparsity, batch or network.batch)
     with translate_errors("--vary"):
         swept = engine.sweep(trace, base, combinations, needed_fractions(network.shape, sparsity))
-    return axes, swept, engine.pareto(swept)
+    return axes, swept, engine.pareto_front(swept)
 
 
 def _check_batch(batch: int | None) -> None:

@@ -9,18 +9,18 @@ if TYPE_CHECKING:
     from neuro_engine.chip import Chip
     from neuro_engine.cost import LayerCost
     from neuro_engine.studies.claims import Claims, DramPoint
-    from neuro_engine.studies.comparison import Comparison
+    from neuro_engine.studies.comparison import GpuComparison
     from neuro_engine.studies.profile import Profile
-    from neuro_engine.studies.sweep import Axis, Point
+    from neuro_engine.studies.sweep import SweepAxis, SweepPoint
 
 JsonObject = dict[str, Any]
 
 
 def serialize_profile(profile: Profile) -> JsonObject:
     """One training step on one chip: seconds, joules and bytes of the whole step. All values are modelled."""
-    from neuro_engine.studies.comparison import compare, reference
+    from neuro_engine.studies.comparison import compare, reference_costs
 
-    step_cost, shape = profile.bill, profile.shape
+    step_cost, shape = profile.cost, profile.shape
     efficiencies = step_cost.efficiencies(profile.chip)
     return {
         "network": shape.name,
@@ -49,7 +49,7 @@ def serialize_profile(profile: Profile) -> JsonObject:
         "roofline": _serialize_roofline(profile),
         "gpu": [
             _serialize_comparison(comparison)
-            for comparison in compare(reference(shape, profile.batch), step_cost.dram_total_bytes)
+            for comparison in compare(reference_costs(shape, profile.batch), step_cost.dram_total_bytes)
         ],
     }
 
@@ -68,7 +68,7 @@ def _serialize_roofline(profile: Profile) -> JsonObject:
     cores_hz = chip.cores.count * chip.clock.frequency_hz
     bandwidth = chip.dram.bandwidth_bytes_per_s * chip.dram.efficiency
     points = []
-    for (name, engine), part in profile.bill.layers.items():
+    for (name, engine), part in profile.cost.layers.items():
         flop = (2 if part.multiplies or engine is Engine.BP else 1) * part.executed_ops
         if engine is Engine.UPDATE or not flop or not part.dram_bytes:
             continue
@@ -85,7 +85,9 @@ def _serialize_roofline(profile: Profile) -> JsonObject:
     return {"peak_flop_per_s": 2 * rows * columns * cores_hz, "dram_bytes_per_s": bandwidth, "points": points}
 
 
-def serialize_sweep(axes: tuple[Axis, ...], points: tuple[Point, ...], front: tuple[Point, ...]) -> JsonObject:
+def serialize_sweep(
+    axes: tuple[SweepAxis, ...], points: tuple[SweepPoint, ...], front: tuple[SweepPoint, ...]
+) -> JsonObject:
     """All points, and the Pareto front."""
     return {
         "axes": {axis.key: list(axis.values) for axis in axes},
@@ -98,7 +100,7 @@ def serialize_sweep(axes: tuple[Axis, ...], points: tuple[Point, ...], front: tu
 def serialize_claims(claims: Claims) -> JsonObject:
     """The table of claims, and the values behind it."""
     from neuro_engine.cost import Efficiencies
-    from neuro_engine.studies.claim_table import rows
+    from neuro_engine.studies.claim_table import claim_rows
     from neuro_engine.studies.claims import DRAM_BAND, TFLOPS_PER_W
 
     return {
@@ -109,7 +111,7 @@ def serialize_claims(claims: Claims) -> JsonObject:
             "dram_less": DRAM_BAND,
             "source": "quoted: arXiv:2412.05302, abstract",
         },
-        "rows": [asdict(row) for row in rows(claims)],
+        "rows": [asdict(row) for row in claim_rows(claims)],
         "efficiencies": [asdict(point) for point in claims.efficiencies],
         "definitions": dict(Efficiencies.DEFINITIONS),
         "dram": [_serialize_dram_point(point) for point in claims.dram],
@@ -136,7 +138,7 @@ def _serialize_dram_point(point: DramPoint) -> JsonObject:
     }
 
 
-def _serialize_comparison(comparison: Comparison) -> JsonObject:
+def _serialize_comparison(comparison: GpuComparison) -> JsonObject:
     return {
         "gpu": comparison.gpu.gpu.name,
         "variant": comparison.gpu.variant.value,
@@ -165,7 +167,7 @@ def _serialize_layer(name: str, engine: str, part: LayerCost) -> JsonObject:
 
 def _group_energy_by_engine(profile: Profile) -> dict[str, dict[str, float]]:
     table: dict[str, dict[str, float]] = {}
-    for (engine, component), pj in profile.bill.energy_pj.items():
+    for (engine, component), pj in profile.cost.energy_pj.items():
         table.setdefault(engine.value, {})[component.value] = pj * 1e-12
     return table
 

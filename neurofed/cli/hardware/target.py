@@ -56,12 +56,12 @@ def load_chip(name: str, settings: tuple[str, ...] = (), option: str = "--chip")
         UnknownChipError: if the chip, the parameter or the value does not exist.
     """
     from neuro_engine.chip import Chip
-    from neuro_engine.studies.sweep import setting
+    from neuro_engine.studies.sweep import parse_setting
 
     with translate_errors(option):
         chip = Chip.load(name)
     with translate_errors("--set"):
-        return chip.override(dict(setting(chip, text) for text in settings), "given: --set") if settings else chip
+        return chip.override(dict(parse_setting(chip, text) for text in settings), "given: --set") if settings else chip
 
 
 def load_target(text: str, preset: str, steps: int | None = None, norm: str = "") -> ProfileTarget:

@@ -75,6 +75,6 @@ def test_a_resumed_training_has_the_weights_of_one_without_a_break(monkeypatch, 
 
 def test_the_bandwidth_of_the_kernels_is_measured(monkeypatch):
     pytest.importorskip("triton", reason="triton is not installed: it comes with the extra dev")
-    monkeypatch.setattr(choice, "_interpreted", lambda: True)
+    monkeypatch.setattr(choice, "_uses_interpreter", lambda: True)
     row = speed.measure("few", 2, (4, 8, 2, 2), CPU, 1)
     assert all(row[f"{way}_over_copy"] > 0 for way in ("forward", "backward", "backward_again"))

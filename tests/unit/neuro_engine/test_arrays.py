@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from neuro_engine.chip import Chip
 from neuro_engine.chip.schema import Dataflow, Feed, Grouping
 from neuro_engine.cost.arrays import array_work, tile_steps
-from neuro_engine.cost.dataflow import Product, even, systolic_cycles, tiling
+from neuro_engine.cost.dataflow import ProductShape, balanced_lanes, systolic_cycles, tile_product
 from neuro_engine.cost.rows import expected_lockstep_cycles
 from neuro_engine.geometry import Geometry
 from neuro_engine.trace import Engine, EngineCount
@@ -51,20 +51,20 @@ def work(engine, shape, chip, samples=1, density=1.0, batches=1, **keys):
 @pytest.mark.parametrize(("side", "inputs", "outputs", "dataflow", "cycles"), GOLDEN)
 def test_dense_cycles_are_those_of_scale_sim(side, inputs, outputs, dataflow, cycles):
     shape = Geometry(inputs, outputs, (side, side), (side - 2, side - 2), (3, 3))
-    assert systolic_cycles(dataflow, Product(*shape.forward), 32, 32) - 1 == cycles
+    assert systolic_cycles(dataflow, ProductShape(*shape.forward), 32, 32) - 1 == cycles
     chip = everywhere(square(CHIP, 32), dataflow, "dense", **{"dataflow.feed": "systolic"})
     assert work(Engine.FP, shape, chip).cycles - 1 == cycles
 
 
 def test_an_array_that_broadcasts_only_loads():
-    product = Product(40, 30, 20)
+    product = ProductShape(40, 30, 20)
     # 3 x 2 tiles of 30; 2 x 2 tiles that load 16 rows and stream 40; 2 x 3 tiles that load 16 and stream 20.
     for dataflow, tiles, fill, stream in (
         (Dataflow.OUTPUT_STATIONARY, 6, 0, 30),
         (Dataflow.WEIGHT_STATIONARY, 4, 16, 40),
         (Dataflow.INPUT_STATIONARY, 6, 16, 20),
     ):
-        tiled = tiling(dataflow, product, 16, 16, Feed.BROADCAST)
+        tiled = tile_product(dataflow, product, 16, 16, Feed.BROADCAST)
         assert (tiled.tiles, tiled.fill, tiled.stream) == (tiles, fill, stream)
 
 
@@ -76,12 +76,12 @@ def test_reads_of_each_dataflow():
         (Dataflow.WEIGHT_STATIONARY, (1200 * 2, 600, 2 * 800)),
         (Dataflow.INPUT_STATIONARY, (1200, 600 * 3, 2 * 800)),
     ):
-        tiled = tiling(dataflow, Product(40, 30, 20), 16, 16)
+        tiled = tile_product(dataflow, ProductShape(40, 30, 20), 16, 16)
         assert (tiled.first, tiled.second, tiled.partial) == reads
 
 
 def test_tiles_are_dealt_out_evenly():
-    assert [even(extent, 16) for extent in (1, 16, 17, 20, 40)] == [1, 16, 9, 10, 14]
+    assert [balanced_lanes(extent, 16) for extent in (1, 16, 17, 20, 40)] == [1, 16, 9, 10, 14]
 
 
 # 16 outputs of 4 x 4 pixels from 8 inputs by 3 x 3: m = 16, k = 72, n = 16.

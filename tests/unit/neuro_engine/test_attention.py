@@ -62,7 +62,7 @@ def test_a_transformer_learns_and_can_be_mapped(norm) -> None:
     steps = [group.train_step(x, torch.arange(4), F.cross_entropy, optimizer) for _ in range(15)]
     assert steps[-1].loss < steps[0].loss / 2
     trace = steps[0].trace
-    cost = group.bill(trace)
+    cost = group.compute_cost(trace)
     assert len(chip_work(cost, trace, CHIP, 2)) == len(trace.layers)
     for name in ("key_value", "attend"):
         product = cost.layers[f"block1.attention.body.{name}", Engine.FP]

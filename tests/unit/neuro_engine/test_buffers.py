@@ -9,15 +9,15 @@ import torch
 
 from neuro_engine.calibration import calibrate
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.buffers import LEAST_BYTES
+from neuro_engine.kernels.buffers import MIN_BYTES
 from neuro_engine.layers import SpikingConv2d
 
-COUNT = LEAST_BYTES  # float16: two megabytes
+COUNT = MIN_BYTES  # float16: two megabytes
 
 
 @pytest.fixture(autouse=True)
 def _own_blocks(monkeypatch):
-    monkeypatch.setattr(buffers, "_blocks", buffers._Blocks())
+    monkeypatch.setattr(buffers, "_blocks", buffers._BlockPool())
 
 
 def _address(x):

@@ -8,8 +8,8 @@ from neuro_engine.chip import Chip
 from neuro_engine.chip.schema import MembranePolicy
 from neuro_engine.cost.networks import available
 from neuro_engine.cost.sparsity import Sparsity
-from neuro_engine.studies.claim_table import rows
-from neuro_engine.studies.claims import CORES, DRAM_BAND, NETWORKS, Case, claims, dram
+from neuro_engine.studies.claim_table import claim_rows
+from neuro_engine.studies.claims import CORES, DRAM_BAND, NETWORKS, NetworkCase, compute_claims, dram_points
 from neuro_engine.studies.profile import check_fits
 
 CHIP = Chip.load("core20_28nm")
@@ -17,17 +17,17 @@ CHIP = Chip.load("core20_28nm")
 
 @pytest.fixture(scope="module")
 def found():
-    return claims(CHIP, [Case.of("vgg11"), Case.of("nmnist")])
+    return compute_claims(CHIP, [NetworkCase.of("vgg11"), NetworkCase.of("nmnist")])
 
 
 def test_every_claim_of_the_abstract_has_a_row(found):
-    text = " ".join(row.claim for row in rows(found))
+    text = " ".join(row.claim for row in claim_rows(found))
     assert all(part in text for part in ("1.05 TFLOPS/W", "55-85 %", "20 cores", "5 workers", "first"))
     assert set(NETWORKS) <= set(available())
 
 
 def test_a_row_is_inside_only_if_all_of_its_points_are_and_else_says_outside(found):
-    banded = [row for row in rows(found) if row.inside is not None]
+    banded = [row for row in claim_rows(found) if row.inside is not None]
     assert len(banded) == 12  # six baselines, with and without norms by the batch
     for row in banded:
         low, high = ([float(n) for n in re.findall(r"-?\d+", row.ours)] * 2)[:2]
@@ -51,7 +51,7 @@ def test_a_point_is_inside_by_its_own_figure_and_near_by_the_error_of_the_gpus(f
 
 
 def test_the_fitted_constant_is_named_where_it_matters(found):
-    efficiency = [row for row in rows(found) if "TFLOPS/W" in row.claim]
+    efficiency = [row for row in claim_rows(found) if "TFLOPS/W" in row.claim]
     assert all("1 fitted: overhead.control_fraction = 0.13" in row.constants for row in efficiency)
     assert "no evidence" in efficiency[0].deviation
     assert {row.definition.partition(":")[0] for row in efficiency} == {
@@ -63,13 +63,13 @@ def test_the_fitted_constant_is_named_where_it_matters(found):
 
 
 def test_what_cannot_be_compared_claims_no_deviation(found):
-    rest = [row for row in rows(found) if row.inside is None and "TFLOPS/W" not in row.claim]
+    rest = [row for row in claim_rows(found) if row.inside is None and "TFLOPS/W" not in row.claim]
     assert all("there is no deviation" in row.deviation or "cannot be compared" in row.deviation for row in rest)
-    assert rows(found)[-1].ours == "not checked"
+    assert claim_rows(found)[-1].ours == "not checked"
 
 
 def test_nothing_is_called_reproduced(found):
-    assert "reproduced" not in str(rows(found))
+    assert "reproduced" not in str(claim_rows(found))
 
 
 def test_cores_are_counted_with_and_without_waiting_for_dram(found):
@@ -89,21 +89,21 @@ def test_a_round_sends_each_parameter_down_and_up(found):
 
 
 def test_sparsity_that_was_measured_is_not_taken_for_another_norm():
-    case = Case(Case.of("vgg11").shape, 1, Sparsity(spike_rate=0.2, origin="measured: a test"))
+    case = NetworkCase(NetworkCase.of("vgg11").shape, 1, Sparsity(spike_rate=0.2, origin="measured: a test"))
     own, other = case.with_norms()
     assert own is case
     assert other.sparsity is None
-    assert {p.sparsity for p in dram(CHIP, own)} == {"measured: a test"}
+    assert {p.sparsity for p in dram_points(CHIP, own)} == {"measured: a test"}
 
 
 def test_norms_by_the_batch_cost_the_chip_dram():
-    batch, weight = (dram(CHIP, case)[0].comparison.chip_bytes for case in Case.of("vgg11").with_norms())
+    batch, weight = (dram_points(CHIP, case)[0].comparison.chip_bytes for case in NetworkCase.of("vgg11").with_norms())
     assert weight < batch
 
 
 @pytest.mark.parametrize("key", ["memory.weight_buffer_bytes", "memory.weight_gradient_buffer_bytes"])
 def test_a_layer_that_fits_no_core_is_named_with_the_key(key):
-    shape = Case.of("nmnist").shape
+    shape = NetworkCase.of("nmnist").shape
     check_fits(shape, CHIP.override({key: 2312 * 4}))
     with pytest.raises(ValueError, match=rf"layer 'fc1' does not fit a core: .* but {key} is 100"):
         check_fits(shape, CHIP.override({key: 100}))
@@ -111,4 +111,4 @@ def test_a_layer_that_fits_no_core_is_named_with_the_key(key):
 
 def test_claims_need_a_network():
     with pytest.raises(ValueError, match="at least one network"):
-        claims(CHIP, [])
+        compute_claims(CHIP, [])

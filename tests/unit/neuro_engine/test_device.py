@@ -6,7 +6,7 @@ import sys
 import pytest
 import torch
 
-from neuro_engine.device import DeviceError, choose, title
+from neuro_engine.device import DeviceError, choose_device, describe_device
 
 
 @pytest.fixture
@@ -20,33 +20,33 @@ def two_gpus(monkeypatch):
     ("name", "expected"), [("cpu", "cpu"), ("auto", "cuda:0"), ("cuda", "cuda:0"), ("cuda:1", "cuda:1")]
 )
 def test_a_name_chooses_a_device(two_gpus, name, expected):
-    assert str(choose(name)) == expected
+    assert str(choose_device(name)) == expected
 
 
 def test_a_gpu_is_shown_with_its_model(two_gpus):
-    assert [title(choose(name)) for name in ("cpu", "cuda:1")] == ["cpu", "cuda:1 (GPU 1)"]
+    assert [describe_device(choose_device(name)) for name in ("cpu", "cuda:1")] == ["cpu", "cuda:1 (GPU 1)"]
 
 
 def test_only_auto_takes_the_cpu_where_there_is_no_gpu(monkeypatch):
     monkeypatch.setattr(torch.cuda, "device_count", lambda: 0)
-    assert choose("auto") == choose("cpu") == torch.device("cpu")
+    assert choose_device("auto") == choose_device("cpu") == torch.device("cpu")
     with pytest.raises(DeviceError, match=r"expected the GPU cuda:0, got .*, or use cpu"):
-        choose("cuda")
+        choose_device("cuda")
 
 
 def test_what_is_wrong_with_a_device_is_told(two_gpus, monkeypatch):
     with pytest.raises(DeviceError, match=r"expected the GPU cuda:2, got only cuda:0, cuda:1: choose one of these"):
-        choose("cuda:2")
+        choose_device("cuda:2")
     for name in ("gpu", "cuda:", "cuda:-1", "cuda:0 ", ""):
         with pytest.raises(DeviceError, match="expected auto, cpu, cuda or cuda:N"):
-            choose(name)
+            choose_device(name)
 
     def fail(device):
         raise RuntimeError("The driver is too old.\nSee a long page")
 
     monkeypatch.setattr("neuro_engine.device._run_operation", fail)
     with pytest.raises(DeviceError, match=r"cannot compute on the GPU cuda:0: The driver is too old; check"):
-        choose("auto")
+        choose_device("auto")
 
 
 @pytest.mark.skipif(torch.cuda.device_count() > 0, reason="this machine has a GPU")
@@ -54,7 +54,7 @@ def test_a_listed_gpu_that_runs_no_operation_is_refused(monkeypatch):
     monkeypatch.setattr(torch.cuda, "device_count", lambda: 1)
     monkeypatch.setattr(torch.cuda, "get_device_properties", lambda device: None)
     with pytest.raises(DeviceError, match="cannot compute on the GPU cuda:0"):
-        choose("auto")
+        choose_device("auto")
 
 
 def test_a_process_can_be_made_deterministic():

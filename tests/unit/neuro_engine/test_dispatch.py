@@ -5,11 +5,11 @@ from dataclasses import replace
 import pytest
 import torch
 
-from neuro_engine.engines.backward import Gradient
+from neuro_engine.engines.backward import CurrentGradient
 from neuro_engine.engines.dispatch import follows_events
 from neuro_engine.engines.forward import LayerSpec, runs_native
 from neuro_engine.engines.normalised import can_run
-from neuro_engine.engines.operand import read
+from neuro_engine.engines.operand import read_operand
 from neuro_engine.kernels import crossover, native
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import FP16, FP16_STOCHASTIC, FP32
@@ -27,23 +27,23 @@ def test_events_are_followed_below_their_crossover(value, most, monkeypatch):
     for events in range(11):
         x = torch.zeros(1, 1, 10)
         x[..., :events] = value
-        followed.append(follows_events(read(x, FP32), torch.ones(3, 10), LinearSynapse()))
+        followed.append(follows_events(read_operand(x, FP32), torch.ones(3, 10), LinearSynapse()))
     assert followed == [events <= most for events in range(11)]
 
 
 @pytest.mark.parametrize("value", [1.0, 2.0], ids=["spikes", "values"])
 def test_maps_of_one_channel_reach_torch_as_channels_last(value):
     x = torch.full((2, 3, 1, 4, 5), value)
-    dense = read(x, FP16).dense(torch.float32)
+    dense = read_operand(x, FP16).dense(torch.float32)
     assert torch.equal(dense, x.flatten(0, 1))
     assert dense.stride() == (20, 1, 5, 1)
 
 
 def test_the_density_of_a_gradient():
     values = torch.tensor([[0.0, 1.0, 0.0, -2.0, 0.0]])
-    assert Gradient(values, 1).density() == 0.4
-    assert Gradient(values, 1, counts=torch.tensor([2], dtype=torch.int32)).density() == 0.4
-    assert Gradient(values[:0], 1).density() == 0.0
+    assert CurrentGradient(values, 1).density() == 0.4
+    assert CurrentGradient(values, 1, counts=torch.tensor([2], dtype=torch.int32)).density() == 0.4
+    assert CurrentGradient(values[:0], 1).density() == 0.0
 
 
 def test_neurons_run_on_the_kernels_but_for_double_precision_and_stochastic_rounding():

@@ -5,7 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from neuro_engine.chip import Chip
-from neuro_engine.cost.dram import Traffic, fp_runs, traffic
+from neuro_engine.cost.dram import DramTraffic, dram_traffic, fp_runs
 from neuro_engine.geometry import Geometry
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
 
@@ -63,7 +63,7 @@ def batch(*, samples=SAMPLES, density=DENSITY):
 def moved(layer="second", trace=None, **keys):
     """Reads and writes of FP, BP, WG and UPDATE for one layer; keys of the chip have two underscores for the dot."""
     chip = CHIP.override({key.replace("__", "."): value for key, value in keys.items()})
-    every = traffic(batch() if trace is None else trace, chip)
+    every = dram_traffic(batch() if trace is None else trace, chip)
     return [every[layer, engine] for engine in Engine]
 
 
@@ -75,16 +75,16 @@ WEIGHTS, SUMS = 4608 * 2, 4608 * 4
 
 def test_a_trace_streams():
     fp, bp, wg, update = moved()
-    assert fp == Traffic(
+    assert fp == DramTraffic(
         {TensorClass.SPIKES: SPIKES_IN, TensorClass.WEIGHTS: WEIGHTS},
         {TensorClass.MEMBRANE: MEMBRANE, TensorClass.SPIKES: SPIKES_OUT},
     )
-    assert bp == Traffic(
+    assert bp == DramTraffic(
         {TensorClass.MEMBRANE: MEMBRANE, TensorClass.WEIGHTS: WEIGHTS, TensorClass.GRADIENT: GRADIENT},
         {TensorClass.GRADIENT: GRADIENT},
     )
-    assert wg == Traffic({TensorClass.SPIKES: SPIKES_IN}, {TensorClass.WEIGHT_GRADIENT: SUMS})
-    assert update == Traffic(
+    assert wg == DramTraffic({TensorClass.SPIKES: SPIKES_IN}, {TensorClass.WEIGHT_GRADIENT: SUMS})
+    assert update == DramTraffic(
         {TensorClass.OPTIMIZER: 3 * SUMS, TensorClass.WEIGHT_GRADIENT: SUMS},
         {TensorClass.OPTIMIZER: 3 * SUMS, TensorClass.WEIGHTS: WEIGHTS},
     )
@@ -216,7 +216,7 @@ untimed = settings(deadline=None)
 @given(chips, densities)
 def test_what_is_read_first_was_written(chip, density):
     roomy = {key: value for key, value in CHIP.values.items() if key.startswith("memory.")}
-    every = traffic(batch(density=density), chip.override(roomy))
+    every = dram_traffic(batch(density=density), chip.override(roomy))
     runs = fp_runs(batch(), "first", chip)
     for tensor in set(TensorClass) - {TensorClass.SPIKES}:
         wrote = sum(of.writes.get(tensor, 0) for of in every.values())
@@ -232,8 +232,8 @@ def test_bytes_of_summed_batches_add_up(chip, a, b):
     one, two, both = batch(density=a), batch(density=b), Trace()
     both += one
     both += two
-    apart = [traffic(trace, chip) for trace in (one, two)]
-    for key, together in traffic(both, chip).items():
+    apart = [dram_traffic(trace, chip) for trace in (one, two)]
+    for key, together in dram_traffic(both, chip).items():
         for side in (0, 1):
             sizes = [part[key][side] for part in apart]
             assert together[side] == {t: sum(size.get(t, 0) for size in sizes) for t in together[side]}
@@ -244,5 +244,5 @@ def test_bytes_of_summed_batches_add_up(chip, a, b):
 def test_room_and_shorter_bursts_never_cost(chip, density):
     memory = {key: value for key, value in CHIP.values.items() if key.startswith("memory.")}
     roomy = chip.override({**memory, "dram.burst_bytes": 1})
-    less, more = (sum(of.bytes for of in traffic(batch(density=density), on).values()) for on in (roomy, chip))
+    less, more = (sum(of.bytes for of in dram_traffic(batch(density=density), on).values()) for on in (roomy, chip))
     assert less <= more

@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 
 from neuro_engine.chip import Chip, available
 from neuro_engine.cost import Component, Efficiencies, cost, peak_dense_tflops_per_w
-from neuro_engine.cost.arrays import ArrayWork, Reads
-from neuro_engine.cost.energy import Prices, sram_pj_per_bit
+from neuro_engine.cost.arrays import ArrayWork, BufferReads
+from neuro_engine.cost.energy import EnergyTable, sram_pj_per_bit
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
 
 CORE20 = Chip.load("core20_28nm")
@@ -62,29 +62,29 @@ def test_a_larger_sram_is_never_cheaper(a, b):
     ],
 )
 def test_every_operand_comes_from_its_buffer(engine, multiplies, picojoules):
-    work = ArrayWork(1, 1, 1, 0.0, Reads(3, 5, 7, 11))
-    assert Prices(CHIP).array_pj(engine, multiplies, work)[Component.SRAM] == pytest.approx(picojoules)
+    work = ArrayWork(1, 1, 1, 0.0, BufferReads(3, 5, 7, 11))
+    assert EnergyTable(CHIP).array_pj(engine, multiplies, work)[Component.SRAM] == pytest.approx(picojoules)
 
 
 def test_gradients_are_never_spikes():
-    work = ArrayWork(1, 1, 1, 2.0, Reads(3, 5, 7, 11))
-    assert Prices(CHIP).array_pj(Engine.BP, False, work) == Prices(CHIP).array_pj(Engine.BP, True, work)
-    assert Prices(CHIP).array_pj(Engine.BP, False, work)[Component.MULTIPLY] > 0
+    work = ArrayWork(1, 1, 1, 2.0, BufferReads(3, 5, 7, 11))
+    assert EnergyTable(CHIP).array_pj(Engine.BP, False, work) == EnergyTable(CHIP).array_pj(Engine.BP, True, work)
+    assert EnergyTable(CHIP).array_pj(Engine.BP, False, work)[Component.MULTIPLY] > 0
 
 
 def test_neurons_have_no_work_in_wg_and_an_update_multiplies_and_adds():
     chip = CHIP.override({"energy.fp32_multiply_pj": 3, "energy.fp32_add_pj": 5})
-    assert Prices(chip).neuron_pj(Engine.WG) == 0
+    assert EnergyTable(chip).neuron_pj(Engine.WG) == 0
     update = chip.update
-    assert Prices(chip).update_pj(7) == {
+    assert EnergyTable(chip).update_pj(7) == {
         Component.MULTIPLY: 7 * 3 * update.multiplies,
         Component.ADD: 7 * 5 * update.adds,
     }
 
 
 def test_buffers_are_as_dear_as_their_banks():
-    banked = Prices(CHIP.override({"memory.bank_bytes": 8 * KB}))
-    parts = banked.array_pj(Engine.BP, True, ArrayWork(1, 1, 1, 0.0, Reads(3, 5, 7)))
+    banked = EnergyTable(CHIP.override({"memory.bank_bytes": 8 * KB}))
+    parts = banked.array_pj(Engine.BP, True, ArrayWork(1, 1, 1, 0.0, BufferReads(3, 5, 7)))
     assert parts[Component.SRAM] == pytest.approx(3 * 16 + 5 * 16 + 7 * 32)
 
 

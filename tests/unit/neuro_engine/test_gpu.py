@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from neuro_engine.cost.gpu import BAND, GPUS, GpuTensor, Kernel, Variant, gpu_bill
+from neuro_engine.cost.gpu import ERROR_BAND, GPUS, GpuTensor, Kernel, Variant, gpu_cost
 from neuro_engine.cost.networks import NetworkShape, available, network
 from neuro_engine.geometry import Geometry
 
@@ -21,35 +21,35 @@ UPDATE = 2 * 57 * (2 + 8)  # 54 weights and 3 biases: 16 bits of gradient or wei
 
 @pytest.mark.parametrize("name", available())
 def test_better_kernels_move_less(name):
-    eager, fused, ideal = (gpu_bill(network(name), 16, variant).bytes for variant in Variant)
+    eager, fused, ideal = (gpu_cost(network(name), 16, variant).bytes for variant in Variant)
     assert eager > fused > ideal > 0
 
 
 @pytest.mark.parametrize("variant", Variant)
 def test_step_by_step_moves_no_less(variant):
     shape = network("vgg11")
-    assert gpu_bill(shape, 128, variant, folded=False).bytes >= gpu_bill(shape, 128, variant, folded=True).bytes
+    assert gpu_cost(shape, 128, variant, folded=False).bytes >= gpu_cost(shape, 128, variant, folded=True).bytes
 
 
 @given(st.integers(1, 64), st.sampled_from(list(Variant)))
 def test_parts_add_up_and_a_larger_batch_moves_more(batch, variant):
     shape = network("nmnist")
-    bill = gpu_bill(shape, batch, variant)
+    bill = gpu_cost(shape, batch, variant)
     for parts in (bill.by_tensor, bill.by_layer, bill.by_kernel):
         assert sum(parts.values()) == pytest.approx(bill.bytes)
-    assert gpu_bill(shape, batch + 1, variant).bytes > bill.bytes
-    assert bill.band_bytes == (bill.bytes * (1 - BAND), bill.bytes * (1 + BAND))
+    assert gpu_cost(shape, batch + 1, variant).bytes > bill.bytes
+    assert bill.band_bytes == (bill.bytes * (1 - ERROR_BAND), bill.bytes * (1 + ERROR_BAND))
 
 
 def test_time_is_at_least_that_of_the_bytes():
-    bill = gpu_bill(network("resnet18"), 32)
+    bill = gpu_cost(network("resnet18"), 32)
     assert bill.seconds >= bill.bytes / GPUS["a100_40gb"].dram_bytes_per_s
 
 
 @pytest.mark.parametrize("bad", [{"batch": 0}, {"gpu": "a1000"}, {"variant": "slow"}, {"optimizer_moments": -1}])
 def test_bad_input_is_refused(bad):
     with pytest.raises(ValueError, match=r"expected|no "):
-        gpu_bill(network("vgg11"), **{"batch": 1, **bad})
+        gpu_cost(network("vgg11"), **{"batch": 1, **bad})
 
 
 @pytest.mark.parametrize(
@@ -83,26 +83,26 @@ def test_bad_input_is_refused(bad):
     ],
 )
 def test_a_layer_by_hand_where_nothing_is_cached(variant, folded, kernels):
-    bill = gpu_bill(ONE_LAYER, 1, variant, folded=folded, gpu=WITHOUT_CACHE)
+    bill = gpu_cost(ONE_LAYER, 1, variant, folded=folded, gpu=WITHOUT_CACHE)
     assert bill.by_kernel == {**kernels, "update": UPDATE}
 
 
 def test_a_layer_by_hand_where_all_is_cached():
     # What is left: weights, and what is written, or written for the way back and read again.
-    kernels = gpu_bill(ONE_LAYER, 1, "fused", gpu=ALL_CACHE).by_kernel
+    kernels = gpu_cost(ONE_LAYER, 1, "fused", gpu=ALL_CACHE).by_kernel
     assert kernels["synapse forward"] == 108 + 192
     assert kernels["neuron forward"] == 2 * 192
     assert kernels["neuron backward"] == 192 + 192
     assert kernels["weight gradient"] == 128 + 108
     # Eager: two maps that the way back needs and the spikes are written; the two are read again, a gradient is written.
-    kernels = gpu_bill(ONE_LAYER, 1, "eager", gpu=ALL_CACHE).by_kernel
+    kernels = gpu_cost(ONE_LAYER, 1, "eager", gpu=ALL_CACHE).by_kernel
     assert (kernels["neuron forward"], kernels["neuron backward"]) == (3 * 192, 3 * 192)
 
 
 def test_normalisation_by_batch_by_hand():
     second = replace(CONV, in_channels=3, sources=("a",))
     shape = NetworkShape("n", {"a": CONV, "b": second}, "batch")
-    fused, ideal = (gpu_bill(shape, 1, variant, gpu=WITHOUT_CACHE) for variant in ("fused", "ideal"))
+    fused, ideal = (gpu_cost(shape, 1, variant, gpu=WITHOUT_CACHE) for variant in ("fused", "ideal"))
     assert fused.by_kernel["norm forward"] == 2 * 3 * 192  # current twice; normalised
     assert fused.by_kernel["norm backward"] == 2 * 5 * 192  # gradient and current twice; gradient
     assert "norm forward" not in ideal.by_kernel
@@ -114,7 +114,7 @@ def test_normalisation_by_batch_by_hand():
 
 def test_a_static_input_is_multiplied_once():
     shape = NetworkShape("n", {"a": replace(CONV, static=True)}, "none")
-    kernels = gpu_bill(shape, 1, "fused", gpu=WITHOUT_CACHE).by_kernel
+    kernels = gpu_cost(shape, 1, "fused", gpu=WITHOUT_CACHE).by_kernel
     assert kernels["synapse forward"] == 64 + 108 + 96
     assert kernels["repeat"] == kernels["sum over time"] == 96 + 192
     assert kernels["weight gradient"] == 96 + 64 + 108
@@ -126,7 +126,7 @@ def test_what_stands_between_layers_by_hand():
         "b": replace(CONV, in_channels=3, sources=("a",)),
         "c": Geometry(3, 1, (2, 2), (2, 2), steps=2, sources=("b", "a")),
     }
-    kernels = gpu_bill(NetworkShape("n", layers, "none"), 1, "fused", gpu=WITHOUT_CACHE).by_kernel
+    kernels = gpu_cost(NetworkShape("n", layers, "none"), 1, "fused", gpu=WITHOUT_CACHE).by_kernel
     assert kernels["add"] == kernels["add gradients"] == 3 * 192  # b and a; the gradients of b's and the sum's use of a
     assert kernels["pool"] == 192 + 48 + 4 * 48  # maps of 4 x 4 to 2 x 2, and the maxima's positions of 8 bytes
     assert kernels["pool backward"] == 48 + 4 * 48 + 192
@@ -136,7 +136,7 @@ def test_the_cache_finds_what_fits_and_loses_what_is_twice_as_large():
     size = 192
     for cache, missed in ((192, 0.0), (128, 0.5), (96, 1.0)):
         gpu = replace(A100, l2_bytes=cache, l2_fraction=1.0)
-        read = gpu_bill(ONE_LAYER, 1, "fused", gpu=gpu).kernels[1].reads[GpuTensor.CURRENT]
+        read = gpu_cost(ONE_LAYER, 1, "fused", gpu=gpu).kernels[1].reads[GpuTensor.CURRENT]
         assert read == pytest.approx(missed * size)
 
 
@@ -149,7 +149,7 @@ def test_the_slowest_of_arithmetic_traffic_and_launches_counts():
     assert gpu.seconds(Kernel("a", "k", {}, {})) == 1.0
     assert gpu.seconds(Kernel("a", "k", {}, {}, launches=5)) == 5.0
     # A multiplication and an addition for each synapse, in FP, BP and WG; the first layer has no BP.
-    operations = sum(kernel.operations for kernel in gpu_bill(ONE_LAYER, 3).kernels)
+    operations = sum(kernel.operations for kernel in gpu_cost(ONE_LAYER, 3).kernels)
     assert operations == 2 * 2 * CONV.synapses * CONV.steps * 3
 
 
@@ -168,7 +168,7 @@ STUDY_MB = {  # by the study that the model began with (issue 5): examples; eage
 def test_the_earlier_study_lies_in_the_band(name):
     batch, *studied = STUDY_MB[name]
     for variant, megabytes in zip(("eager", "fused"), studied, strict=True):
-        low, high = gpu_bill(network(name), batch, variant).band_bytes
+        low, high = gpu_cost(network(name), batch, variant).band_bytes
         assert low <= megabytes * 1e6 * batch <= high
 
 
@@ -176,3 +176,9 @@ def test_constants_say_where_they_come_from():
     for gpu in GPUS.values():
         assert all(source.startswith(("quoted: ", "chosen: ")) for source in gpu.sources.values())
         assert set(gpu.sources) == set(gpu.__slots__) - {"name", "sources"}
+
+
+def test_the_old_name_gives_the_same_cost():
+    from neuro_engine.cost.gpu import gpu_bill
+
+    assert gpu_bill(ONE_LAYER, 1) == gpu_cost(ONE_LAYER, 1)

@@ -28,7 +28,7 @@ def ask_again(monkeypatch, folder):
     """Forgets what this process has found out about the machine, as a new process would begin."""
 
     def forget():
-        for found in (build.find, native.library, crossover._measured):
+        for found in (build.find, native.library, crossover._machine_crossovers):
             found.cache_clear()
 
     monkeypatch.setenv("NEUROFED_CACHE", str(folder))
@@ -86,7 +86,7 @@ def test_without_kernels_torch_computes_the_same(tmp_path, monkeypatch, ask_agai
 
 
 def test_a_slow_compiler_is_awaited_and_not_in_silence(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(build, "_LONG_S", 0.01)
+    monkeypatch.setattr(build, "_SLOW_COMPILE_S", 0.01)
     build.run_compiler(["sh", "-c", f"sleep 0.2; echo done >{tmp_path}/library"])
     assert (tmp_path / "library").exists()
     assert "has compiled the kernels for 0.01 s and goes on" in caplog.text

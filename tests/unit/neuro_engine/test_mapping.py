@@ -14,20 +14,20 @@ from neuro_engine.cost.networks import network
 from neuro_engine.geometry import Geometry
 from neuro_engine.mapping import (
     CoreMapping,
-    Exchanged,
-    Setup,
+    ExchangedBytes,
+    MappingSetup,
     Split,
     Stage,
     best_split,
     busiest_share,
     core_shares,
-    estimate,
-    greedy,
+    estimate_cycles,
+    greedy_mapping,
     layer_work,
     map_layers,
-    search,
+    search_mapping,
 )
-from neuro_engine.mapping.placement import first_cores, flows, place
+from neuro_engine.mapping.placement import find_flows, first_cores, place_cores
 from neuro_engine.trace import Engine
 
 # A busy machine is no failure.
@@ -115,7 +115,7 @@ def test_there_must_be_a_core():
         map_layers({"a": 1}, 0)
 
 
-NOTHING = Exchanged()
+NOTHING = ExchangedBytes()
 
 
 def chain(*cycles, channels=64, rows=8, exchanged=NOTHING, samples=1, **kernel):
@@ -152,28 +152,28 @@ def test_a_split_takes_rows_where_channels_do_not_divide():
     # 64 channels on 5 cores: 13 / 64 = 0.203; 8 rows on 5: 2 / 8; so channels. On 10 cores: 7 / 64 = 0.109 against
     # 5 x 2 of 13 / 64 x 4 / 8 = 0.102, and 2 x 5 of 32 / 64 x 2 / 8 = 0.125.
     (layer,) = chain((1, 1, 1))
-    assert best_split(layer, 5, Setup(5, 1)) == Split(5, 1)
-    assert best_split(layer, 10, Setup(10, 1)) == Split(5, 2)
+    assert best_split(layer, 5, MappingSetup(5, 1)) == Split(5, 1)
+    assert best_split(layer, 10, MappingSetup(10, 1)) == Split(5, 2)
 
 
 def test_of_equal_splits_channels_are_first():
-    assert best_split(chain((1, 1, 1))[0], 4, Setup(4, 1)) == Split(4, 1)
+    assert best_split(chain((1, 1, 1))[0], 4, MappingSetup(4, 1)) == Split(4, 1)
 
 
 def test_rows_read_less_and_channels_share_no_weights():
     # On 4 cores each takes 1/4 of 400 cycles. Split by channels a core reads all 1000 bytes; by rows, without a
     # kernel's margin, 250; but then 4 cores sum the same 1000 bytes of weight gradients: 2 x 3/4 x 1000 = 1500.
-    (reads,) = chain((400, 400, 400), exchanged=Exchanged(1000, 0, 0))
-    (sums,) = chain((400, 400, 400), exchanged=Exchanged(0, 0, 1000))
-    setup = Setup(4, 1, link_bytes_per_cycle=1)
+    (reads,) = chain((400, 400, 400), exchanged=ExchangedBytes(1000, 0, 0))
+    (sums,) = chain((400, 400, 400), exchanged=ExchangedBytes(0, 0, 1000))
+    setup = MappingSetup(4, 1, link_bytes_per_cycle=1)
     assert best_split(reads, 4, setup) == Split(1, 4)
     assert best_split(sums, 4, setup) == Split(4, 1)
 
 
 def test_weights_that_do_not_fit_are_split_by_channels():
     # 8 x 8 weights x 6 bytes = 384 bytes. On 4 rows each core has a copy; on 4 channels each has 96 bytes.
-    (layer,) = chain((400, 400, 400), channels=8, exchanged=Exchanged(1000, 0, 0))
-    links = Setup(4, 1, link_bytes_per_cycle=10, dram_bytes_per_cycle=1)
+    (layer,) = chain((400, 400, 400), channels=8, exchanged=ExchangedBytes(1000, 0, 0))
+    links = MappingSetup(4, 1, link_bytes_per_cycle=10, dram_bytes_per_cycle=1)
     assert best_split(layer, 4, links) == Split(1, 4)
     assert best_split(layer, 4, replace(links, buffer_bytes=96)) == Split(4, 1)
 
@@ -183,7 +183,7 @@ def test_the_estimate_of_a_pipeline_by_hand():
     # engine, BP of the second stage, and the slower stage's update: 105 + max(3 x 30 + 1, 3 x 40 + 2).
     work = chain((10, 30, 5, 1), (20, 40, 6, 2))
     mapping = CoreMapping((Stage(("l0",), 1, 30, 1, (Split(1, 1),)), Stage(("l1",), 1, 40, 1, (Split(1, 1),))))
-    result = estimate(work, mapping, Setup(2, 4))
+    result = estimate_cycles(work, mapping, MappingSetup(2, 4))
     assert (result.fill, result.steady, result.refetch) == (105, 122, 0)
     assert result.cycles == 227
 
@@ -192,30 +192,30 @@ def test_the_estimate_of_shared_engines_by_hand():
     # Two layers on one core: FP 10 + 20, BP of l1 40, its WG 6, BP of l0 30, its WG 5, and all of that again.
     work = chain((10, 30, 5, 0), (20, 40, 6, 0))
     alone = CoreMapping((Stage(("l0", "l1"), 1, 70, 1, (Split(1, 1),) * 2),))
-    assert estimate(work, alone, Setup(1, 2, shared_engines=True)).cycles == 2 * 111
+    assert estimate_cycles(work, alone, MappingSetup(1, 2, shared_engines=True)).cycles == 2 * 111
     # On a core each, WG of l1 is beside BP of l0; the slower stage takes 66 for each further micro-batch.
     apart = CoreMapping(tuple(Stage((f"l{i}",), 1, 1, 1, (Split(1, 1),)) for i in range(2)))
-    assert estimate(work, apart, Setup(2, 2, shared_engines=True)).cycles == 105 + 66
+    assert estimate_cycles(work, apart, MappingSetup(2, 2, shared_engines=True)).cycles == 105 + 66
 
 
 def test_the_estimate_of_replicas_by_hand():
     # Two replicas take 2 of 4 micro-batches each: 10 + 30 + 5, once more 30, and the update on both: 4 / 2.
     work = chain((10, 30, 5, 4))
     mapping = CoreMapping((Stage(("l0",), 1, 30, 2, (Split(1, 1),)),))
-    assert estimate(work, mapping, Setup(2, 4)).cycles == 45 + 30 + 2
+    assert estimate_cycles(work, mapping, MappingSetup(2, 4)).cycles == 45 + 30 + 2
     # They sum 64 bytes of weight gradients in a ring: 2 x 1/2 x 64 bytes at 4 a cycle.
-    work = chain((10, 30, 5, 4), exchanged=Exchanged(0, 0, 64))
-    assert estimate(work, mapping, Setup(2, 4, link_bytes_per_cycle=4)).cycles == 45 + 30 + 2 + 16
+    work = chain((10, 30, 5, 4), exchanged=ExchangedBytes(0, 0, 64))
+    assert estimate_cycles(work, mapping, MappingSetup(2, 4, link_bytes_per_cycle=4)).cycles == 45 + 30 + 2 + 16
 
 
 def test_the_estimate_of_bytes_between_stages_by_hand():
     # 32 bytes of spikes and 64 of gradients at 1 a cycle are steps of the pipeline, and the slowest.
-    work = chain((10, 10, 0, 0), (10, 10, 0, 0), exchanged=Exchanged(32, 64, 0))
+    work = chain((10, 10, 0, 0), (10, 10, 0, 0), exchanged=ExchangedBytes(32, 64, 0))
     mapping = CoreMapping(tuple(Stage((f"l{i}",), 1, 10, 1, (Split(1, 1),)) for i in range(2)))
-    assert estimate(work, mapping, Setup(2, 3, link_bytes_per_cycle=1)).cycles == 40 + 96 + 2 * 64
+    assert estimate_cycles(work, mapping, MappingSetup(2, 3, link_bytes_per_cycle=1)).cycles == 40 + 96 + 2 * 64
     # On one core nothing moves.
     alone = CoreMapping((Stage(("l0", "l1"), 1, 20, 1, (Split(1, 1),) * 2),))
-    assert estimate(work, alone, Setup(2, 3, link_bytes_per_cycle=1)).cycles == 40 + 2 * 20
+    assert estimate_cycles(work, alone, MappingSetup(2, 3, link_bytes_per_cycle=1)).cycles == 40 + 2 * 20
 
 
 def test_the_estimate_of_refetches_by_hand():
@@ -223,7 +223,7 @@ def test_the_estimate_of_refetches_by_hand():
     # be moved for each of 2 micro-batches: 49152 bytes, at 4 a cycle.
     work = chain((10, 10, 10, 0))
     mapping = CoreMapping((Stage(("l0",), 1, 10, 1, (Split(1, 1),)),))
-    result = estimate(work, mapping, Setup(1, 2, dram_bytes_per_cycle=4, buffer_bytes=12288))
+    result = estimate_cycles(work, mapping, MappingSetup(1, 2, dram_bytes_per_cycle=4, buffer_bytes=12288))
     assert result.refetch == 12288
     assert result.cycles == 30 + 12288
 
@@ -243,9 +243,9 @@ def problems(draw, layers=4, cores=5):
         channels, rows = draw(st.integers(1, 9)), draw(st.integers(1, 6))
         shapes[name] = Geometry(3, channels, (rows, 2), (rows, 2), (draw(st.integers(1, 3)), 1), sources=sources)
         loads[name] = dict(zip(Engine, draw(engines), strict=True))
-        moved[name] = Exchanged(*(draw(numbers) for _ in range(3)))
+        moved[name] = ExchangedBytes(*(draw(numbers) for _ in range(3)))
     link = draw(st.sampled_from([0.5, 4.0, math.inf]))
-    setup = Setup(draw(st.integers(1, cores)), draw(st.integers(1, 6)), draw(st.integers(1, 3)), link)
+    setup = MappingSetup(draw(st.integers(1, cores)), draw(st.integers(1, 6)), draw(st.integers(1, 3)), link)
     setup = replace(setup, shared_engines=draw(st.booleans()))
     return layer_work(loads, shapes, moved), setup
 
@@ -268,8 +268,8 @@ def every_mapping(work, setup):
 @untimed
 @given(problems(layers=3, cores=4))
 def test_the_search_equals_brute_force(problem):
-    best = min(estimate(problem[0], mapping, problem[1]).cycles for mapping in every_mapping(*problem))
-    assert estimate(problem[0], search(*problem), problem[1]).cycles == pytest.approx(best)
+    best = min(estimate_cycles(problem[0], mapping, problem[1]).cycles for mapping in every_mapping(*problem))
+    assert estimate_cycles(problem[0], search_mapping(*problem), problem[1]).cycles == pytest.approx(best)
 
 
 @untimed
@@ -277,8 +277,8 @@ def test_the_search_equals_brute_force(problem):
 def test_the_search_is_never_worse_than_greedy(problem, room, bandwidth):
     work, setup = problem
     for chip in (setup, replace(setup, buffer_bytes=room, dram_bytes_per_cycle=bandwidth)):
-        found, baseline = search(work, chip), greedy(work, chip)
-        assert estimate(work, found, chip).cycles <= estimate(work, baseline, chip).cycles
+        found, baseline = search_mapping(work, chip), greedy_mapping(work, chip)
+        assert estimate_cycles(work, found, chip).cycles <= estimate_cycles(work, baseline, chip).cycles
         for mapping in (found, baseline):
             assert [layer for stage in mapping.stages for layer in stage.layers] == [layer.name for layer in work]
             assert mapping.cores <= chip.cores
@@ -290,40 +290,45 @@ def test_the_search_is_never_worse_than_greedy(problem, room, bandwidth):
 def test_more_cores_are_never_slower(problem):
     work, setup = problem
     more = replace(setup, cores=setup.cores + 1)
-    assert estimate(work, search(work, more), more).cycles <= estimate(work, search(work, setup), setup).cycles + 1e-9
+    assert (
+        estimate_cycles(work, search_mapping(work, more), more).cycles
+        <= estimate_cycles(work, search_mapping(work, setup), setup).cycles + 1e-9
+    )
 
 
 @pytest.mark.parametrize(("name", "batch", "aim"), [("vgg16", 128, 15), ("sew_resnet18", 16, 12)])
 def test_twenty_cores_reach_the_aim_and_beat_greedy(name, batch, aim):
     shapes = network(name).layers
     # Links of 16 bytes a cycle, a micro-batch of one sample in its four time steps; the DRAM is no limit here.
-    work, setup = layer_work(rough_loads(shapes), shapes), Setup(20, batch, 4, link_bytes_per_cycle=16)
+    work, setup = layer_work(rough_loads(shapes), shapes), MappingSetup(20, batch, 4, link_bytes_per_cycle=16)
     single = replace(setup, cores=1)
-    alone = estimate(work, search(work, single), single).cycles
-    found, baseline = (estimate(work, way(work, setup), setup).cycles for way in (search, greedy))
+    alone = estimate_cycles(work, search_mapping(work, single), single).cycles
+    found, baseline = (
+        estimate_cycles(work, way(work, setup), setup).cycles for way in (search_mapping, greedy_mapping)
+    )
     assert alone / found > aim
     assert found < baseline
 
 
 def test_no_layers_no_search():
-    assert search((), Setup(4, 1)) == greedy((), Setup(4, 1)) == CoreMapping(())
-    assert estimate((), CoreMapping(()), Setup(4, 1)).cycles == 0
+    assert search_mapping((), MappingSetup(4, 1)) == greedy_mapping((), MappingSetup(4, 1)) == CoreMapping(())
+    assert estimate_cycles((), CoreMapping(()), MappingSetup(4, 1)).cycles == 0
 
 
 def test_flows_are_what_readers_lack():
     # l0 on cores 0 and 1 by channels, l1 on core 2: both halves go there.
     work = chain((1, 1, 1), (1, 1, 1))
     mapping = CoreMapping((Stage(("l0",), 2, 1, 1, (Split(2, 1),)), Stage(("l1",), 1, 1, 1, (Split(1, 1),))))
-    assert [(flow.producer, flow.consumers, flow.fraction) for flow in flows(work, mapping, 0, 1, 0)] == [
+    assert [(flow.producer, flow.consumers, flow.fraction) for flow in find_flows(work, mapping, 0, 1, 0)] == [
         (0, (2,), 0.5),
         (1, (2,), 0.5),
     ]
     # Both by rows on the same two cores with kernels of one row: nothing moves; with three rows, half a margin of
     # 2 / 8 each way.
     mapping = CoreMapping((Stage(("l0", "l1"), 2, 1, 1, (Split(1, 2), Split(1, 2))),))
-    assert flows(work, mapping, 0, 1, 0) == ()
+    assert find_flows(work, mapping, 0, 1, 0) == ()
     work = chain((1, 1, 1), (1, 1, 1), kernel=(3, 1))
-    assert [(flow.producer, flow.consumers, flow.fraction) for flow in flows(work, mapping, 0, 1, 0)] == [
+    assert [(flow.producer, flow.consumers, flow.fraction) for flow in find_flows(work, mapping, 0, 1, 0)] == [
         (0, (1,), 0.125),
         (1, (0,), 0.125),
     ]
@@ -333,7 +338,7 @@ def test_replicas_exchange_with_the_replica_that_has_the_micro_batch():
     work = chain((1, 1, 1), (1, 1, 1))
     mapping = CoreMapping((Stage(("l0",), 1, 1, 2, (Split(1, 1),)), Stage(("l1",), 1, 1, 3, (Split(1, 1),))))
     assert first_cores(mapping) == (0, 2)
-    assert [(f.producer, f.consumers) for m in range(6) for f in flows(work, mapping, 0, 1, m)] == [
+    assert [(f.producer, f.consumers) for m in range(6) for f in find_flows(work, mapping, 0, 1, m)] == [
         (m % 2, (2 + m % 3,)) for m in range(6)
     ]
 
@@ -342,7 +347,7 @@ def byte_hops(work, mapping, nodes, columns):
     hops = 0.0
     for target, layer in enumerate(work):
         for source in layer.inputs:
-            for flow in flows(work, mapping, source, target, 0):
+            for flow in find_flows(work, mapping, source, target, 0):
                 for reader in flow.consumers:
                     (r1, c1), (r2, c2) = (divmod(nodes[core], columns) for core in (flow.producer, reader))
                     moved = work[source].exchanged.spikes + work[source].exchanged.gradients
@@ -354,8 +359,8 @@ def byte_hops(work, mapping, nodes, columns):
 @given(problems(layers=6, cores=12))
 def test_cores_have_nodes_of_their_own_and_no_swap_helps(problem):
     work, setup = problem
-    mapping = greedy(work, setup)
-    nodes = place(work, mapping, 3, 4)
+    mapping = greedy_mapping(work, setup)
+    nodes = place_cores(work, mapping, 3, 4)
     assert len(set(nodes)) == len(nodes) == mapping.cores
     assert set(nodes) <= set(range(12))
     reached = byte_hops(work, mapping, nodes, 4)
@@ -366,12 +371,12 @@ def test_cores_have_nodes_of_their_own_and_no_swap_helps(problem):
 
 def test_without_traffic_cores_follow_the_snake():
     work = chain(*[(1, 1, 1)] * 6)
-    assert place(work, greedy(work, Setup(6, 1)), 2, 3) == (0, 1, 2, 5, 4, 3)
+    assert place_cores(work, greedy_mapping(work, MappingSetup(6, 1)), 2, 3) == (0, 1, 2, 5, 4, 3)
 
 
 def test_cores_share_nodes_where_there_are_fewer():
     work = chain(*[(1, 1, 1)] * 6)
-    assert place(work, greedy(work, Setup(6, 1)), 2, 2) == (0, 0, 1, 1, 3, 3)
+    assert place_cores(work, greedy_mapping(work, MappingSetup(6, 1)), 2, 2) == (0, 0, 1, 1, 3, 3)
 
 
 def test_the_setup_of_a_chip():
@@ -388,7 +393,7 @@ def test_the_setup_of_a_chip():
             "memory.weight_gradient_buffer_bytes": 3000,
         }
     )
-    assert Setup.of(chip, 8, 2) == Setup(4, 8, 2, 4.0, 4.0, 4000.0, shared_engines=True)
+    assert MappingSetup.of(chip, 8, 2) == MappingSetup(4, 8, 2, 4.0, 4.0, 4000.0, shared_engines=True)
 
 
 @pytest.mark.parametrize(
@@ -404,7 +409,7 @@ def test_the_setup_of_a_chip():
 )
 def test_a_setup_must_be_possible(change, message):
     with pytest.raises(ValueError, match=message):
-        Setup(**{"cores": 4, "micro_batches": 1, **change})
+        MappingSetup(**{"cores": 4, "micro_batches": 1, **change})
 
 
 LAYER = Geometry(1, 1)
@@ -423,7 +428,7 @@ LAYER = Geometry(1, 1)
             {},
             "layer 'a': it reads .* which must come before it",
         ),
-        ({"a": {}}, {"a": LAYER}, {"exchanged": {"a": Exchanged(math.inf)}}, "layer 'a': .* got inf"),
+        ({"a": {}}, {"a": LAYER}, {"exchanged": {"a": ExchangedBytes(math.inf)}}, "layer 'a': .* got inf"),
         ({"a": {}}, {"a": LAYER}, {"dram_bytes": {"a": {Engine.WG: -2}}}, "layer 'a': .* got -2"),
         ({"a": {}}, {"a": LAYER}, {"grain": 0}, "got samples=1 and grain=0"),
         ({"a": {}}, {"a": LAYER}, {"samples": 0}, "samples and grain of at least 1, got samples=0 and grain=1"),
@@ -435,7 +440,7 @@ def test_work_must_be_possible(loads, shapes, options, message):
 
 
 def test_a_micro_batch_of_samples_is_so_much_work_but_one_update():
-    one, four = (chain((1, 2, 3, 4), exchanged=Exchanged(5, 6, 7), samples=n)[0] for n in (1, 4))
+    one, four = (chain((1, 2, 3, 4), exchanged=ExchangedBytes(5, 6, 7), samples=n)[0] for n in (1, 4))
     assert four.cycles == (4, 8, 12, 4)
     assert four.exchanged == (20, 24, 7)
     assert four.resident == one.resident

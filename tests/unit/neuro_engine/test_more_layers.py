@@ -35,7 +35,7 @@ def test_outputs_and_gradients_are_those_of_autograd(name: str, precision: str) 
 def test_each_layer_has_a_cost(name: str) -> None:
     network, x = prepared(name, batch=4)
     group, optimizer = CoreGroup(network, Chip.load("core20_28nm")), torch.optim.SGD([x, *network.parameters()])
-    cost = group.bill(group.train_step(x.requires_grad_(), x, lambda y, _: y.float().mean(), optimizer).trace)
+    cost = group.compute_cost(group.train_step(x.requires_grad_(), x, lambda y, _: y.float().mean(), optimizer).trace)
     for layer, _ in network.engine_layers():
         assert min(cost.layers[layer, engine].energy_j for engine in (Engine.FP, Engine.BP)) > 0
     updated = sum(part.dense_ops for (_, engine), part in cost.layers.items() if engine is Engine.UPDATE)

@@ -211,10 +211,10 @@ def gpu(monkeypatch):
         pytest.skip("without Triton's interpreter, its kernels need a real GPU")
     use_gpu_kernels(monkeypatch)
     torch.manual_seed(0)
-    choice._fused.cache_clear()
+    choice._load_triton_kernels.cache_clear()
     with pretend() as device:
         yield device
-    choice._fused.cache_clear()
+    choice._load_triton_kernels.cache_clear()
 
 
 def _break_triton(monkeypatch):
@@ -251,7 +251,7 @@ def test_a_later_error_of_triton_names_the_way_out(gpu, monkeypatch):
 
 @pytest.mark.skipif(not INTERPRETED, reason="without Triton's interpreter, its kernels need a real GPU")
 def test_the_kernels_for_gpus_run_in_inference_mode(monkeypatch):
-    monkeypatch.setattr(choice, "_interpreted", lambda: True)
+    monkeypatch.setattr(choice, "_uses_interpreter", lambda: True)
     torch.manual_seed(0)
     network, x = _convolutions(), torch.randn(2, 3, 2, 4, 4) * 3
     with torch.no_grad():

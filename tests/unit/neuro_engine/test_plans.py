@@ -7,21 +7,21 @@ from neuro_engine.cost import cost
 from neuro_engine.cost.networks import network
 from neuro_engine.cost.noc import NocParameters
 from neuro_engine.cost.synthetic import synthetic_trace
-from neuro_engine.mapping import Setup, greedy, search
+from neuro_engine.mapping import MappingSetup, greedy_mapping, search_mapping
 from neuro_engine.schedule import schedule
-from neuro_engine.studies.profile import chip_work, fastest_plan, profile, tiles_of
+from neuro_engine.studies.profile import chip_work, count_tiles, fastest_plan, profile
 
 CHIP = Chip.load("core20_28nm")
 TRACE = synthetic_trace(network("dvs_gesture"), batch=16)
 BILL = cost(TRACE, CHIP)
 
 
-@pytest.mark.parametrize("mapped", [search, greedy])
+@pytest.mark.parametrize("mapped", [search_mapping, greedy_mapping])
 def test_the_plan_is_the_fastest_of_its_sizes(mapped) -> None:
     cycles = {}
     for size in (1, 2, 4):
         work = chip_work(BILL, TRACE, CHIP, size)
-        setup = Setup.of(CHIP, 16 // size, tiles_of(TRACE.geometry))
+        setup = MappingSetup.of(CHIP, 16 // size, count_tiles(TRACE.geometry))
         cycles[size] = schedule(work, mapped(work, setup), setup, NocParameters.of(CHIP)).cycles
     plan = fastest_plan(BILL, TRACE, CHIP, (1, 2, 4), mapped)
     assert plan.schedule.cycles == cycles[plan.samples] == min(cycles.values())

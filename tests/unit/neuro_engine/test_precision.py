@@ -9,7 +9,7 @@ from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.function import run_layer
-from neuro_engine.engines.storage import stored, to_storage
+from neuro_engine.engines.storage import round_weights, to_storage
 from neuro_engine.kernels import native
 from neuro_engine.layers import Flatten, MaxPool2d, Readout, SpikingConv2d, SpikingLinear
 from neuro_engine.network import SpikingNetwork
@@ -131,9 +131,9 @@ def test_rounding_to_storage_is_to_nearest_even():
     x = torch.tensor([1.0, 1 + 2**-11, 1 + 3 * 2**-11, 1e-8, 65504.0, 70000.0, -2.5e-6])
     wanted = torch.tensor([1.0, 1.0, 1 + 2**-9, 0.0, 65504.0, float("inf"), -42 * 2.0**-24])
     assert torch.equal(to_storage(x, FP16).float(), wanted)
-    assert torch.equal(stored(x[:5], FP16), wanted[:5].half())
-    assert torch.equal(stored(x, FP32), x)
-    assert all(torch.equal(rounded(x.double(), FP16), x.double()) for rounded in (to_storage, stored))
+    assert torch.equal(round_weights(x[:5], FP16), wanted[:5].half())
+    assert torch.equal(round_weights(x, FP32), x)
+    assert all(torch.equal(rounded(x.double(), FP16), x.double()) for rounded in (to_storage, round_weights))
 
 
 @pytest.mark.parametrize(("value", "number_format"), [(float("nan"), FP32), (float("inf"), FP16), (7e4, FP16)])

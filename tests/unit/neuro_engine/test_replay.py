@@ -89,7 +89,7 @@ def test_graphs_keep_spikes_as_bits_for_the_backward_pass(device, monkeypatch):
 
 @pytest.mark.parametrize("tracing", [True, False])
 def test_each_shape_has_its_graphs_up_to_a_limit(device, monkeypatch, tracing):
-    monkeypatch.setattr(replay, "MOST_GRAPHS", 2)
+    monkeypatch.setattr(replay, "MAX_GRAPHS", 2)
     assert replays(small(), device, (2, 1, 3, 2, 1, 3, 2), tracing=tracing) == 3
 
 

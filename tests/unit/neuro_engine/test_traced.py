@@ -73,7 +73,7 @@ def test_each_kind_trains_on_a_chip_and_has_a_cost(kind) -> None:
     parameters = dict(network.named_parameters())
     assert all(torch.isfinite(parameters[name]).all() for name in before)
     assert any(not torch.equal(parameters[name], old) for name, old in before.items())
-    cost, engines = group.bill(step.trace), {name for name, _ in network.engine_layers()}
+    cost, engines = group.compute_cost(step.trace), {name for name, _ in network.engine_layers()}
     assert engines <= {layer for layer, _ in cost.layers}
     assert min(cost.cycles, cost.energy_j, cost.dram_total_bytes) > 0
 
@@ -124,7 +124,7 @@ def test_a_residual_network_trains_and_is_costed() -> None:
         optimizer = torch.optim.SGD(network.parameters(), lr=0.05)
         steps = [group.train_step(frames, torch.tensor([1, 2, 3]), loss, optimizer) for _ in range(6)]
         assert steps[-1].loss < steps[0].loss
-        cost = group.bill(steps[0].trace)
+        cost = group.compute_cost(steps[0].trace)
         synapses = {f"graph.layers.{name}" for name in network.layers["graph"].layers if "conv" in name}
         assert synapses <= {layer.removesuffix(".layer") for layer, _ in cost.layers}
         assert cost.cycles > 0

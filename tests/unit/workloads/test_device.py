@@ -123,9 +123,9 @@ def test_processes_on_one_gpu_share_its_memory(monkeypatch, sharers, part):
     parts = []
     chosen = torch.device("cuda", 0)
     monkeypatch.setattr(device, "_gpu", [])
-    monkeypatch.setattr(choice, "choose", lambda _: chosen)
+    monkeypatch.setattr(choice, "choose_device", lambda _: chosen)
     monkeypatch.setattr(choice, "make_deterministic", lambda: None)
-    monkeypatch.setattr(choice, "title", str)
+    monkeypatch.setattr(choice, "describe_device", str)
     monkeypatch.setattr(torch.cuda, "set_per_process_memory_fraction", lambda *given: parts.append(given))
     assert device.use("cuda", sharers) == "cuda:0"
     assert parts == ([] if part is None else [(pytest.approx(part), chosen)])

@@ -195,4 +195,4 @@ def test_the_bill_counts_the_first_layer_as_values_and_all_others_as_spikes(chec
     assert step.trace is not None
     assert {name for name, layer in model.engine_layers() if layer.analog_input} == {"unet.entry"}
     assert set(step.trace.layers) == {name for name, _ in model.engine_layers()}
-    assert group.bill(step.trace).energy_j > 0
+    assert group.compute_cost(step.trace).energy_j > 0

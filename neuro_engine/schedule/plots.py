@@ -5,7 +5,7 @@ from __future__ import annotations
 from html import escape
 from typing import Any, Final
 
-from neuro_engine.schedule.result import Event, Lane, Schedule
+from neuro_engine.schedule.result import Lane, Schedule, TaskEvent
 from neuro_engine.trace import Engine
 
 _WIDTH: Final = 1000
@@ -32,10 +32,10 @@ def chrome_trace(schedule: Schedule, cycles_per_us: float = 1.0) -> dict[str, An
     Returns:
         A dictionary that `json.dump` can write to a file.
     """
-    groups = {key: number for number, key in enumerate(_groups(schedule))}
+    groups = {key: index for index, key in enumerate(_replica_keys(schedule))}
     names = [
-        {"ph": "M", "name": "process_name", "pid": number, "tid": 0, "args": {"name": _title(schedule, key)}}
-        for key, number in groups.items()
+        {"ph": "M", "name": "process_name", "pid": index, "tid": 0, "args": {"name": _replica_title(schedule, key)}}
+        for key, index in groups.items()
     ]
     threads = [
         {
@@ -71,48 +71,48 @@ def gantt_svg(schedule: Schedule) -> str:
     """
     scale = (_WIDTH - _LEFT - 10) / (schedule.cycles or 1.0)
     y, body = _TOP, []
-    for key in _groups(schedule):
+    for key in _replica_keys(schedule):
         lanes = [(place, lane) for place, lane in enumerate(schedule.lanes) if (lane.stage, lane.replica) == key]
         lanes = [(place, lane) for place, lane in lanes if lane.end]
         height = max(1, len(lanes)) * _ROW
         body.append(f'<rect x="{_LEFT}" y="{y}" width="{_WIDTH - _LEFT - 10}" height="{height}" fill="#8881"/>')
         body.append(f'<text x="{_LEFT - 6}" y="{y + height / 2 + 4:.0f}" text-anchor="end">')
-        body.append(f"{escape(_short(_title(schedule, key)))}</text>")
+        body.append(f"{escape(_shorten(_replica_title(schedule, key)))}</text>")
         for row, (place, lane) in enumerate(lanes):
-            body += _bars(schedule, place, lane, y + row * _ROW, scale)
+            body += _draw_bars(schedule, place, lane, y + row * _ROW, scale)
         y += height + _GAP
     end = f'<text x="{_WIDTH - 10}" y="16" text-anchor="end">{schedule.cycles:,.0f} cycles</text>'
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {_WIDTH} {y}" role="img" aria-label="Schedule" '
-        f'font-family="sans-serif" font-size="11" fill="#777">{_legend()}{end}{"".join(body)}</svg>'
+        f'font-family="sans-serif" font-size="11" fill="#777">{_draw_legend()}{end}{"".join(body)}</svg>'
     )
 
 
 _ROWS: Final = {engine: row for row, engine in enumerate(Engine)}
 
 
-def _groups(schedule: Schedule) -> list[tuple[int, int]]:
+def _replica_keys(schedule: Schedule) -> list[tuple[int, int]]:
     return list(dict.fromkeys((lane.stage, lane.replica) for lane in schedule.lanes))
 
 
-def _title(schedule: Schedule, key: tuple[int, int]) -> str:
+def _replica_title(schedule: Schedule, key: tuple[int, int]) -> str:
     """Name of a replica: its cores and layers."""
     lanes = {place: lane for place, lane in enumerate(schedule.lanes) if (lane.stage, lane.replica) == key}
     cores = next(iter(lanes.values())).cores
     layers = list(dict.fromkeys(event.layer for event in schedule.events if event.lane in lanes))
-    what = f"core {cores[0]}" if len(cores) == 1 else f"cores {cores[0]}-{cores[-1]}"
+    core_range = f"core {cores[0]}" if len(cores) == 1 else f"cores {cores[0]}-{cores[-1]}"
     between = layers if len(layers) < 3 else [layers[0], "...", layers[-1]]
-    return f"{what}: {' '.join(between)}"
+    return f"{core_range}: {' '.join(between)}"
 
 
-def _short(text: str) -> str:
+def _shorten(text: str) -> str:
     return text if len(text) <= 30 else text[:29] + "…"
 
 
-def _bars(schedule: Schedule, place: int, lane: Lane, y: int, scale: float) -> list[str]:
-    bars: list[tuple[Event, float]] = []
+def _draw_bars(schedule: Schedule, place: int, lane: Lane, y: int, scale: float) -> list[str]:
+    bars: list[tuple[TaskEvent, float]] = []
     for event in (event for event in schedule.events if event.lane == place and event.end > event.start):
-        if bars and _merges(*bars[-1], event, scale):
+        if bars and _can_merge(*bars[-1], event, scale):
             bars[-1] = bars[-1][0], event.end
         else:
             bars.append((event, event.end))
@@ -125,12 +125,12 @@ def _bars(schedule: Schedule, place: int, lane: Lane, y: int, scale: float) -> l
     ]
 
 
-def _merges(first: Event, end: float, event: Event, scale: float) -> bool:
+def _can_merge(first: TaskEvent, end: float, event: TaskEvent, scale: float) -> bool:
     near = (event.start - end) * scale < 0.5
     return near and (event.micro_batch == first.micro_batch or (end - first.start) * scale < 2)
 
 
-def _legend() -> str:
+def _draw_legend() -> str:
     marks = [
         f'<rect x="{_LEFT + 70 * row}" y="7" width="10" height="10" fill="{_COLOURS[engine][0]}"/>'
         f'<text x="{_LEFT + 70 * row + 15}" y="16">{engine.value.upper()}</text>'

@@ -16,7 +16,7 @@ _LINEAR = ("Linear", "Conv2d", "AvgPool2d", "GlobalAvgPool2d", "Flatten", "Unfla
 """Layers that give the same result before and after a mean over time."""
 
 
-class Time(Enum):
+class TimeLayout(Enum):
     """Which time steps of a layer's output a tensor holds."""
 
     WHOLE = auto()
@@ -40,7 +40,7 @@ class Time(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Value:
+class TensorOrigin:
     """What a tensor holds.
 
     Attributes:
@@ -51,14 +51,14 @@ class Value:
     """
 
     node: str
-    time: Time
+    time: TimeLayout
     steps: int = 0
     axis: int = 0
 
     @property
     def leading(self) -> int:
         """Number of axes before the features. `Time.WHOLE` may have one more."""
-        return 2 if self.time is Time.ALL else 1
+        return 2 if self.time is TimeLayout.ALL else 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,12 +74,12 @@ class Node:
     inputs: tuple[str, ...]
 
 
-Rule = Callable[..., Value | Sequence[Value] | None]
+Rule = Callable[..., TensorOrigin | Sequence[TensorOrigin] | None]
 """Takes the values, the result and the arguments of a torch function. Returns what the result holds; None if it does
 not depend on the values of the arguments."""
 
 
-class Values:
+class RecordedGraph:
     """The nodes of a run, and the values of its tensors.
 
     Attributes:
@@ -92,17 +92,19 @@ class Values:
         self.nodes: dict[str, Node] = {}
         self.steps = 1
         self.time_axes: dict[str, int] = {}
-        self._values: dict[int, tuple[Tensor, Value | str, int]] = {}  # with the tensor, so that its id stays its own
+        self._values: dict[
+            int, tuple[Tensor, TensorOrigin | str, int]
+        ] = {}  # with the tensor, so that its id stays its own
         self._first_axes: dict[str, int] = {}  # the first axis that an operation on Time.WHOLE took for features
-        self._owned = {_storage(x): name for name, x in (*network.named_parameters(), *network.named_buffers())}
+        self._owned = {_storage_address(x): name for name, x in (*network.named_parameters(), *network.named_buffers())}
         self.made: dict[object, nn.Module] = {}
         """The modules for the network's own tensors, so that each is made once."""
 
-    def note(self, x: Tensor, value: Value | str) -> None:
+    def note(self, x: Tensor, value: TensorOrigin | str) -> None:
         """Store what a tensor holds, or why it cannot be converted."""
         self._values[id(x)] = x, value, x._version
-        if isinstance(value, Value) and value.time is not Time.WHOLE:
-            self.steps = max(self.steps, value.steps + (value.time is Time.STEP))
+        if isinstance(value, TensorOrigin) and value.time is not TimeLayout.WHOLE:
+            self.steps = max(self.steps, value.steps + (value.time is TimeLayout.STEP))
 
     def knows(self, x: Any) -> bool:
         """Whether something is a tensor that depends on the network's input, or contains one."""
@@ -110,7 +112,7 @@ class Values:
             return any(map(self.knows, x))
         return isinstance(x, Tensor) and id(x) in self._values
 
-    def value(self, x: Tensor) -> Value:
+    def value(self, x: Tensor) -> TensorOrigin:
         """What a tensor holds.
 
         Raises:
@@ -118,59 +120,59 @@ class Values:
         """
         if id(x) not in self._values:
             raise ValueError("a tensor that no layer computed, such as noise or a function of parameters")
-        value = self._held(x)
+        value = self._lookup(x)
         if isinstance(value, str):
             raise ValueError(value)
         return value
 
-    def _held(self, x: Tensor) -> Value | str:
+    def _lookup(self, x: Tensor) -> TensorOrigin | str:
         _, value, version = self._values[id(x)]
         return value if x._version == version else "cannot convert a tensor that was changed in place through a view"
 
-    def owned(self, x: Any) -> str:
+    def parameter_name(self, x: Any) -> str:
         """The name of the parameter or buffer that a tensor is, or is a view of; "" for anything else."""
-        return self._owned.get(_storage(x), "").replace(".", "_") if isinstance(x, Tensor) and x.numel() else ""
+        return self._owned.get(_storage_address(x), "").replace(".", "_") if isinstance(x, Tensor) and x.numel() else ""
 
     def node(self, name: str, part: nn.Module | str, inputs: tuple[str, ...]) -> str:
         """Store a layer or an operation, if it is new. Returns its name, with a number if it is used several times."""
-        key, number = name, 1
+        key, use_count = name, 1
         while key in self.nodes:
-            if self.nodes[key].inputs == inputs and _same(self.nodes[key].part, part):
+            if self.nodes[key].inputs == inputs and _is_same_part(self.nodes[key].part, part):
                 return key
-            number += 1
-            key = f"{name}_{number}"
+            use_count += 1
+            key = f"{name}_{use_count}"
         self.nodes[key] = Node(part, inputs)
         return key
 
-    def layer(self, name: str, part: nn.Module, value: Value) -> Value:
+    def layer(self, name: str, part: nn.Module, value: TensorOrigin) -> TensorOrigin:
         """Store a layer that runs on a value. Returns what its result holds."""
-        biased = value.time is Time.SUM and getattr(part, "bias", None) is not None
-        if type(part).__name__ not in _LINEAR or biased or value.time is Time.MOVED:
-            value = self.settled(value)
+        biased = value.time is TimeLayout.SUM and getattr(part, "bias", None) is not None
+        if type(part).__name__ not in _LINEAR or biased or value.time is TimeLayout.MOVED:
+            value = self.resolve_time(value)
         return replace(value, node=self.node(name, part, (value.node,)))
 
-    def operation(self, value: Value, method: str, *arguments: object) -> Value:
+    def operation(self, value: TensorOrigin, method: str, *arguments: object) -> TensorOrigin:
         """Store a method of tensors that runs on a value. Returns what its result holds."""
         return self.layer(method, Operation(method, *arguments), value)
 
-    def settled(self, value: Value) -> Value:
+    def resolve_time(self, value: TensorOrigin) -> TensorOrigin:
         """A value that any layer can take. A sum or mean over time is computed here, not at the network's end.
 
         Raises:
             ValueError: if the time steps are on another axis than the first.
         """
-        if value.time is Time.MOVED:
+        if value.time is TimeLayout.MOVED:
             raise ValueError(f"expected the time steps on the first axis, got them on axis {value.axis}")
-        if value.time in (Time.SUM, Time.MEAN):
-            return self.reduced(value, "sum" if value.time is Time.SUM else "mean")
+        if value.time in (TimeLayout.SUM, TimeLayout.MEAN):
+            return self.reduce_time(value, "sum" if value.time is TimeLayout.SUM else "mean")
         return value
 
-    def reduced(self, value: Value, how: Reduction) -> Value:
+    def reduce_time(self, value: TensorOrigin, how: Reduction) -> TensorOrigin:
         """Store a reduction over time. The layers after it run one time step."""
         node = self.node(f"{how}_over_time", OverTime(how), (value.node,))
-        return self.operation(Value(node, Time.REDUCED, value.steps), "unsqueeze", 0)
+        return self.operation(TensorOrigin(node, TimeLayout.REDUCED, value.steps), "unsqueeze", 0)
 
-    def axis(self, value: Value, dim: int, dims: int) -> int:
+    def axis(self, value: TensorOrigin, dim: int, dims: int) -> int:
         """An axis of the features, counted from the end, where it is the same with and without an axis for time.
 
         Raises:
@@ -178,21 +180,21 @@ class Values:
         """
         if dim % dims < value.leading:
             raise ValueError("expected an axis of the features, got that of time or batch")
-        if value.time is Time.WHOLE:
+        if value.time is TimeLayout.WHOLE:
             for start in self._inputs(value):
                 self._first_axes[start] = min(dim % dims, self._first_axes.get(start, dims))
                 self._check_axes(start)
         return dim % dims - dims
 
-    def has_time(self, value: Value, axis: int) -> None:
+    def note_time_axis(self, value: TensorOrigin, axis: int) -> None:
         """Note which axis has the time steps in the inputs that a value comes from."""
-        if value.time is Time.WHOLE:
+        if value.time is TimeLayout.WHOLE:
             for name in self._inputs(value):
                 self.time_axes[name] = axis
                 self._check_axes(name)
 
-    def _inputs(self, value: Value) -> Sequence[str]:
-        return [name for name in leading_to(value.node, self.nodes) if self.nodes[name].part == "input"] or [""]
+    def _inputs(self, value: TensorOrigin) -> Sequence[str]:
+        return [name for name in find_ancestors(value.node, self.nodes) if self.nodes[name].part == "input"] or [""]
 
     def _check_axes(self, name: str) -> None:
         if (
@@ -203,15 +205,15 @@ class Values:
             raise ValueError("an operation on the input mixes its time steps or samples: apply it before the network")
 
 
-def _storage(x: Tensor) -> int:
+def _storage_address(x: Tensor) -> int:
     return x.untyped_storage().data_ptr()
 
 
-def _same(a: nn.Module | str, b: nn.Module | str) -> bool:
+def _is_same_part(a: nn.Module | str, b: nn.Module | str) -> bool:
     return a is b or (repr(a) == repr(b) and (isinstance(a, str) or not a.state_dict()))
 
 
-def leading_to(output: str, nodes: dict[str, Node]) -> list[str]:
+def find_ancestors(output: str, nodes: dict[str, Node]) -> list[str]:
     """The nodes that an output depends on, in the order in which they ran."""
     needed, waiting = set(), [output]
     while waiting:

@@ -15,8 +15,8 @@ class _NamedError(ValueError):
 
 
 @contextmanager
-def named(name: str) -> Iterator[None]:
-    """Context manager: puts `name` in front of the text of a ValueError, unless an inner `named` already did."""
+def prefix_errors(name: str) -> Iterator[None]:
+    """Context manager: puts `name` in front of the text of a ValueError, unless an inner one already did."""
     try:
         yield
     except _NamedError:
@@ -26,7 +26,7 @@ def named(name: str) -> Iterator[None]:
         raise _NamedError(text if text.startswith(f"{name}: ") else f"{name}: {text}") from None
 
 
-def parts(module: nn.Module) -> Iterator[tuple[str, nn.Module]]:
+def iter_children(module: nn.Module) -> Iterator[tuple[str, nn.Module]]:
     """The direct children of a container, in order. Unlike `named_children`, a module used twice comes twice."""
     for name, part in module.named_modules(remove_duplicate=False):
         if name and "." not in name:

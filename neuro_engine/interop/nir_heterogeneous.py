@@ -13,14 +13,14 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from neuro_engine.interop.nir_neuron import FIRING, Reset, rate
+from neuro_engine.interop.nir_neuron import FIRING, Reset, decay_rate, node_reset
 from neuro_engine.neuron import LIF
 
 _CONSTANTS = ("tau", "tau_mem", "r", "w_in", "v_threshold", "v_leak")
 
 
 @dataclass(frozen=True, slots=True)
-class Differing:
+class HeterogeneousNeurons:
     """What differs between the neurons of a layer, by channel.
 
     Attributes:
@@ -36,13 +36,13 @@ class Differing:
     shift: NDArray[np.float64]
 
 
-def differ(node: Any) -> bool:
+def is_heterogeneous(node: Any) -> bool:
     """Whether the neurons of a node have different constants, or a resting potential."""
     values = [np.asarray(getattr(node, name)) for name in _CONSTANTS if hasattr(node, name)]
     return any(np.unique(value).size > 1 for value in values) or bool(np.any(getattr(node, "v_leak", 0.0)))
 
 
-def differing(node: Any, dt: float, reset: Reset | None) -> Differing:
+def read_heterogeneous(node: Any, dt: float, reset: Reset | None) -> HeterogeneousNeurons:
     """The neurons of a node.
 
     Args:
@@ -65,22 +65,22 @@ def differing(node: Any, dt: float, reset: Reset | None) -> Differing:
         if np.any(constants[name] < dt):
             raise ValueError(f"expected {name} to be at least dt={dt}, got {constants[name].min()}: pass a smaller dt")
         gain, leak = constants["r"] * dt / constants[name], 1.0 - dt / constants[name]
-    synapse = rate(node, "tau_syn", dt) if kind == "CubaLIF" else 1.0
+    synapse = decay_rate(node, "tau_syn", dt) if kind == "CubaLIF" else 1.0
     gain = gain * constants.get("w_in", 1.0) * synapse
     threshold = constants["v_threshold"] if kind in FIRING else np.ones(1)
     rest = constants.get("v_leak", np.zeros(1))
-    alike = np.unique(leak).size == 1
-    neuron = LIF(float(leak[0]) if alike else 0.5, reset="none", synapse_leak=1.0 - synapse)
-    neuron = neuron if alike else replace(neuron, learn_leak=True)
+    same_leak = np.unique(leak).size == 1
+    neuron = LIF(float(leak[0]) if same_leak else 0.5, reset="none", synapse_leak=1.0 - synapse)
+    neuron = neuron if same_leak else replace(neuron, learn_leak=True)
     if kind in FIRING:
-        neuron = _resetting(neuron, reset or ("hard" if hasattr(node, "v_reset") else "soft"))
+        neuron = _with_reset(neuron, reset or node_reset(node))
     factor, shift, leak = np.broadcast_arrays(gain / threshold, (1.0 - leak) * rest / threshold, leak)
     if np.any(shift) and synapse < 1.0:
         raise ValueError("expected v_leak to be 0 for neurons with tau_syn")
-    return Differing(neuron, None if alike else leak, factor, shift)
+    return HeterogeneousNeurons(neuron, None if same_leak else leak, factor, shift)
 
 
-def _resetting(neuron: LIF, reset: Reset) -> LIF:
+def _with_reset(neuron: LIF, reset: Reset) -> LIF:
     if reset != "subtract":
         return replace(neuron, reset=reset)
     if neuron.learn_leak:

@@ -12,7 +12,7 @@ _P = ParamSpec("_P")
 _R = TypeVar("_R")
 
 
-def untraced(function: Callable[_P, _R]) -> Callable[_P, _R]:
+def exclude_from_compile(function: Callable[_P, _R]) -> Callable[_P, _R]:
     """Decorator: the function also runs unchanged inside compiled code.
 
     It does the same as `torch.compiler.disable`. Importing that takes seconds, so it is imported only if something is
