@@ -31,7 +31,7 @@ from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import in_parallel, parser
 from neurofed import codecs, flower, spec
 from neurofed.errors import RunFailedError
-from neurofed.transport.framing import CHUNK_BYTES, chunk_frame
+from neurofed.transport.framing import CHUNK_BYTES, serialize_chunk_frame
 from neurofed.transport.record_names import BEGUN, METRICS, NUMBERS
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from neurofed.v1.control_pb2 import RunSpec
@@ -124,7 +124,7 @@ class _Grid:
 
     def _reply(self, message: Message) -> Message:
         node = message.metadata.dst_node_id
-        content, blob = flower.content_of(message.content)
+        content, blob = flower.records_to_content(message.content)
         task = fleet_pb2.Task(
             task_id=f"{RUN_ID}/{message.metadata.group_id}/train/worker-{node - 2}",
             run_id=RUN_ID,
@@ -136,7 +136,7 @@ class _Grid:
         flower.set_identity(1, node)
         try:
             asked = flower.task_message(
-                _traced(flower.records_of(content, bytes(blob)), self._counts or self._numbers is None),
+                _traced(flower.content_to_records(content, bytes(blob)), self._counts or self._numbers is None),
                 task_id=task.task_id,
                 run_number=1,
                 node_id=node,
@@ -155,22 +155,22 @@ class _Grid:
 
     def _counted(self, records: RecordDict, task_id: str) -> RecordDict:
         """Encode and decode the records, and count their bytes."""
-        plain = flower.unpacked(records)
+        plain = flower.unpack_metrics(records)
         if self._numbers is None:
             (self._numbers,) = flower.metric_records(plain).values()
         sent = dict(records)
         if NUMBERS in sent:
-            sent[NUMBERS] = flower.packed(dict(self._numbers))  # type: ignore[arg-type]
+            sent[NUMBERS] = flower.pack_metrics(dict(self._numbers))  # type: ignore[arg-type]
         elif METRICS in sent:
             sent[METRICS] = self._numbers
-        content, blob = flower.content_of(RecordDict(sent))
+        content, blob = flower.records_to_content(RecordDict(sent))
         result = fleet_pb2.Result(task_id=task_id, content=content)
         self.bytes_up += fleet_pb2.WorkRequest(result=result).ByteSize() + _chunk_bytes(fleet_pb2.WorkRequest, blob)
-        return flower.records_of(*_again(records))
+        return flower.content_to_records(*_again(records))
 
 
 def _again(records: RecordDict) -> tuple[records_pb2.Content, bytes]:
-    content, blob = flower.content_of(records)
+    content, blob = flower.records_to_content(records)
     return content, bytes(blob)
 
 
@@ -183,7 +183,7 @@ def _traced(records: RecordDict, wanted: bool) -> RecordDict:
 
 def _chunk_bytes(kind: Any, blob: Any) -> int:
     """Bytes of the frames that carry the chunks of a blob."""
-    return sum(len(chunk_frame(kind, blob, offset)) for offset in range(0, len(blob), CHUNK_BYTES))
+    return sum(len(serialize_chunk_frame(kind, blob, offset)) for offset in range(0, len(blob), CHUNK_BYTES))
 
 
 Row = dict[str, Any]

@@ -24,7 +24,7 @@ from neurofed.errors import DataError
 from neurofed.transport import framing, tensors, transfer
 from neurofed.transport.buffers import Checksum
 from neurofed.transport.framing import read_frame
-from neurofed.transport.transfer import Sending
+from neurofed.transport.transfer import SendWindow
 from neurofed.v1 import fleet_pb2, records_pb2
 from server.fleet.uploads import UploadReceiver
 
@@ -50,7 +50,7 @@ MODEL: dict[str, tensors.Array] = {
 
 def _content(model: dict[str, tensors.Array]) -> tuple[records_pb2.Content, bytes]:
     content, blob = records_pb2.Content(array_order=["arrays"]), tensors.pack(model)
-    content.arrays["arrays"].CopyFrom(tensors.manifest_of(model))
+    content.arrays["arrays"].CopyFrom(tensors.build_manifest(model))
     content.metrics["metrics"].values["num-examples"].integer = 48
     content.metrics["metrics"].values["loss"].number = 0.5
     content.configs["config"].values["text"].text = "text"
@@ -78,7 +78,7 @@ def one_input(data: bytes) -> str:
 
 
 def _decode(frames: Iterable[bytes]) -> str:
-    intake, sending = UploadReceiver("w"), Sending(TASK.task_id, TASK.content.blob.size_bytes)
+    intake, sending = UploadReceiver("w"), SendWindow(TASK.task_id, TASK.content.blob.size_bytes)
     for data in frames:
         frame = read_frame(fleet_pb2.WorkRequest, data)
         request = frame.message
@@ -91,7 +91,7 @@ def _decode(frames: Iterable[bytes]) -> str:
                 sending.acknowledge(request.received.offset, request.received.limit)
                 sending.take()
         if delivery := intake.take():
-            flower.records_of(delivery.result.content, delivery.blob)
+            flower.content_to_records(delivery.result.content, delivery.blob)
             return "understood"
     return "incomplete"
 

@@ -21,9 +21,9 @@ from typing import Any
 from benchmarks.support.common import arguments, finish, must
 from benchmarks.support.drills import drill
 from neurofed.cluster import faults
-from neurofed.cluster.containers import connect, in_our_words
-from neurofed.cluster.federation import Federation
-from neurofed.cluster.layout import Plan
+from neurofed.cluster.containers import connect, engine_errors
+from neurofed.cluster.federation import ContainerFederation
+from neurofed.cluster.layout import ClusterLayout
 from neurofed.errors import EngineError
 
 _NAME = "neurofed-benchmark"
@@ -92,10 +92,10 @@ def _native(starts: int) -> list[dict[str, Any]]:
 def _in_containers(rounds: int, *, drills: bool) -> Numbers:
     """Start six containers, train, cause faults, and stop the containers again."""
     client = connect()
-    with in_our_words("measuring the images"):
+    with engine_errors("measuring the images"):
         numbers: Numbers = {f"{image} image": float(client.images.get(image).attrs["Size"]) for image in _IMAGES}
-    plan = Plan(_NAME)
-    federation = Federation(client, _NAME)
+    plan = ClusterLayout(_NAME)
+    federation = ContainerFederation(client, _NAME)
     federation.down(volumes=True)
     try:
         begun_s = time.monotonic()
@@ -104,9 +104,9 @@ def _in_containers(rounds: int, *, drills: bool) -> Numbers:
         _wait(lambda: len(_joined(federation)) == plan.workers, "the workers")
         numbers["largest idle worker, as it says"] = max(float(row.rss_bytes or 0) for row in federation.status())
         numbers["equal models of rounds"] = _equal_rounds(federation, plan, rounds)
-        with faults.cut(client, federation.worker("worker-3")):
+        with faults.cut_network(client, federation.worker("worker-3")):
             numbers["cut off: lost after, s"] = _wait(lambda: "worker-3" not in _joined(federation), "the loss")
-            faults.hold(max(0.0, _CUT_S - (numbers["cut off: lost after, s"] or 0)), lambda _: None)
+            faults.wait_with_countdown(max(0.0, _CUT_S - (numbers["cut off: lost after, s"] or 0)), lambda _: None)
         numbers["cut off: back after, s"] = _wait(lambda: "worker-3" in _joined(federation), "its return")
         before = federation.worker("worker-2").attrs["RestartCount"]
         faults.kill(federation.worker("worker-2"))
@@ -124,13 +124,13 @@ def _in_containers(rounds: int, *, drills: bool) -> Numbers:
     return numbers
 
 
-def _joined(federation: Federation) -> Mapping[str, float]:
+def _joined(federation: ContainerFederation) -> Mapping[str, float]:
     """Time since the last sign of life of each connected worker, in seconds."""
     rows = [row for row in federation.status() if row.seen not in ("", "lost")]
     return {row.worker: row.heartbeat_age_s or 0.0 for row in rows}
 
 
-def _equal_rounds(federation: Federation, plan: Plan, rounds: int) -> float:
+def _equal_rounds(federation: ContainerFederation, plan: ClusterLayout, rounds: int) -> float:
     """Number of rounds whose global model has the same bits as in `neurofed run` on this machine."""
     run = ["--preset", "tiny", "--rounds", str(rounds), "--seed", str(_SEED), "--run-id", "run"]
     image = federation.worker("worker-1").attrs["Config"]["Env"]

@@ -22,9 +22,9 @@ from typing import Any
 
 from benchmarks.support.common import finish, must, parser
 from benchmarks.support.drills import begin, end, models, submit, wait_for_all
-from neurofed.cluster.containers import connect, in_our_words
-from neurofed.cluster.federation import Federation
-from neurofed.cluster.layout import Plan
+from neurofed.cluster.containers import connect, engine_errors
+from neurofed.cluster.federation import ContainerFederation
+from neurofed.cluster.layout import ClusterLayout
 
 _NAME = "neurofed-maintenance"
 _COMPOSE = Path(__file__).parents[1] / "deploy/compose.yaml"
@@ -38,8 +38,8 @@ class _Fleet:
     """The containers of deploy/compose.yaml, as a project of their own."""
 
     def __init__(self) -> None:
-        self.client, self.plan = connect(), Plan(_NAME)
-        self.federation = Federation(self.client, _NAME)
+        self.client, self.plan = connect(), ClusterLayout(_NAME)
+        self.federation = ContainerFederation(self.client, _NAME)
         self.memory = _MEMORY[0]
 
     def compose(self, *words: str) -> bool:
@@ -63,7 +63,7 @@ def _down_and_up(fleet: _Fleet) -> bool:
 
 def _rolling_restart(fleet: _Fleet) -> bool:
     for number in range(1, fleet.plan.workers + 1):
-        with in_our_words("restarting a worker"):
+        with engine_errors("restarting a worker"):
             fleet.federation.worker(f"worker-{number}").restart()
         wait_for_all(fleet.federation, fleet.plan)
     return True

@@ -68,7 +68,7 @@ def masked_round(updates: list[Update], gone: int) -> tuple[_Clock, Model, dict[
     """One round of secure aggregation in which the last `gone` workers leave after the letters."""
     clock, count = _Clock(), len(updates)
     threshold = threshold_for(count)
-    aggregator = MaskedSum(threshold, _SESSION, fixed.length(updates[0].model))
+    aggregator = MaskedSum(threshold, _SESSION, fixed.count_vector_elements(updates[0].model))
     workers = [MaskedWorker(number, threshold, _SESSION) for number in range(count)]
     for number, worker in enumerate(workers):
         keys = clock.of("keys", worker.keys)
@@ -80,7 +80,7 @@ def masked_round(updates: list[Update], gone: int) -> tuple[_Clock, Model, dict[
     letters = aggregator.letters()
     for number, worker in enumerate(workers[: count - gone]):
         update = updates[number]
-        vector = clock.of("fixed point", fixed.weighted, update.model, update.examples, count)
+        vector = clock.of("fixed point", fixed.encode_weighted, update.model, update.examples, count)
         masked = clock.of("mask", worker.mask, letters[number], vector)
         clock.of("aggregator", aggregator.add, number, masked)
     arrived = aggregator.arrived()

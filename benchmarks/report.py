@@ -17,7 +17,7 @@ from benchmarks.support.common import short
 from benchmarks.support.tables import HIGHLIGHTS, TABLES, Table
 from neurofed.report import tables as html
 from neurofed.report.charts import bar_chart
-from neurofed.report.page import figure, page, section
+from neurofed.report.page import render_figure, render_page, render_section
 from neurofed.storage.files import write_atomically
 
 HERE: Final = Path(__file__).parent
@@ -76,7 +76,7 @@ def highlights(found: Sequence[Result]) -> str:
 def web_page(found: Sequence[Result]) -> str:
     """The report as one page that loads no other files, in the style of a run's report."""
     head = f'<header><div class="top"><h1>Benchmarks</h1></div><p class="what">{escape(_ABOUT)}</p></header>'
-    return page("Benchmarks", [head, *(_section(result) for result in found)])
+    return render_page("Benchmarks", [head, *(_section(result) for result in found)])
 
 
 def _section(result: Result) -> str:
@@ -84,16 +84,18 @@ def _section(result: Result) -> str:
         [escape(name), escape(limit), escape(got), f'<span class="state {_STATES[verdict]}">{verdict}</span>']
         for name, limit, got, verdict in _aims(result)
     ]
-    parts = [html.table([("aim", ""), ("", ""), ("got", ""), ("", "")], rows)]
+    parts = [html.render_table([("aim", ""), ("", ""), ("got", ""), ("", "")], rows)]
     drawings = []
     for table in TABLES.get(result["name"], ()):
         columns, cells = _grid(table, result)
         drawings += list(_drawings(table, columns, result)) if table.drawn else []
         escaped = [list(map(escape, row)) for row in cells]
         head = [("", ""), *((column, table.source) for column in columns)]
-        parts.append(f"<details open><summary>{escape(table.title)}</summary>{html.table(head, escaped)}</details>")
+        parts.append(
+            f"<details open><summary>{escape(table.title)}</summary>{html.render_table(head, escaped)}</details>"
+        )
     about = f"{_question(result['name']).replace('`', '')} {_provenance(result)}"
-    return section(f"{result['name']}: {_score(result)} met", about, drawings, "".join(parts))
+    return render_section(f"{result['name']}: {_score(result)} met", about, drawings, "".join(parts))
 
 
 _STATES: Final = {"met": "completed", "MISSED": "failed"}
@@ -105,7 +107,7 @@ def _drawings(table: Table, columns: Sequence[str], result: Result) -> Iterator[
     for column in columns:
         bars = {line: {"": row[column][0]} for line, row in cells.items() if column in row}
         title = f"{table.title}, {column}"
-        yield figure(title, table.source, bar_chart(bars, title, table.show))
+        yield render_figure(title, table.source, bar_chart(bars, title, table.show))
 
 
 def _grid(table: Table, result: Result) -> tuple[list[str], list[list[str]]]:

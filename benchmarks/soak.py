@@ -21,7 +21,7 @@ from benchmarks.support.common import arguments, finish, must
 from benchmarks.support.fleet import crowd, probe
 from benchmarks.support.fleet.kills import undisturbed
 from benchmarks.support.fleet.processes import Fleet, stub_run
-from neurofed.events.history import History
+from neurofed.events.history import SnapshotHistory
 from neurofed.events.log import read_events
 
 _T_975 = {3: 3.182, 4: 2.776, 5: 2.571, 6: 2.447, 7: 2.365, 8: 2.306, 9: 2.262, 10: 2.228}
@@ -89,7 +89,7 @@ def observe(fleet: Fleet, run_id: str) -> list[Sample]:
 
 def history_kib(log: Path) -> float:
     """Growth per round of the packed history that an aggregator keeps of a run, in KiB."""
-    history = History()
+    history = SnapshotHistory()
     for event in read_events(log):
         history.fold(event)
     return history.packed_bytes / _KIB / len(history.snapshot().rounds)

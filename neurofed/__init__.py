@@ -17,7 +17,7 @@ from neurofed.version import __version__
 
 __all__ = ["Run", "__version__", "connect", "errors", "open_run", "predict", "run", "run_spec"]
 
-_MODULES = {
+_LAZY_NAMES = {
     "Run": "neurofed.api.stored",
     "connect": "neurofed.client",
     "open_run": "neurofed.api.stored",
@@ -39,9 +39,9 @@ else:  # type checkers would take any name from a module that has `__getattr__`
     def __getattr__(name: str) -> object:
         if name == "errors":
             return import_module("neurofed.errors")
-        if name not in _MODULES:
+        if name not in _LAZY_NAMES:
             raise AttributeError(f"module 'neurofed' has no attribute {name!r}")
-        globals()[name] = found = getattr(import_module(_MODULES[name]), name)
+        globals()[name] = found = getattr(import_module(_LAZY_NAMES[name]), name)
         return found
 
 

@@ -22,7 +22,7 @@ from neurofed.v1.control_pb2_grpc import ControlServiceStub
 from neurofed.v1.monitor_pb2_grpc import MonitorServiceStub
 from neurofed.version import __version__
 
-_TIMEOUT_S = 20.0
+_CALL_TIMEOUT_S = 20.0
 
 
 def connect(
@@ -98,7 +98,7 @@ class AggregatorClient:
             )
         request = control_pb2.SubmitRunRequest(spec=run_spec, run_id=run_id)
         try:
-            response: control_pb2.SubmitRunResponse = self._control.SubmitRun(request, timeout=_TIMEOUT_S)
+            response: control_pb2.SubmitRunResponse = self._control.SubmitRun(request, timeout=_CALL_TIMEOUT_S)
         except grpc.RpcError as error:
             raise self._as_error(error) from None
         return response.run_id
@@ -106,7 +106,7 @@ class AggregatorClient:
     def runs(self) -> list[control_pb2.RunEntry]:
         """The aggregator's runs, newest first."""
         try:
-            response = self._control.ListRuns(control_pb2.ListRunsRequest(), timeout=_TIMEOUT_S)
+            response = self._control.ListRuns(control_pb2.ListRunsRequest(), timeout=_CALL_TIMEOUT_S)
         except grpc.RpcError as error:
             raise self._as_error(error) from None
         return list(response.runs)
@@ -114,28 +114,28 @@ class AggregatorClient:
     def stop(self, run_id: str) -> None:
         """Stop a run."""
         try:
-            self._control.StopRun(control_pb2.StopRunRequest(run_id=run_id), timeout=_TIMEOUT_S)
+            self._control.StopRun(control_pb2.StopRunRequest(run_id=run_id), timeout=_CALL_TIMEOUT_S)
         except grpc.RpcError as error:
             raise self._as_error(error) from None
 
     def pause(self, run_id: str) -> None:
         """Pause a run at the end of its current round."""
         try:
-            self._control.PauseRun(control_pb2.PauseRunRequest(run_id=run_id), timeout=_TIMEOUT_S)
+            self._control.PauseRun(control_pb2.PauseRunRequest(run_id=run_id), timeout=_CALL_TIMEOUT_S)
         except grpc.RpcError as error:
             raise self._as_error(error) from None
 
     def resume(self, run_id: str) -> None:
         """Continue a paused, stopped or failed run."""
         try:
-            self._control.ResumeRun(control_pb2.ResumeRunRequest(run_id=run_id), timeout=_TIMEOUT_S)
+            self._control.ResumeRun(control_pb2.ResumeRunRequest(run_id=run_id), timeout=_CALL_TIMEOUT_S)
         except grpc.RpcError as error:
             raise self._as_error(error) from None
 
     def models(self, run_id: str) -> list[control_pb2.ModelEntry]:
         """The stored models of a run, newest first."""
         try:
-            response = self._control.ListModels(control_pb2.ListModelsRequest(run_id=run_id), timeout=_TIMEOUT_S)
+            response = self._control.ListModels(control_pb2.ListModelsRequest(run_id=run_id), timeout=_CALL_TIMEOUT_S)
         except grpc.RpcError as error:
             raise self._as_error(error) from None
         return list(response.models)
@@ -143,7 +143,9 @@ class AggregatorClient:
     def use_model(self, run_id: str, model_round: int) -> None:
         """Go back to the stored model of a round. The run must not be in a round."""
         try:
-            self._control.UseModel(control_pb2.UseModelRequest(run_id=run_id, round=model_round), timeout=_TIMEOUT_S)
+            self._control.UseModel(
+                control_pb2.UseModelRequest(run_id=run_id, round=model_round), timeout=_CALL_TIMEOUT_S
+            )
         except grpc.RpcError as error:
             raise self._as_error(error) from None
 
@@ -151,7 +153,7 @@ class AggregatorClient:
         """Ask a worker to leave after its task. It gets no more tasks until it joins again."""
         try:
             request = control_pb2.DrainWorkerRequest(name=name, reason=reason)
-            self._control.DrainWorker(request, timeout=_TIMEOUT_S)
+            self._control.DrainWorker(request, timeout=_CALL_TIMEOUT_S)
         except grpc.RpcError as error:
             raise self._as_error(error) from None
 
@@ -162,7 +164,7 @@ class AggregatorClient:
     def _workers(self) -> monitor_pb2.ListWorkersResponse:
         try:
             response: monitor_pb2.ListWorkersResponse = self._monitor.ListWorkers(
-                monitor_pb2.ListWorkersRequest(), timeout=_TIMEOUT_S
+                monitor_pb2.ListWorkersRequest(), timeout=_CALL_TIMEOUT_S
             )
         except grpc.RpcError as error:
             raise self._as_error(error) from None
@@ -186,7 +188,7 @@ class AggregatorClient:
 
     def _snapshot(self, request: monitor_pb2.GetSnapshotRequest) -> monitor_pb2.GetSnapshotResponse:
         try:
-            response: monitor_pb2.GetSnapshotResponse = self._monitor.GetSnapshot(request, timeout=_TIMEOUT_S)
+            response: monitor_pb2.GetSnapshotResponse = self._monitor.GetSnapshot(request, timeout=_CALL_TIMEOUT_S)
         except grpc.RpcError as error:
             raise self._as_error(error) from None
         return response

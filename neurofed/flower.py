@@ -39,14 +39,14 @@ def set_identity(run_number: int, node_id: int) -> None:
     TaskIdentity.run_id, TaskIdentity.task_id, TaskIdentity.node_id = run_number, 1, node_id
 
 
-def content_of(records: RecordDict) -> tuple[pb.Content, Rope]:
+def records_to_content(records: RecordDict) -> tuple[pb.Content, Rope]:
     """Split Flower's records into a header and the bytes of all arrays, which are not copied."""
     content, ropes = pb.Content(), []
     for name, record in array_records(records).items():
         arrays = to_numpy(record)
-        content.arrays[name].CopyFrom(tensors.manifest_of(arrays))
+        content.arrays[name].CopyFrom(tensors.build_manifest(arrays))
         content.array_order.append(name)
-        ropes.append(tensors.rope_of(arrays))
+        ropes.append(tensors.arrays_to_rope(arrays))
     for name, metrics in metric_records(records).items():
         _write_record(content.metrics[name], metrics)
     for name, config in config_records(records).items():
@@ -56,7 +56,7 @@ def content_of(records: RecordDict) -> tuple[pb.Content, Rope]:
     return content, blob
 
 
-def records_of(content: pb.Content, blob: Buffer) -> RecordDict:
+def content_to_records(content: pb.Content, blob: Buffer) -> RecordDict:
     """Make Flower's records from a header and the bytes of its arrays.
 
     Raises:
@@ -72,9 +72,9 @@ def records_of(content: pb.Content, blob: Buffer) -> RecordDict:
     if offset != len(blob):
         raise ManifestError(f"expected {offset} bytes of arrays, as in the header, got {len(blob)}")
     for name, metrics in content.metrics.items():
-        records[name] = MetricRecord({k: _number(v) for k, v in metrics.values.items()})
+        records[name] = MetricRecord({k: _read_metric_value(v) for k, v in metrics.values.items()})
     for name, config in content.configs.items():
-        records[name] = ConfigRecord({k: _plain(v) for k, v in config.values.items()})
+        records[name] = ConfigRecord({k: _read_value(v) for k, v in config.values.items()})
     return RecordDict(records)
 
 
@@ -105,13 +105,13 @@ def config_records(records: RecordDict) -> dict[str, ConfigRecord]:
     return {name: record for name, record in records.items() if isinstance(record, ConfigRecord)}
 
 
-def packed(numbers: Numbers) -> ConfigRecord:
+def pack_metrics(numbers: Numbers) -> ConfigRecord:
     """Compress reported numbers, see `neurofed.codecs.numbers`."""
     return ConfigRecord({NUMBERS: pack(numbers)})
 
 
-def unpacked(records: RecordDict) -> RecordDict:
-    """Undo `packed` in all records.
+def unpack_metrics(records: RecordDict) -> RecordDict:
+    """Undo `pack_metrics` in all records.
 
     Raises:
         DataError: if they cannot be read.
@@ -150,18 +150,18 @@ def to_record(arrays: Mapping[str, tensors.Array]) -> ArrayRecord:
     """
     record = ArrayRecord()
     for name, array in arrays.items():  # one by one, because Flower copies arrays that it gets all at once
-        record[name] = _Held(_for_flower(array))
+        record[name] = _ZeroCopyArray(_to_flower_dtype(array))
     return record
 
 
-_STYPE = Array(np.empty(0)).stype
+_NUMPY_STYPE = Array(np.empty(0)).stype
 
 
-class _Held(Array):
+class _ZeroCopyArray(Array):
     """An array without a copy. Flower's own runtime needs its bytes in numpy's file format; only then it is copied."""
 
     def __init__(self, array: tensors.Array) -> None:
-        self.dtype, self.shape, self.stype = str(array.dtype), array.shape, _STYPE
+        self.dtype, self.shape, self.stype = str(array.dtype), array.shape, _NUMPY_STYPE
         self._array = array.view()
         self._array.flags.writeable = False
 
@@ -175,10 +175,10 @@ class _Held(Array):
         return self._array
 
 
-_Held.__qualname__ = Array.__qualname__  # Flower's runtime identifies a record's type by this name
+_ZeroCopyArray.__qualname__ = Array.__qualname__  # Flower's runtime identifies a record's type by this name
 
 
-def _for_flower(array: tensors.Array) -> tensors.Array:
+def _to_flower_dtype(array: tensors.Array) -> tensors.Array:
     return np.asarray(array, np.float32 if array.dtype == tensors.BFLOAT16 else None, order="C")
 
 
@@ -207,7 +207,7 @@ def _write_record(target: pb.Record, values: Mapping[str, Any]) -> None:
                 )
 
 
-def _plain(value: pb.Value) -> Any:
+def _read_value(value: pb.Value) -> Any:
     kind = value.WhichOneof("kind")
     if kind is None:
         raise DataError("a message has a record entry without a value")
@@ -219,10 +219,10 @@ def _plain(value: pb.Value) -> Any:
     return content
 
 
-def _number(value: pb.Value) -> Any:
+def _read_metric_value(value: pb.Value) -> Any:
     if value.WhichOneof("kind") not in ("number", "integer", "numbers", "integers"):
         raise DataError(f"expected a number in a metric record, got {value.WhichOneof('kind')}")
-    return _plain(value)
+    return _read_value(value)
 
 
 def task_message(records: RecordDict, *, task_id: str, run_number: int, node_id: int, kind: str, group: str) -> Message:
@@ -243,7 +243,7 @@ def task_message(records: RecordDict, *, task_id: str, run_number: int, node_id:
     )
 
 
-def failure_of(reply: Message) -> str:
+def get_failure_reason(reply: Message) -> str:
     """Why a node has failed; empty if it has not failed, or is not there."""
     if not reply.has_error() or reply.error.code == ERROR_NODE_UNAVAILABLE:
         return ""

@@ -21,7 +21,7 @@ from neurofed.link.addresses import split_address
 from neurofed.security.options import Security
 
 _TIMEOUT_S = 5.0
-_NO = ("", "0", "false", "f", "no", "n", "off")
+_FALSE_VALUES = ("", "0", "false", "f", "no", "n", "off")
 """Values of an environment variable that switch an option off, as for `neurofed`."""
 
 
@@ -70,7 +70,7 @@ def main() -> None:
     parser.add_argument("--service", default="", help="gRPC service to check; default: the whole aggregator")
     parser.add_argument("--timeout-s", type=float, default=_TIMEOUT_S, help="seconds to wait for the answer")
     parser.add_argument("--tls-dir", type=Path, default=os.environ.get("NEUROFED_TLS_DIR"))
-    insecure = os.environ.get("NEUROFED_INSECURE", "").strip().lower() not in _NO
+    insecure = os.environ.get("NEUROFED_INSECURE", "").strip().lower() not in _FALSE_VALUES
     parser.add_argument("--insecure", action="store_true", default=insecure)
     arguments = parser.parse_args()
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")

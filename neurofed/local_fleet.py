@@ -19,13 +19,13 @@ from types import TracebackType
 
 from neurofed import errors
 from neurofed.errors import ConfigError, LinkError, UnfitError
-from neurofed.security.options import ENVIRONMENT
+from neurofed.security.options import NETWORK_VARIABLES
 from neurofed.storage.files import make_folder
 from neurofed.v1.control_pb2 import RunSpec
 
-TESTS = "test"
+TEST_FOLDER = "test"
 """Folder of the aggregator's test data, next to those of the workers."""
-_DEVICE = re.compile(r"auto|cpu|cuda(:\d+)?")
+_DEVICE_PATTERN = re.compile(r"auto|cpu|cuda(:\d+)?")
 _START_TIMEOUT_S = 90.0
 _STOP_TIMEOUT_S = 20.0
 
@@ -50,11 +50,11 @@ class LocalData:
     @property
     def tests(self) -> Mapping[str, Path]:
         """The aggregator's test data, as folder by name; empty if there is none."""
-        folder = self.folder / TESTS
+        folder = self.folder / TEST_FOLDER
         return {self.name: folder} if folder.is_dir() else {}
 
 
-def folders_of(name: str, folder: Path, workers: int) -> LocalData:
+def find_worker_folders(name: str, folder: Path, workers: int) -> LocalData:
     """Find the private data of a federation on this machine.
 
     Raises:
@@ -69,7 +69,7 @@ def folders_of(name: str, folder: Path, workers: int) -> LocalData:
     return LocalData(name, folder)
 
 
-def require_data_of(recorded: RunSpec, name: str) -> None:
+def require_same_data(recorded: RunSpec, name: str) -> None:
     """Check that a resumed run gets its private data again, because a run stores no path.
 
     Raises:
@@ -84,14 +84,14 @@ def require_data_of(recorded: RunSpec, name: str) -> None:
         raise ConfigError(f"the run to resume {wanted}")
 
 
-def device_names(text: str, *, several: bool) -> tuple[str, ...]:
+def parse_devices(text: str, *, several: bool) -> tuple[str, ...]:
     """Split a list of devices with commas between them.
 
     Raises:
         ConfigError: if a name is no device's, or there are several and only one is allowed.
     """
     names = tuple(name.strip() for name in text.split(","))
-    if not all(map(_DEVICE.fullmatch, names)) or (len(names) > 1 and not several):
+    if not all(map(_DEVICE_PATTERN.fullmatch, names)) or (len(names) > 1 and not several):
         expected = "auto, cpu, cuda or cuda:N" + (", or a list of these" if several else "")
         raise ConfigError(f"device: expected {expected}, got {text!r}")
     return names
@@ -118,7 +118,7 @@ def find_devices(names: Sequence[str]) -> tuple[str, ...]:
     return tuple(line.split()[0] for line in done.stdout.splitlines())
 
 
-def sharers(devices: Sequence[str], workers: int) -> Mapping[str, int]:
+def count_processes_per_device(devices: Sequence[str], workers: int) -> Mapping[str, int]:
     """Count the processes on each device: `workers` that take the devices in turn, and the aggregator on the first."""
     return Counter((devices[0], *itertools.islice(itertools.cycle(devices), workers)))
 
@@ -166,14 +166,14 @@ class LocalFleet:
         address_file = self._logs / f"address-{os.getpid()}"  # another process may try to take up the same run
         resume = () if self._resume is None else ("--resume", self._resume)
         http = () if self._http is None else ("--http", self._http)
-        tests = self._data.option(TESTS) if self._data else ()
-        own = (*tests, "--listen", self._listen, "--out", str(self._out), "--address-file", str(address_file))
+        tests = self._data.option(TEST_FOLDER) if self._data else ()
+        arguments = (*tests, "--listen", self._listen, "--out", str(self._out), "--address-file", str(address_file))
         log = self._logs / "aggregator.log"
         log_start = log.stat().st_size if log.exists() else 0
         try:
-            aggregator = self._start("aggregator", "server", *own, *resume, *http, *self._device(0))
+            aggregator = self._start("aggregator", "server", *arguments, *resume, *http, *self._build_device_options(0))
             self.address, _, self.url = self._await_address(aggregator, address_file, log_start).partition("\n")
-            self.workers = [self._start_worker(number, chip) for number, chip in enumerate(self._chips)]
+            self.workers = [self._start_worker(worker_index, chip) for worker_index, chip in enumerate(self._chips)]
         except BaseException:
             self.close()
             raise
@@ -199,25 +199,39 @@ class LocalFleet:
             forks.wait()
         forks.stdout.close()
 
-    def _start_worker(self, number: int, chip: str) -> int:
-        name = f"worker-{number}"
+    def _start_worker(self, worker_index: int, chip: str) -> int:
+        name = f"worker-{worker_index}"
         state = str(self._logs.parent / "state" / name)
         data = self._data.option(name) if self._data else ()
-        own = ("--name", name, "--chip", chip, *self._device(number), "--state-dir", state, *data)
-        return self._start(name, "worker", "join", self.address, *own)
+        arguments = (
+            "--name",
+            name,
+            "--chip",
+            chip,
+            *self._build_device_options(worker_index),
+            "--state-dir",
+            state,
+            *data,
+        )
+        return self._start(name, "worker", "join", self.address, *arguments)
 
-    def _device(self, number: int) -> tuple[str, ...]:
+    def _build_device_options(self, worker_index: int) -> tuple[str, ...]:
         """The options for the device of a worker. The aggregator has that of worker 0."""
-        device = self._devices[number % len(self._devices)]
-        return "--device", device, "--device-sharers", str(sharers(self._devices, len(self._chips))[device])
+        device = self._devices[worker_index % len(self._devices)]
+        return (
+            "--device",
+            device,
+            "--device-sharers",
+            str(count_processes_per_device(self._devices, len(self._chips))[device]),
+        )
 
     def _start(self, name: str, *arguments: str) -> int:
         """Start a neurofed command, with a log of this name. Returns its process id."""
-        pid = self._ask([str(self._logs / f"{name}.log"), arguments])
+        pid = self._send_to_forker([str(self._logs / f"{name}.log"), arguments])
         assert pid is not None
         return pid
 
-    def _ask(self, order: object) -> int | None:
+    def _send_to_forker(self, request: object) -> int | None:
         """Send an order to the process that starts the others, see `neurofed.cli.forks`. Returns its answer."""
         if self._forks is None:
             self._forks = subprocess.Popen(
@@ -226,13 +240,13 @@ class LocalFleet:
                 bufsize=0,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
-                env={name: value for name, value in os.environ.items() if name not in ENVIRONMENT},
+                env={name: value for name, value in os.environ.items() if name not in NETWORK_VARIABLES},
                 start_new_session=True,  # Ctrl-C reaches only this process, which then stops the others in order
             )
         assert self._forks.stdin
         assert self._forks.stdout
         with contextlib.suppress(BrokenPipeError):
-            self._forks.stdin.write(json.dumps(order).encode() + b"\n")
+            self._forks.stdin.write(json.dumps(request).encode() + b"\n")
         answer = self._forks.stdout.readline()
         if not answer:
             raise LinkError("the process that starts the aggregator and the workers has ended: see its messages above")
@@ -242,8 +256,8 @@ class LocalFleet:
     def _await_address(self, aggregator: int, address_file: Path, log_start: int) -> str:
         deadline = time.monotonic() + _START_TIMEOUT_S
         while not address_file.exists():
-            if (code := self._ask(aggregator)) is not None:
-                raise _as_error(code, self._logs / "aggregator.log", log_start)
+            if (code := self._send_to_forker(aggregator)) is not None:
+                raise _read_process_error(code, self._logs / "aggregator.log", log_start)
             if time.monotonic() > deadline:
                 raise LinkError(
                     f"the aggregator did not start within {_START_TIMEOUT_S:g} s: see the logs in {self._logs}"
@@ -254,7 +268,7 @@ class LocalFleet:
         return address
 
 
-def _as_error(code: int, log: Path, start: int) -> errors.NeuroFedError:
+def _read_process_error(code: int, log: Path, start: int) -> errors.NeuroFedError:
     """The error of a process that ended, from its exit code and its last line in a shared log."""
     written = log.read_bytes()[start:].decode(errors="replace").strip().splitlines()
     lines = [line for line in written if line.startswith("neurofed: ")] or written

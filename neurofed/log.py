@@ -7,7 +7,7 @@ import logging
 from datetime import UTC, datetime
 
 
-class _Json(logging.Formatter):
+class _JsonFormatter(logging.Formatter):
     """A JSON object per line, for programs that collect logs."""
 
     def format(self, record: logging.LogRecord) -> str:
@@ -26,5 +26,5 @@ def configure(level: str = "INFO", kind: str = "text") -> None:
     """Send records of `level` and above to standard error, as `text` or `json`."""
     handler = logging.StreamHandler()
     text = logging.Formatter("%(asctime)s %(levelname)s %(name)s: %(message)s")
-    handler.setFormatter(_Json() if kind == "json" else text)
+    handler.setFormatter(_JsonFormatter() if kind == "json" else text)
     logging.basicConfig(level=level.upper(), handlers=[handler])

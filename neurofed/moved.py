@@ -7,9 +7,9 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any
 
-from neurofed.siblings import claim
+from neurofed.siblings import import_siblings
 
-claim("neuro_engine")  # a user's file of this name must not be imported in its place
+import_siblings("neuro_engine")  # a user's file of this name must not be imported in its place
 
 from neuro_engine.moved import redirect_imports  # noqa: E402
 

@@ -15,9 +15,9 @@ MAX_OFFERS: Final = 16
 MAX_OFFERS_BYTES: Final = 64_000
 """Largest description that a worker can send of all its data sets."""
 
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,39}")
+_DATA_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,39}")
 _MAX_CLASS_CHARS = 100
-_MOST_EXAMPLES = 1 << 40
+_MAX_EXAMPLES = 1 << 40
 
 
 def require_data_name(name: str) -> str:
@@ -26,7 +26,7 @@ def require_data_name(name: str) -> str:
     Raises:
         ConfigError: if the name has other characters or is too long.
     """
-    if not _NAME.fullmatch(name):
+    if not _DATA_NAME_PATTERN.fullmatch(name):
         raise ConfigError(f"data: invalid name {name!r}: use 1 to 40 letters, digits, '_' or '-'")
     return name
 
@@ -36,14 +36,14 @@ def is_class_name(name: str) -> bool:
     return 0 < len(name) <= _MAX_CLASS_CHARS and name.isprintable()
 
 
-def bounded(offer: fleet_pb2.DataOffer, count: int) -> fleet_pb2.DataOffer:
+def limit_offer_size(offer: fleet_pb2.DataOffer, count: int) -> fleet_pb2.DataOffer:
     """One of `count` offers. If its list of classes is too long, the list is removed."""
     if len(offer.classes) > MAX_CLASSES or offer.ByteSize() > MAX_OFFERS_BYTES // count:
         del offer.classes[:]
     return offer
 
 
-def checked(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb2.DataOffer]:
+def validate_offers(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb2.DataOffer]:
     """Check the data sets that a worker offers, and return them by name.
 
     Raises:
@@ -57,9 +57,13 @@ def checked(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb2.DataOf
         )
     for offer in offers:
         classes = list(offer.classes)
-        if not _NAME.fullmatch(offer.name) or not 0 <= offer.examples < _MOST_EXAMPLES or len(offer.kind) > 40:
+        if (
+            not _DATA_NAME_PATTERN.fullmatch(offer.name)
+            or not 0 <= offer.examples < _MAX_EXAMPLES
+            or len(offer.kind) > 40
+        ):
             raise DataError(f"the offered data set {offer.name[:40]!r} has an invalid name, kind or number of examples")
-        if not 0 <= offer.deleted < _MOST_EXAMPLES:
+        if not 0 <= offer.deleted < _MAX_EXAMPLES:
             raise DataError(
                 f"the offered data set {offer.name!r} has an invalid number of deleted examples: {offer.deleted}"
             )
@@ -71,12 +75,12 @@ def checked(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb2.DataOf
     return {offer.name: offer for offer in offers}
 
 
-def offer_view(offer: fleet_pb2.DataOffer) -> dict[str, Any]:
+def offer_to_dict(offer: fleet_pb2.DataOffer) -> dict[str, Any]:
     """A worker's data set as JSON data."""
     return {"name": offer.name, "kind": offer.kind, "examples": offer.examples, "classes": list(offer.classes)}
 
 
-def offer_text(offer: fleet_pb2.DataOffer) -> str:
+def format_offer(offer: fleet_pb2.DataOffer) -> str:
     """A worker's data set as text: `camera: 1203 images, 4 classes`."""
     if not offer.kind:
         return offer.name

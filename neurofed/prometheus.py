@@ -13,20 +13,20 @@ from neurofed.revision import commit, version
 
 MAX_LABELS: Final = 64
 """Most series of one metric whose labels come from other machines."""
-_PART: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}")
+_LABEL_PATTERN: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}")
 
-Parts: TypeAlias = tuple[str, ...]
-Labelled: TypeAlias = Iterable[tuple[Parts, float | None]]
+LabelValues: TypeAlias = tuple[str, ...]
+LabelledSamples: TypeAlias = Iterable[tuple[LabelValues, float | None]]
 
 
-def gauge(name: str, about: str, labels: Iterable[str] = (), values: Labelled = ()) -> Metric:
+def gauge(name: str, about: str, labels: Iterable[str] = (), values: LabelledSamples = ()) -> Metric:
     """A gauge `neurofed_NAME`. Unknown values are left out."""
-    return _filled(GaugeMetricFamily(f"neurofed_{name}", about, labels=list(labels)), values)
+    return _add_samples(GaugeMetricFamily(f"neurofed_{name}", about, labels=list(labels)), values)
 
 
-def counter(name: str, about: str, labels: Iterable[str] = (), values: Labelled = ()) -> Metric:
+def counter(name: str, about: str, labels: Iterable[str] = (), values: LabelledSamples = ()) -> Metric:
     """A counter `neurofed_NAME_total`. Unknown values are left out."""
-    return _filled(CounterMetricFamily(f"neurofed_{name}", about, labels=list(labels)), values)
+    return _add_samples(CounterMetricFamily(f"neurofed_{name}", about, labels=list(labels)), values)
 
 
 @functools.cache
@@ -35,17 +35,19 @@ def build_info(name: str) -> Metric:
     return gauge(name, "Version and commit of this process.", ("version", "commit"), [((version(), commit()), 1)])
 
 
-def single(value: float | None) -> Labelled:
+def unlabelled_sample(value: float | None) -> LabelledSamples:
     """The value of a metric without labels."""
     return [((), value)]
 
 
-def bounded(values: Mapping[Parts, float]) -> list[tuple[Parts, float]]:
+def limit_series(values: Mapping[LabelValues, float]) -> list[tuple[LabelValues, float]]:
     """Sort values by label. Of too many, only the first are kept."""
-    return sorted([(k, v) for k, v in values.items() if all(_PART.fullmatch(part) for part in k)][:MAX_LABELS])
+    return sorted([(k, v) for k, v in values.items() if all(_LABEL_PATTERN.fullmatch(part) for part in k)][:MAX_LABELS])
 
 
-def split(paths: Mapping[str, float], parts: int, among: Container[str] | None = None) -> dict[Parts, float]:
+def split_paths(
+    paths: Mapping[str, float], parts: int, among: Container[str] | None = None
+) -> dict[LabelValues, float]:
     """`{"fp/mac": 1}` as `{("fp", "mac"): 1}`. Paths with fewer parts are totals and are left out.
 
     Args:
@@ -57,7 +59,7 @@ def split(paths: Mapping[str, float], parts: int, among: Container[str] | None =
     return {key: paths[path] for path, key in keys.items() if len(key) == parts and (among is None or key[0] in among)}
 
 
-def _filled(family: Any, values: Labelled) -> Metric:
+def _add_samples(family: Any, values: LabelledSamples) -> Metric:
     for labels, value in values:
         if value is not None:
             family.add_metric(labels, float(value))

@@ -27,7 +27,7 @@ from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.jobs import RunningTask, TaskCancelled
 from workloads import registry
 
-_GRACE_S = 5.0
+_SHUTDOWN_GRACE_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,7 @@ async def _serve(options: RelayOptions) -> None:
     await server.start()
     if options.address_file:
         write_atomically(options.address_file, address.encode())
-    execute = _Execute(fleet, options)
+    execute = _RelayExecutor(fleet, options)
     client = FleetClient(
         options.address,
         WorkerIdentity(options.name, "", 0, tuple(registry.available())),
@@ -86,37 +86,37 @@ async def _serve(options: RelayOptions) -> None:
         offers=execute.relay.offers,
     )
     serving = asyncio.ensure_future(client.serve())
-    for number in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(number, serving.cancel)
+    for signal_number in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(signal_number, serving.cancel)
     try:
         with contextlib.suppress(asyncio.CancelledError):
             await serving
     finally:
         fleet.drain("the aggregator is stopping")
         await asyncio.sleep(0.2)
-        await server.stop(_GRACE_S)
+        await server.stop(_SHUTDOWN_GRACE_S)
         await access.close()
 
 
-class _Execute:
+class _RelayExecutor:
     """Does one task at a time with the relay's workers, and reports their progress to the upper aggregator."""
 
     def __init__(self, fleet: FleetService, options: RelayOptions) -> None:
-        self.relay = Relay(fleet, options.workers, options.min_workers, moved=self._moved)
+        self.relay = Relay(fleet, options.workers, options.min_workers, moved=self._report_progress)
         self._running: RunningTask | None = None
         self._events = 0
 
     def __call__(self, running: RunningTask) -> tuple[records_pb2.Content, Rope]:
         self._running, self._events = running, 0
         try:
-            records = flower.records_of(running.task.content, running.blob)
-            return flower.content_of(self.relay.do(records, running.task.run_id, running.task.kind))
+            records = flower.content_to_records(running.task.content, running.blob)
+            return flower.records_to_content(self.relay.do(records, running.task.run_id, running.task.kind))
         except StoppedError:
             raise TaskCancelled(running.task.task_id) from None
         finally:
             self._running = None
 
-    def _moved(self) -> None:
+    def _report_progress(self) -> None:
         """Report progress after an event of the relay's workers."""
         if self._running:
             self._events += 1

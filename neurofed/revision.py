@@ -14,7 +14,7 @@ from neurofed.version import __version__
 @functools.cache
 def version() -> str:
     """The version with its commit, such as `0.2.0.dev412+g0a1b2c3d4e5f`. A release has no commit."""
-    if found := _commit_of_checkout():
+    if found := _read_checkout_commit():
         return f"{__version__}+g{found}"
     try:
         return installed_version("neurofed")  # hatch_build.py has put the commit there
@@ -28,7 +28,7 @@ def commit() -> str:
     return version().partition("+g")[2]
 
 
-def _commit_of_checkout() -> str:
+def _read_checkout_commit() -> str:
     root = Path(__file__).resolve().parent.parent
     if not (root / ".git").exists():
         return ""

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 S = TypeVar("S", bound="DataclassInstance")
 P = TypeVar("P")
-_TOO_LARGE = 2**63
+_INTEGER_LIMIT = 2**63
 """Larger than the number of elements of any array."""
 
 
@@ -77,7 +77,7 @@ def override(settings: S, overrides: Mapping[str, object]) -> S:
     types = {field.name: hints[field.name] for field in dataclasses.fields(settings)}  # class variables are no settings
     values: dict[str, Any] = {}
     for key, value in overrides.items():
-        name = field_of(key)
+        name = key_to_field(key)
         if name not in types:
             raise UnknownSettingError(f"unknown setting {key!r}: {nearest(key, types)}")
         require(
@@ -88,7 +88,7 @@ def override(settings: S, overrides: Mapping[str, object]) -> S:
     return dataclasses.replace(settings, **values)
 
 
-def field_of(key: str) -> str:
+def key_to_field(key: str) -> str:
     """The field of a key: `down-fraction` means `down_fraction`."""
     return key.replace("-", "_")
 
@@ -114,27 +114,27 @@ def parse(key: str, kind: Any, value: object) -> bool | int | float | str:
     if get_origin(kind) is Annotated:
         kind, bounds = get_args(kind)
     if get_origin(kind) is Literal:
-        return _checked(key, value, _text(value, get_args(kind)), f"one of {', '.join(get_args(kind))}")
+        return _require_parsed(key, value, _parse_text(value, get_args(kind)), f"one of {', '.join(get_args(kind))}")
     if kind is str:
-        return _checked(key, value, _text(value), "text")
+        return _require_parsed(key, value, _parse_text(value), "text")
     if kind is bool:
-        return _checked(key, value, _boolean(value), "true or false")
-    number = _integer(value) if kind is int else _number(value)
+        return _require_parsed(key, value, _parse_boolean(value), "true or false")
+    number = _parse_integer(value) if kind is int else _parse_number(value)
     expected = "a whole number" if kind is int else "a number"
-    return _checked(key, value, number if number is None or number in bounds else None, f"{expected}{bounds}")
+    return _require_parsed(key, value, number if number is None or number in bounds else None, f"{expected}{bounds}")
 
 
-def _checked(key: str, got: object, parsed: P | None, expected: str) -> P:
+def _require_parsed(key: str, got: object, parsed: P | None, expected: str) -> P:
     if parsed is None:
         raise ConfigError(f"setting {key!r}: expected {expected}, got {got!r}")
     return parsed
 
 
-def _text(value: object, allowed: Collection[str] | None = None) -> str | None:
+def _parse_text(value: object, allowed: Collection[str] | None = None) -> str | None:
     return value if isinstance(value, str) and (allowed is None or value in allowed) else None
 
 
-def _boolean(value: object) -> bool | None:
+def _parse_boolean(value: object) -> bool | None:
     match value.strip().lower() if isinstance(value, str) else value:
         case True | "true" | "yes" | "on" | "1":
             return True
@@ -143,7 +143,7 @@ def _boolean(value: object) -> bool | None:
     return None
 
 
-def _integer(value: object) -> int | None:
+def _parse_integer(value: object) -> int | None:
     # `True` is an int in Python, but not a number in JSON.
     if isinstance(value, bool) or not isinstance(value, int | str):
         return None
@@ -151,10 +151,10 @@ def _integer(value: object) -> int | None:
         number = int(value)
     except ValueError:
         return None
-    return number if abs(number) < _TOO_LARGE else None
+    return number if abs(number) < _INTEGER_LIMIT else None
 
 
-def _number(value: object) -> float | None:
+def _parse_number(value: object) -> float | None:
     if isinstance(value, bool) or not isinstance(value, int | float | str):
         return None
     try:

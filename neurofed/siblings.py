@@ -14,14 +14,14 @@ from pathlib import Path
 from neurofed.errors import ConfigError
 
 _ROOT = Path(__file__).resolve().parents[1]
-NAMES = ("neuro_engine", "workloads", "server", "worker")
+SIBLING_PACKAGES = ("neuro_engine", "workloads", "server", "worker")
 
 
-def claim(*names: str) -> None:
+def import_siblings(*names: str) -> None:
     """Import NeuroFed's packages from the folder of this one.
 
     Args:
-        names: of `NAMES`.
+        names: of `SIBLING_PACKAGES`.
 
     Raises:
         ConfigError: if another module with that name is already imported; the message has its file.
@@ -29,13 +29,13 @@ def claim(*names: str) -> None:
     for name in names:
         found = sys.modules.get(name)
         if found is None:
-            _load(name)
+            _load_package(name)
         elif _ROOT / name not in (Path(folder).resolve() for folder in getattr(found, "__path__", ())):
             where = getattr(found, "__file__", None) or "a module without a file"
             raise ConfigError(f"{where} shadows NeuroFed's package {name!r}: rename that file")
 
 
-def _load(name: str) -> None:
+def _load_package(name: str) -> None:
     spec = PathFinder.find_spec(name, [str(_ROOT)])
     if spec is None or spec.loader is None:  # installed in another way: Python's own import finds it
         return

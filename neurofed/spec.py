@@ -27,10 +27,20 @@ DEFAULT_WORKERS = 5
 DEFAULT_PORT = 9050
 DEFAULT_JOIN_TIMEOUT_S = 120.0
 CODECS = ("dense", "fp16", "int8", "top-k", "low-rank")
-_ROBUST = (
+_ROBUST_STRATEGIES = (
     "norm-clipping", "centred-clipping", "geometric-median", "median", "trimmed-mean", "krum", "multi-krum", "bulyan",
 )  # fmt: skip
-STRATEGIES = ("fedavg", "fedprox", "fedavgm", "fedadam", "fedyogi", "fedadagrad", "scaffold", *_ROBUST, "tree")
+STRATEGIES = (
+    "fedavg",
+    "fedprox",
+    "fedavgm",
+    "fedadam",
+    "fedyogi",
+    "fedadagrad",
+    "scaffold",
+    *_ROBUST_STRATEGIES,
+    "tree",
+)
 STRATEGY_GROUP = "neurofed.strategies"
 """Entry-point group of aggregation rules from other packages."""
 SELECTIONS = ("all", "uniform", "data-size", "energy", "utility")
@@ -38,11 +48,11 @@ PRIVACY = ("none", "dp", "dp-adaptive", "secure-aggregation")
 MAX_WORKERS = 10_000
 MAX_ROUNDS = 1_000_000
 
-_RUN_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
+_RUN_ID_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class ConfigurablePart:
     """A part of a run with a name and settings, such as `--strategy NAME --set strategy.KEY=VALUE`.
 
     Attributes:
@@ -60,17 +70,17 @@ class Choice:
         return [*self.names, *(installed(self.group) if self.group else ())]
 
 
-CHOICES: Mapping[str, Choice] = {
-    "workload": Choice("settings"),
-    "strategy": Choice("strategy_settings", STRATEGIES, STRATEGY_GROUP),
-    "codec": Choice("codec_settings", CODECS),
-    "selection": Choice("selection_settings", SELECTIONS),
-    "privacy": Choice("privacy_settings", PRIVACY),
+CHOICES: Mapping[str, ConfigurablePart] = {
+    "workload": ConfigurablePart("settings"),
+    "strategy": ConfigurablePart("strategy_settings", STRATEGIES, STRATEGY_GROUP),
+    "codec": ConfigurablePart("codec_settings", CODECS),
+    "selection": ConfigurablePart("selection_settings", SELECTIONS),
+    "privacy": ConfigurablePart("privacy_settings", PRIVACY),
 }
 """The kinds of `--set KIND.KEY=VALUE`. Each is also a field of `RunSpec`, which holds the chosen name."""
 
 
-class Section(StrEnum):
+class HelpSection(StrEnum):
     """The sections of a command's `--help`, in their order."""
 
     COMMON = "Common options"
@@ -83,7 +93,7 @@ class Section(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Limit:
+class ValueLimit:
     """The valid values of an option.
 
     Attributes:
@@ -95,13 +105,13 @@ class Limit:
     allows: Callable[[Any, int], bool]
 
 
-def _between(low: int, high: int) -> Limit:
-    return Limit(f"{low} to {high}", lambda value, _: low <= value <= high)
+def _between(low: int, high: int) -> ValueLimit:
+    return ValueLimit(f"{low} to {high}", lambda value, _: low <= value <= high)
 
 
-_COUNT = _between(0, MAX_ROUNDS)
-_AT_MOST_WORKERS = Limit("0 to {workers}", lambda value, workers: 0 <= value <= workers)
-_TIMEOUT = Limit("a positive number below 1e6", lambda value, _: 0 < value < 1e6)
+_COUNT_LIMIT = _between(0, MAX_ROUNDS)
+_AT_MOST_WORKERS = ValueLimit("0 to {workers}", lambda value, workers: 0 <= value <= workers)
+_TIMEOUT_LIMIT = ValueLimit("a positive number below 1e6", lambda value, _: 0 < value < 1e6)
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,9 +132,9 @@ class RunOption:
 
     name: str
     default: bool | int | float | str
-    section: Section
+    section: HelpSection
     help: str
-    limit: Limit | None = None
+    limit: ValueLimit | None = None
     feature: str = ""
     metavar: str = ""
     omit_default: bool = False
@@ -135,87 +145,89 @@ class RunOption:
         return self.name.replace("_", "-")
 
 
-_PRIVATE_DATA, _CONTINUAL = "own-data", "continual"
+_PRIVATE_DATA_FEATURE, _CONTINUAL_FEATURE = "own-data", "continual"
 # fmt: off
 OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
-    RunOption("workload", DEFAULT_WORKLOAD, Section.COMMON,
+    RunOption("workload", DEFAULT_WORKLOAD, HelpSection.COMMON,
               "Model and data set to train; see `neurofed workloads`.", metavar="NAME"),
-    RunOption("preset", DEFAULT_PRESET, Section.COMMON,
+    RunOption("preset", DEFAULT_PRESET, HelpSection.COMMON,
               "Named group of workload settings.", metavar="NAME"),
-    RunOption("workers", DEFAULT_WORKERS, Section.COMMON,
+    RunOption("workers", DEFAULT_WORKERS, HelpSection.COMMON,
               "Number of workers.", _between(1, MAX_WORKERS)),
-    RunOption("rounds", 0, Section.COMMON,
-              "Number of rounds. Default: the preset's.", _COUNT),
-    RunOption("seed", 0, Section.COMMON,
+    RunOption("rounds", 0, HelpSection.COMMON,
+              "Number of rounds. Default: the preset's.", _COUNT_LIMIT),
+    RunOption("seed", 0, HelpSection.COMMON,
               "Random seed of the data, their partition and the initial model.", _between(0, 2**31 - 1)),
-    RunOption("chip", DEFAULT_CHIP, Section.COMMON,
+    RunOption("chip", DEFAULT_CHIP, HelpSection.COMMON,
               "Chip to emulate: a shipped one, the full path of a file on all workers, or '' for each worker's own.",
-              Limit("one chip, or an empty name for each worker's default", lambda name, _: "," not in name),
+              ValueLimit("one chip, or an empty name for each worker's default", lambda name, _: "," not in name),
               metavar="NAME"),
-    RunOption("data", "", Section.COMMON,
+    RunOption("data", "", HelpSection.COMMON,
               "Train on the workers' private data set of this name. Default: the workload's public data.",
-              feature=_PRIVATE_DATA, metavar="NAME"),
-    RunOption("initial", "", Section.COMMON,
+              feature=_PRIVATE_DATA_FEATURE, metavar="NAME"),
+    RunOption("initial", "", HelpSection.COMMON,
               "Fine-tune: start with the weights of RUN, a run in the same folder of runs.",
-              feature=_CONTINUAL, metavar="RUN"),
+              feature=_CONTINUAL_FEATURE, metavar="RUN"),
 
-    RunOption("strategy", STRATEGIES[0], Section.ALGORITHM,
+    RunOption("strategy", STRATEGIES[0], HelpSection.ALGORITHM,
               f"Aggregation rule: {', '.join(STRATEGIES)}.", metavar="NAME"),
-    RunOption("codec", CODECS[0], Section.ALGORITHM,
+    RunOption("codec", CODECS[0], HelpSection.ALGORITHM,
               f"Compression of updates: {', '.join(CODECS)}.", metavar="NAME"),
-    RunOption("privacy", PRIVACY[0], Section.ALGORITHM,
+    RunOption("privacy", PRIVACY[0], HelpSection.ALGORITHM,
               f"Privacy mechanism: {', '.join(PRIVACY)}.", metavar="NAME"),
-    RunOption("selection", SELECTIONS[0], Section.ALGORITHM,
+    RunOption("selection", SELECTIONS[0], HelpSection.ALGORITHM,
               f"Selection of the workers of a round: {', '.join(SELECTIONS)}.", metavar="NAME"),
-    RunOption("local_steps", 0, Section.ALGORITHM,
-              "Training steps per worker and round. Default: whole epochs.", _COUNT, feature=_PRIVATE_DATA),
-    RunOption("equal_weights", False, Section.ALGORITHM,
-              "Give all updates the same weight. Default: weight by number of examples.", feature=_PRIVATE_DATA),
+    RunOption("local_steps", 0, HelpSection.ALGORITHM,
+              "Training steps per worker and round. Default: whole epochs.",
+              _COUNT_LIMIT, feature=_PRIVATE_DATA_FEATURE),
+    RunOption("equal_weights", False, HelpSection.ALGORITHM,
+              "Give all updates the same weight. Default: weight by number of examples.",
+              feature=_PRIVATE_DATA_FEATURE),
 
-    RunOption("min_workers", 0, Section.ROUNDS,
+    RunOption("min_workers", 0, HelpSection.ROUNDS,
               "Fewest updates that a round needs. Default: more than half of the workers.", _AT_MOST_WORKERS),
-    RunOption("updates", 0, Section.ROUNDS,
+    RunOption("updates", 0, HelpSection.ROUNDS,
               "End a round after this many updates, and cancel the other tasks. Default: all.", _AT_MOST_WORKERS),
-    RunOption("buffer", 0, Section.ROUNDS,
+    RunOption("buffer", 0, HelpSection.ROUNDS,
               "Asynchronous training: end a round after this many updates; late ones count in a later round. "
               "Default: wait for all.", _AT_MOST_WORKERS),
-    RunOption("max_staleness", DEFAULT_MAX_STALENESS, Section.ROUNDS,
-              "With --buffer: discard updates that are more rounds late than this.", _COUNT),
-    RunOption("join_timeout_s", DEFAULT_JOIN_TIMEOUT_S, Section.ROUNDS,
-              "Longest wait for the workers to join, in seconds.", _TIMEOUT),
-    RunOption("round_timeout_s", 600.0, Section.ROUNDS,
-              "Longest wait for the updates of a round, in seconds.", _TIMEOUT),
-    RunOption("stall_timeout_s", 300.0, Section.ROUNDS,
+    RunOption("max_staleness", DEFAULT_MAX_STALENESS, HelpSection.ROUNDS,
+              "With --buffer: discard updates that are more rounds late than this.", _COUNT_LIMIT),
+    RunOption("join_timeout_s", DEFAULT_JOIN_TIMEOUT_S, HelpSection.ROUNDS,
+              "Longest wait for the workers to join, in seconds.", _TIMEOUT_LIMIT),
+    RunOption("round_timeout_s", 600.0, HelpSection.ROUNDS,
+              "Longest wait for the updates of a round, in seconds.", _TIMEOUT_LIMIT),
+    RunOption("stall_timeout_s", 300.0, HelpSection.ROUNDS,
               "Cancel a worker's task after this many seconds without progress; 0 for no limit.",
-              Limit("0 or a positive number below 1e6", lambda value, _: 0 <= value < 1e6)),
+              ValueLimit("0 or a positive number below 1e6", lambda value, _: 0 <= value < 1e6)),
 
-    RunOption("new_examples", 0, Section.CONTINUAL,
+    RunOption("new_examples", 0, HelpSection.CONTINUAL,
               "With --data: after each burst of rounds, wait until the workers have this many new examples.",
-              _between(0, 2**31 - 1), feature=_PRIVATE_DATA),
-    RunOption("every_s", 0.0, Section.CONTINUAL,
+              _between(0, 2**31 - 1), feature=_PRIVATE_DATA_FEATURE),
+    RunOption("every_s", 0.0, HelpSection.CONTINUAL,
               "Train a burst of rounds at this interval in seconds, such as 86400.",
-              Limit("0, or 0.1 to 1e8 seconds", lambda value, _: value == 0 or 0.1 <= value <= 1e8),
-              feature=_CONTINUAL, omit_default=True),
-    RunOption("burst", 0, Section.CONTINUAL,
+              ValueLimit("0, or 0.1 to 1e8 seconds", lambda value, _: value == 0 or 0.1 <= value <= 1e8),
+              feature=_CONTINUAL_FEATURE, omit_default=True),
+    RunOption("burst", 0, HelpSection.CONTINUAL,
               "With --new-examples or --every-s: number of rounds between two waits. Default: 1.",
-              _COUNT, feature=_CONTINUAL, omit_default=True),
-    RunOption("warm_up", 0, Section.CONTINUAL,
+              _COUNT_LIMIT, feature=_CONTINUAL_FEATURE, omit_default=True),
+    RunOption("warm_up", 0, HelpSection.CONTINUAL,
               "Number of first rounds that train all layers, replay nothing, and do not wait in between.",
-              _COUNT, feature=_CONTINUAL, omit_default=True),
-    RunOption("max_drop", 0.0, Section.CONTINUAL,
+              _COUNT_LIMIT, feature=_CONTINUAL_FEATURE, omit_default=True),
+    RunOption("max_drop", 0.0, HelpSection.CONTINUAL,
               "With --data: reject a new model that loses more accuracy than this, such as 0.02, on held-out data. "
               "Default: accept every model.",
-              Limit("0 or a fraction below 1", lambda value, _: 0 <= value < 1), feature=_CONTINUAL),
-    RunOption("late_layers", 0, Section.CONTINUAL,
+              ValueLimit("0 or a fraction below 1", lambda value, _: 0 <= value < 1), feature=_CONTINUAL_FEATURE),
+    RunOption("late_layers", 0, HelpSection.CONTINUAL,
               "Train only this many last layers, and freeze the others. Default: train all.",
-              _COUNT, feature=_CONTINUAL, omit_default=True),
-    RunOption("replay", 0, Section.CONTINUAL,
+              _COUNT_LIMIT, feature=_CONTINUAL_FEATURE, omit_default=True),
+    RunOption("replay", 0, HelpSection.CONTINUAL,
               "Size of each worker's replay memory, in examples of earlier rounds.",
-              _COUNT, feature=_CONTINUAL, omit_default=True),
+              _COUNT_LIMIT, feature=_CONTINUAL_FEATURE, omit_default=True),
 
-    RunOption("trace", True, Section.COST,
+    RunOption("trace", True, HelpSection.COST,
               "Count operations, and model time and energy on the chip."),
-    RunOption("scale_work", False, Section.COST,
+    RunOption("scale_work", False, HelpSection.COST,
               "Give workers with slow chips fewer training steps."),
 )}
 # fmt: on
@@ -230,7 +242,7 @@ def default_spec() -> RunSpec:
     return RunSpec(**defaults)
 
 
-def checked(values: Mapping[str, Any], settings: Mapping[str, str]) -> RunSpec:
+def create_spec(values: Mapping[str, Any], settings: Mapping[str, str]) -> RunSpec:
     """Make a `RunSpec` and check it.
 
     Args:
@@ -274,7 +286,7 @@ def quorum(spec: RunSpec) -> int:
 
 def has_equal_weights(spec: RunSpec) -> bool:
     """Whether all updates have the same weight: by `--equal-weights`, a robust rule or differential privacy."""
-    return spec.equal_weights or spec.strategy in _ROBUST or spec.privacy in ("dp", "dp-adaptive")
+    return spec.equal_weights or spec.strategy in _ROBUST_STRATEGIES or spec.privacy in ("dp", "dp-adaptive")
 
 
 def require_run_id(run_id: str, option: str = "run id") -> str:
@@ -283,7 +295,7 @@ def require_run_id(run_id: str, option: str = "run id") -> str:
     Raises:
         ConfigError: if the name has other characters or is too long.
     """
-    if not _RUN_ID.fullmatch(run_id):
+    if not _RUN_ID_PATTERN.fullmatch(run_id):
         raise ConfigError(f"{option}: invalid name {run_id!r}: use 1 to 100 letters, digits, '.', '_' or '-'")
     return run_id
 
@@ -325,21 +337,27 @@ def settings_of(spec: RunSpec, kind: str) -> dict[str, str]:
     return dict(getattr(spec, CHOICES[kind].settings))
 
 
-_TABLES = {choice.settings: choice.settings.replace("_", "-") for choice in CHOICES.values()}
-_KEYS = {name: option.key for name, option in OPTIONS.items()} | {"rounds": "num-server-rounds"}
+_SETTINGS_CONFIG_KEYS = {choice.settings: choice.settings.replace("_", "-") for choice in CHOICES.values()}
+_OPTION_CONFIG_KEYS = {name: option.key for name, option in OPTIONS.items()} | {"rounds": "num-server-rounds"}
 """Key of each field in Flower's configuration, in kebab case. The number of rounds has Flower's own key."""
 
 
 def to_run_config(spec: RunSpec) -> dict[str, bool | int | float | str]:
     """A run as Flower's flat run configuration. Settings are JSON objects."""
-    values = {key: getattr(spec, field) for field, key in _KEYS.items()}
-    tables = {key: json.dumps(dict(getattr(spec, field)), sort_keys=True) for field, key in _TABLES.items()}
+    values = {key: getattr(spec, field) for field, key in _OPTION_CONFIG_KEYS.items()}
+    tables = {
+        key: json.dumps(dict(getattr(spec, field)), sort_keys=True) for field, key in _SETTINGS_CONFIG_KEYS.items()
+    }
     return {**values, **tables}
 
 
 def to_task_config(spec: RunSpec) -> dict[str, bool | int | float | str]:
     """The configuration that each task carries. Options of continual learning that are off cost no bytes."""
-    unused = {_KEYS[name] for name, one in OPTIONS.items() if one.omit_default and getattr(spec, name) == one.default}
+    unused = {
+        _OPTION_CONFIG_KEYS[name]
+        for name, one in OPTIONS.items()
+        if one.omit_default and getattr(spec, name) == one.default
+    }
     return {key: value for key, value in to_run_config(spec).items() if key not in unused}
 
 
@@ -352,7 +370,7 @@ def from_run_config(config: Mapping[str, object]) -> RunSpec:
     defaults = to_run_config(default_spec())
     values = {**defaults, **{k: v for k, v in config.items() if v is not None}}
     spec = RunSpec()
-    for field, key in _KEYS.items():
+    for field, key in _OPTION_CONFIG_KEYS.items():
         try:
             if isinstance(values[key], bool) is not isinstance(defaults[key], bool):
                 raise TypeError  # `RunSpec` would accept true as 1
@@ -362,7 +380,7 @@ def from_run_config(config: Mapping[str, object]) -> RunSpec:
                 f"{key}: expected a value of type {type(defaults[key]).__name__}, got {values[key]!r}: see `neurofed "
                 "run --help`"
             ) from None
-    for field, key in _TABLES.items():
+    for field, key in _SETTINGS_CONFIG_KEYS.items():
         try:
             getattr(spec, field).update(json.loads(str(values[key])))
         except (TypeError, ValueError, AttributeError, RecursionError):

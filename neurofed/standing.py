@@ -19,16 +19,16 @@ def ends_burst(run: RunSpec, round_number: int) -> bool:
     return is_standing(run) and round_number > 0 and later >= 0 and later % (run.burst or 1) == 0
 
 
-def waits_text(wait: RunPaused | Snapshot) -> str:
+def format_wait_condition(wait: RunPaused | Snapshot) -> str:
     """What a paused run waits for, such as `until the workers have 40 examples`; empty if it waits for the user."""
     parts = [
         f"the workers have {wait.until_examples} examples" if wait.until_examples else "",
-        f"it is {date_text(wait.until_unix_s)}" if wait.until_unix_s else "",
+        f"it is {format_utc(wait.until_unix_s)}" if wait.until_unix_s else "",
         f"{wait.until_workers} of the workers can train" if wait.until_workers else "",
     ]
     return f"until {' and '.join(filter(None, parts))}" if any(parts) else ""
 
 
-def date_text(unix_s: float) -> str:
+def format_utc(unix_s: float) -> str:
     """A time in UTC, because boards, aggregator and user may be in different time zones."""
     return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(unix_s if 0 <= unix_s < 1e11 else 0))

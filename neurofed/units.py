@@ -8,7 +8,7 @@ from typing import Final
 MISSING: Final = "–"
 """Text for a missing number."""
 
-_PREFIXES: Final = {-4: "p", -3: "n", -2: "µ", -1: "m", 0: "", 1: "k", 2: "M", 3: "G", 4: "T", 5: "P", 6: "E"}
+_SI_PREFIXES: Final = {-4: "p", -3: "n", -2: "µ", -1: "m", 0: "", 1: "k", 2: "M", 3: "G", 4: "T", 5: "P", 6: "E"}
 
 
 def si(value: float | None, unit: str = "") -> str:
@@ -28,11 +28,11 @@ def si(value: float | None, unit: str = "") -> str:
     # Round first, so that 999.9 becomes "1.00 k" and not "1000".
     mantissa, _, tens = f"{value:.2e}".partition("e")
     exponent = int(tens)
-    group = min(max(exponent // 3, min(_PREFIXES)), max(_PREFIXES))
+    group = min(max(exponent // 3, min(_SI_PREFIXES)), max(_SI_PREFIXES))
     whole = group == 0 and float(value).is_integer()  # 12 bytes, not 12.0
     decimals = 0 if whole else max(0, 2 - (exponent - 3 * group))
     scaled = float(mantissa) * 10.0 ** (exponent - 3 * group)
-    return f"{scaled:.{decimals}f} {_PREFIXES[group]}{unit}".rstrip()
+    return f"{scaled:.{decimals}f} {_SI_PREFIXES[group]}{unit}".rstrip()
 
 
 def data(value: float | None) -> str:

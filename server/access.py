@@ -38,13 +38,13 @@ class AggregatorPorts:
         self._enrolment: grpc.aio.Server | None = None
         self.interceptors: list[grpc.aio.ServerInterceptor] = []
         if self._credentials:
-            from neurofed.security.guard import Guard
+            from neurofed.security.guard import AccessGuard
             from neurofed.security.revocation import RevocationList
 
-            guard = Guard(RevocationList(revoked or (security.folder and security.folder / REVOKED_FILE)))
+            guard = AccessGuard(RevocationList(revoked or (security.folder and security.folder / REVOKED_FILE)))
             self.interceptors.append(guard)
             self._tasks.add(asyncio.get_running_loop().create_task(guard.watch()))
-        channels.require_free(self._host, self._port)
+        channels.require_free_port(self._host, self._port)
 
     def open(self, server: grpc.aio.Server) -> str:
         """Let a server listen at the main port, and return its address."""
@@ -73,7 +73,7 @@ class AggregatorPorts:
         from server.enrolment import GRPC_OPTIONS, MAX_CALLS, EnrolService
 
         host, port = split_address(listen or join_address(self._host, self._port + 1))
-        channels.require_free(host, port)
+        channels.require_free_port(host, port)
         server = grpc.aio.server(options=GRPC_OPTIONS, maximum_concurrent_rpcs=MAX_CALLS)
         add_EnrolServiceServicer_to_server(EnrolService(CaFolder(folder)), server)
         port = server.add_secure_port(join_address(host, port), self._credentials.for_strangers())

@@ -95,7 +95,7 @@ async def serve(options: ServerOptions) -> None:
     """
     ports = AggregatorPorts(options.listen, options.security, options.tls_revoked)
     web = _create_web_server(options)
-    heap.keep(_LARGE_BYTES, _SPARE_BYTES, heaps=1)
+    heap.retain_freed_memory(_LARGE_BYTES, _SPARE_BYTES, heaps=1)
     _set_threads(options.torch_threads)
     device.use(options.device, options.device_sharers)
     stopped = asyncio.Event()

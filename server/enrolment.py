@@ -15,7 +15,7 @@ from cryptography.x509.oid import NameOID
 
 from neurofed.errors import DataError, TokenError
 from neurofed.security.ca import PublicKey, cert_pem
-from neurofed.security.identity import Role, serial_of
+from neurofed.security.identity import Role, get_serial
 from neurofed.security.pki import CaFolder
 from neurofed.v1 import enrol_pb2
 from neurofed.v1.enrol_pb2_grpc import EnrolServiceServicer
@@ -54,7 +54,7 @@ class EnrolService(EnrolServiceServicer):
             code = grpc.StatusCode.INVALID_ARGUMENT if isinstance(error, DataError) else grpc.StatusCode.UNAUTHENTICATED
             await context.abort(code, str(error))
         certificate = self._ca.issue(Role.WORKER, name, key)
-        _LOG.info("enrolled worker %s from %s, certificate %s", name, context.peer(), serial_of(certificate))
+        _LOG.info("enrolled worker %s from %s, certificate %s", name, context.peer(), get_serial(certificate))
         return enrol_pb2.EnrolResponse(certificate=cert_pem(certificate))
 
 

@@ -17,7 +17,7 @@ from google.protobuf.message import Message as Payload
 
 from neurofed import flower, metrics, spec
 from neurofed.errors import ConfigError, DataError, NotEnoughWorkersError, StoppedError
-from neurofed.own_data import MAX_OFFERS, bounded
+from neurofed.own_data import MAX_OFFERS, limit_offer_size
 from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATE, EVALUATED, METRICS
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
@@ -121,7 +121,7 @@ class Relay:
         workers = self._fleet.workers()
         self._complete = self._complete or len(workers) >= self._workers
         names = sorted({name for worker in workers for name in worker.data})[:MAX_OFFERS] if self._complete else ()
-        return tuple(bounded(united(name, workers), len(names)) for name in names)
+        return tuple(limit_offer_size(united(name, workers), len(names)) for name in names)
 
     def do(self, records: RecordDict, run_id: str, kind: str = MessageType.TRAIN) -> RecordDict:
         """Carry out a task with the relay's workers.

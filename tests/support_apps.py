@@ -47,5 +47,5 @@ class AppGrid(Grid):
 
 
 def _over_the_wire(records):
-    content, rope = flower.content_of(records)
-    return flower.records_of(content, bytes(rope))
+    content, rope = flower.records_to_content(records)
+    return flower.content_to_records(content, bytes(rope))

@@ -18,7 +18,7 @@ import neurofed
 from neurofed.link import channels
 from neurofed.transport import protocol, tensors
 from neurofed.transport.buffers import Checksum
-from neurofed.transport.framing import CHUNK_BYTES, chunk_at
+from neurofed.transport.framing import CHUNK_BYTES, build_chunk
 from neurofed.v1 import fleet_pb2, records_pb2
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 from server.fleet.service import FleetService
@@ -32,7 +32,7 @@ PATIENCE_S = 60.0
 def content_of(arrays: Mapping[str, tensors.Array], **numbers: float) -> tuple[records_pb2.Content, bytes]:
     """Header and bytes of one array record and one metric record."""
     content, blob = records_pb2.Content(array_order=[ARRAYS]), tensors.pack(arrays)
-    content.arrays[ARRAYS].CopyFrom(tensors.manifest_of(arrays))
+    content.arrays[ARRAYS].CopyFrom(tensors.build_manifest(arrays))
     for name, number in numbers.items():
         value = content.metrics[METRICS].values[name.replace("_", "-")]
         value.number, value.integer = (number, 0) if isinstance(number, float) else (0.0, number)
@@ -152,7 +152,7 @@ class ScriptedWorker:
         for offset in range(asked, len(blob) if until is None else until, CHUNK_BYTES):
             while allowed.limit <= offset:
                 allowed = self.receive("received")
-            self.send(chunk=chunk_at(blob, offset))
+            self.send(chunk=build_chunk(blob, offset))
         return asked
 
     def answer(self, task: fleet_pb2.Task, arrays: Mapping[str, tensors.Array], **numbers: float) -> fleet_pb2.Verdict:

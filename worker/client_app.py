@@ -256,7 +256,7 @@ class _ModelExchange:
         key = (self._seed, self._round, self._part)
         encoding = Encoding(key, activity(result.numbers, base), turn=self._round + self._part)
         update = sender.write(result.arrays, base, self._round, encoding)
-        return {UPDATE: flower.to_record({UPDATE: update}), NUMBERS: flower.packed(result.numbers)}
+        return {UPDATE: flower.to_record({UPDATE: update}), NUMBERS: flower.pack_metrics(result.numbers)}
 
 
 @functools.lru_cache(maxsize=4)
@@ -309,7 +309,7 @@ def executor(
     def execute(running: RunningTask) -> tuple[records_pb2.Content, Rope]:
         current[:] = [running]
         try:
-            return flower.content_of(app(_message(running), _context(running, state_dir, folders)).content)
+            return flower.records_to_content(app(_message(running), _context(running, state_dir, folders)).content)
         finally:
             current.clear()  # else the received model stays in memory until the next task
 
@@ -324,7 +324,7 @@ def _message(running: RunningTask) -> Message:
     task = running.task
     flower.set_identity(_RUN_NUMBER, running.node_id)
     return flower.task_message(
-        flower.records_of(task.content, running.blob),
+        flower.content_to_records(task.content, running.blob),
         task_id=task.task_id,
         run_number=_RUN_NUMBER,
         node_id=running.node_id,

@@ -25,10 +25,10 @@ from neurofed.link import channels
 from neurofed.revision import version
 from neurofed.sdnotify import notify
 from neurofed.transport import protocol
-from neurofed.transport.buffers import rope
-from neurofed.transport.framing import Chunk, Frame, chunk_frame, read_frame
+from neurofed.transport.buffers import as_rope
+from neurofed.transport.framing import Chunk, Frame, read_frame, serialize_chunk_frame
 from neurofed.transport.record_names import EVALUATE
-from neurofed.transport.transfer import MAX_BLOB_BYTES, WINDOW_BYTES, BlobReceiver, Outbox, Sending
+from neurofed.transport.transfer import MAX_BLOB_BYTES, WINDOW_BYTES, BlobReceiver, Outbox, SendWindow
 from neurofed.v1 import fleet_pb2
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 from worker import board
@@ -97,8 +97,8 @@ class _Stream:
         """Announce a result. Its chunks are sent when the aggregator asks for them."""
         self.outbox.announce(
             fleet_pb2.WorkRequest(result=finished.result).SerializeToString(),
-            Sending(finished.task.task_id, len(finished.blob)),
-            partial(chunk_frame, fleet_pb2.WorkRequest, rope(finished.blob)),
+            SendWindow(finished.task.task_id, len(finished.blob)),
+            partial(serialize_chunk_frame, fleet_pb2.WorkRequest, as_rope(finished.blob)),
         )
 
 
@@ -211,7 +211,7 @@ class FleetClient:
         try:
             response: fleet_pb2.JoinResponse = await stub.Join(request, timeout=_JOIN_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
-            raise channels.in_our_words(error, self._address, self._credentials) from None
+            raise channels.as_error(error, self._address, self._credentials) from None
         protocol.check(response)
         if self._offered and protocol.OWN_DATA not in response.capabilities:
             _LOG.warning(
@@ -225,7 +225,7 @@ class FleetClient:
 
     async def _work(self, channel: grpc.aio.Channel, joined: fleet_pb2.JoinResponse) -> None:
         """Open a stream, and handle its frames until it breaks."""
-        # No serializer: the frames in the outbox are bytes already, see `chunk_frame`
+        # No serializer: the frames in the outbox are bytes already, see `serialize_chunk_frame`
         call: Any = channel.stream_stream(
             _WORK_METHOD, response_deserializer=partial(read_frame, fleet_pb2.WorkResponse)
         )()

@@ -80,7 +80,7 @@ def explain_shortages(execute: Execute, limit_mib: int | None) -> Execute:
 
 def reuse_heap() -> None:
     """Keep freed memory for the next chunk or training step, until `trim_heap`."""
-    heap.keep(_LARGEST_BYTES, 2 * _LARGEST_BYTES)
+    heap.retain_freed_memory(_LARGEST_BYTES, 2 * _LARGEST_BYTES)
 
 
 def trim_heap() -> None:
@@ -90,7 +90,7 @@ def trim_heap() -> None:
     steps, so the heap becomes fragmented, and the buffers of the next round do not fit into the gaps. Without this
     function a worker grew from 360 MiB to 1.5 GiB in 45 rounds.
     """
-    heap.trim(_SPARE_BYTES)
+    heap.release_free_memory(_SPARE_BYTES)
 
 
 def is_shortage(error: Exception) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, Literal
 
-from neurofed.own_data import bounded, is_class_name
+from neurofed.own_data import is_class_name, limit_offer_size
 from neurofed.v1.fleet_pb2 import DataOffer
 from worker.continual.turnover import Turnover
 from workloads.data.private.listing import scan_folder
@@ -83,7 +83,7 @@ class FolderWatch:
         offer = DataOffer(name=name, kind=found.kind, examples=found.examples, deleted=deleted)
         if self._disclosure == "classes":
             offer.classes.extend(label for label in found.classes if is_class_name(label))
-        return bounded(offer, len(self._folders))
+        return limit_offer_size(offer, len(self._folders))
 
     def _log(self, name: str, text: str) -> None:
         """Log `text`, unless it was also the last message about this data."""

@@ -15,7 +15,7 @@ from prometheus_client.registry import Collector, CollectorRegistry
 from neurofed import metrics
 from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
-from neurofed.prometheus import bounded, build_info, counter, gauge, single, split
+from neurofed.prometheus import build_info, counter, gauge, limit_series, split_paths, unlabelled_sample
 from neurofed.security.options import CA_FILE, Security
 from neurofed.transport.record_names import EVALUATE
 from neurofed.v1 import records_pb2
@@ -65,20 +65,26 @@ class WorkerCollector(Collector):
         with self._lock:
             outcomes, sums, last = dict(self._outcomes), dict(self._sums), dict(self._last)
         yield build_info("worker_build_info")
-        yield gauge("worker_busy", "1 while a task is on the chip.", values=single(self._running))
+        yield gauge("worker_busy", "1 while a task is on the chip.", values=unlabelled_sample(self._running))
         ended = [((outcome,), outcomes.get(outcome, 0)) for outcome in ("done", "failed", "withdrawn")]
         yield counter("worker_tasks", "Tasks ended.", ("outcome",), ended)
-        yield counter("worker_steps", "Training steps done.", values=single(sums.get(metrics.STEPS, 0)))
+        yield counter("worker_steps", "Training steps done.", values=unlabelled_sample(sums.get(metrics.STEPS, 0)))
         trained_s = sums.get(metrics.TRAIN_S, 0)
-        yield counter("worker_train_seconds", "Time spent training, measured.", values=single(trained_s))
+        yield counter("worker_train_seconds", "Time spent training, measured.", values=unlabelled_sample(trained_s))
         yield from _cost_counters(sums)
-        yield gauge("worker_loss", "Loss of the last training task, measured.", values=single(last.get(metrics.LOSS)))
+        yield gauge(
+            "worker_loss", "Loss of the last training task, measured.", values=unlabelled_sample(last.get(metrics.LOSS))
+        )
         rate = last.get(metrics.SPIKE_RATE)
-        yield gauge("worker_spike_rate_ratio", "Firing rate in the last training task, measured.", values=single(rate))
+        yield gauge(
+            "worker_spike_rate_ratio",
+            "Firing rate in the last training task, measured.",
+            values=unlabelled_sample(rate),
+        )
         heartbeat = board.heartbeat()
         temperature = heartbeat.temperature_c if heartbeat.HasField("temperature_c") else None
         description = "Temperature of the board's hottest zone, measured."
-        yield gauge("worker_board_temperature_celsius", description, values=single(temperature))
+        yield gauge("worker_board_temperature_celsius", description, values=unlabelled_sample(temperature))
 
     def _record(self, kind: str, content: records_pb2.Content) -> None:
         reported = {
@@ -96,12 +102,12 @@ class WorkerCollector(Collector):
 
 
 def _cost_counters(sums: dict[str, float]) -> Iterator[Metric]:
-    energy = bounded(split(metrics.parts(sums, metrics.ENERGY_J), 2, metrics.ENGINES))
+    energy = limit_series(split_paths(metrics.parts(sums, metrics.ENERGY_J), 2, metrics.ENGINES))
     description = "Energy of the emulated chip and its DRAM, modelled."
     yield counter("worker_energy_joules", description, ("engine", "component"), energy)
-    dram = bounded(split(metrics.parts(sums, metrics.DRAM_BYTES), 1))
+    dram = limit_series(split_paths(metrics.parts(sums, metrics.DRAM_BYTES), 1))
     yield counter("worker_dram_bytes", "DRAM traffic of the emulated chip, modelled.", ("tensor_class",), dram)
-    cycles = bounded(split(metrics.parts(sums, metrics.CYCLES), 1, metrics.ENGINES))
+    cycles = limit_series(split_paths(metrics.parts(sums, metrics.CYCLES), 1, metrics.ENGINES))
     yield counter("worker_engine_cycles", "Busy core-cycles of the emulated engines, modelled.", ("engine",), cycles)
 
 
@@ -124,7 +130,7 @@ def serve(collector: WorkerCollector, listen: str, security: Security) -> str:
     """
     host, port = split_address(f"127.0.0.1:{listen}" if listen.isdecimal() else listen)
     credentials = security.credentials(host)
-    channels.require_free(host, port, "--metrics")
+    channels.require_free_port(host, port, "--metrics")
     registry = CollectorRegistry()
     registry.register(collector)
     ProcessCollector(registry=registry)

@@ -39,7 +39,10 @@ class MaskedWorker:
         random_bytes: Callable[[int], bytes] = secrets.token_bytes,
     ) -> None:
         self._index, self._threshold, self._session = index, threshold, session
-        self._sealing_key, self._masking_key = random_bytes(crypto.PUBLIC_BYTES), random_bytes(crypto.PUBLIC_BYTES)
+        self._sealing_key, self._masking_key = (
+            random_bytes(crypto.PUBLIC_KEY_BYTES),
+            random_bytes(crypto.PUBLIC_KEY_BYTES),
+        )
         self._seed = random_bytes(KEY_BYTES)
         self._roster: Mapping[int, Keys] = {}
         self._shares: dict[int, tuple[bytes, bytes]] = {}
@@ -58,8 +61,8 @@ class MaskedWorker:
         """
         self._advance("keys", "letters")
         return Keys(
-            crypto.public_of(self._sealing_key),
-            crypto.public_of(self._masking_key),
+            crypto.derive_public_key(self._sealing_key),
+            crypto.derive_public_key(self._masking_key),
             hashlib.sha256(self._seed).digest(),
         )
 
@@ -76,7 +79,7 @@ class MaskedWorker:
         self._advance("letters", "mask")
         self._require_threshold(len(roster), "workers")
         own = roster.get(self._index)
-        if own is None or own.masking != crypto.public_of(self._masking_key):
+        if own is None or own.masking != crypto.derive_public_key(self._masking_key):
             raise UpdateError(f"secure aggregation: the keys of worker {self._index} are missing or were changed")
         public = [key for other in roster.values() for key in (other.sealing, other.masking)]
         if len(set(public)) != len(public):
@@ -89,7 +92,7 @@ class MaskedWorker:
             if other == self._index:
                 self._shares[other] = key_share, seed_share
                 continue
-            letter = messages.letter_of(key_share, seed_share)
+            letter = messages.pack_letter(key_share, seed_share)
             sealed[other] = crypto.seal(
                 self._sealing_key, roster[other].sealing, self._session, self._index, other, letter
             )
@@ -100,7 +103,7 @@ class MaskedWorker:
 
         Args:
             letters: the letters to this worker, by sender. A worker that sent none has left the round.
-            vector: the update, from `fixed.weighted`. It is changed in place.
+            vector: the update, from `fixed.encode_weighted`. It is changed in place.
 
         Returns:
             The same array. It now looks like random numbers.

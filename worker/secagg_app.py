@@ -53,7 +53,7 @@ class Masking:
             UpdateError: if the model cannot be masked, or the letters belong to another round.
         """
         worker = self._current(config)
-        vector = fixed.weighted(result.arrays, int(result.numbers[metrics.NUM_EXAMPLES]), worker.workers)
+        vector = fixed.encode_weighted(result.arrays, int(result.numbers[metrics.NUM_EXAMPLES]), worker.workers)
         letters = messages.unpack(_bytes(config, messages.LETTERS), messages.SEALED_BYTES)
         masked = worker.mask(letters, vector)
         self._numbers.update({name: n for name, n in result.numbers.items() if not _reveals_data_size(name)})

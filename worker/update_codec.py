@@ -14,7 +14,7 @@ from typing import Protocol
 import numpy as np
 
 from neurofed import codecs, metrics
-from neurofed.codecs.base import Bytes, Change, Codec, Context, Model, applied, difference, digest
+from neurofed.codecs.base import Bytes, Change, Codec, Context, Model, apply_change, digest, subtract_models
 from neurofed.errors import DataError
 from neurofed.transport.tensors import Array
 
@@ -81,7 +81,7 @@ class Sender:
         Raises:
             DataError: if the change has infinite or NaN values.
         """
-        change = difference(model, base)
+        change = subtract_models(model, base)
         arrays = self._kept.load(_UPDATE) if not self._codec.lossless else {}
         if self._feedback:
             _add(change, _named(arrays, _REST), np.float32(self._feedback))
@@ -125,7 +125,7 @@ class Holder:
         """
         base = self._kept.load(_MODEL) or self._initial()
         try:
-            model = applied(base, codecs.read(self._codec, change, base, round_number))
+            model = apply_change(base, codecs.read(self._codec, change, base, round_number))
         except DataError:  # the change belongs to a model of another shape
             return None
         if digest(model) != expected:

@@ -9,7 +9,7 @@ from typing import Annotated, Literal, TypeAlias
 
 from neurofed.errors import ConfigError
 from neurofed.settings import P, Range, S, from_preset, override, parse, require
-from neurofed.storage.folders import expanded
+from neurofed.storage.folders import expand_home
 
 __all__ = [
     "ClassificationSettings",
@@ -119,7 +119,7 @@ def data_folder(folder: str, data: str, *, used: bool = True) -> Path:
     Raises:
         ConfigError: if the folder does not exist, or a folder is given although these data do not use one.
     """
-    path = expanded(folder)
+    path = expand_home(folder)
     require(
         used or not folder,
         f"setting 'folder': data {data!r} does not use a folder, got {folder!r}: remove it, or set workload.data too",

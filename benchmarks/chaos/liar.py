@@ -30,7 +30,7 @@ _EXAMPLES = 3
 def _answer(arrays: Mapping[str, tensors.Array], examples: int = _EXAMPLES) -> Answer:
     """Header and bytes that an honest worker would send with these arrays."""
     content, blob = records_pb2.Content(array_order=["arrays"]), tensors.pack(arrays)
-    content.arrays["arrays"].CopyFrom(tensors.manifest_of(arrays))
+    content.arrays["arrays"].CopyFrom(tensors.build_manifest(arrays))
     content.metrics["metrics"].values["num-examples"].integer = examples
     content.blob.size_bytes, content.blob.xxh3_128 = len(blob), Checksum(blob).digest()
     return content, blob

@@ -6,7 +6,7 @@ import asyncio
 import resource
 from pathlib import Path
 
-from neurofed.cli.tui.run_state import Watched
+from neurofed.cli.tui.run_state import MonitoredRun
 from neurofed.v1 import monitor_pb2
 from server.runs.run import Run
 from server.web.live_run import Feed
@@ -26,7 +26,7 @@ def memory_growth(folder: Path, events: int) -> int:
 
 
 async def _peaks(folder: Path, events: int) -> tuple[int, int]:
-    run, watched = Run(folder), Watched()
+    run, watched = Run(folder), MonitoredRun()
     run.log.emit(monitor_pb2.RoundStarted(round=1, workers=["a"]))
     run.log.subscribe(watched.take)
     feed = Feed(run, list)

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from neurofed.cluster import faults
-from neurofed.cluster.containers import in_our_words
-from neurofed.cluster.federation import Federation
-from neurofed.cluster.layout import NUMBER, Plan
+from neurofed.cluster.containers import engine_errors
+from neurofed.cluster.federation import ContainerFederation
+from neurofed.cluster.layout import NUMBER_LABEL, ClusterLayout
 
 _PATIENCE_S = 300.0
 _LONG = ("--preset", "tiny", "--seed", "3", "--rounds", "4", "--set", "workload.local_epochs=8")
@@ -19,7 +19,7 @@ _SLOW_KBIT = 2000
 Events = list[dict[str, Any]]
 
 
-def drill(client: Any, federation: Federation, plan: Plan) -> dict[str, float]:
+def drill(client: Any, federation: ContainerFederation, plan: ClusterLayout) -> dict[str, float]:
     """Cause each fault in a federation of five workers, and count the effects.
 
     Args:
@@ -37,14 +37,14 @@ def drill(client: Any, federation: Federation, plan: Plan) -> dict[str, float]:
     numbers["worker killed: updates of the last round"] = updates(end(federation, plan, "killed"))[-1]
 
     begin(federation, plan, "stalled", *_LONG, "--min-workers", "4", "--round-timeout-s", "60")
-    with faults.paused(federation.worker("worker-4")):
+    with faults.pause_processes(federation.worker("worker-4")):
         numbers["worker paused: updates of the last round"] = updates(end(federation, plan, "stalled"))[-1]
     wait_for_all(federation, plan)
 
     begin(federation, plan, "whole", *_LONG)
     whole = models(end(federation, plan, "whole"))
     begin(federation, plan, "resumed", *_LONG)
-    with in_our_words("killing the aggregator"):
+    with engine_errors("killing the aggregator"):
         faults.kill(client.containers.get(f"{plan.name}-aggregator-1"))
     resumed = models(end(federation, plan, "resumed"))
     numbers["aggregator killed: rounds with the models of a whole run"] = sum(
@@ -52,20 +52,20 @@ def drill(client: Any, federation: Federation, plan: Plan) -> dict[str, float]:
     )
     wait_for_all(federation, plan)
 
-    with faults.slowed(client, federation.worker("worker-5"), _SLOW_KBIT):
+    with faults.limit_bandwidth(client, federation.worker("worker-5"), _SLOW_KBIT):
         submit(federation, plan, "slow", "--preset", "tiny", "--seed", "3", "--rounds", "2")
         numbers["a link of 2 Mbit/s: updates of the last round"] = updates(end(federation, plan, "slow"))[-1]
     numbers["out of memory: told"] = float(_starved(client, federation, plan))
     return numbers
 
 
-def begin(federation: Federation, plan: Plan, run_id: str, *options: str) -> None:
+def begin(federation: ContainerFederation, plan: ClusterLayout, run_id: str, *options: str) -> None:
     """Submit a long run, and wait until it trains."""
     submit(federation, plan, run_id, *options)
     _wait(lambda: any(row.seen == "training" for row in federation.status()), "training")
 
 
-def submit(federation: Federation, plan: Plan, run_id: str, *options: str) -> None:
+def submit(federation: ContainerFederation, plan: ClusterLayout, run_id: str, *options: str) -> None:
     """Submit a run."""
     output: list[bytes] = []
     code = federation.command(plan, ["submit", "--run-id", run_id, *options], output.append)
@@ -73,7 +73,7 @@ def submit(federation: Federation, plan: Plan, run_id: str, *options: str) -> No
         raise RuntimeError(f"submit ended with {code}: {b''.join(output)[-500:]!r}")
 
 
-def end(federation: Federation, plan: Plan, run_id: str, patience_s: float = _PATIENCE_S) -> Events:
+def end(federation: ContainerFederation, plan: ClusterLayout, run_id: str, patience_s: float = _PATIENCE_S) -> Events:
     """Wait until a run has ended, and return all its events. Asks again if the aggregator was not reachable."""
     deadline_s = time.monotonic() + patience_s
     while time.monotonic() < deadline_s:
@@ -97,12 +97,12 @@ def models(events: Sequence[dict[str, Any]]) -> list[str]:
     return list({view["round"]: str(view["model_sha256"]) for view in rounds}.values())
 
 
-def _starved(client: Any, federation: Federation, plan: Plan) -> bool:
+def _starved(client: Any, federation: ContainerFederation, plan: ClusterLayout) -> bool:
     """Give a worker a tenth of the memory that it needs. Returns whether the status says what happened."""
     made = plan.worker(99)
     made |= {"mem_limit": "48m", "memswap_limit": "48m", "restart_policy": {"Name": "no"}, "network": plan.network}
-    made |= {"environment": {"NEUROFED_INSECURE": "1"}, "volumes": {}, "labels": {**made["labels"], NUMBER: "99"}}
-    with in_our_words("starting a worker"):
+    made |= {"environment": {"NEUROFED_INSECURE": "1"}, "volumes": {}, "labels": {**made["labels"], NUMBER_LABEL: "99"}}
+    with engine_errors("starting a worker"):
         container = client.containers.run(**made, detach=True)
         try:
             container.wait(timeout=120)
@@ -111,7 +111,7 @@ def _starved(client: Any, federation: Federation, plan: Plan) -> bool:
             container.remove(force=True)
 
 
-def wait_for_all(federation: Federation, plan: Plan) -> None:
+def wait_for_all(federation: ContainerFederation, plan: ClusterLayout) -> None:
     """Wait until all workers have joined."""
 
     def joined() -> int:

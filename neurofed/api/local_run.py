@@ -12,7 +12,7 @@ from neurofed import spec
 from neurofed.client import AggregatorClient
 from neurofed.errors import ConfigError, RunNotFoundError
 from neurofed.events.log import fold_log
-from neurofed.local_fleet import LocalData, LocalFleet, folders_of, require_data_of
+from neurofed.local_fleet import LocalData, LocalFleet, find_worker_folders, require_same_data
 from neurofed.storage.run_name import reserve_run_id
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
@@ -20,14 +20,14 @@ from neurofed.v1.monitor_pb2 import Snapshot
 
 @dataclass(frozen=True, slots=True)
 class LocalRun:
-    """A run that is checked and can start; `prepare` makes it.
+    """A run that is checked and can start; `prepare_local_run` makes it.
 
     Attributes:
         spec: what to train.
         chips: the chip of each worker, in turn.
         out: folder of the runs.
         run_id: its name, and that of its folder.
-        goes_on: whether it began earlier.
+        resumed: whether it began earlier.
         data: private data of its processes.
     """
 
@@ -35,7 +35,7 @@ class LocalRun:
     chips: tuple[str, ...]
     out: Path
     run_id: str
-    goes_on: bool
+    resumed: bool
     data: LocalData | None
 
     @property
@@ -57,21 +57,21 @@ class LocalRun:
         Yields:
             A client of the aggregator, and the address of the page; empty where there is none.
         """
-        each = tuple(itertools.islice(itertools.cycle(self.chips), self.spec.workers))
-        resume, page = self.run_id if self.goes_on else None, None if http == "off" else http
+        worker_chips = tuple(itertools.islice(itertools.cycle(self.chips), self.spec.workers))
+        resume, page = self.run_id if self.resumed else None, None if http == "off" else http
         with (
-            LocalFleet(listen, self.out, self.folder / "logs", each, resume, page, self.data, devices) as fleet,
+            LocalFleet(listen, self.out, self.folder / "logs", worker_chips, resume, page, self.data, devices) as fleet,
             AggregatorClient(fleet.address) as client,
         ):
             yield client, fleet.url
 
     def begin(self, client: AggregatorClient) -> None:
         """Have the aggregator train; a run that goes on has begun with it."""
-        if not self.goes_on:
+        if not self.resumed:
             client.submit(self.spec, self.run_id)
 
 
-def prepare(
+def prepare_local_run(
     run_spec: RunSpec,
     chips: Sequence[str],
     out: Path,
@@ -98,14 +98,14 @@ def prepare(
     from server.runs import validation
 
     if resume:
-        recorded = _recorded(out / resume)
-        require_data_of(recorded.spec, run_spec.data)
+        recorded = _read_snapshot(out / resume)
+        require_same_data(recorded.spec, run_spec.data)
         run_spec = recorded.spec
-        chips = (run_spec.chip,) if run_spec.chip else _chips(recorded) or chips
+        chips = (run_spec.chip,) if run_spec.chip else _get_worker_chips(recorded) or chips
     validation.check(run_spec, chips)
     if run_spec.initial and not resume:
         weights_of(out, run_spec.initial)
-    data = folders_of(run_spec.data, data_folder, run_spec.workers) if data_folder else None
+    data = find_worker_folders(run_spec.data, data_folder, run_spec.workers) if data_folder else None
     if data and not resume:
         _require_examples(data, run_spec)
     name = resume or (spec.require_run_id(run_id) if run_id else reserve_run_id(out))
@@ -130,12 +130,12 @@ def _require_examples(data: LocalData, run_spec: RunSpec) -> None:
         raise ConfigError(f"--data: {unusable[0]}: give each worker examples, for instance with `neurofed data split`")
 
 
-def _chips(snapshot: Snapshot) -> tuple[str, ...]:
+def _get_worker_chips(snapshot: Snapshot) -> tuple[str, ...]:
     """The chips that the workers of a run emulated, by the workers' number."""
     return tuple(worker.chip for worker in sorted(snapshot.workers, key=lambda worker: (len(worker.name), worker.name)))
 
 
-def _recorded(folder: Path) -> Snapshot:
+def _read_snapshot(folder: Path) -> Snapshot:
     events = folder / "events.jsonl"
     if not events.exists():
         raise RunNotFoundError(

@@ -79,7 +79,7 @@ def run_spec(
     Raises:
         ConfigError: naming the option that is wrong.
     """
-    described = checked_spec(
+    run = build_spec(
         {
             "workload": workload,
             "preset": preset,
@@ -94,11 +94,11 @@ def run_spec(
         },
         settings,
     )
-    require_sendable(described.chip)
-    return described
+    require_portable_chip(run.chip)
+    return run
 
 
-def checked_spec(options: Mapping[str, object], settings: Settings | None) -> RunSpec:
+def build_spec(options: Mapping[str, object], settings: Settings | None) -> RunSpec:
     """A run of Python values; what they leave out, or say is None, has its default.
 
     Raises:
@@ -109,11 +109,11 @@ def checked_spec(options: Mapping[str, object], settings: Settings | None) -> Ru
         if name not in values:
             raise UnknownNameError(f"a run has no option {name!r}: {nearest(name, values)}")
         if value is not None:
-            values[name] = parse(name, type(values[name]), _plain(value))
-    return spec.checked(values, _texts(settings or {}))
+            values[name] = parse(name, type(values[name]), _to_python_value(value))
+    return spec.create_spec(values, _format_settings(settings or {}))
 
 
-def require_sendable(chip: str) -> None:
+def require_portable_chip(chip: str) -> None:
     """Check that the workers of another machine can find a chip.
 
     Raises:
@@ -126,7 +126,7 @@ def require_sendable(chip: str) -> None:
         )
 
 
-def chips_of(chip: StrPath | Sequence[StrPath]) -> tuple[str, ...]:
+def parse_chips(chip: StrPath | Sequence[StrPath]) -> tuple[str, ...]:
     """The chips of a run on this machine: one, or several that its workers take in turn.
 
     Raises:
@@ -138,14 +138,14 @@ def chips_of(chip: StrPath | Sequence[StrPath]) -> tuple[str, ...]:
     return tuple(os.fspath(name) for name in names)
 
 
-def _plain(value: object) -> object:
+def _to_python_value(value: object) -> object:
     """Paths as text, and numbers of numpy and torch as Python's own."""
     if isinstance(value, os.PathLike):
         return os.fspath(value)
     return value.item() if hasattr(value, "item") and not getattr(value, "shape", ()) else value
 
 
-def _texts(settings: Settings) -> dict[str, str]:
+def _format_settings(settings: Settings) -> dict[str, str]:
     """Settings as they are written in a run.
 
     Raises:
@@ -161,5 +161,5 @@ def _texts(settings: Settings) -> dict[str, str]:
                 f"settings: invalid key {name!r}: write KIND.KEY, such as 'workload.{key or kind}'; KIND is one of "
                 f"{', '.join(spec.CHOICES)}"
             )
-        texts[name] = str(value).lower() if isinstance(value, bool) else str(_plain(value))
+        texts[name] = str(value).lower() if isinstance(value, bool) else str(_to_python_value(value))
     return texts

@@ -44,7 +44,7 @@ def predict(
     """
     predictor = open_predictor(str(getattr(run, "folder", run)), str(model), Path(out), chip)
     given = [files] if isinstance(files, str | os.PathLike) else files
-    return [predictor.predict(file) for file in found(map(Path, given), predictor.reading.endings)]
+    return [predictor.predict(file) for file in expand_paths(map(Path, given), predictor.reading.endings)]
 
 
 def open_predictor(run: str, model: str, out: Path, chip: str = "") -> Predictor:
@@ -53,10 +53,10 @@ def open_predictor(run: str, model: str, out: Path, chip: str = "") -> Predictor
 
     if bool(run) == bool(model):
         raise ConfigError(f"give either a run or a model file{', not both' if run else ''}")
-    return (trained_model.read(Path(model)) if model else trained_model.of_run(run, out)).predictor(chip)
+    return (trained_model.read(Path(model)) if model else trained_model.load_from_run(run, out)).predictor(chip)
 
 
-def found(paths: Iterable[Path], endings: Collection[str]) -> Iterator[Path]:
+def expand_paths(paths: Iterable[Path], endings: Collection[str]) -> Iterator[Path]:
     """The files themselves, and those with one of the endings in folders and their subfolders, sorted by name.
 
     A folder without such files is returned itself. Its prediction has the reason. The log names the other files.
@@ -68,13 +68,13 @@ def found(paths: Iterable[Path], endings: Collection[str]) -> Iterator[Path]:
         if not path.is_dir():
             yield path
             continue
-        every, files = in_folder(path), in_folder(path, endings)
+        every, files = list_files(path), list_files(path, endings)
         if others := sorted({*every} - {*files}) if files else []:
             warn_once(f"{path}: left out {len(others)} of {len(every)} files: {format_file_names(others)}")
         yield from files or [path]
 
 
-def in_folder(folder: Path, endings: Collection[str] | None = None) -> list[Path]:
+def list_files(folder: Path, endings: Collection[str] | None = None) -> list[Path]:
     """The files of a folder and its subfolders, without hidden and unfinished ones. None allows all endings."""
     from workloads.own_data import may_be_data
 

@@ -12,10 +12,10 @@ if TYPE_CHECKING:
     from neurofed.v1.monitor_pb2 import Event, Snapshot
     from server.rounds.checkpoint import Checkpoint
 
-EVENTS = "events.jsonl"
+EVENTS_FILE = "events.jsonl"
 
 
-def events_of(out: Path, run: str) -> Path:
+def find_event_log(out: Path, run: str) -> Path:
     """Find the event log of a run.
 
     Args:
@@ -26,13 +26,13 @@ def events_of(out: Path, run: str) -> Path:
         RunNotFoundError: if there is no such run; the message lists the runs in `out`.
     """
     for folder in (out / run, Path(run)):
-        if run and (folder / EVENTS).is_file():
-            return folder / EVENTS
-    known = ", ".join(sorted(path.parent.name for path in out.glob(f"*/{EVENTS}"))) or "none"
+        if run and (folder / EVENTS_FILE).is_file():
+            return folder / EVENTS_FILE
+    known = ", ".join(sorted(path.parent.name for path in out.glob(f"*/{EVENTS_FILE}"))) or "none"
     raise RunNotFoundError(f"no run named {run!r} in {out} (known: {known})")
 
 
-def begun(events: Path) -> Snapshot:
+def read_initial_snapshot(events: Path) -> Snapshot:
     """A run at the start of its first round. It has the settings and the data, and does not read a long log.
 
     Args:
@@ -41,13 +41,13 @@ def begun(events: Path) -> Snapshot:
     from neurofed.events.fold import fold_all
     from neurofed.events.log import read_events
 
-    def first(event: Event) -> bool:
+    def precedes_rounds(event: Event) -> bool:
         return not event.HasField("round_started")
 
-    return fold_all(itertools.takewhile(first, read_events(events)))
+    return fold_all(itertools.takewhile(precedes_rounds, read_events(events)))
 
 
-def trained(folder: Path) -> Checkpoint:
+def load_latest_checkpoint(folder: Path) -> Checkpoint:
     """Load the newest undamaged checkpoint of a run.
 
     Args:

@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from neurofed.api.options import StrPath
-from neurofed.api.run_folder import events_of, trained
+from neurofed.api.run_folder import find_event_log, load_latest_checkpoint
 from neurofed.errors import CheckpointError
 from neurofed.events.log import fold_log, read_events
 from neurofed.events.summary import one_line
 from neurofed.report.data import report_data
-from neurofed.report.tables import quality
-from neurofed.siblings import NAMES, claim
+from neurofed.report.tables import get_metric_formatter
+from neurofed.siblings import SIBLING_PACKAGES, import_siblings
 from neurofed.v1.monitor_pb2 import Event
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ def open_run(run: StrPath, *, out: StrPath = "runs") -> Run:
     Raises:
         RunNotFoundError: naming the runs that are there.
     """
-    return Run(events_of(Path(out), str(run)).parent)
+    return Run(find_event_log(Path(out), str(run)).parent)
 
 
 class Run:
@@ -89,7 +89,7 @@ class Run:
         Raises:
             ConfigError: if the workload is not installed here.
         """
-        claim(*NAMES)
+        import_siblings(*SIBLING_PACKAGES)
         from workloads import registry
 
         return registry.settings_of(self._snapshot.spec)
@@ -115,7 +115,7 @@ class Run:
         model = self.task().build_model()
         from workloads.parameters import load_state
 
-        checkpoint = trained(self.folder)
+        checkpoint = load_latest_checkpoint(self.folder)
         try:
             load_state(model, checkpoint.model)
         except RuntimeError as error:
@@ -127,7 +127,11 @@ class Run:
 
     def __repr__(self) -> str:
         name, final = self.report["headline"], self.report["final"]
-        score = f", {one_line(name, 20)} {quality(name)(final['metrics'][name])}" if name in final["metrics"] else ""
+        score = (
+            f", {one_line(name, 20)} {get_metric_formatter(name)(final['metrics'][name])}"
+            if name in final["metrics"]
+            else ""
+        )
         planned = f" of {self.report['rounds_planned']}" if self.report["rounds_planned"] else ""
         return (
             f"<Run {str(self.folder)!r}: {one_line(self.report['workload'], 30)}, {self.state} after "

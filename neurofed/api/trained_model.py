@@ -6,14 +6,14 @@ import json
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from neurofed.api.run_folder import begun, events_of, trained
-from neurofed.siblings import NAMES, claim
+from neurofed.api.run_folder import find_event_log, load_latest_checkpoint, read_initial_snapshot
+from neurofed.siblings import SIBLING_PACKAGES, import_siblings
 
 if TYPE_CHECKING:
     from workloads.prediction.model_file import TrainedModel
 
 
-def of_run(run: str, out: Path) -> TrainedModel:
+def load_from_run(run: str, out: Path) -> TrainedModel:
     """The newest model of a run.
 
     Args:
@@ -24,30 +24,30 @@ def of_run(run: str, out: Path) -> TrainedModel:
         RunNotFoundError: if there is no such run.
         CheckpointError: if it has not finished a round.
     """
-    claim(*NAMES)
+    import_siblings(*SIBLING_PACKAGES)
     from workloads import registry
     from workloads.prediction.model_file import TrainedModel
 
-    events = events_of(out, run)
-    snapshot, checkpoint = begun(events), trained(events.parent)
+    events = find_event_log(out, run)
+    snapshot, checkpoint = read_initial_snapshot(events), load_latest_checkpoint(events.parent)
     chips = [worker.chip for worker in snapshot.workers if worker.chip]
     chip = snapshot.spec.chip or next(iter(chips), "")
     settings = registry.settings_of(snapshot.spec)
-    described = snapshot.spec
+    run_spec = snapshot.spec
     return TrainedModel(
-        described.workload,
+        run_spec.workload,
         settings,
-        described.preset,
-        described.seed,
+        run_spec.preset,
+        run_spec.seed,
         chip,
         checkpoint.model,
         snapshot.run_id,
         checkpoint.model_round,
-        scores=_scores(events, checkpoint.model_round),
+        scores=_read_scores(events, checkpoint.model_round),
     )
 
 
-def _scores(events: Path, round_number: int) -> dict[str, float]:
+def _read_scores(events: Path, round_number: int) -> dict[str, float]:
     """The finite scores of a round's model. It parses only their lines, because folding a long log takes minutes."""
     start, scores = f'"model_evaluated": {{"round": {round_number},'.encode(), {}
     with events.open("rb") as file:
@@ -76,7 +76,7 @@ def write(model: TrainedModel, path: Path) -> None:
 
 def read(path: Path) -> TrainedModel:
     """Read a model file. Errors are those of `workloads.prediction.model_file.read`."""
-    claim(*NAMES)
+    import_siblings(*SIBLING_PACKAGES)
     from workloads.prediction import model_file
 
     return model_file.read(path)

@@ -9,18 +9,18 @@ from pathlib import Path
 from typing import Any, TypeAlias, Unpack
 
 from neurofed import errors, spec
-from neurofed.api.local_run import LocalRun, prepare
-from neurofed.api.options import MoreOptions, Settings, StrPath, checked_spec, chips_of
-from neurofed.api.run_folder import events_of
+from neurofed.api.local_run import LocalRun, prepare_local_run
+from neurofed.api.options import MoreOptions, Settings, StrPath, build_spec, parse_chips
+from neurofed.api.run_folder import find_event_log
 from neurofed.api.stored import Run
 from neurofed.client import AggregatorClient
 from neurofed.errors import ConfigError
 from neurofed.events.fold import fold
 from neurofed.events.log import fold_log
-from neurofed.local_fleet import device_names, find_devices
+from neurofed.local_fleet import find_devices, parse_devices
 from neurofed.report.data import round_data
-from neurofed.report.lines import News, round_line
-from neurofed.siblings import NAMES, claim
+from neurofed.report.lines import SnapshotChanges, format_round
+from neurofed.siblings import SIBLING_PACKAGES, import_siblings
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
 
@@ -79,26 +79,28 @@ def run(
         UnfitError: if this machine does not have the device.
     """
     try:
-        claim(*NAMES)
+        import_siblings(*SIBLING_PACKAGES)
         if not (isinstance(progress, bool) or callable(progress)):
             raise ConfigError(f"progress: expected True, False or a function, got {progress!r}")
-        chips, (data_name, data_folder) = chips_of(chip), _named_folder(data)
+        chips, (data_name, data_folder) = parse_chips(chip), _split_data_option(data)
         chosen = {"workload": workload, "preset": preset, "workers": workers, "rounds": rounds, "seed": seed}
         chosen |= {"codec": codec, "strategy": strategy, "data": data_name, "chip": chips[0] if len(chips) == 1 else ""}
-        devices = find_devices(device_names(str(options.pop("device", "cpu")), several=True))
-        asked = checked_spec({**chosen, **options}, settings)
+        devices = find_devices(parse_devices(str(options.pop("device", "cpu")), several=True))
+        run_spec = build_spec({**chosen, **options}, settings)
         folder = Path(out)
         if resume:
-            _require_alone(asked, run_id)
-            found = events_of(folder, str(resume)).parent
+            _require_only_resume(run_spec, run_id)
+            found = find_event_log(folder, str(resume)).parent
             folder, resume = found.parent, found.name
-        planned = prepare(asked, chips, folder, run_id=run_id, resume=str(resume), data_folder=data_folder)
+        local_run = prepare_local_run(
+            run_spec, chips, folder, run_id=run_id, resume=str(resume), data_folder=data_folder
+        )
     except errors.NeuroFedError as error:
         raise error.with_traceback(None) from None  # its text says it all
-    return _train(planned, str(http), devices, progress)
+    return _train(local_run, str(http), devices, progress)
 
 
-def _named_folder(data: Mapping[str, StrPath] | None) -> tuple[str, Path | None]:
+def _split_data_option(data: Mapping[str, StrPath] | None) -> tuple[str, Path | None]:
     if not data:
         return "", None
     if not isinstance(data, Mapping) or len(data) != 1:
@@ -109,81 +111,81 @@ def _named_folder(data: Mapping[str, StrPath] | None) -> tuple[str, Path | None]
     return name, Path(folder).expanduser().absolute()
 
 
-def _require_alone(asked: RunSpec, run_id: str) -> None:
+def _require_only_resume(run_spec: RunSpec, run_id: str) -> None:
     """Check that nothing is asked of a run which goes on as it began."""
-    usual = spec.default_spec()
+    defaults = spec.default_spec()
     options = [field.name for field in RunSpec.DESCRIPTOR.fields if field.name != "data"]
-    given = [name for name in options if getattr(asked, name) != getattr(usual, name)] + ["run_id"] * bool(run_id)
+    given = [name for name in options if getattr(run_spec, name) != getattr(defaults, name)] + ["run_id"] * bool(run_id)
     if given:
         raise ConfigError(
             f"{given[0]}: cannot be used with resume, because a resumed run keeps its settings: remove it"
         )
 
 
-def _train(planned: LocalRun, http: str, devices: Sequence[str], progress: Progress) -> Run:
+def _train(local_run: LocalRun, http: str, devices: Sequence[str], progress: Progress) -> Run:
     """Train to the end of the run; errors as of `run`."""
     try:
-        with planned.processes("127.0.0.1:0", http, devices) as (client, page):
+        with local_run.processes("127.0.0.1:0", http, devices) as (client, page):
             if page and progress is True:
-                _say(f"page: {page}")
-            planned.begin(client)
-            _follow(client, planned, progress)
+                _print_line(f"page: {page}")
+            local_run.begin(client)
+            _follow(client, local_run, progress)
     except KeyboardInterrupt:
-        if not (planned.folder / "events.jsonl").exists():  # it had not begun
+        if not (local_run.folder / "events.jsonl").exists():  # it had not begun
             raise
-        raise KeyboardInterrupt(f"the run was stopped; {_what_is_kept(planned)}") from None
-    return _ended(planned, progress)
+        raise KeyboardInterrupt(f"the run was stopped; {_format_resume_hint(local_run)}") from None
+    return _open_finished_run(local_run, progress)
 
 
-def _follow(client: AggregatorClient, planned: LocalRun, progress: Progress) -> None:
+def _follow(client: AggregatorClient, local_run: LocalRun, progress: Progress) -> None:
     """Show a run until it has ended; an exception, such as that of Ctrl-C, stops it first, a second one at once."""
-    news = News()
-    snapshot = fold_log(planned.folder / "events.jsonl") if planned.goes_on else Snapshot()
-    _tell(news, snapshot, False)
+    changes = SnapshotChanges()
+    snapshot = fold_log(local_run.folder / "events.jsonl") if local_run.resumed else Snapshot()
+    _report_progress(changes, snapshot, False)
     try:
-        for event in client.watch(planned.run_id, snapshot.seq):
+        for event in client.watch(local_run.run_id, snapshot.seq):
             fold(snapshot, event)
-            _tell(news, snapshot, progress)
+            _report_progress(changes, snapshot, progress)
     except errors.LinkError:  # the aggregator is gone, and nobody there to be asked
         raise
     except BaseException:
         with contextlib.suppress(errors.RunStateError):  # it has just ended
-            client.stop(planned.run_id)
-        for _ in client.watch(planned.run_id, snapshot.seq):
+            client.stop(local_run.run_id)
+        for _ in client.watch(local_run.run_id, snapshot.seq):
             pass
         raise
 
 
-def _tell(news: News, snapshot: Snapshot, progress: Progress) -> None:
-    notes, rounds = news.notes(snapshot), news.rounds(snapshot)
+def _report_progress(changes: SnapshotChanges, snapshot: Snapshot, progress: Progress) -> None:
+    notes, rounds = changes.notes(snapshot), changes.rounds(snapshot)
     if progress is True:
-        for line in (*notes, *(round_line(snapshot, view) for view in rounds)):
-            _say(line)
+        for line in (*notes, *(format_round(snapshot, view) for view in rounds)):
+            _print_line(line)
     elif progress:
         for view in rounds:
             progress(round_data(view))
 
 
-def _say(line: str) -> None:
+def _print_line(line: str) -> None:
     sys.stdout.write(f"{line}\n")
     sys.stdout.flush()
 
 
-def _ended(planned: LocalRun, progress: Progress) -> Run:
+def _open_finished_run(local_run: LocalRun, progress: Progress) -> Run:
     """The run, if it has done all its rounds.
 
     Raises:
         RunError: if it has not.
     """
-    run = Run(planned.folder)
+    run = Run(local_run.folder)
     if exit_code := run.report["exit_code"]:
         kind = errors.by_exit_code(exit_code) or errors.RunFailedError
-        raise kind(f"{run.report['reason']}; {_what_is_kept(planned)}")
+        raise kind(f"{run.report['reason']}; {_format_resume_hint(local_run)}")
     if progress is True:
-        _say(f"report: {planned.folder / 'report.html'}")
+        _print_line(f"report: {local_run.folder / 'report.html'}")
     return run
 
 
-def _what_is_kept(planned: LocalRun) -> str:
-    folder = str(planned.folder)
+def _format_resume_hint(local_run: LocalRun) -> str:
+    folder = str(local_run.folder)
     return f"load its model with neurofed.open_run({folder!r}), or continue it with neurofed.run(resume={folder!r})"

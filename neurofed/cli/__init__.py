@@ -12,12 +12,12 @@ from typing import Any
 
 import click
 
-from neurofed.cli.defaults import as_default
+from neurofed.cli.defaults import convert_to_default
 from neurofed.errors import ConfigError, NeuroFedError, UnknownNameError, nearest
-from neurofed.siblings import NAMES, claim
+from neurofed.siblings import SIBLING_PACKAGES, import_siblings
 from neurofed.storage.text_files import read_toml
 
-_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
+_COMMAND_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
     "Train on this machine": {
         "run": ("neurofed.cli.run", "Train on this machine, with an aggregator and workers."),
         "simulate": ("neurofed.cli.simulate", "Train with thousands of simulated clients."),
@@ -67,7 +67,7 @@ _SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
     },
 }
 """Module and help text of each command, by section. Thanks to the text, `neurofed --help` imports no command."""
-_COMMANDS = {name: module for commands in _SECTIONS.values() for name, (module, _) in commands.items()}
+_COMMANDS = {name: module for commands in _COMMAND_SECTIONS.values() for name, (module, _) in commands.items()}
 
 
 class _LazyGroup(click.Group):
@@ -91,7 +91,7 @@ class _LazyGroup(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, _COMMANDS))
-        for title, commands in _SECTIONS.items():
+        for title, commands in _COMMAND_SECTIONS.items():
             with formatter.section(title):
                 formatter.write_dl([(name.ljust(width), text) for name, (_, text) in commands.items()])
 
@@ -99,11 +99,11 @@ class _LazyGroup(click.Group):
 def _load_config(ctx: click.Context, _: click.Parameter, path: Path | None) -> Path | None:
     """Use the file's values as defaults. Order of priority: flags, environment, this file, built-in defaults."""
     if path is not None:
-        ctx.default_map = _by_parameter(ctx, read_toml(path), f"--config {path}")
+        ctx.default_map = _parse_config_table(ctx, read_toml(path), f"--config {path}")
     return path
 
 
-def _by_parameter(ctx: click.Context, table: dict[str, Any], where: str) -> dict[str, Any]:
+def _parse_config_table(ctx: click.Context, table: dict[str, Any], where: str) -> dict[str, Any]:
     """The table of a command and its subcommands, with parameter names in place of option names."""
     command = ctx.command
     subcommands = command.list_commands(ctx) if isinstance(command, click.Group) else []
@@ -119,9 +119,9 @@ def _by_parameter(ctx: click.Context, table: dict[str, Any], where: str) -> dict
                     f"{where}: {name!r} is a command and cannot be set to {value!r}: write its options in a table "
                     f"[{name}]"
                 )
-            found[name] = _by_parameter(click.Context(subcommand), value, f"{where}: [{name}]")
+            found[name] = _parse_config_table(click.Context(subcommand), value, f"{where}: [{name}]")
         elif name in options:
-            found[str(options[name].name)] = as_default(options[name], value, f"{where}: {key}")
+            found[str(options[name].name)] = convert_to_default(options[name], value, f"{where}: {key}")
         else:
             raise UnknownNameError(f"{where}: unknown option {key!r}: {nearest(name, [*subcommands, *options])}")
     return found
@@ -172,7 +172,7 @@ def main() -> None:
     # With torch loaded, the last garbage collection would take a second. Without it, Triton prints a report of leaks.
     atexit.register(lambda: gc.unfreeze() if "triton" in sys.modules else gc.freeze())
     try:
-        claim(*NAMES)
+        import_siblings(*SIBLING_PACKAGES)
         cli(standalone_mode=False)
     except NeuroFedError as error:
         click.echo(f"neurofed: {error}", err=True)

@@ -11,12 +11,12 @@ from typing import Any
 import click
 
 from neurofed import units
-from neurofed.api.options import require_sendable
-from neurofed.cli.live.follow import look_on, say_lost
-from neurofed.cli.live.reconnect import Feed
+from neurofed.api.options import require_portable_chip
+from neurofed.cli.live.follow import follow_any_run, print_connection_state
+from neurofed.cli.live.reconnect import ReconnectingEvents
 from neurofed.cli.options import (
     RunCommand,
-    address_argument,
+    address_option,
     json_option,
     run_id_option,
     run_option,
@@ -28,15 +28,15 @@ from neurofed.cli.run_file import merge_settings, run_file_argument
 from neurofed.client import AggregatorClient
 from neurofed.events.fold import fold
 from neurofed.events.log import to_json_line
-from neurofed.events.summary import entry_view, one_line, worker_condition, worker_state_name
-from neurofed.own_data import offer_text, offer_view
+from neurofed.events.summary import one_line, run_entry_to_dict, worker_condition, worker_state_name
+from neurofed.own_data import format_offer, offer_to_dict
 from neurofed.security.options import Security
 from neurofed.v1.monitor_pb2 import Snapshot
 
 
 @click.command(cls=RunCommand)
 @run_file_argument
-@address_argument
+@address_option
 @security_options
 @run_options
 @run_option("data")
@@ -53,21 +53,21 @@ def submit(
     """
     options["settings"] = merge_settings(run_file, options["settings"])
     run_spec = to_spec(options)
-    require_sendable(run_spec.chip)
+    require_portable_chip(run_spec.chip)
     with AggregatorClient(address, security) as client:
         name = client.submit(run_spec, run_id)
     click.echo(json.dumps({"run_id": name}) if as_json else name)
 
 
 @click.command()
-@address_argument
+@address_option
 @security_options
 @json_option
 def runs(address: str, security: Security, as_json: bool) -> None:
     """List the aggregator's runs, newest first."""
     with AggregatorClient(address, security) as client:
         entries = client.runs()
-    table = [entry_view(entry) for entry in entries]
+    table = [run_entry_to_dict(entry) for entry in entries]
     if as_json:
         click.echo(json.dumps(table))
     for row in table if not as_json else []:
@@ -79,7 +79,7 @@ def runs(address: str, security: Security, as_json: bool) -> None:
 
 @click.command()
 @click.argument("run_id")
-@address_argument
+@address_option
 @security_options
 def stop(run_id: str, address: str, security: Security) -> None:
     """Stop RUN_ID and keep its model. `neurofed resume` continues it."""
@@ -89,7 +89,7 @@ def stop(run_id: str, address: str, security: Security) -> None:
 
 @click.command()
 @click.argument("run_id")
-@address_argument
+@address_option
 @security_options
 def pause(run_id: str, address: str, security: Security) -> None:
     """Pause RUN_ID at the end of its current round. The next run in the queue starts meanwhile."""
@@ -99,7 +99,7 @@ def pause(run_id: str, address: str, security: Security) -> None:
 
 @click.command()
 @click.argument("run_id")
-@address_argument
+@address_option
 @security_options
 def resume(run_id: str, address: str, security: Security) -> None:
     """Continue RUN_ID after its last saved round. The run may be paused, stopped or failed."""
@@ -109,7 +109,7 @@ def resume(run_id: str, address: str, security: Security) -> None:
 
 @click.command()
 @click.argument("target", nargs=-1, metavar="[HOST:PORT] [RUN]")
-@address_argument
+@address_option
 @security_options
 @click.option(
     "--give-up-after-s",
@@ -136,12 +136,12 @@ def monitor(
     with AggregatorClient(address, security) as client:
         if as_json:
             snapshot = _print_events(client, run_id, give_up_after_s)
-        elif not plain and _full_screen_possible():
+        elif not plain and _can_use_full_screen():
             from neurofed.cli.tui.session import watch_full_screen
 
             snapshot = watch_full_screen(client, run_id, give_up_after_s)
         else:
-            snapshot = look_on(client, run_id, give_up_after_s)
+            snapshot = follow_any_run(client, run_id, give_up_after_s)
     if snapshot.reason:
         click.echo(f"neurofed: {one_line(snapshot.reason)}", err=True)
     sys.exit(snapshot.exit_code)
@@ -164,7 +164,9 @@ def _print_events(client: AggregatorClient, run_id: str, give_up_after_s: float 
         click.echo("neurofed: the run's event log has changed: all its events follow again", err=True)
         snapshot.Clear()
 
-    feed = Feed(client.watch, run_id, on_lost=say_lost, on_rewritten=on_rewritten, give_up_after_s=give_up_after_s)
+    feed = ReconnectingEvents(
+        client.watch, run_id, on_lost=print_connection_state, on_rewritten=on_rewritten, give_up_after_s=give_up_after_s
+    )
     try:
         for event in feed:
             fold(snapshot, event)
@@ -175,7 +177,7 @@ def _print_events(client: AggregatorClient, run_id: str, give_up_after_s: float 
     return snapshot
 
 
-def _full_screen_possible() -> bool:
+def _can_use_full_screen() -> bool:
     if not (sys.stdin.isatty() and sys.stdout.isatty()) or os.environ.get("TERM", "dumb") == "dumb":
         return False
     if importlib.util.find_spec("textual") is None:
@@ -185,7 +187,7 @@ def _full_screen_possible() -> bool:
 
 
 @click.command()
-@address_argument
+@address_option
 @security_options
 @json_option
 def workers(address: str, security: Security, as_json: bool) -> None:
@@ -206,7 +208,7 @@ def workers(address: str, security: Security, as_json: bool) -> None:
             "rss_bytes": entry.rss_bytes,
             "temperature_c": entry.temperature_c if entry.HasField("temperature_c") else None,
             "rested_s": entry.rested_s,
-            "data": [offer_view(offer) for offer in entry.data],
+            "data": [offer_to_dict(offer) for offer in entry.data],
         }
         for entry in entries
     ]
@@ -215,7 +217,7 @@ def workers(address: str, security: Security, as_json: bool) -> None:
         return
     for entry, row in zip(entries, table, strict=True):
         age, memory = units.duration(entry.heartbeat_age_s), units.data(entry.rss_bytes)
-        data = "".join(f"  {offer_text(offer)}" for offer in entry.data)
+        data = "".join(f"  {format_offer(offer)}" for offer in entry.data)
         device = f"  {entry.device}" if entry.device else ""
         what = f"{entry.chip}{device}  neurofed {entry.version}{data}"
         click.echo(f"{entry.name:<20} {row['condition']:<11} {age:>9} ago {memory:>9}  {what}")

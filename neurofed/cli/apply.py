@@ -8,12 +8,12 @@ from pathlib import Path
 
 import click
 
-from neurofed.api.run_folder import events_of, trained
-from neurofed.cli.imports import uncollected
+from neurofed.api.run_folder import find_event_log, load_latest_checkpoint
+from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, out_option
 from neurofed.errors import ConfigError
 
-WORKLOAD = "video-captioning"
+_CAPTION_WORKLOAD = "video-captioning"
 
 
 @click.command()
@@ -40,19 +40,19 @@ def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Pat
     from neurofed.storage.files import write_atomically
     from workloads import registry
 
-    folder = events_of(out, run_id).parent
+    folder = find_event_log(out, run_id).parent
     snapshot = fold_log(folder / "events.jsonl")
     run = snapshot.spec
-    if run.workload != WORKLOAD:
+    if run.workload != _CAPTION_WORKLOAD:
         raise ConfigError(
-            f"--run: {run_id!r} is a run of {run.workload!r}, which makes no captions: choose a run of {WORKLOAD!r}"
+            f"--run: {run_id!r} is a run of {run.workload!r}: captions need a run of {_CAPTION_WORKLOAD!r}"
         )
-    checkpoint = trained(folder)
-    with uncollected():
+    checkpoint = load_latest_checkpoint(folder)
+    with pause_garbage_collection():
         task = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)
     scores = next((view.metrics for view in reversed(snapshot.rounds) if view.metrics), snapshot.initial_metrics)
     result = task.caption(checkpoint.model, dict(scores), video, boxes)  # type: ignore[attr-defined]
-    target = picture or folder / "captions" / f"{_file_name(video)}.png"
+    target = picture or folder / "captions" / f"{_get_output_stem(video)}.png"
     write_atomically(target, result.png)
     if result.warning and not as_json:
         click.echo(f"warning: {result.warning}", err=True)
@@ -75,7 +75,7 @@ def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Pat
     click.echo(f"trajectories: {target}")
 
 
-def _file_name(video: str) -> str:
+def _get_output_stem(video: str) -> str:
     return Path(video).stem.replace(":", "-") or "clip"
 
 

@@ -11,16 +11,18 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from neurofed import spec, units
-from neurofed.cli.data.options import split_data
+from neurofed.cli.data.options import split_data_option
 from neurofed.cli.options import json_option
 from neurofed.own_data import require_data_name
 
 if TYPE_CHECKING:
-    from neurofed.cluster.federation import Federation
-    from neurofed.cluster.layout import Plan
+    from neurofed.cluster.federation import ContainerFederation
+    from neurofed.cluster.layout import ClusterLayout
 
-_NAME = click.option("--name", default="neurofed", show_default=True, help="Name of the federation or Compose project.")
-_IMAGES = (
+_NAME_OPTION = click.option(
+    "--name", default="neurofed", show_default=True, help="Name of the federation or Compose project."
+)
+_IMAGE_OPTIONS = (
     click.option("--server-image", default="neurofed-server", show_default=True, help="Image of the aggregator."),
     click.option("--worker-image", default="neurofed-worker", show_default=True, help="Image of the workers."),
 )
@@ -32,7 +34,7 @@ def cluster() -> None:
 
 
 @cluster.command()
-@_NAME
+@_NAME_OPTION
 @click.option(
     "--workers",
     type=click.IntRange(1, 1000),
@@ -41,8 +43,8 @@ def cluster() -> None:
     help="Number of workers.",
 )
 @click.option("--chip", default=spec.DEFAULT_CHIP, show_default=True, help="Chip to emulate if the run names none.")
-@_IMAGES[0]
-@_IMAGES[1]
+@_IMAGE_OPTIONS[0]
+@_IMAGE_OPTIONS[1]
 @click.option("--worker-memory", default="1g", show_default=True, help="Memory limit of each worker.")
 @click.option("--server-memory", default="2g", show_default=True, help="Memory limit of the aggregator.")
 @click.option(
@@ -54,60 +56,60 @@ def cluster() -> None:
 @json_option
 def up(as_json: bool, data: str, **options: Any) -> None:
     """Start an aggregator and workers, and wait until all are healthy. They use a private network and certificates."""
-    name, folder = split_data(data)
+    name, folder = split_data_option(data)
     if folder:
         options |= {"data": require_data_name(name), "data_folder": str(folder)}
-    federation, plan = _open(**options)
+    federation, plan = _open_federation(**options)
     federation.up(plan)
-    _show(federation, as_json)
+    _print_status(federation, as_json)
     if not as_json:
         click.echo(f"next: neurofed cluster do --name {plan.name} submit --rounds 3")
 
 
 @cluster.command()
-@_NAME
+@_NAME_OPTION
 @json_option
 def status(name: str, as_json: bool) -> None:
     """Show the state of each container and of the worker in it."""
-    _show(_open(name=name)[0], as_json)
+    _print_status(_open_federation(name=name)[0], as_json)
 
 
 @cluster.command()
 @click.argument("workers", type=click.IntRange(1, 1000))
-@_NAME
-@_IMAGES[0]
+@_NAME_OPTION
+@_IMAGE_OPTIONS[0]
 @json_option
 def scale(as_json: bool, **options: Any) -> None:
     """Change the number of workers to WORKERS. New workers join, or those with the highest numbers leave."""
-    federation, plan = _open(**options)
+    federation, plan = _open_federation(**options)
     federation.scale(plan)
-    _show(federation, as_json)
+    _print_status(federation, as_json)
 
 
 @cluster.command()
-@_NAME
+@_NAME_OPTION
 @click.option("--volumes", is_flag=True, help="Also delete runs, certificates and the workers' state.")
 @json_option
 def down(name: str, volumes: bool, as_json: bool) -> None:
     """Stop the federation. Runs and certificates are kept for the next `up`."""
-    removed = _open(name=name)[0].down(volumes=volumes)
+    removed = _open_federation(name=name)[0].down(volumes=volumes)
     click.echo(json.dumps({"removed": removed}) if as_json else "\n".join(removed))
 
 
 @cluster.command("do", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
-@_NAME
-@_IMAGES[0]
+@_NAME_OPTION
+@_IMAGE_OPTIONS[0]
 @click.argument("arguments", nargs=-1, required=True, type=click.UNPROCESSED)
 def do_command(arguments: tuple[str, ...], **options: Any) -> None:
     """Run a neurofed command in the federation, such as `cluster do submit --rounds 3`."""
-    federation, plan = _open(**options)
+    federation, plan = _open_federation(**options)
     sys.exit(federation.command(plan, list(arguments), lambda part: click.echo(part, nl=False)))
 
 
 @cluster.command()
 @click.argument("kind", type=click.Choice(["kill", "pause", "cut", "slow"]))
 @click.argument("worker")
-@_NAME
+@_NAME_OPTION
 @click.option(
     "--for-s",
     type=click.FloatRange(0, 86_400),
@@ -128,30 +130,30 @@ def fault(kind: str, worker: str, name: str, for_s: float, rate_kbit: int) -> No
         click.echo(f"{worker}: killed; the container restarts it")
         return
     fault: contextlib.AbstractContextManager[None] = {
-        "pause": lambda: faults.paused(container),
-        "cut": lambda: faults.cut(client, container),
-        "slow": lambda: faults.slowed(client, container, rate_kbit),
+        "pause": lambda: faults.pause_processes(container),
+        "cut": lambda: faults.cut_network(client, container),
+        "slow": lambda: faults.limit_bandwidth(client, container, rate_kbit),
     }[kind]()
     with fault:
-        faults.hold(for_s, lambda left: click.echo(f"{worker}: {kind}, {units.duration(left)} left"))
+        faults.wait_with_countdown(for_s, lambda left: click.echo(f"{worker}: {kind}, {units.duration(left)} left"))
     click.echo(f"{worker}: {kind} is over")
 
 
-def _open(**options: Any) -> tuple[Federation, Plan]:
+def _open_federation(**options: Any) -> tuple[ContainerFederation, ClusterLayout]:
     from neurofed.cluster.containers import connect
-    from neurofed.cluster.layout import Plan
+    from neurofed.cluster.layout import ClusterLayout
 
-    plan = Plan(**options)
+    plan = ClusterLayout(**options)
     return _federation(connect(), plan.name), plan
 
 
-def _federation(client: Any, name: str) -> Federation:
-    from neurofed.cluster.federation import Federation
+def _federation(client: Any, name: str) -> ContainerFederation:
+    from neurofed.cluster.federation import ContainerFederation
 
-    return Federation(client, name)
+    return ContainerFederation(client, name)
 
 
-def _show(federation: Federation, as_json: bool) -> None:
+def _print_status(federation: ContainerFederation, as_json: bool) -> None:
     rows = federation.status()
     if as_json:
         click.echo(json.dumps([asdict(row) for row in rows]))

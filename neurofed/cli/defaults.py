@@ -9,7 +9,7 @@ from click.types import BoolParamType, FloatParamType, IntParamType
 
 from neurofed.errors import ConfigError
 
-_KINDS: tuple[tuple[type[click.ParamType[Any]], click.ParamType[Any], str], ...] = (
+_OPTION_TYPES: tuple[tuple[type[click.ParamType[Any]], click.ParamType[Any], str], ...] = (
     (IntParamType, click.INT, "a whole number"),
     (FloatParamType, click.FLOAT, "a number"),
     (BoolParamType, click.BOOL, "true or false"),
@@ -17,7 +17,7 @@ _KINDS: tuple[tuple[type[click.ParamType[Any]], click.ParamType[Any], str], ...]
 """For each type of option: the type without a range, and its name. click checks the range later."""
 
 
-def as_default(option: click.Parameter, value: Any, where: str) -> str | list[str]:
+def convert_to_default(option: click.Parameter, value: Any, where: str) -> str | list[str]:
     """Convert a value to the form that click expects for an option's default.
 
     Args:
@@ -29,21 +29,21 @@ def as_default(option: click.Parameter, value: Any, where: str) -> str | list[st
         ConfigError: if the value has the wrong type.
     """
     if isinstance(value, list) and (getattr(option, "multiple", False) or option.nargs != 1):
-        return [_scalar(option, one, where) for one in value]
-    text = _scalar(option, value, where)
+        return [_convert_scalar(option, one, where) for one in value]
+    text = _convert_scalar(option, value, where)
     return [text] if getattr(option, "multiple", False) else text
 
 
-def as_text(value: Any) -> str:
+def format_toml_value(value: Any) -> str:
     """Write a TOML value as on the command line."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _scalar(option: click.Parameter, value: Any, where: str) -> str:
-    kinds = (entry for entry in _KINDS if isinstance(option.type, entry[0]))
+def _convert_scalar(option: click.Parameter, value: Any, where: str) -> str:
+    kinds = (entry for entry in _OPTION_TYPES if isinstance(option.type, entry[0]))
     _, kind, expected = next(kinds, (None, click.STRING, "a string"))
     is_whole = isinstance(value, float) and value.is_integer()
-    text = as_text(int(value) if is_whole and kind is click.INT else value)
+    text = format_toml_value(int(value) if is_whole and kind is click.INT else value)
     try:
         if not isinstance(value, dict | list):
             kind.convert(text, option, None)

@@ -50,7 +50,7 @@ def doctor(
     The exit code is 0 if a worker can run, else 61.
     """
     findings = []
-    for finding in _findings(address, listen, security, state_dir, references):
+    for finding in _run_checks(address, listen, security, state_dir, references):
         findings.append(finding)
         if not as_json:
             click.echo(f"{finding.level:<8} {finding.check:<12} {finding.text}")
@@ -61,7 +61,7 @@ def doctor(
         raise UnfitError(f"these checks failed: {', '.join(failures)}; see the lines marked failure")
 
 
-def _findings(
+def _run_checks(
     address: str | None, listen: str | None, security: Security, state_dir: Path | None, references: tuple[str, ...]
 ) -> Iterator[Finding]:
     from neurofed.doctor import link, machine
@@ -76,16 +76,16 @@ def _findings(
         yield machine.check_kernels(*build.find())
         yield machine.check_gpu()
     yield machine.check_memory()
-    yield _state_folder(state_dir)
+    yield _check_state_folder(state_dir)
     yield link.check_clock(references)
     yield link.check_certificate(security.folder)
     if listen:
         yield link.check_listen(listen)
     if address:
-        yield from _way(address, security)
+        yield from _check_connection(address, security)
 
 
-def _state_folder(folder: Path | None) -> Finding:
+def _check_state_folder(folder: Path | None) -> Finding:
     """Check the folder of the worker's state."""
     from neurofed.doctor import finding, machine
 
@@ -95,7 +95,7 @@ def _state_folder(folder: Path | None) -> Finding:
         return finding.failure("disk", str(error))
 
 
-def _way(address: str, security: Security) -> Iterator[Finding]:
+def _check_connection(address: str, security: Security) -> Iterator[Finding]:
     """Check the connection to the aggregator step by step, up to the first step that fails."""
     from neurofed.doctor import link
 

@@ -18,9 +18,9 @@ import sys
 from pathlib import Path
 
 from neurofed import cli
-from neurofed.siblings import NAMES, claim
+from neurofed.siblings import SIBLING_PACKAGES, import_siblings
 
-_FOR_AGGREGATOR, _FOR_WORKERS = ("flwr.app", "torch"), ("worker.app",)
+_AGGREGATOR_MODULES, _WORKER_MODULES = ("flwr.app", "torch"), ("worker.app",)
 """Modules to import before the first fork, which is the aggregator, and before the others."""
 
 
@@ -29,28 +29,28 @@ def main() -> None:
     cli.set_environment()
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # a fork has no copy of numpy's threads
     gc.disable()  # collecting garbage would write to memory that the forks share
-    claim(*NAMES)
-    _import(_FOR_AGGREGATOR)
+    import_siblings(*SIBLING_PACKAGES)
+    _preload_modules(_AGGREGATOR_MODULES)
     running: set[int] = set()
     for line in iter(sys.stdin.readline, ""):
-        order = json.loads(line)
-        answer = _exit_code(order, running) if isinstance(order, int) else _fork(order, running)
+        request = json.loads(line)
+        answer = _poll_exit_code(request, running) if isinstance(request, int) else _fork_command(request, running)
         sys.stdout.write(json.dumps(answer) + "\n")
         sys.stdout.flush()
-        _import(_FOR_WORKERS)
+        _preload_modules(_WORKER_MODULES)
     for pid in running:
         os.kill(pid, signal.SIGTERM)  # safe for ended processes, too: their ids stay reserved until waitpid
     for pid in running:
         os.waitpid(pid, 0)
 
 
-def _import(modules: tuple[str, ...]) -> None:
+def _preload_modules(modules: tuple[str, ...]) -> None:
     for module in modules:
         importlib.import_module(module)
     gc.freeze()
 
 
-def _exit_code(pid: int, running: set[int]) -> int | None:
+def _poll_exit_code(pid: int, running: set[int]) -> int | None:
     ended, status = os.waitpid(pid, os.WNOHANG)
     if not ended:
         return None
@@ -58,8 +58,8 @@ def _exit_code(pid: int, running: set[int]) -> int | None:
     return os.waitstatus_to_exitcode(status)
 
 
-def _fork(order: tuple[str, list[str]], running: set[int]) -> int:
-    log, arguments = order
+def _fork_command(request: tuple[str, list[str]], running: set[int]) -> int:
+    log, arguments = request
     if pid := os.fork():
         running.add(pid)
         return pid

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def uncollected() -> Iterator[None]:
+def pause_garbage_collection() -> Iterator[None]:
     """Context manager: import without garbage collection, which would take a quarter of the time of torch's import."""
     gc.disable()
     try:

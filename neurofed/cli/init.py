@@ -12,10 +12,10 @@ import click
 
 from neurofed.cli.options import json_option
 from neurofed.errors import ConfigError
-from neurofed.storage.files import storing
+from neurofed.storage.files import convert_write_errors
 
-_NAME = "my-workload"
-_PACKAGE = _NAME.replace("-", "_")
+_TEMPLATE_NAME = "my-workload"
+_TEMPLATE_PACKAGE = _TEMPLATE_NAME.replace("-", "_")
 
 
 @click.command()
@@ -34,7 +34,7 @@ def init(folder: Path, as_json: bool) -> None:
         )
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
         raise ConfigError(f"{folder} exists and is not an empty folder: choose another folder")
-    written = sorted(_copy(files("neurofed.cli") / "template", folder, name))
+    written = sorted(_copy_template(files("neurofed.cli") / "template", folder, name))
     if as_json:
         click.echo(json.dumps({"workload": name, "files": [str(path) for path in written]}))
         return
@@ -43,20 +43,20 @@ def init(folder: Path, as_json: bool) -> None:
     click.echo(f"\ncd {folder}; pip install -e .; neurofed run run.toml")
 
 
-def _copy(source: Traversable, target: Path, name: str) -> list[Path]:
+def _copy_template(source: Traversable, target: Path, name: str) -> list[Path]:
     """Copy a folder of the template, and return the new files."""
     package = name.replace("-", "_")
     written: list[Path] = []
-    with storing(target):
+    with convert_write_errors(target):
         target.mkdir(parents=True, exist_ok=True)
     for entry in source.iterdir():
-        to = target / entry.name.replace(_PACKAGE, package)
+        to = target / entry.name.replace(_TEMPLATE_PACKAGE, package)
         if entry.is_dir():
-            if entry.name == _PACKAGE:
-                written += _copy(entry, to, name)
+            if entry.name == _TEMPLATE_PACKAGE:
+                written += _copy_template(entry, to, name)
             continue
-        text = entry.read_text("utf-8").replace(_PACKAGE, package).replace(_NAME, name)
-        with storing(to):
+        text = entry.read_text("utf-8").replace(_TEMPLATE_PACKAGE, package).replace(_TEMPLATE_NAME, name)
+        with convert_write_errors(to):
             to.write_text(text, "utf-8")
         written.append(to)
     return written

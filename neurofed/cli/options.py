@@ -12,17 +12,17 @@ from click.core import ParameterSource
 
 from neurofed import log, spec
 from neurofed.errors import ConfigError
-from neurofed.local_fleet import device_names
+from neurofed.local_fleet import parse_devices
 from neurofed.security.options import Security
 from neurofed.v1.control_pb2 import RunSpec
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-_COMMAND_SECTIONS = {
-    **dict.fromkeys(("clients", "per_round", "processes", "population", "deadline_s"), spec.Section.SIMULATION),
-    **dict.fromkeys(("address", "listen", "http"), spec.Section.NETWORK),
-    **dict.fromkeys(("tls_dir", "tls_ca", "tls_cert", "tls_key", "insecure"), spec.Section.NETWORK),
+_OTHER_OPTION_SECTIONS = {
+    **dict.fromkeys(("clients", "per_round", "processes", "population", "deadline_s"), spec.HelpSection.SIMULATION),
+    **dict.fromkeys(("address", "listen", "http"), spec.HelpSection.NETWORK),
+    **dict.fromkeys(("tls_dir", "tls_ca", "tls_cert", "tls_key", "insecure"), spec.HelpSection.NETWORK),
 }
 """The section of options that are not in `spec.OPTIONS`. All others are common options."""
 
@@ -32,12 +32,12 @@ class RunCommand(click.Command):
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the options section by section, those of `spec.OPTIONS` first."""
-        sections = {name: option.section for name, option in spec.OPTIONS.items()} | _COMMAND_SECTIONS
+        sections = {name: option.section for name, option in spec.OPTIONS.items()} | _OTHER_OPTION_SECTIONS
         order = {name: position for position, name in enumerate(sections)}
-        rows: dict[spec.Section, list[tuple[str, str]]] = {section: [] for section in spec.Section}
+        rows: dict[spec.HelpSection, list[tuple[str, str]]] = {section: [] for section in spec.HelpSection}
         for parameter in sorted(self.get_params(ctx), key=lambda one: order.get(str(one.name), len(order))):
             if isinstance(parameter, click.Option) and (row := parameter.get_help_record(ctx)):
-                rows[sections.get(str(parameter.name), spec.Section.COMMON)].append(row)
+                rows[sections.get(str(parameter.name), spec.HelpSection.COMMON)].append(row)
         for section, its_rows in rows.items():
             if its_rows:
                 with formatter.section(section):
@@ -103,15 +103,15 @@ def device_option(what: str, *, several: bool = False) -> Callable[[F], F]:
     """
     text = f"Device for {what}: cpu, cuda (the first GPU), cuda:N, or auto (a GPU if there is one)."
 
-    def checked(_ctx: click.Context, _param: click.Parameter, names: str) -> str | tuple[str, ...]:
-        devices = device_names(names, several=several)
+    def convert(_ctx: click.Context, _param: click.Parameter, names: str) -> str | tuple[str, ...]:
+        devices = parse_devices(names, several=several)
         return devices if several else devices[0]
 
     return click.option(
         "--device",
         default="cpu",
         show_default=True,
-        callback=checked,
+        callback=convert,
         help=text + (" With a list A,B,... the processes take the devices in turn." if several else ""),
     )
 
@@ -153,7 +153,7 @@ def log_options(function: F) -> F:
     return cast("F", level(kind(logging)))
 
 
-def address_argument(function: F) -> F:
+def address_option(function: F) -> F:
     """Address of a running aggregator."""
     default = f"127.0.0.1:{spec.DEFAULT_PORT}"
     return click.option("--address", default=default, show_default=True, help="HOST:PORT of the aggregator.")(function)
@@ -203,7 +203,7 @@ def to_spec(options: dict[str, Any]) -> RunSpec:
         ConfigError: if an option is wrong; the message names it.
     """
     settings = spec.parse_settings(options.pop("settings"))
-    return spec.checked(options, settings)
+    return spec.create_spec(options, settings)
 
 
 def is_default(name: str) -> bool:
@@ -211,7 +211,7 @@ def is_default(name: str) -> bool:
     return click.get_current_context().get_parameter_source(name) is ParameterSource.DEFAULT
 
 
-def require_alone(*applying: str) -> None:
+def require_only_resume(*applying: str) -> None:
     """Check that `--resume` has no options beside it that would be ignored: a resumed run keeps its settings.
 
     Args:

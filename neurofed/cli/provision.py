@@ -15,9 +15,11 @@ if TYPE_CHECKING:
     from neurofed.security.identity import Peer
     from neurofed.security.pki import Pki
 
-_FOLDER = click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
-_HOSTS = click.option("--host", "hosts", multiple=True, help="Host name or IP address of the aggregator; repeatable.")
-_DAYS = click.option(
+_FOLDER_ARGUMENT = click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+_HOSTS_OPTION = click.option(
+    "--host", "hosts", multiple=True, help="Host name or IP address of the aggregator; repeatable."
+)
+_DAYS_OPTION = click.option(
     "--days", type=click.IntRange(1, 3650), default=365, show_default=True, help="Days until the certificates expire."
 )
 
@@ -28,10 +30,10 @@ def provision() -> None:
 
 
 @provision.command()
-@_FOLDER
-@_HOSTS
+@_FOLDER_ARGUMENT
+@_HOSTS_OPTION
 @click.option("--worker", "workers", multiple=True, metavar="NAME", help="Worker that gets a certificate; repeatable.")
-@_DAYS
+@_DAYS_OPTION
 @json_option
 def init(folder: Path, hosts: tuple[str, ...], workers: tuple[str, ...], days: int, as_json: bool) -> None:
     """Create a CA and certificates in FOLDER.
@@ -40,16 +42,16 @@ def init(folder: Path, hosts: tuple[str, ...], workers: tuple[str, ...], days: i
     """
     from neurofed.security.pki import Pki
 
-    _show(Pki.create(folder, hosts, workers, days), as_json)
+    _print_certificates(Pki.create(folder, hosts, workers, days), as_json)
 
 
 @provision.command()
-@_FOLDER
+@_FOLDER_ARGUMENT
 @click.argument("role", type=click.Choice(["server", "worker", "operator", "viewer"]))
 @click.argument("names", nargs=-1)
-@_HOSTS
+@_HOSTS_OPTION
 @click.option("--renew", is_flag=True, help="Replace the certificate in an existing folder, and keep its key.")
-@_DAYS
+@_DAYS_OPTION
 @json_option
 def issue(
     folder: Path, role: str, names: tuple[str, ...], hosts: tuple[str, ...], renew: bool, days: int, as_json: bool
@@ -64,7 +66,7 @@ def issue(
 
 
 @provision.command()
-@_FOLDER
+@_FOLDER_ARGUMENT
 @click.argument("name")
 @click.option(
     "--hours",
@@ -85,7 +87,7 @@ def token(folder: Path, name: str, hours: float, file: Path | None, as_json: boo
 
 
 @provision.command()
-@_FOLDER
+@_FOLDER_ARGUMENT
 @click.argument("names", nargs=-1, required=True, metavar="NAME|SERIAL...")
 @json_option
 def revoke(folder: Path, names: tuple[str, ...], as_json: bool) -> None:
@@ -94,24 +96,24 @@ def revoke(folder: Path, names: tuple[str, ...], as_json: bool) -> None:
 
     found = Pki(folder).revoke(names)
     if as_json:
-        click.echo(json.dumps({"revoked": [_entry(peer) for peer in found]}))
+        click.echo(json.dumps({"revoked": [_describe_certificate(peer) for peer in found]}))
     for peer in found if not as_json else []:
         click.echo(f"{peer.serial}  {peer}")
 
 
 @provision.command("list")
-@_FOLDER
+@_FOLDER_ARGUMENT
 @json_option
 def list_certificates(folder: Path, as_json: bool) -> None:
     """List the issued certificates and their state."""
     from neurofed.security.pki import Pki
 
-    _show(Pki(folder), as_json)
+    _print_certificates(Pki(folder), as_json)
 
 
-def _show(pki: Pki, as_json: bool) -> None:
+def _print_certificates(pki: Pki, as_json: bool) -> None:
     revoked = pki.revoked()
-    table = [{**_entry(peer), "revoked": peer.serial in revoked} for peer in pki.ca.issued()]
+    table = [{**_describe_certificate(peer), "revoked": peer.serial in revoked} for peer in pki.ca.issued()]
     if as_json:
         click.echo(json.dumps({"ca_fingerprint": pki.ca.fingerprint, "certificates": table}))
         return
@@ -121,5 +123,5 @@ def _show(pki: Pki, as_json: bool) -> None:
         click.echo(f"{row['role']:<9} {row['name']:<20} {state:<16}  {row['serial']}")
 
 
-def _entry(peer: Peer) -> dict[str, Any]:
+def _describe_certificate(peer: Peer) -> dict[str, Any]:
     return {"role": peer.role, "name": peer.name, "serial": peer.serial, "expires": peer.expires.isoformat()}

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from neurofed.api.run_folder import events_of
+from neurofed.api.run_folder import find_event_log
 from neurofed.cli.options import json_option, out_option
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from neurofed.report.data import Data
+    from neurofed.report.data import JsonObject
 
 
 @click.command()
@@ -35,7 +35,7 @@ def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
     from neurofed.report import render_html, report_data, write_report
     from neurofed.storage.files import write_atomically
 
-    events = events_of(out, run_id)
+    events = find_event_log(out, run_id)
     snapshot = fold_log(events)
     path = write_report(events.parent, snapshot)
     if html:
@@ -57,10 +57,10 @@ def compare(runs: tuple[str, ...], out: Path, html: Path | None, as_json: bool) 
         raise click.UsageError(f"expected at least two runs, got {len(runs)}")
     from neurofed.events.log import fold_log
     from neurofed.report import report_data
-    from neurofed.report.comparison import comparison
+    from neurofed.report.comparison import compare_runs
     from neurofed.storage.files import write_atomically
 
-    data = comparison([report_data(fold_log(events_of(out, run))) for run in runs])
+    data = compare_runs([report_data(fold_log(find_event_log(out, run))) for run in runs])
     if html is not None:
         from neurofed.report.comparison_html import render_comparison
 
@@ -70,16 +70,16 @@ def compare(runs: tuple[str, ...], out: Path, html: Path | None, as_json: bool) 
         return
     from rich.console import Console
 
-    Console(highlight=False).print(side_by_side(data))
+    Console(highlight=False).print(render_comparison_table(data))
     if html is not None:
         click.echo(html)
 
 
-def side_by_side(data: Data) -> RenderableType:
+def render_comparison_table(data: JsonObject) -> RenderableType:
     """A table with a column for each run. Settings that differ are highlighted.
 
     Args:
-        data: the result of `comparison`.
+        data: the result of `compare_runs`.
 
     Returns:
         Something for `rich` to print.
@@ -89,8 +89,14 @@ def side_by_side(data: Data) -> RenderableType:
     from rich.text import Text
 
     from neurofed.events.summary import one_line
-    from neurofed.report.comparison_html import FIGURES, range_row, shown_value, target_name, target_row
-    from neurofed.report.tables import quality
+    from neurofed.report.comparison_html import (
+        TOTAL_FORMATS,
+        build_range_rows,
+        build_target_rows,
+        format_setting,
+        format_target,
+    )
+    from neurofed.report.tables import get_metric_formatter
 
     runs = data["runs"]
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0))
@@ -103,30 +109,30 @@ def side_by_side(data: Data) -> RenderableType:
         table.add_row(Text(one_line(name), style), Text(kind), *(Text(one_line(cell), style) for cell in cells))
 
     for name, values in data["different"].items():
-        row(name, "differs", [shown_value(value) for value in values], "bold yellow")
+        row(name, "differs", [format_setting(value) for value in values], "bold yellow")
     row("state", "", [run["state"] for run in runs])
     row("rounds", "", [str(run["rounds"]) for run in runs])
-    row(f"{data['headline']} by round", "measured", [_trend(run) for run in runs], "cyan")
+    row(f"{data['headline']} by round", "measured", [_render_trend(run) for run in runs], "cyan")
     if data["headline"] not in ("accuracy", "loss"):
-        row(data["headline"], "measured", [quality(data["headline"])(run["value"]) for run in runs])
-    for key, (words, show) in FIGURES.items():
+        row(data["headline"], "measured", [get_metric_formatter(data["headline"])(run["value"]) for run in runs])
+    for key, (words, show) in TOTAL_FORMATS.items():
         figures = [run["final"][key] for run in runs]
         if any(figure is not None for figure in figures):
             row(words, data["provenance"][key], [show(figure) for figure in figures])
-    for words, kind, cells in range_row(data):
+    for words, kind, cells in build_range_rows(data):
         row(words, kind, cells)
     if data["target"]:
-        row(f"all reached {target_name(data)}", "", ["" for _ in runs], "bold")
-    for words, kind, cells in target_row(data):
+        row(f"all reached {format_target(data)}", "", ["" for _ in runs], "bold")
+    for words, kind, cells in build_target_rows(data):
         row(f"  {words}", kind, cells)
     return table
 
 
-def _trend(run: Data) -> str:
+def _render_trend(run: JsonObject) -> str:
     from neurofed.cli.live.run_tables import sparkline
-    from neurofed.report.charts import drawable
+    from neurofed.report.charts import filter_drawable
 
-    return sparkline([value for _, value in drawable((p["round"], p["value"]) for p in run["curve"])], 16)
+    return sparkline([value for _, value in filter_drawable((p["round"], p["value"]) for p in run["curve"])], 16)
 
 
 @click.command()
@@ -172,20 +178,20 @@ def export(
     if model is not None:
         from neurofed.api import trained_model
 
-        trained_model.write(trained_model.of_run(run, out), model)
+        trained_model.write(trained_model.load_from_run(run, out), model)
         click.echo(model)
     if any(target is not None for target in tools):
-        _export_figures(events_of(out, run), *tools)
+        _export_metrics(find_event_log(out, run), *tools)
 
 
-def _export_figures(
+def _export_metrics(
     events: Path, tensorboard: Path | None, mlflow: str | None, jsonl: str | None, otlp: str | None
 ) -> None:
     from neurofed.report import exports
-    from neurofed.report.scalars import recorded
+    from neurofed.report.scalars import read_recorded_run
     from neurofed.storage.files import write_atomically
 
-    found = recorded(events)
+    found = read_recorded_run(events)
     if jsonl is not None:
         text = "".join(f"{line}\n" for line in exports.json_lines(found))
         if jsonl == "-":
@@ -204,9 +210,9 @@ def _export_figures(
 def _send_traces(events: Path, endpoint: str) -> int:
     from neurofed.events.log import read_events
     from neurofed.telemetry import RoundSpans
-    from neurofed.telemetry.otlp import deliver
+    from neurofed.telemetry.otlp import send_spans
 
     rounds = RoundSpans()
     spans = [span for event in read_events(events) for span in rounds.take(event)]
-    deliver(spans, "neurofed-aggregator", endpoint)
+    send_spans(spans, "neurofed-aggregator", endpoint)
     return len(spans)

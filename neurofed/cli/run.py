@@ -8,14 +8,14 @@ from typing import Any
 
 import click
 
-from neurofed.api.local_run import prepare
-from neurofed.cli.data.options import split_data
-from neurofed.cli.live.follow import follow, stopped_by_interrupt
+from neurofed.api.local_run import prepare_local_run
+from neurofed.cli.data.options import split_data_option
+from neurofed.cli.live.follow import follow_own_run, stop_on_interrupt
 from neurofed.cli.options import (
     RunCommand,
     json_option,
     local_run_options,
-    require_alone,
+    require_only_resume,
     split_chips,
     to_spec,
 )
@@ -50,19 +50,19 @@ def run(
     Ctrl-C stops the run, keeps its model and writes the report. --resume continues the run.
     """
     if resume:
-        require_alone("out", "listen", "http", "device", "as_json", "data")
+        require_only_resume("out", "listen", "http", "device", "as_json", "data")
     device = find_devices(device)
     options["settings"] = merge_settings(run_file, options["settings"])
-    options["data"], folder_of_data = split_data(options["data"])
+    options["data"], folder_of_data = split_data_option(options["data"])
     chips = split_chips(options.pop("chip"))
     run_spec = to_spec({**options, "chip": chips[0] if len(chips) == 1 else ""})
-    planned = prepare(run_spec, chips, out, run_id=run_id, resume=resume, data_folder=folder_of_data)
-    with planned.processes(listen, http, device) as (client, page), stopped_by_interrupt(client, planned.run_id):
+    local_run = prepare_local_run(run_spec, chips, out, run_id=run_id, resume=resume, data_folder=folder_of_data)
+    with local_run.processes(listen, http, device) as (client, page), stop_on_interrupt(client, local_run.run_id):
         if page and not as_json:
             click.echo(f"page: {page}")
-        planned.begin(client)
-        snapshot = follow(client, planned.run_id, quiet=as_json)
-    folder = planned.folder
+        local_run.begin(client)
+        snapshot = follow_own_run(client, local_run.run_id, quiet=as_json)
+    folder = local_run.folder
     if snapshot.exit_code == StorageError.exit_code:
         pass  # the run ended because of the disk, so it has no report
     elif as_json:

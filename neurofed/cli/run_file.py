@@ -8,13 +8,13 @@ from pathlib import Path
 import click
 
 from neurofed import spec
-from neurofed.cli.defaults import as_default, as_text
+from neurofed.cli.defaults import convert_to_default, format_toml_value
 from neurofed.errors import ConfigError, UnknownNameError, nearest
-from neurofed.settings import field_of
+from neurofed.settings import key_to_field
 from neurofed.storage.text_files import read_toml
 
-_TABLES = {choice.settings: kind for kind, choice in spec.CHOICES.items()}
-_KEYS = {*spec.OPTIONS, *_TABLES, "run_id"}
+_SETTINGS_TABLES = {choice.settings: kind for kind, choice in spec.CHOICES.items()}
+_VALID_KEYS = {*spec.OPTIONS, *_SETTINGS_TABLES, "run_id"}
 
 
 def load_run_file(ctx: click.Context, _: click.Parameter, path: Path | None) -> dict[str, str]:
@@ -30,19 +30,19 @@ def load_run_file(ctx: click.Context, _: click.Parameter, path: Path | None) -> 
         return {}
     table = read_toml(path, "a TOML file of a run's options")
     options = {key.replace("-", "_"): value for key, value in table.items()}
-    if unknown := next((key for key in options if key not in _KEYS), None):
-        known = [key.replace("_", "-") for key in _KEYS]
+    if unknown := next((key for key in options if key not in _VALID_KEYS), None):
+        known = [key.replace("_", "-") for key in _VALID_KEYS]
         raise UnknownNameError(f"{path}: unknown option {unknown!r}: {nearest(unknown.replace('_', '-'), known)}")
     settings: dict[str, str] = {}
-    for field, kind in _TABLES.items():
+    for field, kind in _SETTINGS_TABLES.items():
         values = options.pop(field, {})
         if not isinstance(values, dict) or any(isinstance(value, dict | list) for value in values.values()):
             raise ConfigError(f"{path}: expected a table [{field.replace('_', '-')}] of KEY = VALUE, got {values!r}")
-        settings.update({f"{kind}.{key}": as_text(value) for key, value in values.items()})
+        settings.update({f"{kind}.{key}": format_toml_value(value) for key, value in values.items()})
     parameters = {str(one.name): one for one in ctx.command.params}
     for key, value in options.items():
         if key in parameters:
-            options[key] = as_default(parameters[key], value, f"{path}: {key.replace('_', '-')}")
+            options[key] = convert_to_default(parameters[key], value, f"{path}: {key.replace('_', '-')}")
     ctx.default_map = {**(ctx.default_map or {}), **options}
     return settings
 
@@ -61,7 +61,7 @@ run_file_argument = click.argument(
 def merge_settings(from_file: Mapping[str, str], flags: tuple[str, ...]) -> tuple[str, ...]:
     """Merge the settings of a run file and of `--set`, which has priority. The result has the form of `--set`."""
     merged = dict(from_file)
-    written = {field_of(name): name for name in from_file}  # a key may have `-` or `_`
+    written = {key_to_field(name): name for name in from_file}  # a key may have `-` or `_`
     for name, value in spec.parse_settings(flags).items():
-        merged[written.get(field_of(name), name)] = value
+        merged[written.get(key_to_field(name), name)] = value
     return tuple(f"{name}={value}" for name, value in merged.items())

@@ -179,8 +179,8 @@ def join(
 ) -> None:
     """Join the aggregator at ADDRESS (HOST:PORT) and train for it."""
     if token_file is not None:
-        _enrol(security, token_file, enrol_address or _port_after(options["address"]), options["give_up_after_s"])
-    name = name or security.own_name() or _host_name()
+        _enrol(security, token_file, enrol_address or _increment_port(options["address"]), options["give_up_after_s"])
+    name = name or security.own_name() or _get_default_worker_name()
     from worker.app import WorkerOptions, main
 
     main(WorkerOptions(name=name, security=security, **options))
@@ -194,11 +194,11 @@ def _enrol(security: Security, token_file: Path, address: str, give_up_after_s: 
     enrol(address, token_file, security.folder, give_up_after_s)
 
 
-def _port_after(address: str) -> str:
+def _increment_port(address: str) -> str:
 
     host, port = split_address(address)
     return join_address(host, port + 1)
 
 
-def _host_name() -> str:
+def _get_default_worker_name() -> str:
     return re.sub(r"[^A-Za-z0-9._-]", "-", socket.gethostname())[:64].lstrip("._-") or "worker"

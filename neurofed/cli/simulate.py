@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from neurofed import metrics, spec
-from neurofed.cli.data.options import split_data
+from neurofed.cli.data.options import split_data_option
 from neurofed.cli.options import (
     RunCommand,
     is_default,
     json_option,
     local_run_options,
-    require_alone,
+    require_only_resume,
     split_chips,
     to_spec,
 )
@@ -74,33 +74,33 @@ def simulate(
 
     configure("WARNING")
     device = find_devices(device)
-    options["data"], parts = split_data(options["data"])
+    options["data"], parts = split_data_option(options["data"])
     data = LocalData(options["data"], parts) if parts else None
     if resume:
-        require_alone("out", "processes", "device", "as_json", "data")
+        require_only_resume("out", "processes", "device", "as_json", "data")
         run, plan = simulation.resume(out / spec.require_run_id(resume), data)
     else:
         chips = split_chips(options.pop("chip"))
         options["chip"] = chips[0] if len(chips) == 1 else ""
         if not clients and is_default("workers"):
-            clients, planned = _planned(options)
+            clients, planned = _get_preset_clients(options)
             per_round = per_round or planned
-        run_spec = to_spec(_with_clients(options, clients, per_round))
+        run_spec = to_spec(_set_clients(options, clients, per_round))
         validation.check(run_spec, chips)
         plan = simulation.Plan(
-            per_round or run_spec.workers, chips, deadline_s, _description(population, run_spec.workers, chips)
+            per_round or run_spec.workers, chips, deadline_s, _read_population(population, run_spec.workers, chips)
         )
         simulation.check(run_spec, plan)
-        run = simulation.begin(_new_folder(out, run_id), run_spec, plan, data)
+        run = simulation.begin(_choose_run_folder(out, run_id), run_spec, plan, data)
     if not as_json:
-        run.log.subscribe(_print_news)
-    with _interrupts(run):
+        run.log.subscribe(_print_event)
+    with _stop_on_interrupt(run):
         processes = processes or simulation.most_processes(plan.per_round, device)
         outcome = simulation.train(run, plan, processes, data, device)
-    _conclude(run, outcome, as_json)
+    _print_result_and_exit(run, outcome, as_json)
 
 
-def _new_folder(out: Path, run_id: str) -> Path:
+def _choose_run_folder(out: Path, run_id: str) -> Path:
     """The folder of a new run. Without a name from the user, its name is the date and time."""
     if not run_id:
         return out / reserve_run_id(out)
@@ -110,7 +110,7 @@ def _new_folder(out: Path, run_id: str) -> Path:
     return folder
 
 
-def _planned(options: Mapping[str, Any]) -> tuple[int, int]:
+def _get_preset_clients(options: Mapping[str, Any]) -> tuple[int, int]:
     """The number of clients, and of those in a round, in the settings of the workload; 0 where they name none."""
     from workloads import registry
 
@@ -118,7 +118,7 @@ def _planned(options: Mapping[str, Any]) -> tuple[int, int]:
     return getattr(settings, "clients", 0), getattr(settings, "per_round", 0)
 
 
-def _with_clients(options: dict[str, Any], clients: int, per_round: int) -> dict[str, Any]:
+def _set_clients(options: dict[str, Any], clients: int, per_round: int) -> dict[str, Any]:
     """Set the number of clients, and the selection of `per_round` of them in each round."""
     count = options["workers"] = clients or options["workers"]
     if not per_round:
@@ -131,7 +131,7 @@ def _with_clients(options: dict[str, Any], clients: int, per_round: int) -> dict
     return options
 
 
-def _description(population: Path | None, count: int, chips: tuple[str, ...]) -> Mapping[str, Any]:
+def _read_population(population: Path | None, count: int, chips: tuple[str, ...]) -> Mapping[str, Any]:
     if population is None:
         return {}
     from neurofed.simulation.population import Population, read
@@ -143,7 +143,7 @@ def _description(population: Path | None, count: int, chips: tuple[str, ...]) ->
     return data
 
 
-def _print_news(event: Event) -> None:
+def _print_event(event: Event) -> None:
     """Print a line for each evaluated round, and notes on the run."""
     if event.WhichOneof("payload") == "run_noted":
         click.echo(f"neurofed: {event.run_noted.text}", err=True)
@@ -154,7 +154,7 @@ def _print_news(event: Event) -> None:
         click.echo(f"round {evaluated.round}: {scores}  ({evaluated.wall_s:.1f} s, measured)")
 
 
-def _conclude(run: Run, outcome: Mapping[str, Any], as_json: bool) -> None:
+def _print_result_and_exit(run: Run, outcome: Mapping[str, Any], as_json: bool) -> None:
     snapshot = run.snapshot
     if snapshot.exit_code == StorageError.exit_code:
         pass  # the run ended because of the disk, so it has no report
@@ -177,7 +177,7 @@ def _conclude(run: Run, outcome: Mapping[str, Any], as_json: bool) -> None:
 
 
 @contextmanager
-def _interrupts(run: Run) -> Iterator[None]:
+def _stop_on_interrupt(run: Run) -> Iterator[None]:
     """The first Ctrl-C stops the run after the current step; a second one ends this process."""
 
     def on_interrupt(_number: int, _frame: FrameType | None) -> None:

@@ -13,8 +13,8 @@ from neurofed.errors import EngineError
 if TYPE_CHECKING:
     from docker import DockerClient
 
-_TIMEOUT_S = 60
-_USUAL = "unix:///var/run/docker.sock"
+_ENGINE_TIMEOUT_S = 60
+_DEFAULT_DOCKER_HOST = "unix:///var/run/docker.sock"
 
 
 def connect() -> DockerClient:
@@ -28,17 +28,17 @@ def connect() -> DockerClient:
     except ImportError:
         raise EngineError("the package `docker` is not installed: pip install 'neurofed[docker]'") from None
     try:
-        _knock(os.environ.get("DOCKER_HOST") or _USUAL)
-        client = docker.from_env(timeout=_TIMEOUT_S)
+        _probe_socket(os.environ.get("DOCKER_HOST") or _DEFAULT_DOCKER_HOST)
+        client = docker.from_env(timeout=_ENGINE_TIMEOUT_S)
     except (docker.errors.DockerException, OSError) as error:
         raise EngineError(
-            f"cannot reach a container engine ({_reason(error)}): start Docker, or set DOCKER_HOST, and check that "
-            "this user may use it"
+            f"cannot reach a container engine ({_describe_error(error)}): start Docker, or set DOCKER_HOST, and "
+            "check that this user may use it"
         ) from None
     return client
 
 
-def _knock(address: str) -> None:
+def _probe_socket(address: str) -> None:
     """Check that a local socket has a listener. Without one, the docker package would leave its own socket open.
 
     Raises:
@@ -63,18 +63,14 @@ def engine_errors(what: str) -> Iterator[None]:
         yield
     except docker.errors.ImageNotFound as error:
         raise EngineError(
-            f"{what}: the container image is missing ({_reason(error)}): build it with `docker compose -f "
+            f"{what}: the container image is missing ({_describe_error(error)}): build it with `docker compose -f "
             "deploy/compose.yaml build`, or choose another with --server-image and --worker-image"
         ) from None
     except (docker.errors.DockerException, OSError) as error:
-        raise EngineError(f"{what}: the container engine reported an error: {_reason(error)}") from None
+        raise EngineError(f"{what}: the container engine reported an error: {_describe_error(error)}") from None
 
 
-def _reason(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     """The most specific message of an error, as one line."""
     text = str(getattr(error, "explanation", None) or error)
     return " ".join(text.split()) or type(error).__name__
-
-
-in_our_words = engine_errors
-"""The old name of `engine_errors`."""

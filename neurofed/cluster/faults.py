@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from docker import DockerClient
     from docker.models.containers import Container
 
-_RATE_KBIT = (8, 10_000_000)
+_RATE_RANGE_KBIT = (8, 10_000_000)
 
 
 def kill(container: Container) -> None:
@@ -28,11 +28,11 @@ def kill(container: Container) -> None:
     Raises:
         EngineError: if the engine refuses.
     """
-    _signal(container, "KILL")
+    _send_signal(container, "KILL")
 
 
 @contextlib.contextmanager
-def paused(container: Container) -> Iterator[None]:
+def pause_processes(container: Container) -> Iterator[None]:
     """Pause a worker's processes in this context, like a board that hangs with open connections.
 
     The engine's own pause is not used: with control groups version 1 it sometimes fails for a busy worker
@@ -41,15 +41,15 @@ def paused(container: Container) -> Iterator[None]:
     Raises:
         EngineError: if the engine refuses.
     """
-    _signal(container, "STOP")
+    _send_signal(container, "STOP")
     try:
         yield
     finally:
-        _signal(container, "CONT")
+        _send_signal(container, "CONT")
 
 
 @contextlib.contextmanager
-def cut(client: DockerClient, container: Container) -> Iterator[None]:
+def cut_network(client: DockerClient, container: Container) -> Iterator[None]:
     """Disconnect a worker from its networks in this context."""
     networks: Mapping[str, Mapping[str, object]] = container.attrs["NetworkSettings"]["Networks"]
     with engine_errors(f"disconnecting {container.name}"):
@@ -64,7 +64,7 @@ def cut(client: DockerClient, container: Container) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def slowed(client: DockerClient, container: Container, rate_kbit: int) -> Iterator[None]:
+def limit_bandwidth(client: DockerClient, container: Container, rate_kbit: int) -> Iterator[None]:
     """Limit the rate at which a worker sends in this context, by a token bucket.
 
     Args:
@@ -76,24 +76,24 @@ def slowed(client: DockerClient, container: Container, rate_kbit: int) -> Iterat
         ConfigError: if the rate is out of bounds.
         EngineError: if the engine refuses.
     """
-    low, high = _RATE_KBIT
+    low, high = _RATE_RANGE_KBIT
     if not low <= rate_kbit <= high:
         raise ConfigError(f"rate: expected {low} to {high} kbit/s, got {rate_kbit}")
     bucket = f"tbf rate {rate_kbit}kbit burst 16kb latency 400ms"
-    _shape(client, container, f'tc qdisc replace dev "$device" root {bucket}')
+    _run_traffic_control(client, container, f'tc qdisc replace dev "$device" root {bucket}')
     try:
         yield
     finally:
-        _shape(client, container, 'tc qdisc del dev "$device" root')
+        _run_traffic_control(client, container, 'tc qdisc del dev "$device" root')
 
 
-def _signal(container: Container, name: str) -> None:
+def _send_signal(container: Container, name: str) -> None:
     """Send a signal to all processes of a container except the first, which only supervises the others."""
     with engine_errors(f"sending signal {name} to {container.name}"):
         container.exec_run(["sh", "-c", f"kill -{name} -1"])
 
 
-def _shape(client: DockerClient, container: Container, command: str) -> None:
+def _run_traffic_control(client: DockerClient, container: Container, command: str) -> None:
     """Run a command for each network device of a container, in a helper container with the necessary rights."""
     import docker
 
@@ -118,9 +118,9 @@ def _shape(client: DockerClient, container: Container, command: str) -> None:
         ) from None
 
 
-def hold(seconds: float, tell: Callable[[float], None]) -> None:
-    """Wait, and call `tell` regularly with the remaining seconds."""
+def wait_with_countdown(seconds: float, on_tick: Callable[[float], None]) -> None:
+    """Wait, and call `on_tick` regularly with the remaining seconds."""
     deadline = time.monotonic() + seconds
     while (left := deadline - time.monotonic()) > 0:
-        tell(left)
+        on_tick(left)
         time.sleep(min(left, 5.0))

@@ -10,19 +10,21 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-PORT = 9050
-PROJECT, SERVICE, NUMBER = (f"com.docker.compose.{key}" for key in ("project", "service", "container-number"))
-ONE_OFF = "com.docker.compose.oneoff"
+AGGREGATOR_PORT = 9050
+PROJECT_LABEL, SERVICE_LABEL, NUMBER_LABEL = (
+    f"com.docker.compose.{key}" for key in ("project", "service", "container-number")
+)
+ONE_OFF_LABEL = "com.docker.compose.oneoff"
 VOLUMES = ("pki", "aggregator-tls", "worker-tls", "operator-tls", "monitoring-tls", "runs", "worker-state")
-DATA, DATA_NAME = "/data", "NEUROFED_DATA_NAME"
+DATA_MOUNT, DATA_NAME_VARIABLE = "/data", "NEUROFED_DATA_NAME"
 """Folder of private data in a worker's container, and the environment variable with its name."""
-COMMANDS = ("submit", "runs", "monitor", "workers", "stop", "pause", "resume")
+AGGREGATOR_COMMANDS = ("submit", "runs", "monitor", "workers", "stop", "pause", "resume")
 """Commands that need an aggregator, and get its address from the environment."""
-_NUMBERED = re.compile(r".*[-_](\d+)")
+_NUMBERED_NAME = re.compile(r".*[-_](\d+)")
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class ClusterLayout:
     """The parts of a federation.
 
     Attributes:
@@ -58,12 +60,17 @@ class Plan:
 
     def labels(self, service: str, number: int = 1, *, one_off: bool = False) -> dict[str, str]:
         """Labels to find a container."""
-        return {PROJECT: self.name, SERVICE: service, NUMBER: str(number), ONE_OFF: str(one_off)}
+        return {
+            PROJECT_LABEL: self.name,
+            SERVICE_LABEL: service,
+            NUMBER_LABEL: str(number),
+            ONE_OFF_LABEL: str(one_off),
+        }
 
     def provision(self) -> dict[str, Any]:
         """The container that creates certificates, and ends."""
         return {
-            **self._process("provision"),
+            **self._build_common_options("provision"),
             "image": self.server_image,
             "command": ["provision"],
             "healthcheck": {"test": ["NONE"]},
@@ -82,8 +89,8 @@ class Plan:
     def aggregator(self) -> dict[str, Any]:
         """The aggregator."""
         return {
-            **self._process("aggregator"),
-            **_LASTING,
+            **self._build_common_options("aggregator"),
+            **_LONG_RUNNING_OPTIONS,
             "name": f"{self.name}-aggregator-1",
             "image": self.server_image,
             "command": ["server"],
@@ -95,25 +102,28 @@ class Plan:
 
     def worker(self, number: int) -> dict[str, Any]:
         """A worker, counted from 1."""
-        folder = {"Type": "bind", "Source": self.data_folder, "Target": DATA, "ReadOnly": True}
+        folder = {"Type": "bind", "Source": self.data_folder, "Target": DATA_MOUNT, "ReadOnly": True}
         return {
-            **self._process("worker", number),
-            **_LASTING,
+            **self._build_common_options("worker", number),
+            **_LONG_RUNNING_OPTIONS,
             "name": f"{self.name}-worker-{number}",
             "image": self.worker_image,
             "command": ["worker", "--chip", self.chip],
             "mem_limit": self.worker_memory,
             "nano_cpus": 1_000_000_000,
-            "environment": {"NEUROFED_METRICS": "0.0.0.0:9051"} | ({DATA_NAME: self.data} if self.data else {}),
+            "environment": {"NEUROFED_METRICS": "0.0.0.0:9051"}
+            | ({DATA_NAME_VARIABLE: self.data} if self.data else {}),
             "mounts": [folder] if self.data else [],
             "volumes": self._mounts({"worker-state": "/state"}) | self._mounts({"worker-tls": "/tls"}, "ro"),
         }
 
     def command(self, arguments: list[str]) -> dict[str, Any]:
         """A neurofed command as operator in the private network."""
-        addresses = {f"NEUROFED_{name.upper()}_ADDRESS": f"aggregator:{PORT}" for name in COMMANDS}
+        addresses = {
+            f"NEUROFED_{name.upper()}_ADDRESS": f"aggregator:{AGGREGATOR_PORT}" for name in AGGREGATOR_COMMANDS
+        }
         return {
-            **self._process("cli", one_off=True),
+            **self._build_common_options("cli", one_off=True),
             "image": self.server_image,
             "command": arguments,
             "healthcheck": {"test": ["NONE"]},
@@ -121,7 +131,7 @@ class Plan:
             "volumes": self._mounts({"operator-tls": "/tls"}, "ro"),
         }
 
-    def _process(self, service: str, number: int = 1, *, one_off: bool = False) -> dict[str, Any]:
+    def _build_common_options(self, service: str, number: int = 1, *, one_off: bool = False) -> dict[str, Any]:
         return {
             "labels": self.labels(service, number, one_off=one_off),
             "read_only": True,
@@ -135,13 +145,13 @@ class Plan:
         return {self.volume(name): {"bind": target, "mode": mode} for name, target in targets.items()}
 
 
-_LASTING = {
+_LONG_RUNNING_OPTIONS = {
     "restart_policy": {"Name": "unless-stopped"},
     "log_config": {"type": "json-file", "config": {"max-size": "10m", "max-file": "3"}},
 }
 
 
-def worker_of(container: str) -> str:
+def get_worker_name(container: str) -> str:
     """The worker in a container: `worker-3` for `neurofed-worker-3`; empty if the name has no number."""
-    found = _NUMBERED.fullmatch(container)
+    found = _NUMBERED_NAME.fullmatch(container)
     return f"worker-{int(found[1])}" if found else ""

@@ -19,13 +19,13 @@ import numpy as np
 
 from neurofed.codecs.allocation import ALLOCATIONS
 from neurofed.codecs.base import Bytes, Change, Codec, Context, Encoded, Model
-from neurofed.codecs.elementwise import Floats, Int8
-from neurofed.codecs.lowrank import LowRank
-from neurofed.codecs.topk import TopK
+from neurofed.codecs.elementwise import FloatCodec, Int8Codec
+from neurofed.codecs.lowrank import LowRankCodec
+from neurofed.codecs.topk import TopKCodec
 from neurofed.errors import UnknownNameError, UnknownSettingError, UpdateError, nearest
-from neurofed.settings import Range, field_of, override, require
+from neurofed.settings import Range, key_to_field, override, require
 
-_HEAD = struct.Struct("<BI")
+_HEADER = struct.Struct("<BI")
 MAX_RANK = 255
 __all__ = ["NAMES", "Codecs", "Context", "Encoded", "Settings", "choose", "read", "write"]
 
@@ -55,33 +55,33 @@ class Settings:
     """`low-rank` for models to the workers: the rank of a change's matrices."""
 
 
-def _top_k_up(settings: Settings, workers: int) -> Codec:
-    return TopK(3, settings.fraction, settings.allocation, turns=workers if settings.turns else 1)
+def _build_upload_top_k(settings: Settings, workers: int) -> Codec:
+    return TopKCodec(3, settings.fraction, settings.allocation, turns=workers if settings.turns else 1)
 
 
-def _top_k_down(settings: Settings) -> Codec:
-    return TopK(3, settings.down_fraction, ALLOCATIONS[0], settings.down_whole)
+def _build_download_top_k(settings: Settings) -> Codec:
+    return TopKCodec(3, settings.down_fraction, ALLOCATIONS[0], settings.down_whole)
 
 
-_UP: Mapping[str, Callable[[Settings, int], Codec]] = {
-    "dense": lambda _, _workers: Floats(0, "<f4"),
-    "fp16": lambda _, _workers: Floats(1, "<f2"),
-    "int8": lambda _, _workers: Int8(2),
-    "top-k": _top_k_up,
-    "low-rank": lambda settings, _: LowRank(4, settings.rank),
+_UPLOAD_CODECS: Mapping[str, Callable[[Settings, int], Codec]] = {
+    "dense": lambda _, _workers: FloatCodec(0, "<f4"),
+    "fp16": lambda _, _workers: FloatCodec(1, "<f2"),
+    "int8": lambda _, _workers: Int8Codec(2),
+    "top-k": _build_upload_top_k,
+    "low-rank": lambda settings, _: LowRankCodec(4, settings.rank),
 }
-_DOWN: Mapping[str, Callable[[Settings], Codec | None]] = {
+_DOWNLOAD_CODECS: Mapping[str, Callable[[Settings], Codec | None]] = {
     "dense": lambda _: None,
-    "fp16": lambda _: Floats(1, "<f2"),
-    "int8": lambda _: Int8(2),
-    "top-k": _top_k_down,
-    "low-rank": lambda settings: LowRank(4, settings.down_rank),
+    "fp16": lambda _: FloatCodec(1, "<f2"),
+    "int8": lambda _: Int8Codec(2),
+    "top-k": _build_download_top_k,
+    "low-rank": lambda settings: LowRankCodec(4, settings.down_rank),
 }
-NAMES = tuple(_UP)
+NAMES = tuple(_UPLOAD_CODECS)
 """All codecs, the default first, as `neurofed.spec.CODECS` lists them."""
-_FEEDBACK_OF_TURNS = 0.5
-_OF_ONE = {"fraction": "top-k", "turns": "top-k", "allocation": "top-k", "rank": "low-rank"}
-_OF_ONE_DOWN = {"down_fraction": "top-k", "down_whole": "top-k", "down_rank": "low-rank"}
+_FEEDBACK_WITH_TURNS = 0.5
+_UPLOAD_SETTING_CODECS = {"fraction": "top-k", "turns": "top-k", "allocation": "top-k", "rank": "low-rank"}
+_DOWNLOAD_SETTING_CODECS = {"down_fraction": "top-k", "down_whole": "top-k", "down_rank": "low-rank"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,28 +114,28 @@ def choose(name: str, settings: Mapping[str, str], workers: int = 1) -> Codecs:
         UnknownSettingError: if a key is unknown, or belongs to another codec.
         ConfigError: if a value has the wrong type or is out of range.
     """
-    chosen = _parsed(settings)
+    chosen = _parse_settings(settings)
     for direction in (name, chosen.down):
         if direction not in NAMES:
             raise UnknownNameError(f"unknown codec {direction!r}: {nearest(direction, NAMES)}")
     for key in settings:
-        field = field_of(key)
-        needed, got = _OF_ONE.get(field, name), name
-        if field in _OF_ONE_DOWN:
-            needed, got = _OF_ONE_DOWN[field], chosen.down
+        field = key_to_field(key)
+        needed, got = _UPLOAD_SETTING_CODECS.get(field, name), name
+        if field in _DOWNLOAD_SETTING_CODECS:
+            needed, got = _DOWNLOAD_SETTING_CODECS[field], chosen.down
         if needed != got:
             raise UnknownSettingError(
                 f"setting {key!r} belongs to the codec {needed!r}, but the run uses {got!r}: remove it"
             )
-    up, down = _UP[name](chosen, workers), _DOWN[chosen.down](chosen)
-    feedback = chosen.feedback if "feedback" in settings or up.turns == 1 else _FEEDBACK_OF_TURNS
+    up, down = _UPLOAD_CODECS[name](chosen, workers), _DOWNLOAD_CODECS[chosen.down](chosen)
+    feedback = chosen.feedback if "feedback" in settings or up.turns == 1 else _FEEDBACK_WITH_TURNS
     return Codecs(up, down, 0.0 if up.lossless else feedback, up.lossless and down is None)
 
 
 def write(codec: Codec, change: Change, round_number: int, context: Context) -> Encoded:
     """Encode a change, see the module's docstring."""
     encoded = codec.encode({name: change[name] for name in sorted(change)}, context)
-    head = np.frombuffer(_HEAD.pack(codec.code, round_number), np.uint8)
+    head = np.frombuffer(_HEADER.pack(codec.code, round_number), np.uint8)
     return replace(encoded, body=np.concatenate([head, encoded.body]))
 
 
@@ -151,18 +151,18 @@ def read(codec: Codec, data: Bytes, model: Model, round_number: int) -> Change:
     Raises:
         UpdateError: if it is no change of this model, in this round, by this codec.
     """
-    if data.dtype != np.uint8 or data.ndim != 1 or data.size < _HEAD.size:
+    if data.dtype != np.uint8 or data.ndim != 1 or data.size < _HEADER.size:
         raise UpdateError(f"expected an encoded update as a vector of bytes, got {data.dtype} {list(data.shape)}")
-    code, number = _HEAD.unpack(data[: _HEAD.size].tobytes())
-    if (code, number) != (codec.code, round_number):
+    code, sent_round = _HEADER.unpack(data[: _HEADER.size].tobytes())
+    if (code, sent_round) != (codec.code, round_number):
         raise UpdateError(
-            f"the update is of codec {code} and round {number}, but the run is at codec {codec.code} and round "
+            f"the update is of codec {code} and round {sent_round}, but the run is at codec {codec.code} and round "
             f"{round_number}"
         )
-    return codec.decode(data[_HEAD.size :], model)
+    return codec.decode(data[_HEADER.size :], model)
 
 
-def _parsed(settings: Mapping[str, str]) -> Settings:
+def _parse_settings(settings: Mapping[str, str]) -> Settings:
     parsed = override(Settings(), settings)
     for key, fraction in (("fraction", parsed.fraction), ("down-fraction", parsed.down_fraction)):
         require(0.0 < fraction <= 1.0, f"setting {key!r}: expected a number in (0, 1], got {fraction:g}")

@@ -21,7 +21,7 @@ from neurofed.codecs.rice import Indices
 ALLOCATIONS = ("global", "uniform", "activity")
 
 
-def largest(change: Change, total: int, allocation: str, activity: Mapping[str, float]) -> Indices:
+def select_largest(change: Change, total: int, allocation: str, activity: Mapping[str, float]) -> Indices:
     """Indices of the elements to send, in ascending order, over all tensors one after the other.
 
     Args:
@@ -33,18 +33,18 @@ def largest(change: Change, total: int, allocation: str, activity: Mapping[str, 
     if not change:
         return np.empty(0, np.int64)
     if allocation == "global":
-        return np.sort(_top(np.concatenate([values.reshape(-1) for values in change.values()]), total))
+        return np.sort(_find_top_indices(np.concatenate([values.reshape(-1) for values in change.values()]), total))
     sizes = np.array([values.size for values in change.values()], np.int64)
     weights = np.array([activity.get(name, 1.0) for name in change])
-    shares = divided(total, sizes, weights if allocation == "activity" else np.ones(len(sizes)))
+    shares = allocate_budget(total, sizes, weights if allocation == "activity" else np.ones(len(sizes)))
     chosen, start = [], 0
     for values, share in zip(change.values(), shares, strict=True):
-        chosen.append(np.sort(_top(values.reshape(-1), int(share))) + start)
+        chosen.append(np.sort(_find_top_indices(values.reshape(-1), int(share))) + start)
         start += values.size
     return np.concatenate(chosen)
 
 
-def divided(total: int, sizes: Indices, weights: npt.NDArray[np.float64]) -> Indices:
+def allocate_budget(total: int, sizes: Indices, weights: npt.NDArray[np.float64]) -> Indices:
     """Distribute a total over tensors in proportion to size times weight, at most the size of each.
 
     What a full tensor cannot take goes to the others. What rounding leaves goes to the largest remainders.
@@ -76,7 +76,7 @@ def divided(total: int, sizes: Indices, weights: npt.NDArray[np.float64]) -> Ind
     return whole
 
 
-def _top(values: Vector, count: int) -> Indices:
+def _find_top_indices(values: Vector, count: int) -> Indices:
     """Indices of the largest magnitudes, unordered. Of equal magnitudes, the partition decides."""
     if count in (0, values.size):
         return np.arange(count)

@@ -15,7 +15,7 @@ import numpy.typing as npt
 
 from neurofed.errors import DataError, UpdateError
 from neurofed.transport import tensors
-from neurofed.transport.tensors import Array, rope_of
+from neurofed.transport.tensors import Array, arrays_to_rope
 
 Bytes = npt.NDArray[np.uint8]
 Vector = npt.NDArray[np.float32]
@@ -77,31 +77,31 @@ class Codec(Protocol):
         """
 
 
-def floating(model: Model) -> dict[str, Array]:
+def sort_float_tensors(model: Model) -> dict[str, Array]:
     """The tensors of a change, in alphabetical order."""
-    return dict(sorted(tensors.floating(model).items()))
+    return dict(sorted(tensors.select_float_tensors(model).items()))
 
 
-def elements(model: Model) -> int:
+def count_elements(model: Model) -> int:
     """Number of elements in all tensors of a change."""
-    return sum(array.size for array in floating(model).values())
+    return sum(array.size for array in sort_float_tensors(model).values())
 
 
-def difference(after: Model, before: Model) -> Change:
+def subtract_models(after: Model, before: Model) -> Change:
     """The difference between two models.
 
     Raises:
         DataError: if it is not finite.
     """
     change = {}
-    for name, array in floating(before).items():
+    for name, array in sort_float_tensors(before).items():
         change[name] = after[name].astype(np.float32) - array.astype(np.float32)
         if not np.isfinite(change[name]).all():
             raise DataError(f"tensor {name!r} is not finite after training (NaN or infinity): lower the learning rate")
     return change
 
 
-def applied(model: Model, change: Change) -> dict[str, Array]:
+def apply_change(model: Model, change: Change) -> dict[str, Array]:
     """A model after a change; the sum is rounded once to the type of each tensor."""
     with np.errstate(over="ignore"):  # the aggregation rule refuses infinite values
         return {
@@ -112,7 +112,7 @@ def applied(model: Model, change: Change) -> dict[str, Array]:
 
 def digest(model: Model) -> bytes:
     """XXH3 hash (128 bits) of a model, to check that worker and aggregator have the same one."""
-    return rope_of({name: model[name] for name in sorted(model)}).checksum()
+    return arrays_to_rope({name: model[name] for name in sorted(model)}).checksum()
 
 
 def require_length(body: Bytes, expected_bytes: int) -> None:
@@ -135,12 +135,12 @@ def require_finite(values: npt.NDArray[Any]) -> None:
         raise UpdateError("an encoded update has values that are not finite (NaN or infinity)")
 
 
-def bytes_of(array: npt.NDArray[Any]) -> Bytes:
+def array_to_bytes(array: npt.NDArray[Any]) -> Bytes:
     """The bytes of an array, row-major and little-endian."""
     flat = np.ascontiguousarray(array, array.dtype.newbyteorder("<")).reshape(-1)
     return flat.view(np.uint8)
 
 
-def numbers_of(body: Bytes, dtype: str) -> npt.NDArray[Any]:
-    """The inverse of `bytes_of`, where the length is right already."""
+def bytes_to_array(body: Bytes, dtype: str) -> npt.NDArray[Any]:
+    """The inverse of `array_to_bytes`, where the length is right already."""
     return np.frombuffer(body.tobytes(), dtype)

@@ -25,21 +25,21 @@ from neurofed.codecs.base import (
     Context,
     Encoded,
     Model,
-    bytes_of,
-    floating,
-    numbers_of,
+    array_to_bytes,
+    bytes_to_array,
     require_finite,
     require_length,
+    sort_float_tensors,
 )
 from neurofed.errors import UpdateError
 from neurofed.transport.tensors import Array
 
-_HALF = np.finfo(np.float16)
+_FLOAT16 = np.finfo(np.float16)
 _Matrix = npt.NDArray[np.float32]
 
 
 @dataclass(frozen=True)
-class LowRank:
+class LowRankCodec:
     """PowerSGD with a warm start.
 
     Attributes:
@@ -58,7 +58,7 @@ class LowRank:
         parts, memory = [np.array([self.rank], np.uint8)], {}
         for name, values in change.items():
             if not self._is_factored(values):
-                parts.append(bytes_of(_half(values)))
+                parts.append(array_to_bytes(_to_float16(values)))
                 continue
             matrix = values.reshape(len(values), -1)
             last = context.memory.get(name)
@@ -66,23 +66,26 @@ class LowRank:
                 last = random.standard_normal((matrix.shape[1], self.rank), np.float32)
             left = np.linalg.qr(matrix @ last)[0].astype(np.float32)
             right = memory[name] = matrix.T @ left
-            parts += bytes_of(_half(left)), bytes_of(_half(right))
+            parts += array_to_bytes(_to_float16(left)), array_to_bytes(_to_float16(right))
         return Encoded(np.concatenate(parts), memory)
 
     def decode(self, body: Bytes, model: Model) -> Change:
         """See `Codec.decode`. The product is a sum of outer products, which gives the same bits with any library."""
-        tensors = floating(model)
-        require_length(body, 1 + sum(2 * self._sent(array) for array in tensors.values()))
+        tensors = sort_float_tensors(model)
+        require_length(body, 1 + sum(2 * self._count_sent_elements(array) for array in tensors.values()))
         if body[0] != self.rank:
             raise UpdateError(f"expected factors of rank {self.rank} in a low-rank update, got {body[0]}")
-        change, values, start = {}, numbers_of(body[1:], "<f2").astype(np.float32), 0
+        change, values, start = {}, bytes_to_array(body[1:], "<f2").astype(np.float32), 0
         require_finite(values)
         for name, like in tensors.items():
-            sent, start = values[start : start + self._sent(like)], start + self._sent(like)
-            change[name] = self._product(sent, like) if self._is_factored(like) else sent.reshape(like.shape)
+            sent, start = (
+                values[start : start + self._count_sent_elements(like)],
+                start + self._count_sent_elements(like),
+            )
+            change[name] = self._multiply_factors(sent, like) if self._is_factored(like) else sent.reshape(like.shape)
         return change
 
-    def _product(self, sent: _Matrix, like: Array) -> _Matrix:
+    def _multiply_factors(self, sent: _Matrix, like: Array) -> _Matrix:
         rows = len(like)
         left = sent[: rows * self.rank].reshape(rows, self.rank)
         right = sent[rows * self.rank :].reshape(-1, self.rank)
@@ -92,16 +95,21 @@ class LowRank:
         return total.reshape(like.shape)
 
     def _is_factored(self, array: Array) -> bool:
-        return array.ndim > 1 and array.size > 0 and self._thin(array) < array.size and self.rank <= len(array)
+        return (
+            array.ndim > 1
+            and array.size > 0
+            and self._count_factor_elements(array) < array.size
+            and self.rank <= len(array)
+        )
 
-    def _thin(self, array: Array) -> int:
+    def _count_factor_elements(self, array: Array) -> int:
         return self.rank * (len(array) + array.size // len(array))
 
-    def _sent(self, array: Array) -> int:
+    def _count_sent_elements(self, array: Array) -> int:
         """How many numbers to send for a tensor."""
-        return self._thin(array) if self._is_factored(array) else array.size
+        return self._count_factor_elements(array) if self._is_factored(array) else array.size
 
 
-def _half(values: npt.NDArray[Any]) -> npt.NDArray[np.float16]:
-    halves: npt.NDArray[np.float16] = np.clip(values, _HALF.min, _HALF.max).astype(np.float16)
+def _to_float16(values: npt.NDArray[Any]) -> npt.NDArray[np.float16]:
+    halves: npt.NDArray[np.float16] = np.clip(values, _FLOAT16.min, _FLOAT16.max).astype(np.float16)
     return halves

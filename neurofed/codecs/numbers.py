@@ -20,23 +20,23 @@ import numpy as np
 from neurofed import metrics
 from neurofed.errors import DataError
 
-MAX_NUMBERS = 4096
-_MAX_BYTES = MAX_NUMBERS * 64
-_HEAD = struct.Struct("<H")
-_RAW = -15
+MAX_METRICS = 4096
+_MAX_BYTES = MAX_METRICS * 64
+_HEADER = struct.Struct("<H")
+_RAW_DEFLATE_WBITS = -15
 """Deflate without zlib's header and checksum, because chunks have their own checksum."""
-_PARTS = ("multiply", "add", "register", "sram", "neuron", "control", "leakage", "dram")
-_NAMES = (
+_ENERGY_COMPONENTS = ("multiply", "add", "register", "sram", "neuron", "control", "leakage", "dram")
+_COMMON_METRIC_NAMES = (
     metrics.ACCURACY, f"{metrics.SPIKE_RATE}/layer", f"{metrics.GRADIENT_DENSITY}/layer",
     *(f"{metrics.CORE_BUSY}/{core:02}" for core in range(20)), metrics.TRAIN_S,
-    *(f"{metrics.ENERGY_J}/{engine}/{part}" for engine in metrics.ENGINES for part in _PARTS),
+    *(f"{metrics.ENERGY_J}/{engine}/{part}" for engine in metrics.ENGINES for part in _ENERGY_COMPONENTS),
     *(f"{metrics.DRAM_BYTES}/{name}" for name in ("input", "membrane", "optimizer", "spikes", "gradient", "weight")),
     *(f"{metrics.CYCLES}/{engine}" for engine in metrics.ENGINES),
     *(f"{name}/{e}" for e in metrics.ENGINES[:3] for name in (metrics.OPS_DENSE, metrics.OPS_EXECUTED)),
     metrics.NUM_EXAMPLES, metrics.LOSS, metrics.SPIKE_RATE, metrics.STEPS, metrics.ENERGY_J, metrics.DRAM_BYTES,
     metrics.CYCLES, metrics.CHIP_S, metrics.LINK_BYTES_PER_S, metrics.LINK_PJ_PER_BIT,
 )  # fmt: skip
-_DICTIONARY = b"".join(name.encode() + b"\0" for name in _NAMES)
+_DEFLATE_DICTIONARY = b"".join(name.encode() + b"\0" for name in _COMMON_METRIC_NAMES)
 """Part of the format: a changed name would change the meaning of older bytes."""
 
 Numbers = Mapping[str, float | int]
@@ -48,9 +48,9 @@ def pack(numbers: Numbers) -> bytes:
     Raises:
         DataError: if it has too many names, or a name contains a zero byte.
     """
-    if len(numbers) > MAX_NUMBERS or any("\0" in name for name in numbers):
+    if len(numbers) > MAX_METRICS or any("\0" in name for name in numbers):
         raise DataError(
-            f"cannot pack {len(numbers)} metrics: at most {MAX_NUMBERS} are allowed, and no name may contain a zero "
+            f"cannot pack {len(numbers)} metrics: at most {MAX_METRICS} are allowed, and no name may contain a zero "
             "byte"
         )
     whole = [type(value) is int for value in numbers.values()]
@@ -63,8 +63,8 @@ def pack(numbers: Numbers) -> bytes:
                 np.array([v for v in numbers.values() if type(v) is not int], "<f4").tobytes(),
             )
         )
-    deflate = zlib.compressobj(9, zlib.DEFLATED, _RAW, zdict=_DICTIONARY)
-    return _HEAD.pack(len(numbers)) + deflate.compress(text) + deflate.flush()
+    deflate = zlib.compressobj(9, zlib.DEFLATED, _RAW_DEFLATE_WBITS, zdict=_DEFLATE_DICTIONARY)
+    return _HEADER.pack(len(numbers)) + deflate.compress(text) + deflate.flush()
 
 
 def unpack(data: bytes) -> dict[str, float | int]:
@@ -73,13 +73,13 @@ def unpack(data: bytes) -> dict[str, float | int]:
     Raises:
         DataError: if the bytes are not a valid table.
     """
-    if len(data) < _HEAD.size:
-        raise DataError(f"expected packed metrics of at least {_HEAD.size} bytes, got {len(data)}")
-    (count,) = _HEAD.unpack_from(data)
-    text = _inflated(data[_HEAD.size :])
+    if len(data) < _HEADER.size:
+        raise DataError(f"expected packed metrics of at least {_HEADER.size} bytes, got {len(data)}")
+    (count,) = _HEADER.unpack_from(data)
+    text = _inflate(data[_HEADER.size :])
     names = text.split(b"\0", count)
-    if count > MAX_NUMBERS or len(names) != count + 1:
-        raise DataError(f"expected {count} names of packed metrics, at most {MAX_NUMBERS}, got {len(names) - 1}")
+    if count > MAX_METRICS or len(names) != count + 1:
+        raise DataError(f"expected {count} names of packed metrics, at most {MAX_METRICS}, got {len(names) - 1}")
     whole, values = names[count][:count], names[count][count:]
     integers = sum(whole)
     if len(whole) != count or set(whole) - {0, 1} or len(values) != 8 * integers + 4 * (count - integers):
@@ -95,13 +95,13 @@ def unpack(data: bytes) -> dict[str, float | int]:
     return table
 
 
-def _inflated(data: bytes) -> bytes:
+def _inflate(data: bytes) -> bytes:
     """Inflate bytes, up to the largest valid size of a table.
 
     Raises:
         DataError: if the result is too large, or the bytes are incomplete.
     """
-    inflate = zlib.decompressobj(_RAW, zdict=_DICTIONARY)
+    inflate = zlib.decompressobj(_RAW_DEFLATE_WBITS, zdict=_DEFLATE_DICTIONARY)
     try:
         text = inflate.decompress(data, _MAX_BYTES)
     except zlib.error as error:

@@ -18,18 +18,18 @@ from neurofed.errors import UpdateError
 
 Indices = npt.NDArray[np.int64]
 
-MAX_BITS = 40
+MAX_REMAINDER_BITS = 40
 """Most bits of a remainder, enough for any model."""
 
 
-def gaps_of(indices: Indices) -> Indices:
+def indices_to_gaps(indices: Indices) -> Indices:
     """How many numbers are missing between each number and the previous one."""
     return np.diff(indices, prepend=-1) - 1
 
 
-def best_bits(gaps: Indices) -> int:
+def choose_remainder_bits(gaps: Indices) -> int:
     """The number of remainder bits for the shortest code."""
-    lengths = [int((gaps >> bits).sum()) + gaps.size * bits for bits in range(MAX_BITS)]
+    lengths = [int((gaps >> bits).sum()) + gaps.size * bits for bits in range(MAX_REMAINDER_BITS)]
     return int(np.argmin(lengths))
 
 
@@ -67,7 +67,7 @@ def write_columns(columns: list[npt.NDArray[Any]]) -> Bytes:
     return np.packbits(np.stack(columns, axis=1).astype(np.uint8)) if columns else np.empty(0, np.uint8)
 
 
-def bit_columns(numbers: Indices, bits: int) -> list[npt.NDArray[Any]]:
+def integers_to_bits(numbers: Indices, bits: int) -> list[npt.NDArray[Any]]:
     """The lowest `bits` bits of each number, as columns with the highest bit first."""
     return [(numbers >> place) & 1 for place in reversed(range(bits))]
 
@@ -94,7 +94,7 @@ def read_columns(section: Bytes, count: int, bits: int) -> npt.NDArray[np.uint8]
     return row[: count * bits].reshape(count, bits)
 
 
-def number_of(bits: npt.NDArray[np.uint8]) -> Indices:
+def bits_to_integers(bits: npt.NDArray[np.uint8]) -> Indices:
     """Numbers from their bits (N, bits), the highest bit first."""
     numbers = np.zeros(len(bits), np.int64)
     for column in bits.T:
@@ -102,6 +102,6 @@ def number_of(bits: npt.NDArray[np.uint8]) -> Indices:
     return numbers
 
 
-def indices_of(gaps: Indices) -> Indices:
-    """The inverse of `gaps_of`."""
+def gaps_to_indices(gaps: Indices) -> Indices:
+    """The inverse of `indices_to_gaps`."""
     return np.cumsum(gaps + 1) - 1

@@ -28,7 +28,7 @@ import numpy as np
 import numpy.typing as npt
 
 from neurofed.codecs import rice
-from neurofed.codecs.allocation import largest
+from neurofed.codecs.allocation import select_largest
 from neurofed.codecs.base import (
     Bytes,
     Change,
@@ -36,22 +36,22 @@ from neurofed.codecs.base import (
     Encoded,
     Model,
     Vector,
-    bytes_of,
-    elements,
-    floating,
-    numbers_of,
+    array_to_bytes,
+    bytes_to_array,
+    count_elements,
     require_finite,
+    sort_float_tensors,
 )
-from neurofed.codecs.elementwise import Floats, cut
+from neurofed.codecs.elementwise import FloatCodec, unflatten
 from neurofed.errors import UpdateError
 from neurofed.transport.tensors import BFLOAT16, Array
 
-_HEAD = struct.Struct("<IHB")
+_HEADER = struct.Struct("<IHB")
 T = TypeVar("T", bound=Array)
 
 
 @dataclass(frozen=True)
-class TopK:
+class TopKCodec:
     """Top-k with signs.
 
     Attributes:
@@ -71,51 +71,51 @@ class TopK:
 
     def encode(self, change: Change, context: Context) -> Encoded:
         """See the module's docstring."""
-        small, sparse = self._divided(change)
+        small, sparse = self._split_small_tensors(change)
         row = np.concatenate([np.empty(0, np.float32), *(values.reshape(-1) for values in sparse.values())])
         first = context.turn % self.turns
-        seen = cut_every(row, sparse, first, self.turns)
-        chosen = largest(seen, self._count(row[first :: self.turns].size), self.allocation, context.activity)
+        seen = take_strided(row, sparse, first, self.turns)
+        chosen = select_largest(seen, self._count(row[first :: self.turns].size), self.allocation, context.activity)
         places = first + self.turns * chosen
         values = row[places]
-        means = _means(np.abs(values), _owners(places, sparse), len(sparse))
-        gaps = rice.gaps_of(chosen)
-        bits = rice.best_bits(gaps)
-        head = np.frombuffer(_HEAD.pack(len(chosen), first, bits), np.uint8)
-        tail = rice.write_columns([values < 0, *rice.bit_columns(gaps, bits)])
-        halves = self._halves.encode(small, context).body
-        return Encoded(np.concatenate([head, bytes_of(means), halves, rice.write_quotients(gaps, bits), tail]))
+        means = _average_magnitudes(np.abs(values), _find_tensor_indices(places, sparse), len(sparse))
+        gaps = rice.indices_to_gaps(chosen)
+        bits = rice.choose_remainder_bits(gaps)
+        head = np.frombuffer(_HEADER.pack(len(chosen), first, bits), np.uint8)
+        tail = rice.write_columns([values < 0, *rice.integers_to_bits(gaps, bits)])
+        halves = self._float16_codec.encode(small, context).body
+        return Encoded(np.concatenate([head, array_to_bytes(means), halves, rice.write_quotients(gaps, bits), tail]))
 
     def decode(self, body: Bytes, model: Model) -> Change:
         """See `Codec.decode`."""
-        small, sparse = self._divided(floating(model))
-        size, middle = elements(sparse), _HEAD.size + 2 * len(sparse)
-        start = middle + 2 * elements(small)
+        small, sparse = self._split_small_tensors(sort_float_tensors(model))
+        size, middle = count_elements(sparse), _HEADER.size + 2 * len(sparse)
+        start = middle + 2 * count_elements(small)
         if body.size < start:
             raise UpdateError(f"expected an encoded update of at least {start} bytes, got {body.size}")
-        count, first, bits = _HEAD.unpack(body[: _HEAD.size].tobytes())
+        count, first, bits = _HEADER.unpack(body[: _HEADER.size].tobytes())
         seen = len(range(first, size, self.turns))
-        if first >= self.turns or count != self._count(seen) or bits >= rice.MAX_BITS:
+        if first >= self.turns or count != self._count(seen) or bits >= rice.MAX_REMAINDER_BITS:
             raise UpdateError(
                 f"the header of a top-k update does not fit the run's settings: it has {count} elements from {first} "
                 f"on, with {bits} bits per gap, instead of {self._count(seen)} of {seen} elements from below "
                 f"{self.turns}"
             )
-        means = numbers_of(body[_HEAD.size : middle], "<u2").view(BFLOAT16).astype(np.float32)
+        means = bytes_to_array(body[_HEADER.size : middle], "<u2").view(BFLOAT16).astype(np.float32)
         require_finite(means)
-        chosen, signs = _places(body[start:], count, bits, seen)
+        chosen, signs = _read_indices_and_signs(body[start:], count, bits, seen)
         places = first + self.turns * chosen
-        magnitudes = means[_owners(places, sparse)]
+        magnitudes = means[_find_tensor_indices(places, sparse)]
         row = np.zeros(size, np.float32)
         row[places] = np.where(signs, -magnitudes, magnitudes)
-        change = cut(row, sparse) | self._halves.decode(body[middle:start], small)
-        return {name: change[name] for name in floating(model)}
+        change = unflatten(row, sparse) | self._float16_codec.decode(body[middle:start], small)
+        return {name: change[name] for name in sort_float_tensors(model)}
 
     @property
-    def _halves(self) -> Floats:
-        return Floats(self.code, "<f2")
+    def _float16_codec(self) -> FloatCodec:
+        return FloatCodec(self.code, "<f2")
 
-    def _divided(self, tensors: Mapping[str, T]) -> tuple[dict[str, T], dict[str, T]]:
+    def _split_small_tensors(self, tensors: Mapping[str, T]) -> tuple[dict[str, T], dict[str, T]]:
         """The tensors to send completely, and those of which to send only the largest elements."""
         small = {name: array for name, array in tensors.items() if array.size <= self.whole}
         return small, {name: array for name, array in tensors.items() if name not in small}
@@ -125,7 +125,7 @@ class TopK:
         return min(size, max(1, round(self.fraction * size)))
 
 
-def cut_every(row: Vector, tensors: Model, first: int, step: int) -> Change:
+def take_strided(row: Vector, tensors: Model, first: int, step: int) -> Change:
     """Take every `step`-th element from `first` on, and split them by tensor."""
     parts, start = {}, 0
     for name, array in tensors.items():
@@ -134,7 +134,9 @@ def cut_every(row: Vector, tensors: Model, first: int, step: int) -> Change:
     return parts
 
 
-def _places(section: Bytes, count: int, bits: int, size: int) -> tuple[rice.Indices, npt.NDArray[np.uint8]]:
+def _read_indices_and_signs(
+    section: Bytes, count: int, bits: int, size: int
+) -> tuple[rice.Indices, npt.NDArray[np.uint8]]:
     """Read indices below `size`, and signs.
 
     Raises:
@@ -143,19 +145,19 @@ def _places(section: Bytes, count: int, bits: int, size: int) -> tuple[rice.Indi
     tail = max(0, section.size - -(-count * (1 + bits) // 8))
     quotients = rice.read_quotients(section[:tail], count, size >> bits)
     columns = rice.read_columns(section[tail:], count, 1 + bits)
-    chosen = rice.indices_of((quotients << bits) | rice.number_of(columns[:, 1:]))
+    chosen = rice.gaps_to_indices((quotients << bits) | rice.bits_to_integers(columns[:, 1:]))
     if count and not 0 <= chosen[-1] < size:
         raise UpdateError(f"expected indices below {size} in a top-k update, got {chosen[-1]}")
     return chosen, columns[:, 0]
 
 
-def _owners(chosen: rice.Indices, tensors: Model) -> rice.Indices:
+def _find_tensor_indices(chosen: rice.Indices, tensors: Model) -> rice.Indices:
     """The tensor of each element."""
     ends = np.cumsum([array.size for array in tensors.values()], dtype=np.int64)
     return np.searchsorted(ends, chosen, side="right")
 
 
-def _means(magnitudes: npt.NDArray[np.float32], owners: rice.Indices, tensors: int) -> npt.NDArray[Any]:
+def _average_magnitudes(magnitudes: npt.NDArray[np.float32], owners: rice.Indices, tensors: int) -> npt.NDArray[Any]:
     """The mean magnitude of the sent elements of each tensor; 0 if there are none."""
     sums = np.bincount(owners, magnitudes, tensors)
     return (sums / np.maximum(np.bincount(owners, minlength=tensors), 1)).astype(BFLOAT16)

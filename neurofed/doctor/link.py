@@ -18,7 +18,7 @@ from neurofed.security.options import CERT_FILE, Security
 from neurofed.units import duration
 
 _TIMEOUT_S = 5.0
-_SKEW_S = 60.0
+_MAX_CLOCK_SKEW_S = 60.0
 """Largest error of the clock. With a larger one, a new certificate may seem to be not valid yet."""
 _NTP_EPOCH_S = 2_208_988_800
 """Seconds from 1900, the start of NTP's time, to 1970."""
@@ -30,7 +30,7 @@ _TIME_ERROR = 5
 def check_listen(address: str) -> Finding:
     """Check that an aggregator can listen at an address."""
     try:
-        channels.require_free(*split_address(address))
+        channels.require_free_port(*split_address(address))
     except NeuroFedError as error:
         return failure("listen", str(error))
     return ok("listen", f"{address} is free")
@@ -119,11 +119,11 @@ def check_clock(references: Sequence[str] = ()) -> Finding:
     """
     for reference in references:
         try:
-            ahead_s = _ahead_s(reference)
+            ahead_s = _measure_clock_offset_s(reference)
         except (OSError, NeuroFedError):
             continue
         where = "ahead" if ahead_s > 0 else "behind"
-        if abs(ahead_s) > _SKEW_S:
+        if abs(ahead_s) > _MAX_CLOCK_SKEW_S:
             return failure(
                 "clock",
                 f"the clock is {duration(abs(ahead_s))} {where}, compared with {reference}: set the clock, for example "
@@ -132,7 +132,7 @@ def check_clock(references: Sequence[str] = ()) -> Finding:
         return ok("clock", f"{duration(abs(ahead_s))} {where}, compared with {reference}")
     if references:
         return warning("clock", f"no answer from {', '.join(references)}: check the clock by hand")
-    if _follows_reference():
+    if _is_clock_synchronized():
         return ok("clock", "synchronized")
     return warning(
         "clock",
@@ -141,7 +141,7 @@ def check_clock(references: Sequence[str] = ()) -> Finding:
     )
 
 
-def _ahead_s(reference: str) -> float:
+def _measure_clock_offset_s(reference: str) -> float:
     """Seconds that this clock is ahead of an NTP server's, by one request (SNTP, RFC 4330)."""
     host, port = split_address(reference, _NTP_PORT)
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as connection:
@@ -158,7 +158,7 @@ def _ahead_s(reference: str) -> float:
     return (asked_s + got_s) / 2 - theirs_s
 
 
-def _follows_reference() -> bool:
+def _is_clock_synchronized() -> bool:
     """True if Linux reports a synchronized clock."""
     timex = ctypes.create_string_buffer(512)  # memory for its struct; all zeros only read the state
     try:

@@ -19,18 +19,18 @@ from neurofed.storage.files import write_atomically
 from neurofed.units import data
 
 OLDEST_PYTHON = (3, 11)
-IDLE_BYTES = 400_000_000
+MIN_MEMORY_BYTES = 400_000_000
 """Least free memory for a worker. Idle, with torch loaded, it uses 258 MiB (measured)."""
-GOOD_BYTES = 1_000_000_000
-FULL_BYTES = 100_000_000
-ROOMY_BYTES = 1_000_000_000
+RECOMMENDED_MEMORY_BYTES = 1_000_000_000
+MIN_DISK_BYTES = 100_000_000
+RECOMMENDED_DISK_BYTES = 1_000_000_000
 _TORCH_TIMEOUT_S = 120.0
-_MACHINES_64 = ("x86_64", "amd64", "aarch64", "arm64")
+_SUPPORTED_PROCESSORS = ("x86_64", "amd64", "aarch64", "arm64")
 _GPU_DRIVERS = (Path("/dev/nvidiactl"), Path("/dev/nvhost-gpu"), Path("/dev/kfd"))
 """Files of the drivers for NVIDIA's cards, for Jetson boards, and for AMD's cards."""
-_JETSON = Path("/etc/nv_tegra_release")
+_JETSON_RELEASE_FILE = Path("/etc/nv_tegra_release")
 """Exists on Jetson boards."""
-_LIMITS = ("memory.max", "memory/memory.limit_in_bytes")
+_CGROUP_LIMIT_FILES = ("memory.max", "memory/memory.limit_in_bytes")
 """Files with the memory limit, for control groups version 2 and 1."""
 
 
@@ -46,7 +46,7 @@ def check_python(version: tuple[int, ...] = sys.version_info[:3]) -> Finding:
 def check_processor(machine: str | None = None, pointer_bytes: int = struct.calcsize("P")) -> Finding:
     """Check that torch supports the processor and the operating system."""
     machine = machine or platform.machine()
-    if machine.lower() not in _MACHINES_64:
+    if machine.lower() not in _SUPPORTED_PROCESSORS:
         kind = "32-bit ARM" if machine.lower().startswith("arm") else machine
         return failure(
             "processor",
@@ -90,7 +90,7 @@ def check_torch(program: str = "import torch; print(torch.__version__)") -> Find
 def check_gpu(
     drivers: Sequence[Path] = _GPU_DRIVERS,
     program: Sequence[str] = ("-m", "neuro_engine.device"),
-    jetson: Path = _JETSON,
+    jetson: Path = _JETSON_RELEASE_FILE,
 ) -> Finding:
     """Name the GPUs that `--device` can use. Asks torch only if there is a driver, because that takes seconds."""
     if not any(driver.exists() for driver in drivers):
@@ -137,17 +137,21 @@ def check_memory(meminfo: Path = Path("/proc/meminfo"), groups: Path = Path("/sy
             "memory", f"cannot read the free memory from {meminfo}: check it by hand, for example with `free`"
         )
     limits = []
-    for name in _LIMITS:
+    for name in _CGROUP_LIMIT_FILES:
         with contextlib.suppress(OSError, ValueError):  # no file, or "max"
             limits.append(int((groups / name).read_text()))
     most = min([available, *limits])
     got = f"{data(most)} {'as the limit' if most < available else 'free'}"
-    if most < IDLE_BYTES:
+    if most < MIN_MEMORY_BYTES:
         return failure(
-            "memory", f"only {got}, but a worker needs {data(IDLE_BYTES)}: close other programs, or raise the limit"
+            "memory",
+            f"only {got}, but a worker needs {data(MIN_MEMORY_BYTES)}: close other programs, or raise the limit",
         )
-    if most < GOOD_BYTES:
-        return warning("memory", f"{got}, which is enough for small models: large ones need {data(GOOD_BYTES)} or more")
+    if most < RECOMMENDED_MEMORY_BYTES:
+        return warning(
+            "memory",
+            f"{got}, which is enough for small models: large ones need {data(RECOMMENDED_MEMORY_BYTES)} or more",
+        )
     return ok("memory", got)
 
 
@@ -171,10 +175,10 @@ def check_disk(folder: Path, free_bytes: int | None = None) -> Finding:
             f"cannot write to {folder} as user {os.getuid()} ({reason}): change its owner, delete files, or choose "
             "another folder with --state-dir",
         )
-    if free < FULL_BYTES:
+    if free < MIN_DISK_BYTES:
         return failure(
-            "disk", f"only {data(free)} free in {folder}, but a worker needs {data(FULL_BYTES)}: delete files"
+            "disk", f"only {data(free)} free in {folder}, but a worker needs {data(MIN_DISK_BYTES)}: delete files"
         )
-    if free < ROOMY_BYTES:
-        return warning("disk", f"{data(free)} free in {folder}: {data(ROOMY_BYTES)} or more is recommended")
+    if free < RECOMMENDED_DISK_BYTES:
+        return warning("disk", f"{data(free)} free in {folder}: {data(RECOMMENDED_DISK_BYTES)} or more is recommended")
     return ok("disk", f"{data(free)} free in {folder}")

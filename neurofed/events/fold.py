@@ -10,14 +10,14 @@ from typing import Any, Final
 
 from neurofed.events import model_in_use
 from neurofed.events.summary import is_over, one_line
-from neurofed.standing import waits_text
+from neurofed.standing import format_wait_condition
 from neurofed.v1 import control_pb2, monitor_pb2
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerRound, WorkerView
 
 MAX_NOTES: Final = 200
 """Largest number of notes. Older ones are dropped, so that a worker that often reconnects cannot fill the memory."""
 
-_FINISHED: Final = frozenset(
+_FINAL_WORKER_STATES: Final = frozenset(
     {
         monitor_pb2.WORKER_STATE_DONE,
         monitor_pb2.WORKER_STATE_REJECTED,
@@ -63,28 +63,28 @@ def _run_submitted(snapshot: Snapshot, event: monitor_pb2.RunSubmitted) -> None:
 
 
 def _workers_awaited(snapshot: Snapshot, event: monitor_pb2.WorkersAwaited) -> None:
-    _go_on(snapshot, control_pb2.RUN_STATE_WAITING)
+    _mark_active(snapshot, control_pb2.RUN_STATE_WAITING)
     for worker in snapshot.workers:
         worker.present = worker.name in event.joined
     for name in event.joined:
-        _worker(snapshot, name).present = True
+        _get_or_add_worker(snapshot, name).present = True
 
 
 def _run_started(snapshot: Snapshot, event: monitor_pb2.RunStarted) -> None:
     if event.first_round > 1 or snapshot.rounds:
-        _note(snapshot, f"resumed at round {event.first_round}")
-    _go_on(snapshot, control_pb2.RUN_STATE_RUNNING)
+        _add_note(snapshot, f"resumed at round {event.first_round}")
+    _mark_active(snapshot, control_pb2.RUN_STATE_RUNNING)
     snapshot.model_bytes = event.model_bytes
     snapshot.parameters = event.parameters
     for name in event.workers:
-        _worker(snapshot, name).present = True
+        _get_or_add_worker(snapshot, name).present = True
     for view in snapshot.rounds:
         # A crash may have happened between a round's checkpoint and its event.
         view.checkpointed = view.checkpointed or view.round < event.first_round
 
 
 def _worker_joined(snapshot: Snapshot, event: monitor_pb2.WorkerJoined) -> None:
-    worker = _worker(snapshot, event.name)
+    worker = _get_or_add_worker(snapshot, event.name)
     worker.chip = event.chip
     worker.cores = event.cores
     worker.version = event.version
@@ -93,25 +93,25 @@ def _worker_joined(snapshot: Snapshot, event: monitor_pb2.WorkerJoined) -> None:
     worker.lacks_data = event.lacks_data
     worker.ClearField("drained")
     if event.rejoined:
-        _note(snapshot, f"{_where(snapshot)}{event.name} rejoined")
+        _add_note(snapshot, f"{_format_round_prefix(snapshot)}{event.name} rejoined")
 
 
 def _worker_lost(snapshot: Snapshot, event: monitor_pb2.WorkerLost) -> None:
-    worker = _worker(snapshot, event.name)
+    worker = _get_or_add_worker(snapshot, event.name)
     worker.present = False
-    for part in snapshot.rounds[-1].workers if snapshot.rounds else ():
-        if part.name == event.name and part.state not in _FINISHED:
-            part.state = monitor_pb2.WORKER_STATE_LOST
-            part.reason = event.reason
+    for worker_round in snapshot.rounds[-1].workers if snapshot.rounds else ():
+        if worker_round.name == event.name and worker_round.state not in _FINAL_WORKER_STATES:
+            worker_round.state = monitor_pb2.WORKER_STATE_LOST
+            worker_round.reason = event.reason
     if worker.drained:
-        _note(snapshot, f"{_where(snapshot)}{event.name} left")
+        _add_note(snapshot, f"{_format_round_prefix(snapshot)}{event.name} left")
     else:
-        _note(snapshot, f"{_where(snapshot)}{event.name} lost", event.reason)
+        _add_note(snapshot, f"{_format_round_prefix(snapshot)}{event.name} lost", event.reason)
 
 
 def _worker_drained(snapshot: Snapshot, event: monitor_pb2.WorkerDrained) -> None:
-    _worker(snapshot, event.name).drained = event.reason
-    _note(snapshot, f"{_where(snapshot)}{event.name} leaves", event.reason)
+    _get_or_add_worker(snapshot, event.name).drained = event.reason
+    _add_note(snapshot, f"{_format_round_prefix(snapshot)}{event.name} leaves", event.reason)
 
 
 def _round_started(snapshot: Snapshot, event: monitor_pb2.RoundStarted) -> None:
@@ -126,74 +126,74 @@ def _round_started(snapshot: Snapshot, event: monitor_pb2.RoundStarted) -> None:
 
 
 def _task_sent(snapshot: Snapshot, event: monitor_pb2.TaskSent) -> None:
-    part = _part(snapshot, event.round, event.worker)
-    if part is None:
+    worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
+    if worker_round is None:
         return
-    part.bytes_down += event.bytes_down
+    worker_round.bytes_down += event.bytes_down
     if event.kind.startswith("train"):
-        part.state = monitor_pb2.WORKER_STATE_RECEIVING
-        part.step = 0
+        worker_round.state = monitor_pb2.WORKER_STATE_RECEIVING
+        worker_round.step = 0
         for field in ("reason", "began_unix_s", "began_step", "moved_unix_s"):
-            part.ClearField(field)
+            worker_round.ClearField(field)
 
 
 def _task_progress(snapshot: Snapshot, event: monitor_pb2.TaskProgress) -> None:
-    part = _part(snapshot, event.round, event.worker)
-    if part is None or part.state in _FINISHED:
+    worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
+    if worker_round is None or worker_round.state in _FINAL_WORKER_STATES:
         return
-    part.state = monitor_pb2.WORKER_STATE_TRAINING
-    if not part.began_unix_s or event.step < part.step:
-        part.began_unix_s, part.began_step = snapshot.updated_unix_s, event.step
-    part.moved_unix_s = snapshot.updated_unix_s
-    part.step = event.step
-    part.steps = event.steps
-    _set_metrics(part.metrics, event.values)
+    worker_round.state = monitor_pb2.WORKER_STATE_TRAINING
+    if not worker_round.began_unix_s or event.step < worker_round.step:
+        worker_round.began_unix_s, worker_round.began_step = snapshot.updated_unix_s, event.step
+    worker_round.moved_unix_s = snapshot.updated_unix_s
+    worker_round.step = event.step
+    worker_round.steps = event.steps
+    _set_metrics(worker_round.metrics, event.values)
 
 
 def _result_received(snapshot: Snapshot, event: monitor_pb2.ResultReceived) -> None:
-    part = _part(snapshot, event.round, event.worker)
-    if part is None:
+    worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
+    if worker_round is None:
         return
-    part.state = monitor_pb2.WORKER_STATE_DONE
-    part.step = part.steps
-    part.bytes_up += event.bytes_up
-    part.examples = event.examples
-    part.ClearField("reason")
-    _set_metrics(part.metrics, event.metrics)
+    worker_round.state = monitor_pb2.WORKER_STATE_DONE
+    worker_round.step = worker_round.steps
+    worker_round.bytes_up += event.bytes_up
+    worker_round.examples = event.examples
+    worker_round.ClearField("reason")
+    _set_metrics(worker_round.metrics, event.metrics)
 
 
 def _result_rejected(snapshot: Snapshot, event: monitor_pb2.ResultRejected) -> None:
-    part = _part(snapshot, event.round, event.worker)
-    if part is not None:
-        part.state = monitor_pb2.WORKER_STATE_REJECTED
-        part.reason = event.reason
-    _worker(snapshot, event.worker).refused += 1
-    _note(snapshot, f"round {event.round}: {event.worker}'s update rejected", event.reason)
+    worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
+    if worker_round is not None:
+        worker_round.state = monitor_pb2.WORKER_STATE_REJECTED
+        worker_round.reason = event.reason
+    _get_or_add_worker(snapshot, event.worker).refused += 1
+    _add_note(snapshot, f"round {event.round}: {event.worker}'s update rejected", event.reason)
 
 
 def _worker_quarantined(snapshot: Snapshot, event: monitor_pb2.WorkerQuarantined) -> None:
-    _worker(snapshot, event.name).quarantined = event.reason
-    _note(snapshot, f"{_where(snapshot)}{event.name} in quarantine", event.reason)
+    _get_or_add_worker(snapshot, event.name).quarantined = event.reason
+    _add_note(snapshot, f"{_format_round_prefix(snapshot)}{event.name} in quarantine", event.reason)
 
 
 def _task_failed(snapshot: Snapshot, event: monitor_pb2.TaskFailed) -> None:
-    part = _part(snapshot, event.round, event.worker)
+    worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     # A failure after the update, such as in an evaluation, does not undo the training.
-    if part is not None and part.state != monitor_pb2.WORKER_STATE_DONE:
-        part.state = monitor_pb2.WORKER_STATE_FAILED
-        part.reason = event.reason
-    _note(snapshot, f"round {event.round}: {event.worker} failed", event.reason)
+    if worker_round is not None and worker_round.state != monitor_pb2.WORKER_STATE_DONE:
+        worker_round.state = monitor_pb2.WORKER_STATE_FAILED
+        worker_round.reason = event.reason
+    _add_note(snapshot, f"round {event.round}: {event.worker} failed", event.reason)
 
 
 def _task_withdrawn(snapshot: Snapshot, event: monitor_pb2.TaskWithdrawn) -> None:
-    part = _part(snapshot, event.round, event.worker)
-    if part is not None and part.state not in _FINISHED:
-        part.state = monitor_pb2.WORKER_STATE_IDLE
-        part.reason = event.reason
+    worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
+    if worker_round is not None and worker_round.state not in _FINAL_WORKER_STATES:
+        worker_round.state = monitor_pb2.WORKER_STATE_IDLE
+        worker_round.reason = event.reason
 
 
 def _round_aggregated(snapshot: Snapshot, event: monitor_pb2.RoundAggregated) -> None:
-    view = _round(snapshot, event.round)
+    view = _find_round(snapshot, event.round)
     if view is None:
         return
     view.updates = event.updates
@@ -206,7 +206,7 @@ def _model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -> N
     if event.round == 0:
         _set_metrics(snapshot.initial_metrics, event.metrics)
         return
-    view = _round(snapshot, event.round)
+    view = _find_round(snapshot, event.round)
     if view is not None:
         _set_metrics(view.metrics, event.metrics)
         view.wall_s = event.wall_s or view.wall_s
@@ -214,14 +214,14 @@ def _model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -> N
 
 
 def _scores_received(snapshot: Snapshot, event: monitor_pb2.ScoresReceived) -> None:
-    part = _part(snapshot, event.round, event.worker)
-    if part is not None:
-        part.bytes_up += event.bytes_up
+    worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
+    if worker_round is not None:
+        worker_round.bytes_up += event.bytes_up
         if not event.purpose:
-            part.held_out = event.examples
-            _set_metrics(part.scores, event.metrics)
+            worker_round.held_out = event.examples
+            _set_metrics(worker_round.scores, event.metrics)
     if snapshot.HasField("burst"):
-        model_in_use.scored(snapshot, _worker(snapshot, event.worker), event)
+        model_in_use.update_drift(snapshot, _get_or_add_worker(snapshot, event.worker), event)
 
 
 def _burst_started(snapshot: Snapshot, event: monitor_pb2.BurstStarted) -> None:
@@ -229,8 +229,8 @@ def _burst_started(snapshot: Snapshot, event: monitor_pb2.BurstStarted) -> None:
 
 
 def _model_chosen(snapshot: Snapshot, event: monitor_pb2.ModelChosen) -> None:
-    model_in_use.chosen(snapshot, event)
-    _note(snapshot, f"the model of round {event.model_round} is in use again")
+    model_in_use.apply_rollback(snapshot, event)
+    _add_note(snapshot, f"the model of round {event.model_round} is in use again")
 
 
 def _data_agreed(snapshot: Snapshot, event: monitor_pb2.DataAgreed) -> None:
@@ -239,7 +239,7 @@ def _data_agreed(snapshot: Snapshot, event: monitor_pb2.DataAgreed) -> None:
 
 
 def _run_noted(snapshot: Snapshot, event: monitor_pb2.RunNoted) -> None:
-    _note(snapshot, event.text)
+    _add_note(snapshot, event.text)
 
 
 def _samples_published(snapshot: Snapshot, event: monitor_pb2.SamplesPublished) -> None:
@@ -247,14 +247,14 @@ def _samples_published(snapshot: Snapshot, event: monitor_pb2.SamplesPublished) 
 
 
 def _checkpoint_written(snapshot: Snapshot, event: monitor_pb2.CheckpointWritten) -> None:
-    view = _round(snapshot, event.round)
+    view = _find_round(snapshot, event.round)
     if view is not None:
         view.checkpointed = True
-    model_in_use.saved(snapshot, event)
+    model_in_use.apply_checkpoint(snapshot, event)
 
 
 def _checkpoint_skipped(snapshot: Snapshot, event: monitor_pb2.CheckpointSkipped) -> None:
-    _note(snapshot, f"{event.file} is damaged and was skipped", event.reason)
+    _add_note(snapshot, f"{event.file} is damaged and was skipped", event.reason)
 
 
 def _pause_requested(snapshot: Snapshot, _: monitor_pb2.PauseRequested) -> None:
@@ -264,12 +264,12 @@ def _pause_requested(snapshot: Snapshot, _: monitor_pb2.PauseRequested) -> None:
 
 def _run_paused(snapshot: Snapshot, event: monitor_pb2.RunPaused) -> None:
     snapshot.state = control_pb2.RUN_STATE_PAUSED
-    _wait(snapshot, event)
-    waits = waits_text(event)
-    _note(snapshot, _where(snapshot) + (f"waiting {waits}" if waits else "paused"))
+    _set_wait_condition(snapshot, event)
+    waits = format_wait_condition(event)
+    _add_note(snapshot, _format_round_prefix(snapshot) + (f"waiting {waits}" if waits else "paused"))
 
 
-def _wait(snapshot: Snapshot, wait: monitor_pb2.RunPaused) -> None:
+def _set_wait_condition(snapshot: Snapshot, wait: monitor_pb2.RunPaused) -> None:
     snapshot.until_examples, snapshot.until_workers = wait.until_examples, wait.until_workers
     snapshot.until_unix_s = wait.until_unix_s
 
@@ -278,12 +278,12 @@ def _run_resumed(snapshot: Snapshot, _: monitor_pb2.RunResumed) -> None:
     if snapshot.state == control_pb2.RUN_STATE_PAUSING:
         snapshot.state = control_pb2.RUN_STATE_RUNNING
     else:
-        _go_on(snapshot, control_pb2.RUN_STATE_WAITING)
+        _mark_active(snapshot, control_pb2.RUN_STATE_WAITING)
 
 
-def _go_on(snapshot: Snapshot, state: control_pb2.RunState.ValueType) -> None:
+def _mark_active(snapshot: Snapshot, state: control_pb2.RunState.ValueType) -> None:
     """Mark a run as not ended. A requested pause stays requested."""
-    _wait(snapshot, monitor_pb2.RunPaused())
+    _set_wait_condition(snapshot, monitor_pb2.RunPaused())
     snapshot.ClearField("reason")
     snapshot.ClearField("exit_code")
     if snapshot.state != control_pb2.RUN_STATE_PAUSING:
@@ -291,13 +291,13 @@ def _go_on(snapshot: Snapshot, state: control_pb2.RunState.ValueType) -> None:
 
 
 def _run_finished(snapshot: Snapshot, event: monitor_pb2.RunFinished) -> None:
-    _wait(snapshot, monitor_pb2.RunPaused())
+    _set_wait_condition(snapshot, monitor_pb2.RunPaused())
     snapshot.state = event.state
     snapshot.reason = event.reason
     snapshot.exit_code = event.exit_code
 
 
-def _worker(snapshot: Snapshot, name: str) -> WorkerView:
+def _get_or_add_worker(snapshot: Snapshot, name: str) -> WorkerView:
     for worker in snapshot.workers:
         if worker.name == name:
             return worker
@@ -306,16 +306,18 @@ def _worker(snapshot: Snapshot, name: str) -> WorkerView:
     return next(worker for worker in snapshot.workers if worker.name == name)
 
 
-def _round(snapshot: Snapshot, number: int) -> RoundView | None:
+def _find_round(snapshot: Snapshot, round_number: int) -> RoundView | None:
     # Almost always the newest round.
-    return next((view for view in reversed(snapshot.rounds) if view.round == number), None)
+    return next((view for view in reversed(snapshot.rounds) if view.round == round_number), None)
 
 
-def _part(snapshot: Snapshot, number: int, name: str) -> WorkerRound | None:
-    view = _round(snapshot, number)
+def _get_or_add_worker_round(snapshot: Snapshot, round_number: int, name: str) -> WorkerRound | None:
+    view = _find_round(snapshot, round_number)
     if view is None:
         return None
-    return next((part for part in view.workers if part.name == name), None) or view.workers.add(name=name)
+    return next((worker_round for worker_round in view.workers if worker_round.name == name), None) or view.workers.add(
+        name=name
+    )
 
 
 def _set_metrics(target: Any, source: Any) -> None:
@@ -323,11 +325,11 @@ def _set_metrics(target: Any, source: Any) -> None:
     target.update(source)
 
 
-def _where(snapshot: Snapshot) -> str:
+def _format_round_prefix(snapshot: Snapshot) -> str:
     return f"round {snapshot.rounds[-1].round}: " if snapshot.rounds else ""
 
 
-def _note(snapshot: Snapshot, what: str, reason: str = "") -> None:
+def _add_note(snapshot: Snapshot, what: str, reason: str = "") -> None:
     snapshot.notes.append(one_line(f"{what}: {reason}" if reason else what))
     del snapshot.notes[:-MAX_NOTES]
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from neurofed.events.fold import fold
-from neurofed.events.summary import combined, energy_j
+from neurofed.events.summary import energy_j, reduce_known
 from neurofed.v1.monitor_pb2 import Event, Snapshot
 
 _LIVE_ROUNDS: Final = 8
@@ -22,19 +22,19 @@ _COMPACT_EVENTS: Final = 2_000
 times a second for each worker, so the uncompressed rounds are copied after this many events."""
 
 
-class _Block(NamedTuple):
+class _CompressedRounds(NamedTuple):
     last_round: int
     packed: bytes
     energy_j: float | None
     checkpointed: bool
 
 
-class History:
+class SnapshotHistory:
     """The fold of a run's events so far, always equal to `fold_all`. Not safe for threads."""
 
     def __init__(self) -> None:
         self._live = Snapshot()
-        self._blocks: list[_Block] = []
+        self._blocks: list[_CompressedRounds] = []
 
     @property
     def newest(self) -> Snapshot:
@@ -49,13 +49,13 @@ class History:
     @property
     def energy_j(self) -> float | None:
         """The modelled energy of all workers in all rounds; None if no worker reported energy."""
-        return combined(sum, (*(block.energy_j for block in self._blocks), energy_j(self._live.rounds)))
+        return reduce_known(sum, (*(block.energy_j for block in self._blocks), energy_j(self._live.rounds)))
 
     def fold(self, event: Event) -> None:
         """Update the snapshot with the next event."""
-        first = self._first_changed(event)
+        first = self._find_first_changed_block(event)
         if first < len(self._blocks):
-            self._live = self._joined(self._blocks[first:])
+            self._live = self._join_blocks(self._blocks[first:])
             del self._blocks[first:]
         fold(self._live, event)
         full = len(self._live.rounds) > 2 * _LIVE_ROUNDS
@@ -66,9 +66,9 @@ class History:
 
     def snapshot(self) -> Snapshot:
         """A copy of the current snapshot with all rounds."""
-        return self._joined(self._blocks)
+        return self._join_blocks(self._blocks)
 
-    def _joined(self, blocks: Iterable[_Block]) -> Snapshot:
+    def _join_blocks(self, blocks: Iterable[_CompressedRounds]) -> Snapshot:
         """A copy of the uncompressed part, after the rounds of the given blocks."""
         whole = Snapshot()
         for block in blocks:  # merging serialised messages appends their repeated fields
@@ -76,22 +76,24 @@ class History:
         whole.MergeFrom(self._live)
         return whole
 
-    def _first_changed(self, event: Event) -> int:
+    def _find_first_changed_block(self, event: Event) -> int:
         """Index of the first block that an event may change; the number of blocks if it changes none."""
         kind = event.WhichOneof("payload")
         if kind is None or event.seq <= self._live.seq:
             return len(self._blocks)
         if kind == "run_started":
             return next((n for n, block in enumerate(self._blocks) if not block.checkpointed), len(self._blocks))
-        number = getattr(getattr(event, kind), "round", None)
-        if number is None:
+        round_number = getattr(getattr(event, kind), "round", None)
+        if round_number is None:
             return len(self._blocks)
-        return bisect_left(self._blocks, number, key=lambda block: block.last_round)
+        return bisect_left(self._blocks, round_number, key=lambda block: block.last_round)
 
     def _pack(self) -> None:
         rounds = self._live.rounds[:_LIVE_ROUNDS]
         packed = zlib.compress(Snapshot(rounds=rounds).SerializeToString())
-        self._blocks.append(_Block(rounds[-1].round, packed, energy_j(rounds), all(v.checkpointed for v in rounds)))
+        self._blocks.append(
+            _CompressedRounds(rounds[-1].round, packed, energy_j(rounds), all(v.checkpointed for v in rounds))
+        )
         del self._live.rounds[:_LIVE_ROUNDS]
 
     def _compact(self) -> None:

@@ -22,18 +22,18 @@ from google.protobuf.message import Message
 
 from neurofed.errors import DataError, RunStateError, StorageError
 from neurofed.events.fold import fold_all
-from neurofed.events.history import History
-from neurofed.storage.files import storing, sync_folder
+from neurofed.events.history import SnapshotHistory
+from neurofed.storage.files import convert_write_errors, sync_folder
 from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import Event, Snapshot
 
 _LOG = logging.getLogger(__name__)
-_PAYLOADS: Final = {
+_PAYLOAD_FIELDS: Final = {
     field.message_type.full_name: field.name
     for field in Event.DESCRIPTOR.oneofs_by_name["payload"].fields
     if field.message_type
 }
-_DURABLE: Final = frozenset(
+_SYNCED_EVENTS: Final = frozenset(
     {
         "run_submitted",
         "run_resumed",
@@ -60,8 +60,8 @@ def read_events(path: Path) -> Iterator[Event]:
     Raises:
         DataError: a complete line is not an event.
     """
-    for number, line in enumerate(_complete_lines(path), start=1):
-        yield _parse(line, path, number)
+    for line_number, line in enumerate(_read_complete_lines(path), start=1):
+        yield _parse_event(line, path, line_number)
 
 
 def read_tail(path: Path, size_bytes: int) -> list[Event]:
@@ -74,7 +74,9 @@ def read_tail(path: Path, size_bytes: int) -> list[Event]:
         start = max(0, file.seek(0, os.SEEK_END) - size_bytes)
         file.seek(start)
         lines = file.read(size_bytes).split(b"\n")
-    return [_parse(line, path, -number) for number, line in enumerate(reversed(lines[bool(start) : -1]), 1)][::-1]
+    return [
+        _parse_event(line, path, -line_number) for line_number, line in enumerate(reversed(lines[bool(start) : -1]), 1)
+    ][::-1]
 
 
 def fold_log(path: Path) -> Snapshot:
@@ -103,27 +105,27 @@ class EventLog:
         self._clock = clock
         self._lock = threading.RLock()
         self._subscribers: list[Callable[[Event], None]] = []
-        self._history = History()
+        self._history = SnapshotHistory()
         self._size = 0
         self._torn = False
         self._unwritten: list[Event] = []
-        with storing(path):
+        with convert_write_errors(path):
             self._file = path.open("ab", buffering=0)
         try:
-            with storing(path):
-                self._take_over()
+            with convert_write_errors(path):
+                self._lock_and_replay()
         except BaseException:
             self._file.close()
             raise
 
-    def _take_over(self) -> None:
+    def _lock_and_replay(self) -> None:
         """Lock the file, fold its events, and remove an incomplete last line."""
         try:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise RunStateError(f"another process is writing to {self._path}: stop the other aggregator") from None
-        for number, line in enumerate(_complete_lines(self._path), start=1):
-            self._history.fold(_parse(line, self._path, number))
+        for line_number, line in enumerate(_read_complete_lines(self._path), start=1):
+            self._history.fold(_parse_event(line, self._path, line_number))
             self._size += len(line)
         self._file.truncate(self._size)
         sync_folder(self._path.parent)
@@ -163,7 +165,7 @@ class EventLog:
             StorageError: if the event cannot be written; then it has no effect.
             TypeError: if the message is not a payload of an event.
         """
-        field = _PAYLOADS.get(payload.DESCRIPTOR.full_name)
+        field = _PAYLOAD_FIELDS.get(payload.DESCRIPTOR.full_name)
         if field is None:
             raise TypeError(f"expected a payload of Event, got {payload.DESCRIPTOR.full_name}")
         with self._lock:
@@ -172,7 +174,7 @@ class EventLog:
             part.SetInParent()
             part.CopyFrom(payload)
             try:
-                self._append(to_json_line(event).encode() + b"\n", durable=field in _DURABLE)
+                self._append(to_json_line(event).encode() + b"\n", durable=field in _SYNCED_EVENTS)
             except StorageError as error:
                 if must_write:
                     raise
@@ -180,7 +182,7 @@ class EventLog:
                 self._unwritten.append(event)
             self._history.fold(event)
             for callback in tuple(self._subscribers):
-                self._tell(callback, event)
+                self._notify(callback, event)
         return event
 
     def read(self, after_seq: int = 0) -> Iterator[Event]:
@@ -230,7 +232,7 @@ class EventLog:
         Raises:
             StorageError: if they cannot be written.
         """
-        with self._lock, storing(self._path):
+        with self._lock, convert_write_errors(self._path):
             os.fsync(self._file.fileno())
 
     def close(self) -> None:
@@ -256,7 +258,7 @@ class EventLog:
     def _append(self, line: bytes, *, durable: bool) -> None:
         if self._file.closed:
             raise StorageError(f"cannot write to {self._path}: the event log is closed")
-        with storing(self._path):
+        with convert_write_errors(self._path):
             if self._torn:  # an incomplete line would damage this one
                 self._file.truncate(self._size)
             self._torn = True
@@ -268,14 +270,14 @@ class EventLog:
         self._torn = False
         self._size += len(line)
 
-    def _tell(self, callback: Callable[[Event], None], event: Event) -> None:
+    def _notify(self, callback: Callable[[Event], None], event: Event) -> None:
         try:
             callback(event)
         except Exception:
             _LOG.exception("a subscriber of %s failed at event %d", self._path.name, event.seq)
 
 
-def _complete_lines(path: Path) -> Iterator[bytes]:
+def _read_complete_lines(path: Path) -> Iterator[bytes]:
     with path.open("rb") as file:
         for line in file:
             if not line.endswith(b"\n"):
@@ -283,15 +285,15 @@ def _complete_lines(path: Path) -> Iterator[bytes]:
             yield line
 
 
-def _parse(line: bytes, path: Path, number: int) -> Event:
+def _parse_event(line: bytes, path: Path, line_number: int) -> Event:
     try:
         event = json_format.Parse(line, Event(), ignore_unknown_fields=True)
     except (json_format.ParseError, UnicodeDecodeError, RecursionError) as error:
         raise DataError(
-            f"{path}, line {number} is not an event in JSON ({error}): repair or delete the line"
+            f"{path}, line {line_number} is not an event in JSON ({error}): repair or delete the line"
         ) from error
     if event.seq < 1:
         raise DataError(
-            f"{path}, line {number}: the event has the invalid number {event.seq}: repair or delete the line"
+            f"{path}, line {line_number}: the event has the invalid number {event.seq}: repair or delete the line"
         )
     return event

@@ -6,7 +6,7 @@ from neurofed.transport.record_names import IN_USE
 from neurofed.v1.monitor_pb2 import CheckpointWritten, ModelChosen, ScoresReceived, Snapshot, WorkerView
 
 
-def saved(snapshot: Snapshot, event: CheckpointWritten) -> None:
+def apply_checkpoint(snapshot: Snapshot, event: CheckpointWritten) -> None:
     """A round has ended. Its model is in use, unless it was refused."""
     if event.HasField("model_round"):
         snapshot.models_refused += 1
@@ -19,7 +19,7 @@ def saved(snapshot: Snapshot, event: CheckpointWritten) -> None:
             worker.scores.update(scores.get(worker.name, {}))
 
 
-def chosen(snapshot: Snapshot, event: ModelChosen) -> None:
+def apply_rollback(snapshot: Snapshot, event: ModelChosen) -> None:
     """A user has gone back to another model. The workers' scores are not of that one."""
     snapshot.model_round, snapshot.model_since_unix_s = event.model_round, snapshot.updated_unix_s
     for worker in snapshot.workers:
@@ -27,7 +27,7 @@ def chosen(snapshot: Snapshot, event: ModelChosen) -> None:
         worker.drift.clear()
 
 
-def scored(snapshot: Snapshot, worker: WorkerView, event: ScoresReceived) -> None:
+def update_drift(snapshot: Snapshot, worker: WorkerView, event: ScoresReceived) -> None:
     """A worker has scored a model. At the start of a burst, the change for the model in use is the drift."""
     if event.purpose == IN_USE and event.round == snapshot.burst.round:
         worker.drift.clear()

@@ -12,12 +12,17 @@ from neurofed.v1.control_pb2 import RunEntry
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerEntry, WorkerRound, WorkerState
 
 _MAX_NOTE_CHARS: Final = 300
-_OVER: Final = frozenset({control_pb2.RUN_STATE_COMPLETED, control_pb2.RUN_STATE_STOPPED, control_pb2.RUN_STATE_FAILED})
+_FINAL_RUN_STATES: Final = frozenset(
+    {control_pb2.RUN_STATE_COMPLETED, control_pb2.RUN_STATE_STOPPED, control_pb2.RUN_STATE_FAILED}
+)
 
 
-def steps_per_s(part: WorkerRound) -> float | None:
+def steps_per_s(worker_round: WorkerRound) -> float | None:
     """Training steps per second of a worker, between its first and last report; None before the second report."""
-    elapsed_s, steps = part.moved_unix_s - part.began_unix_s, part.step - part.began_step
+    elapsed_s, steps = (
+        worker_round.moved_unix_s - worker_round.began_unix_s,
+        worker_round.step - worker_round.began_step,
+    )
     return steps / elapsed_s if elapsed_s > 0 and steps > 0 else None
 
 
@@ -37,11 +42,13 @@ def samples_per_s(snapshot: Snapshot) -> dict[str, float]:
     done: dict[str, WorkerRound] = {}
     newest: dict[str, WorkerRound] = {}
     for view in snapshot.rounds[-2:]:
-        for part in view.workers:
-            newest[part.name] = part
-            if part.state == WorkerState.WORKER_STATE_DONE:
-                done[part.name] = part
-    speeds = {name: _samples_per_s(newest[name], part) for name, part in done.items() if name in present}
+        for worker_round in view.workers:
+            newest[worker_round.name] = worker_round
+            if worker_round.state == WorkerState.WORKER_STATE_DONE:
+                done[worker_round.name] = worker_round
+    speeds = {
+        name: _samples_per_s(newest[name], worker_round) for name, worker_round in done.items() if name in present
+    }
     return {name: speed for name, speed in speeds.items() if speed is not None}
 
 
@@ -57,13 +64,15 @@ def _samples_per_s(now: WorkerRound, done: WorkerRound) -> float | None:
 
 def energy_j(rounds: Iterable[RoundView]) -> float | None:
     """The modelled energy of all workers in some rounds; None if no worker reported energy."""
-    return combined(sum, (part.metrics.get(metrics.ENERGY_J) for view in rounds for part in view.workers))
+    return reduce_known(
+        sum, (worker_round.metrics.get(metrics.ENERGY_J) for view in rounds for worker_round in view.workers)
+    )
 
 
-def combined(how: Callable[[list[float]], float], values: Iterable[float | None]) -> float | None:
-    """Apply `how` to the known numbers. None if there are none, or if JSON cannot represent the result."""
+def reduce_known(reduce: Callable[[list[float]], float], values: Iterable[float | None]) -> float | None:
+    """Apply `reduce` to the known numbers. None if there are none, or if JSON cannot represent the result."""
     known = [value for value in values if value is not None]
-    return finite(how(known)) if known else None
+    return finite(reduce(known)) if known else None
 
 
 def finite(value: float | None) -> float | None:
@@ -78,7 +87,7 @@ def is_finished(view: RoundView) -> bool:
 
 def is_over(state: int) -> bool:
     """Whether a run in this state has ended; it may still be resumed."""
-    return state in _OVER
+    return state in _FINAL_RUN_STATES
 
 
 def run_state_name(state: int) -> str:
@@ -87,7 +96,7 @@ def run_state_name(state: int) -> str:
     return value.name.removeprefix("RUN_STATE_").lower() if value else str(state)
 
 
-def entry_view(entry: RunEntry) -> dict[str, Any]:
+def run_entry_to_dict(entry: RunEntry) -> dict[str, Any]:
     """An entry of the list of runs, for the web page and `neurofed runs --json`."""
     return {
         "run_id": entry.run_id,

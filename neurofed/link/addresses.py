@@ -8,8 +8,8 @@ import re
 from neurofed.errors import ConfigError
 from neurofed.spec import DEFAULT_PORT
 
-_NAME = re.compile(r"[^\s:/@\[\]?#]+")
-_MAX_PORT, _FIRST_FREE_PORT = 65_535, 1024
+_HOST_NAME_PATTERN = re.compile(r"[^\s:/@\[\]?#]+")
+_MAX_PORT, _FIRST_UNPRIVILEGED_PORT = 65_535, 1024
 """The largest port, and the smallest port for normal users."""
 
 
@@ -28,7 +28,7 @@ def split_address(address: str, default_port: int = DEFAULT_PORT) -> tuple[str, 
     """
     host, _, port = address.rpartition(":")
     is_number = port.isdecimal() and int(port) <= _MAX_PORT
-    if is_number and _is_host(host) and not (_is_ipv6(address) and 0 < int(port) < _FIRST_FREE_PORT):
+    if is_number and _is_host(host) and not (_is_ipv6(address) and 0 < int(port) < _FIRST_UNPRIVILEGED_PORT):
         return host.strip("[]"), int(port)
     if _is_host(address):
         return address.strip("[]"), default_port
@@ -39,7 +39,7 @@ def _is_host(text: str) -> bool:
     """True for an IPv6 address, with or without brackets, and for a possible name or IPv4 address."""
     if text.startswith("[") and text.endswith("]"):
         return _is_ipv6(text[1:-1])
-    return _is_ipv6(text) or bool(_NAME.fullmatch(text))
+    return _is_ipv6(text) or bool(_HOST_NAME_PATTERN.fullmatch(text))
 
 
 def _is_ipv6(text: str) -> bool:

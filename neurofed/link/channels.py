@@ -36,9 +36,9 @@ OPTIONS: tuple[tuple[str, Any], ...] = (
 """Without bandwidth probing, HTTP/2 buffers only the current message; the fleet protocol has its own flow control.
 Without SO_REUSEPORT, a second aggregator on the same port fails instead of taking half of the workers."""
 
-EXIT_CODE = "exit-code"
+EXIT_CODE_KEY = "exit-code"
 """Metadata key of a failed call with the exit code of the aggregator's `NeuroFedError`."""
-_KINDS: Mapping[grpc.StatusCode, type[NeuroFedError]] = {
+_ERRORS_BY_STATUS: Mapping[grpc.StatusCode, type[NeuroFedError]] = {
     grpc.StatusCode.FAILED_PRECONDITION: errors.VersionMismatchError,
     grpc.StatusCode.ALREADY_EXISTS: errors.NameInUseError,
     grpc.StatusCode.PERMISSION_DENIED: errors.AccessError,
@@ -73,7 +73,7 @@ def aio_channel(address: str, credentials: Credentials | None = None) -> grpc.ai
     return grpc.aio.secure_channel(target, credentials.for_client(), options=OPTIONS)
 
 
-def require_free(host: str, port: int, option: str = "--listen") -> None:
+def require_free_port(host: str, port: int, option: str = "--listen") -> None:
     """Check that a server can listen on an address, because gRPC's own error does not give the reason.
 
     Raises:
@@ -100,9 +100,9 @@ def require_free(host: str, port: int, option: str = "--listen") -> None:
 def as_error(error: grpc.RpcError, address: str, credentials: Credentials | None = None) -> NeuroFedError:
     """Convert an error of a gRPC call to a `NeuroFedError`. If the connection failed, find out why."""
     code, details = error.code(), error.details() or ""
-    text = next((str(entry.value) for entry in error.trailing_metadata() or () if entry.key == EXIT_CODE), "")
+    text = next((str(entry.value) for entry in error.trailing_metadata() or () if entry.key == EXIT_CODE_KEY), "")
     exit_code = int(text) if re.fullmatch(r"\d{1,3}", text) else 0
-    if kind := errors.by_exit_code(exit_code) or _KINDS.get(code):
+    if kind := errors.by_exit_code(exit_code) or _ERRORS_BY_STATUS.get(code):
         return kind(details or kind.__doc__)
     host, port = split_address(address)
     where = join_address(host, port)  # with the default port, if it was left out
@@ -111,13 +111,9 @@ def as_error(error: grpc.RpcError, address: str, credentials: Credentials | None
             f"the aggregator at {where} did not answer in time: check the network, and try again"
         )
     if code == grpc.StatusCode.UNAVAILABLE:
-        from neurofed.link.handshake import distrust
+        from neurofed.link.handshake import diagnose_tls
 
-        return distrust(host, port, credentials) or errors.UnreachableError(
+        return diagnose_tls(host, port, credentials) or errors.UnreachableError(
             f"no aggregator answers at {where} ({details}): check the address, or start one with `neurofed server`"
         )
     return LinkError(f"{where}: {code.name.lower().replace('_', ' ')}: {details}")
-
-
-in_our_words = as_error
-"""The old name of `as_error`."""

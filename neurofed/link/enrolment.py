@@ -16,16 +16,16 @@ from neurofed.errors import CredentialsError, UnreachableError
 from neurofed.link import channels
 from neurofed.security.ca import PrivateKey, key_pem, new_key
 from neurofed.security.credentials import Credentials, read_certificate, read_key
-from neurofed.security.identity import Role, peer_of, subject_of
+from neurofed.security.identity import Role, build_subject, identify_peer
 from neurofed.security.options import CA_FILE, CERT_FILE, KEY_FILE
 from neurofed.security.private import write_private
-from neurofed.security.tokens import Token
+from neurofed.security.tokens import JoinToken
 from neurofed.v1 import enrol_pb2
 from neurofed.v1.enrol_pb2_grpc import EnrolServiceStub
 
 _LOG = logging.getLogger(__name__)
 _TIMEOUT_S = 20.0
-_PAUSE_S = 2.0
+_RETRY_DELAY_S = 2.0
 
 
 def enrol(address: str, token_file: Path, folder: Path, give_up_after_s: float | None = None) -> None:
@@ -50,19 +50,19 @@ def enrol(address: str, token_file: Path, folder: Path, give_up_after_s: float |
         if not expired or not token_file.exists():
             return
         _LOG.info("the certificate in %s has expired: requesting a new one with the join token", folder)
-    token = Token.read(token_file)
-    key = _own_key(folder / KEY_FILE)
-    csr = x509.CertificateSigningRequestBuilder().subject_name(subject_of(Role.WORKER, token.name))
+    token = JoinToken.read(token_file)
+    key = _read_or_create_key(folder / KEY_FILE)
+    csr = x509.CertificateSigningRequestBuilder().subject_name(build_subject(Role.WORKER, token.name))
     request = enrol_pb2.EnrolRequest(
         token=token.secret, csr=csr.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.DER)
     )
-    certificate = _checked(_patiently_asked(address, token, request, give_up_after_s), token, key)
+    certificate = _verify_certificate(_request_with_retries(address, token, request, give_up_after_s), token, key)
     write_private(folder / CA_FILE, token.ca.encode())
     write_private(folder / CERT_FILE, certificate)
     _LOG.info("enrolled as %s: the certificate is in %s", token.name, folder)
 
 
-def _own_key(path: Path) -> PrivateKey:
+def _read_or_create_key(path: Path) -> PrivateKey:
     """The key of an earlier attempt, or a new one."""
     if not path.exists():
         key = new_key()
@@ -71,25 +71,25 @@ def _own_key(path: Path) -> PrivateKey:
     return read_key(path)
 
 
-def _patiently_asked(
-    address: str, token: Token, request: enrol_pb2.EnrolRequest, give_up_after_s: float | None
+def _request_with_retries(
+    address: str, token: JoinToken, request: enrol_pb2.EnrolRequest, give_up_after_s: float | None
 ) -> bytes:
     started_s = time.monotonic()
     while True:
         try:
-            return _asked(address, Credentials(token.ca.encode()), request)
+            return _request_certificate(address, Credentials(token.ca.encode()), request)
         except UnreachableError:
             if give_up_after_s is not None and time.monotonic() - started_s > give_up_after_s:
                 raise
             _LOG.info(
                 "no answer for enrolment at %s (it needs `neurofed server --enrol-dir`): trying again in %g s",
                 address,
-                _PAUSE_S,
+                _RETRY_DELAY_S,
             )
-            time.sleep(_PAUSE_S)
+            time.sleep(_RETRY_DELAY_S)
 
 
-def _asked(address: str, credentials: Credentials, request: enrol_pb2.EnrolRequest) -> bytes:
+def _request_certificate(address: str, credentials: Credentials, request: enrol_pb2.EnrolRequest) -> bytes:
     try:
         with channels.channel(address, credentials) as channel:
             response: enrol_pb2.EnrolResponse = EnrolServiceStub(channel).Enrol(request, timeout=_TIMEOUT_S)
@@ -98,7 +98,7 @@ def _asked(address: str, credentials: Credentials, request: enrol_pb2.EnrolReque
     return response.certificate
 
 
-def _checked(pem: bytes, token: Token, key: PrivateKey) -> bytes:
+def _verify_certificate(pem: bytes, token: JoinToken, key: PrivateKey) -> bytes:
     """Check the certificate, and return it."""
     try:
         certificate = x509.load_pem_x509_certificate(pem)
@@ -107,7 +107,7 @@ def _checked(pem: bytes, token: Token, key: PrivateKey) -> bytes:
         raise CredentialsError(
             "enrolment failed: the aggregator's answer is not a certificate of the join token's CA"
         ) from None
-    peer = peer_of(certificate)
+    peer = identify_peer(certificate)
     if (
         peer is None
         or (peer.role, peer.name) != (Role.WORKER, token.name)

@@ -17,20 +17,22 @@ if TYPE_CHECKING:
     from neurofed.security.credentials import Credentials
 
 _TIMEOUT_S = 3.0
-_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 0, 4, 0, 0, 0, 0, 0])
+_HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 0, 4, 0, 0, 0, 0, 0])
 """Start of an HTTP/2 connection. A server that accepts the client's certificate answers it."""
 
-_OTHER_HOST = "call the aggregator by a name in its certificate, or renew that with `neurofed provision issue --host`"
+_WRONG_HOST_REMEDY = (
+    "call the aggregator by a name in its certificate, or renew that with `neurofed provision issue --host`"
+)
 _REMEDIES = {
     9: "compare the clocks of both machines, as one may be behind",
     10: "renew it with `neurofed provision issue --renew`, or set the clock of this machine",
-    62: _OTHER_HOST,
-    64: _OTHER_HOST,
+    62: _WRONG_HOST_REMEDY,
+    64: _WRONG_HOST_REMEDY,
 }
 """What to do, by OpenSSL's code of the error (X509_V_ERR_...)."""
 
 
-def distrust(host: str, port: int, credentials: Credentials | None) -> UntrustedError | None:
+def diagnose_tls(host: str, port: int, credentials: Credentials | None) -> UntrustedError | None:
     """Find out whether a connection fails because of TLS or a certificate.
 
     Args:
@@ -44,14 +46,16 @@ def distrust(host: str, port: int, credentials: Credentials | None) -> Untrusted
     where = join_address(host, port)
     try:
         if credentials is None:
-            return _of_plain_text(host, port, where)
+            return _probe_without_certificate(host, port, where)
         # An aggregator that stops during the handshake looks like a refusal, but not twice
-        return _of_tls(host, port, where, credentials) and _of_tls(host, port, where, credentials)
+        return _probe_with_certificate(host, port, where, credentials) and _probe_with_certificate(
+            host, port, where, credentials
+        )
     except OSError:
         return None
 
 
-def _of_plain_text(host: str, port: int, where: str) -> UntrustedError | None:
+def _probe_without_certificate(host: str, port: int, where: str) -> UntrustedError | None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # only the start of a handshake is sent
     context.set_alpn_protocols(["h2"])
@@ -62,7 +66,7 @@ def _of_plain_text(host: str, port: int, where: str) -> UntrustedError | None:
         return None
 
 
-def _of_tls(host: str, port: int, where: str, credentials: Credentials) -> UntrustedError | None:
+def _probe_with_certificate(host: str, port: int, where: str, credentials: Credentials) -> UntrustedError | None:
     context = ssl.create_default_context(cadata=credentials.ca.decode())
     context.set_alpn_protocols(["h2"])
     if credentials.files:
@@ -91,7 +95,7 @@ def _of_tls(host: str, port: int, where: str, credentials: Credentials) -> Untru
 def _is_answered(connection: ssl.SSLSocket) -> bool:
     """True if the server answers after the handshake, which means that it accepts the client's certificate."""
     try:
-        connection.sendall(_PREFACE)
+        connection.sendall(_HTTP2_PREFACE)
         return bool(connection.recv(1))
     except (ssl.SSLError, ConnectionError):
         return False

@@ -11,19 +11,19 @@ from dataclasses import dataclass
 from html import escape
 from typing import Final
 
-from neurofed.report.svg import PALETTE_SIZE, frame, levels, point
+from neurofed.report.svg import PALETTE_SIZE, draw_grid_lines, draw_point, draw_svg
 
 # About the width of a phone, so that text stays readable when the chart is scaled to its column.
 _WIDTH: Final = 400
 _HEIGHT: Final = 210
-_LEFT, _RIGHT, _TOP, _BOTTOM = 46, 14, 12, 28
-_ROW: Final = 30
-_LAST_LABEL: Final = 12
+_MARGIN_LEFT, _MARGIN_RIGHT, _MARGIN_TOP, _MARGIN_BOTTOM = 46, 14, 12, 28
+_BAR_ROW_HEIGHT: Final = 30
+_LAST_LABEL_MARGIN: Final = 12
 """Margin for half of an axis's last label."""
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class ChartLine:
     """One line of a chart."""
 
     name: str
@@ -31,7 +31,7 @@ class Line:
 
 
 @dataclass(frozen=True, slots=True)
-class _Scale:
+class _AxisScale:
     """Maps a range of values to a range of pixels."""
 
     low: float
@@ -44,21 +44,21 @@ class _Scale:
 
 
 def line_chart(
-    lines: Sequence[Line],
+    lines: Sequence[ChartLine],
     label: str,
     show: Callable[[float], str],
     on_axis: Callable[[float], str],
-    across_in: Callable[[float], str] | None = None,
+    format_x: Callable[[float], str] | None = None,
     band: Sequence[tuple[float, float, float]] = (),
 ) -> str:
     """Lines over rounds, or over another quantity.
 
     Args:
-        lines: at least one line with at least one point; x is a round, unless `across_in` is given.
+        lines: at least one line with at least one point; x is a round, unless `format_x` is given.
         label: description of the chart for screen readers.
         show: formats a value of y.
         on_axis: formats a value beside the axis, with fewer digits.
-        across_in: formats a value of x if it is not a round.
+        format_x: formats a value of x if it is not a round.
         band: x and a range of y around the first line.
 
     Returns:
@@ -67,16 +67,16 @@ def line_chart(
     xs = [x for line in lines for x, _ in line.points]
     ys = [y for line in lines for _, y in line.points] + [y for _, *ends in band for y in ends]
     low, high, step = _nice_range(min(ys), max(ys))
-    places, across = _rounds(xs) if across_in is None else _quantities(xs)
-    name_x = across_in or (lambda x: f"{x:.0f}")
-    up = _Scale(low, high, _HEIGHT - _BOTTOM, _TOP)
-    grid = levels(_ticks(low, high, step), up, on_axis, _LEFT, _WIDTH - _RIGHT)
+    places, x_scale = _make_round_axis(xs) if format_x is None else _make_value_axis(xs)
+    name_x = format_x or (lambda x: f"{x:.0f}")
+    y_scale = _AxisScale(low, high, _HEIGHT - _MARGIN_BOTTOM, _MARGIN_TOP)
+    grid = draw_grid_lines(_ticks(low, high, step), y_scale, on_axis, _MARGIN_LEFT, _WIDTH - _MARGIN_RIGHT)
     below = "".join(
-        f'<text x="{across(x):.1f}" y="{_HEIGHT - 9}" text-anchor="middle">{escape(name_x(x))}</text>' for x in places
+        f'<text x="{x_scale(x):.1f}" y="{_HEIGHT - 9}" text-anchor="middle">{escape(name_x(x))}</text>' for x in places
     )
-    where = across_in or (lambda x: f"round {x:g}")
-    drawn = "".join(_line(line, index, across, up, show, where) for index, line in enumerate(lines))
-    return frame(_WIDTH, _HEIGHT, label, grid + below + _band(band, across, up) + drawn)
+    where = format_x or (lambda x: f"round {x:g}")
+    drawn = "".join(_draw_line(line, index, x_scale, y_scale, show, where) for index, line in enumerate(lines))
+    return draw_svg(_WIDTH, _HEIGHT, label, grid + below + _draw_band(band, x_scale, y_scale) + drawn)
 
 
 def bar_chart(rows: Mapping[str, Mapping[str, float]], label: str, show: Callable[[float], str]) -> str:
@@ -90,14 +90,14 @@ def bar_chart(rows: Mapping[str, Mapping[str, float]], label: str, show: Callabl
     Returns:
         An `<svg>` element.
     """
-    colours = {name: index for index, name in enumerate(segments(rows))}
+    colours = {name: index for index, name in enumerate(list_segments(rows))}
     longest = max((sum(parts.values()) for parts in rows.values()), default=0.0)
     names_width = min(150.0, 14 + 6.8 * max((len(name) for name in rows), default=0))
-    along = _Scale(0, longest or 1, names_width, _WIDTH - 66)
+    along = _AxisScale(0, longest or 1, names_width, _WIDTH - 66)
     bars = []
     for index, (name, parts) in enumerate(rows.items()):
-        y = index * _ROW + 6
-        bars.append(f'<text x="{names_width - 8:.1f}" y="{y + 14}" text-anchor="end">{_short(name)}</text>')
+        y = index * _BAR_ROW_HEIGHT + 6
+        bars.append(f'<text x="{names_width - 8:.1f}" y="{y + 14}" text-anchor="end">{_truncate_label(name)}</text>')
         reached = 0.0
         for segment, value in parts.items():
             x, reached = along(reached), reached + value
@@ -107,7 +107,7 @@ def bar_chart(rows: Mapping[str, Mapping[str, float]], label: str, show: Callabl
                 f' width="{max(0.0, along(reached) - x):.1f}" height="20"><title>{escape(title)}</title></rect>'
             )
         bars.append(f'<text class="value" x="{along(reached) + 6:.1f}" y="{y + 14}">{escape(show(reached))}</text>')
-    return frame(_WIDTH, len(rows) * _ROW + 4, label, "".join(bars))
+    return draw_svg(_WIDTH, len(rows) * _BAR_ROW_HEIGHT + 4, label, "".join(bars))
 
 
 def sparkline(values: Sequence[float], top: float, label: str) -> str:
@@ -121,15 +121,15 @@ def sparkline(values: Sequence[float], top: float, label: str) -> str:
     Returns:
         An `<svg>` element.
     """
-    across = _Scale(0, max(1, len(values) - 1), 3, 117)
-    up = _Scale(0, top or 1, 23, 3)
-    points = " ".join(f"{across(x):.1f},{up(y):.1f}" for x, y in enumerate(values))
+    x_scale = _AxisScale(0, max(1, len(values) - 1), 3, 117)
+    y_scale = _AxisScale(0, top or 1, 23, 3)
+    points = " ".join(f"{x_scale(x):.1f},{y_scale(y):.1f}" for x, y in enumerate(values))
     end_x, end_y = points.split(" ")[-1].split(",")
     body = (
         f'<line class="grid" x1="3" x2="117" y1="23" y2="23"/><polyline class="c0" points="{points}"/>'
         f'<circle class="c0" cx="{end_x}" cy="{end_y}" r="2.5"/>'
     )
-    return frame(120, 26, label, body, "spark")
+    return draw_svg(120, 26, label, body, "spark")
 
 
 def legend(names: Sequence[str]) -> str:
@@ -140,42 +140,42 @@ def legend(names: Sequence[str]) -> str:
     return f'<ul class="legend">{items}</ul>'
 
 
-def segments(rows: Mapping[str, Mapping[str, float]]) -> list[str]:
+def list_segments(rows: Mapping[str, Mapping[str, float]]) -> list[str]:
     """The names of a bar chart's segments, in the order of their colours."""
     return list(dict.fromkeys(name for parts in rows.values() for name in parts))
 
 
-def drawable(pairs: Iterable[tuple[float, float | None]]) -> list[tuple[float, float]]:
+def filter_drawable(pairs: Iterable[tuple[float, float | None]]) -> list[tuple[float, float]]:
     """The points that an axis can show. Diverging training can report infinite or huge values."""
     return [(float(x), y) for x, y in pairs if y is not None and (y == 0 or 1e-30 < abs(y) < 1e30)]
 
 
-def _line(
-    line: Line,
+def _draw_line(
+    line: ChartLine,
     index: int,
-    across: _Scale,
-    up: _Scale,
+    x_scale: _AxisScale,
+    y_scale: _AxisScale,
     show: Callable[[float], str],
     where: Callable[[float], str],
 ) -> str:
     colour = f"c{index % PALETTE_SIZE}"
-    points = " ".join(f"{across(x):.1f},{up(y):.1f}" for x, y in line.points)
+    points = " ".join(f"{x_scale(x):.1f},{y_scale(y):.1f}" for x, y in line.points)
     radius = 3 if len(line.points) <= 40 else 1.5
     dots = "".join(
-        point(across(x), up(y), index, radius, f"{line.name}, {where(x)}: {show(y)}") for x, y in line.points
+        draw_point(x_scale(x), y_scale(y), index, radius, f"{line.name}, {where(x)}: {show(y)}") for x, y in line.points
     )
     return f'<polyline class="{colour}" points="{points}"/>{dots}'
 
 
-def _band(band: Sequence[tuple[float, float, float]], across: _Scale, up: _Scale) -> str:
+def _draw_band(band: Sequence[tuple[float, float, float]], x_scale: _AxisScale, y_scale: _AxisScale) -> str:
     if len(band) < 2:
         return ""
     edge = [(x, low) for x, low, _ in band] + [(x, high) for x, _, high in reversed(band)]
-    points = " ".join(f"{across(x):.1f},{up(y):.1f}" for x, y in edge)
+    points = " ".join(f"{x_scale(x):.1f},{y_scale(y):.1f}" for x, y in edge)
     return f'<polygon class="band c0" points="{points}"/>'
 
 
-def _short(name: str) -> str:
+def _truncate_label(name: str) -> str:
     return escape(name if len(name) <= 20 else name[:19] + "…")
 
 
@@ -195,13 +195,13 @@ def _ticks(low: float, high: float, step: float) -> list[float]:
     return [low + index * step for index in range(round((high - low) / step) + 1)]
 
 
-def _rounds(xs: Sequence[float]) -> tuple[list[float], _Scale]:
+def _make_round_axis(xs: Sequence[float]) -> tuple[list[float], _AxisScale]:
     first, last = int(min(xs)), int(max(xs))
     step = max(1, math.ceil((last - first) / 6))
-    scale = _Scale(first, max(last, first + 1), _LEFT, _WIDTH - _RIGHT)
+    scale = _AxisScale(first, max(last, first + 1), _MARGIN_LEFT, _WIDTH - _MARGIN_RIGHT)
     return [float(x) for x in range(first, last + 1, step)], scale
 
 
-def _quantities(xs: Sequence[float]) -> tuple[list[float], _Scale]:
+def _make_value_axis(xs: Sequence[float]) -> tuple[list[float], _AxisScale]:
     low, high, step = _nice_range(min(xs), max(xs))
-    return _ticks(low, high, step), _Scale(low, high, _LEFT, _WIDTH - _RIGHT - _LAST_LABEL)
+    return _ticks(low, high, step), _AxisScale(low, high, _MARGIN_LEFT, _WIDTH - _MARGIN_RIGHT - _LAST_LABEL_MARGIN)

@@ -8,12 +8,12 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from neurofed import metrics
-from neurofed.report.data import PROVENANCE, Data
+from neurofed.report.data import PROVENANCE, JsonObject
 from neurofed.report.own_data import WORKERS, score_range
 
-_KNOWN: Final = ("chips", "parameters", "model_bytes", "version", "commit")
+_COMPARED_FACTS: Final = ("chips", "parameters", "model_bytes", "version", "commit")
 """Values that can differ between runs, besides their settings."""
-FIGURES: Final = (
+COMPARED_TOTALS: Final = (
     "accuracy",
     "loss",
     "spike_rate",
@@ -33,7 +33,7 @@ TARGET_RULE: Final = (
 )
 
 
-def comparison(reports: Sequence[Data]) -> Data:
+def compare_runs(reports: Sequence[JsonObject]) -> JsonObject:
     """Compare runs.
 
     Args:
@@ -43,46 +43,46 @@ def comparison(reports: Sequence[Data]) -> Data:
         Data for JSON: `same` and `different` have the settings, `runs` the totals of each run and its curve (the metric
         after each round, and the energy and bytes until then).
     """
-    names = _labels([report["run_id"] for report in reports])
-    headline = _headline(reports)
-    options = _columns([report["spec"] for report in reports])
-    options |= _columns([report["settings"] for report in reports], "settings.")
-    options |= _columns([{name: report[name] for name in _KNOWN} for report in reports])
+    names = _make_unique_labels([report["run_id"] for report in reports])
+    headline = _choose_common_metric(reports)
+    options = _collect_by_key([report["spec"] for report in reports])
+    options |= _collect_by_key([report["settings"] for report in reports], "settings.")
+    options |= _collect_by_key([{name: report[name] for name in _COMPARED_FACTS} for report in reports])
     evaluated_by = [report["final"]["evaluated_by"] for report in reports]
     if WORKERS in evaluated_by:
         options["evaluated_by"] = evaluated_by
-    runs = [_run(name, report, headline) for name, report in zip(names, reports, strict=True)]
+    runs = [_summarize_run(name, report, headline) for name, report in zip(names, reports, strict=True)]
     return {
         "headline": headline,
         "same": {name: values[0] for name, values in options.items() if _all_equal(values)},
         "different": {name: values for name, values in options.items() if not _all_equal(values)},
-        "target": _aim(runs, headline),
+        "target": _find_common_target(runs, headline),
         "runs": runs,
         "target_rule": TARGET_RULE,
-        "provenance": {**{name: PROVENANCE[name] for name in FIGURES}, "value": "measured"},
+        "provenance": {**{name: PROVENANCE[name] for name in COMPARED_TOTALS}, "value": "measured"},
     }
 
 
-def _columns(tables: Sequence[Data], prefix: str = "") -> dict[str, list[Any]]:
+def _collect_by_key(tables: Sequence[JsonObject], prefix: str = "") -> dict[str, list[Any]]:
     """For each key in any table, its values in all tables; None where it is missing."""
     keys = dict.fromkeys(key for table in tables for key in table)
     return {f"{prefix}{key}": [table.get(key) for table in tables] for key in keys}
 
 
-def _run(name: str, report: Data, headline: str) -> Data:
+def _summarize_run(name: str, report: JsonObject, headline: str) -> JsonObject:
     return {
         "name": name,
         "run_id": report["run_id"],
         "state": report["state"],
         "rounds": report["final"]["rounds"],
-        "final": {figure: report["final"][figure] for figure in FIGURES},
+        "final": {figure: report["final"][figure] for figure in COMPARED_TOTALS},
         "value": report["final"]["metrics"].get(headline),
         "range": list(score_range(report["final"]["metrics"], headline) or ()) or None,
-        "curve": _curve(report, headline),
+        "curve": _build_cost_curve(report, headline),
     }
 
 
-def _curve(report: Data, headline: str) -> list[Data]:
+def _build_cost_curve(report: JsonObject, headline: str) -> list[JsonObject]:
     """After each round: the metric, the loss, and the cost until then. Round 0 is the untrained model."""
     start = report["initial"]
     energy_j: float | None = 0.0
@@ -100,7 +100,7 @@ def _curve(report: Data, headline: str) -> list[Data]:
     return points
 
 
-def _aim(runs: list[Data], headline: str) -> Data | None:
+def _find_common_target(runs: list[JsonObject], headline: str) -> JsonObject | None:
     """The best value that every run reached, and the cost of each until then; None if there is none.
 
     It uses the accuracy, or else the loss, because for other metrics it is unknown whether more is better.
@@ -122,7 +122,7 @@ def _aim(runs: list[Data], headline: str) -> Data | None:
     }
 
 
-def _headline(reports: Sequence[Data]) -> str:
+def _choose_common_metric(reports: Sequence[JsonObject]) -> str:
     """The metric to compare by: one that all runs have."""
     wanted = [metrics.ACCURACY, *(report["headline"] for report in reports)]
     return next(
@@ -130,7 +130,7 @@ def _headline(reports: Sequence[Data]) -> str:
     )
 
 
-def _labels(run_ids: Sequence[str]) -> list[str]:
+def _make_unique_labels(run_ids: Sequence[str]) -> list[str]:
     """Unique names of the runs: their ids, with a number if an id occurs twice."""
     count, seen = Counter(run_ids), Counter[str]()
     labels = []

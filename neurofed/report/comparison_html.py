@@ -9,14 +9,14 @@ from typing import Any, Final
 
 from neurofed import metrics, units
 from neurofed.report import tables
-from neurofed.report.charts import Line, drawable, legend, line_chart
-from neurofed.report.data import Data
-from neurofed.report.page import figure, page, section
-from neurofed.report.tables import tag
+from neurofed.report.charts import ChartLine, filter_drawable, legend, line_chart
+from neurofed.report.data import JsonObject
+from neurofed.report.page import PROVENANCE_LEGEND, render_figure, render_page, render_section
+from neurofed.report.tables import render_tag
 
-Show = Callable[[float | None], str]
+Formatter = Callable[[float | None], str]
 
-FIGURES: Final[Mapping[str, tuple[str, Show]]] = {
+TOTAL_FORMATS: Final[Mapping[str, tuple[str, Formatter]]] = {
     "accuracy": ("accuracy", units.percent),
     "loss": ("loss", units.number),
     "spike_rate": ("firing rate, last round", units.percent),
@@ -31,7 +31,7 @@ FIGURES: Final[Mapping[str, tuple[str, Show]]] = {
 """Name and format of each total in `comparison`."""
 
 
-def render_comparison(data: Data) -> str:
+def render_comparison(data: JsonObject) -> str:
     """Make the page of a comparison.
 
     Args:
@@ -48,17 +48,19 @@ def render_comparison(data: Data) -> str:
     about = "Settings that are not listed here were the same in all runs."
     parts = (
         head,
-        section("Different settings", about, [], _asked(data["different"], names)),
-        section("Quality and cost", "", _charts(data)),
-        section("Totals", "All rounds of each run.", [], _figures(data)),
-        section("Cost of the same quality", _target_words(data), [], _reached(data)),
-        section("Same settings", "", [], _asked({k: [v] for k, v in data["same"].items()}, ["all runs"])),
-        _footer(data),
+        render_section("Different settings", about, [], _render_settings(data["different"], names)),
+        render_section("Quality and cost", "", _render_charts(data)),
+        render_section("Totals", "All rounds of each run.", [], _render_totals(data)),
+        render_section("Cost of the same quality", _describe_target(data), [], _render_target_costs(data)),
+        render_section(
+            "Same settings", "", [], _render_settings({k: [v] for k, v in data["same"].items()}, ["all runs"])
+        ),
+        _render_footer(data),
     )
-    return page(" and ".join(names), parts)
+    return render_page(" and ".join(names), parts)
 
 
-def shown_value(value: object) -> str:
+def format_setting(value: object) -> str:
     """A value of a run's settings as text."""
     if isinstance(value, list):
         return ", ".join(map(str, value))
@@ -67,42 +69,42 @@ def shown_value(value: object) -> str:
     return json.dumps(value, ensure_ascii=False)
 
 
-def target_row(data: Data) -> list[tuple[str, str, list[str]]]:
+def build_target_rows(data: JsonObject) -> list[tuple[str, str, list[str]]]:
     """Rows about the value that all runs reached: name, source, and a text for each run."""
-    aim = data["target"]
-    if aim is None:
+    target = data["target"]
+    if target is None:
         return []
-    rows: list[tuple[str, str, str, Show]] = [
+    rows: list[tuple[str, str, str, Formatter]] = [
         ("rounds until then", "counted", "round", units.count),
         ("energy until then", "modelled", "energy_j", units.energy),
         ("bytes until then", "measured", "bytes", units.data),
     ]
-    return [(name, kind, [show(run[key]) for run in aim["reached"]]) for name, kind, key, show in rows]
+    return [(name, kind, [show(run[key]) for run in target["reached"]]) for name, kind, key, show in rows]
 
 
-def range_row(data: Data) -> list[tuple[str, str, list[str]]]:
+def build_range_rows(data: JsonObject) -> list[tuple[str, str, list[str]]]:
     """The range of the workers' scores in each run; empty if no run has such scores."""
     ranges = [run.get("range") for run in data["runs"]]
     if not any(ranges):
         return []
-    show = tables.quality(data["headline"])
+    show = tables.get_metric_formatter(data["headline"])
     cells = [" to ".join(map(show, ends)) if ends else units.MISSING for ends in ranges]
     return [(f"{data['headline']} of the workers", "measured", cells)]
 
 
-def target_name(data: Data) -> str:
+def format_target(data: JsonObject) -> str:
     """The value that all runs reached, such as `accuracy 81.2 %`; empty if there is none."""
-    aim = data["target"]
-    return f"{aim['metric']} {tables.quality(aim['metric'])(aim['level'])}" if aim else ""
+    target = data["target"]
+    return f"{target['metric']} {tables.get_metric_formatter(target['metric'])(target['level'])}" if target else ""
 
 
-def _target_words(data: Data) -> str:
-    return f"The cost of each run until it first reached {target_name(data)}." if data["target"] else ""
+def _describe_target(data: JsonObject) -> str:
+    return f"The cost of each run until it first reached {format_target(data)}." if data["target"] else ""
 
 
-def _charts(data: Data) -> list[str]:
+def _render_charts(data: JsonObject) -> list[str]:
     headline = data["headline"]
-    show, on_axis = tables.quality(headline), tables.on_axis(headline)
+    show, on_axis = tables.get_metric_formatter(headline), tables.get_axis_formatter(headline)
     charts: list[str] = []
     kinds: list[tuple[str, str, str, Callable[[float], str] | None]] = [
         ("round", "by round", "measured", None),
@@ -110,57 +112,53 @@ def _charts(data: Data) -> list[str]:
         ("bytes", "by bytes sent and received", "measured", units.data),
     ]
     for key, words, kind, across in kinds:
-        lines = [Line(run["name"], _points(run, key)) for run in data["runs"]]
+        lines = [ChartLine(run["name"], _get_curve_points(run, key)) for run in data["runs"]]
         if not any(line.points for line in lines):
             continue
         drawn = line_chart([line for line in lines if line.points], f"{headline} {words}", show, on_axis, across)
         title = f"{headline[:1].upper()}{headline[1:]} {words}"
-        charts.append(figure(title, kind, drawn + legend([line.name for line in lines if line.points])))
+        charts.append(render_figure(title, kind, drawn + legend([line.name for line in lines if line.points])))
     return charts
 
 
-def _points(run: Data, key: str) -> list[tuple[float, float]]:
+def _get_curve_points(run: JsonObject, key: str) -> list[tuple[float, float]]:
     known = [point for point in run["curve"] if point[key] is not None and point[key] < 1e30]
-    points = drawable((point[key], point["value"]) for point in known)
+    points = filter_drawable((point[key], point["value"]) for point in known)
     return points if key == "round" or len(points) > 1 else []
 
 
-def _figures(data: Data) -> str:
+def _render_totals(data: JsonObject) -> str:
     headline = data["headline"]
     rows = [("state", "", [run["state"] for run in data["runs"]])]
     rows.append(("rounds", "", [str(run["rounds"]) for run in data["runs"]]))
     if headline not in (metrics.ACCURACY, metrics.LOSS):
         rows.append((headline, "measured", [units.number(run["value"]) for run in data["runs"]]))
-    for name, (words, show) in FIGURES.items():
+    for name, (words, show) in TOTAL_FORMATS.items():
         values = [run["final"][name] for run in data["runs"]]
         if any(value is not None for value in values):
             rows.append((words, data["provenance"][name], [show(value) for value in values]))
-    rows += range_row(data)
-    return _side_by_side(rows, data)
+    rows += build_range_rows(data)
+    return _render_run_columns(rows, data)
 
 
-def _reached(data: Data) -> str:
-    rows = target_row(data)
-    return _side_by_side(rows, data) if rows else ""
+def _render_target_costs(data: JsonObject) -> str:
+    rows = build_target_rows(data)
+    return _render_run_columns(rows, data) if rows else ""
 
 
-def _side_by_side(rows: Sequence[tuple[str, str, Sequence[str]]], data: Data) -> str:
+def _render_run_columns(rows: Sequence[tuple[str, str, Sequence[str]]], data: JsonObject) -> str:
     head = [("", ""), ("", ""), *((run["name"], "") for run in data["runs"])]
-    cells = [[escape(name), tag(kind), *map(escape, values)] for name, kind, values in rows]
-    return tables.table(head, cells)
+    cells = [[escape(name), render_tag(kind), *map(escape, values)] for name, kind, values in rows]
+    return tables.render_table(head, cells)
 
 
-def _asked(values: Mapping[str, Sequence[Any]], names: Sequence[str]) -> str:
+def _render_settings(values: Mapping[str, Sequence[Any]], names: Sequence[str]) -> str:
     rows = [
-        [escape(name), *(f"<code>{escape(shown_value(value))}</code>" for value in each)]
+        [escape(name), *(f"<code>{escape(format_setting(value))}</code>" for value in each)]
         for name, each in values.items()
     ]
-    return tables.table([("", ""), *((name, "") for name in names)], rows) if rows else ""
+    return tables.render_table([("", ""), *((name, "") for name in names)], rows) if rows else ""
 
 
-def _footer(data: Data) -> str:
-    return (
-        f"<footer><p>{tag('measured')}: measured on the workers' machines. {tag('counted')}: exact counts. "
-        f"{tag('modelled')}: computed from counted operations by the chip's cost model; no real chip was measured.</p>"
-        f"<p>{escape(data['target_rule'].capitalize())}.</p></footer>"
-    )
+def _render_footer(data: JsonObject) -> str:
+    return f"<footer>{PROVENANCE_LEGEND}<p>{escape(data['target_rule'].capitalize())}.</p></footer>"

@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
 from neurofed import metrics
-from neurofed.events.summary import combined, finite, is_finished, run_state_name, worker_state_name
-from neurofed.report.own_data import evaluated_by, own_data, standing_data, trained_examples
+from neurofed.events.summary import finite, is_finished, reduce_known, run_state_name, worker_state_name
+from neurofed.report.own_data import evaluated_by, summarize_private_data, summarize_standing_run, trained_examples
 from neurofed.spec import CHOICES
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound
 
-Data: TypeAlias = dict[str, Any]
+JsonObject: TypeAlias = dict[str, Any]
 """A JSON object: only finite numbers, strings, booleans, None, lists and objects."""
 
 PROVENANCE: Final[Mapping[str, str]] = {
@@ -58,7 +58,7 @@ CYCLES_RULE: Final = (
 )
 
 
-def report_data(snapshot: Snapshot) -> Data:
+def report_data(snapshot: Snapshot) -> JsonObject:
     """The content of `report.json`.
 
     Args:
@@ -67,13 +67,17 @@ def report_data(snapshot: Snapshot) -> Data:
     Returns:
         Data for JSON. An unknown number is None, never 0.
     """
-    rounds, initial = [round_data(view) for view in snapshot.rounds], _quality(snapshot.initial_metrics)
+    rounds, initial = [round_data(view) for view in snapshot.rounds], _scores_to_dict(snapshot.initial_metrics)
     return {
-        **_identity(snapshot),
+        **_describe_run(snapshot),
         "headline": headline(snapshot),
         "initial": initial,
         "rounds": rounds,
-        "final": {**run_figures(initial, rounds), **_parts(snapshot), "workers": _by_worker(rounds)},
+        "final": {
+            **summarize_rounds(initial, rounds),
+            **_break_down_costs(snapshot),
+            "workers": _total_by_worker(rounds),
+        },
         "fleet": [
             {
                 "name": w.name,
@@ -86,7 +90,7 @@ def report_data(snapshot: Snapshot) -> Data:
             }
             for w in snapshot.workers
         ],
-        "data": own_data(snapshot),
+        "data": summarize_private_data(snapshot),
         "samples": [{"file": sample.file, "caption": sample.caption} for sample in snapshot.samples.samples],
         "notes": list(snapshot.notes),
         "events": snapshot.seq,
@@ -96,31 +100,31 @@ def report_data(snapshot: Snapshot) -> Data:
     }
 
 
-def round_data(view: RoundView) -> Data:
+def round_data(view: RoundView) -> JsonObject:
     """One round: the metrics of its new global model, its totals, and the part of each worker."""
     parts = [worker_data(part) for part in view.workers]
     return {
         "round": view.round,
-        **_quality(view.metrics),
+        **_scores_to_dict(view.metrics),
         "evaluated_by": evaluated_by(view.metrics),
-        "train_loss": _number(view.train_metrics, metrics.LOSS),
-        **_totals(parts, together=max),
-        "straggler": straggler(parts),
+        "train_loss": _get_finite(view.train_metrics, metrics.LOSS),
+        **_compute_totals(parts, together=max),
+        "straggler": find_straggler(parts),
         "wall_s": view.wall_s if is_finished(view) else None,
         "updates": view.updates,
-        "privacy": _finite(metrics.parts(view.train_metrics, metrics.PRIVACY)),
+        "privacy": _drop_non_finite(metrics.parts(view.train_metrics, metrics.PRIVACY)),
         "model_sha256": view.model_sha256,
-        "spike_rate": _number(view.train_metrics, metrics.SPIKE_RATE),
-        "spike_rates": _finite(metrics.parts(view.train_metrics, metrics.SPIKE_RATE)),
-        "gradient_densities": _finite(metrics.parts(view.train_metrics, metrics.GRADIENT_DENSITY)),
+        "spike_rate": _get_finite(view.train_metrics, metrics.SPIKE_RATE),
+        "spike_rates": _drop_non_finite(metrics.parts(view.train_metrics, metrics.SPIKE_RATE)),
+        "gradient_densities": _drop_non_finite(metrics.parts(view.train_metrics, metrics.GRADIENT_DENSITY)),
         "workers": parts,
     }
 
 
-def worker_data(part: WorkerRound) -> Data:
+def worker_data(part: WorkerRound) -> JsonObject:
     """The part of one worker in a round."""
-    chip_s, link = _number(part.metrics, metrics.CHIP_S), _number(part.metrics, metrics.LINK_BYTES_PER_S)
-    moved_bytes, link_pj = part.bytes_up + part.bytes_down, _number(part.metrics, metrics.LINK_PJ_PER_BIT)
+    chip_s, link = _get_finite(part.metrics, metrics.CHIP_S), _get_finite(part.metrics, metrics.LINK_BYTES_PER_S)
+    moved_bytes, link_pj = part.bytes_up + part.bytes_down, _get_finite(part.metrics, metrics.LINK_PJ_PER_BIT)
     link_s = finite(moved_bytes / link) if link else None
     return {
         "name": part.name,
@@ -129,24 +133,24 @@ def worker_data(part: WorkerRound) -> Data:
         "step": part.step,
         "steps": part.steps,
         "examples": trained_examples(part),
-        "loss": _number(part.metrics, metrics.LOSS),
-        "spike_rate": _number(part.metrics, metrics.SPIKE_RATE),
+        "loss": _get_finite(part.metrics, metrics.LOSS),
+        "spike_rate": _get_finite(part.metrics, metrics.SPIKE_RATE),
         "bytes_up": part.bytes_up,
         "bytes_down": part.bytes_down,
-        "energy_j": _number(part.metrics, metrics.ENERGY_J),
-        "dram_bytes": _number(part.metrics, metrics.DRAM_BYTES),
-        "cycles": _number(part.metrics, metrics.CYCLES),
+        "energy_j": _get_finite(part.metrics, metrics.ENERGY_J),
+        "dram_bytes": _get_finite(part.metrics, metrics.DRAM_BYTES),
+        "cycles": _get_finite(part.metrics, metrics.CYCLES),
         "chip_s": chip_s,
         "link_s": link_s,
         "link_j": None if link_pj is None else finite(8e-12 * moved_bytes * link_pj),
         "emulated_s": None if chip_s is None or link_s is None else finite(chip_s + link_s),
-        "metrics": _finite(part.metrics),
+        "metrics": _drop_non_finite(part.metrics),
         "held_out": part.held_out or None,
-        "scores": _finite(part.scores),
+        "scores": _drop_non_finite(part.scores),
     }
 
 
-def run_figures(initial: Data, rounds: Sequence[Data]) -> Data:
+def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject]) -> JsonObject:
     """The figures of a run: its newest measurements, and its costs so far. All that show a run take them from here.
 
     Args:
@@ -164,8 +168,8 @@ def run_figures(initial: Data, rounds: Sequence[Data]) -> Data:
         "rounds": len(finished),
         **{name: newest[name] for name in ("round", "accuracy", "loss", "metrics", "train_loss")},
         "evaluated_by": evaluated_by(newest["metrics"]),
-        **_totals(rounds, together=sum),
-        "wall_s": combined(sum, (row["wall_s"] for row in rounds)),
+        **_compute_totals(rounds, together=sum),
+        "wall_s": reduce_known(sum, (row["wall_s"] for row in rounds)),
         "updates": sum(row["updates"] for row in rounds),
         "privacy": next((row["privacy"] for row in reversed(rounds) if row["privacy"]), {}),
         "spike_round": traced["round"] if traced else None,
@@ -183,7 +187,7 @@ def headline(snapshot: Snapshot) -> str:
     return metrics.ACCURACY if metrics.ACCURACY in others or not others else others[0]
 
 
-def _identity(snapshot: Snapshot) -> Data:
+def _describe_run(snapshot: Snapshot) -> JsonObject:
     """What was trained, and how the run ended."""
     spec = snapshot.spec
     return {
@@ -201,8 +205,8 @@ def _identity(snapshot: Snapshot) -> Data:
         "strategy": spec.strategy,
         "codec": spec.codec,
         "chips": sorted({w.chip for w in snapshot.workers if w.chip} or {spec.chip}),
-        "spec": _asked(spec),
-        "settings": _settings(spec),
+        "spec": _options_to_dict(spec),
+        "settings": _settings_to_dict(spec),
         "parameters": snapshot.parameters,
         "model_bytes": snapshot.model_bytes,
         "started_unix_s": snapshot.started_unix_s,
@@ -210,43 +214,45 @@ def _identity(snapshot: Snapshot) -> Data:
         "until_examples": snapshot.until_examples or None,
         "until_unix_s": finite(snapshot.until_unix_s) or None,
         "until_workers": snapshot.until_workers or None,
-        "standing": standing_data(snapshot),
+        "standing": summarize_standing_run(snapshot),
     }
 
 
-def _asked(spec: RunSpec) -> Data:
+def _options_to_dict(spec: RunSpec) -> JsonObject:
     """All options of the run, except the settings."""
     tables = {choice.settings for choice in CHOICES.values()}
     values = {field.name: getattr(spec, field.name) for field in spec.DESCRIPTOR.fields if field.name not in tables}
     return {key: None if isinstance(v, float) and not math.isfinite(v) else v for key, v in values.items()}
 
 
-def _settings(spec: RunSpec) -> Data:
+def _settings_to_dict(spec: RunSpec) -> JsonObject:
     """The workload's settings, then the others with a prefix, such as `strategy.lr`."""
     settings = {}
     for kind, choice in CHOICES.items():
         prefix = "" if kind == "workload" else f"{kind}."
-        settings.update({prefix + key: _decoded(text) for key, text in sorted(getattr(spec, choice.settings).items())})
+        settings.update(
+            {prefix + key: _decode_setting(text) for key, text in sorted(getattr(spec, choice.settings).items())}
+        )
     return settings
 
 
-def _parts(snapshot: Snapshot) -> Data:
+def _break_down_costs(snapshot: Snapshot) -> JsonObject:
     """The costs of the run in parts."""
     reported = [part.metrics for view in snapshot.rounds for part in view.workers]
     return {
-        "energy_by_part": _nested(summed(reported, metrics.ENERGY_J)),
-        "dram_by_class": summed(reported, metrics.DRAM_BYTES),
-        "cycles_by_engine": summed(reported, metrics.CYCLES),
+        "energy_by_part": _nest_paths(sum_metric_parts(reported, metrics.ENERGY_J)),
+        "dram_by_class": sum_metric_parts(reported, metrics.DRAM_BYTES),
+        "cycles_by_engine": sum_metric_parts(reported, metrics.CYCLES),
         "ops": {
-            "dense": summed(reported, metrics.OPS_DENSE),
-            "executed": summed(reported, metrics.OPS_EXECUTED),
+            "dense": sum_metric_parts(reported, metrics.OPS_DENSE),
+            "executed": sum_metric_parts(reported, metrics.OPS_EXECUTED),
         },
     }
 
 
-def _by_worker(rounds: list[Data]) -> list[Data]:
+def _total_by_worker(rounds: list[JsonObject]) -> list[JsonObject]:
     """The totals of each worker over the run, by name."""
-    parts: dict[str, list[Data]] = {}
+    parts: dict[str, list[JsonObject]] = {}
     for row in rounds:
         for part in row["workers"]:
             parts.setdefault(part["name"], []).append(part)
@@ -254,51 +260,51 @@ def _by_worker(rounds: list[Data]) -> list[Data]:
         {
             "name": name,
             "loss": next((part["loss"] for part in reversed(own) if part["loss"] is not None), None),
-            **_totals(own, together=sum),
+            **_compute_totals(own, together=sum),
         }
         for name, own in sorted(parts.items())
     ]
 
 
-def _quality(found: Mapping[str, float]) -> Data:
+def _scores_to_dict(scores: Mapping[str, float]) -> JsonObject:
     return {
-        "accuracy": _number(found, metrics.ACCURACY),
-        "loss": _number(found, metrics.LOSS),
-        "metrics": _finite(found),
+        "accuracy": _get_finite(scores, metrics.ACCURACY),
+        "loss": _get_finite(scores, metrics.LOSS),
+        "metrics": _drop_non_finite(scores),
     }
 
 
-def straggler(parts: list[Data]) -> str | None:
+def find_straggler(parts: list[JsonObject]) -> str | None:
     """The slowest worker of a round by chip time; None if there is only one."""
     timed = [part for part in parts if part["emulated_s"] is not None]
     return str(max(timed, key=lambda part: part["emulated_s"])["name"]) if len(timed) > 1 else None
 
 
-def _totals(rows: Sequence[Data], together: Callable[[list[float]], float]) -> Data:
+def _compute_totals(rows: Sequence[JsonObject], together: Callable[[list[float]], float]) -> JsonObject:
     """Totals. `together` combines times: the maximum for workers, which run in parallel, and the sum for rounds."""
     examples = [row["examples"] for row in rows]
     return {
         "examples": None if None in examples else sum(examples),
         "bytes_up": sum(row["bytes_up"] for row in rows),
         "bytes_down": sum(row["bytes_down"] for row in rows),
-        "energy_j": combined(sum, (row["energy_j"] for row in rows)),
-        "link_j": combined(sum, (row["link_j"] for row in rows)),
-        "dram_bytes": combined(sum, (row["dram_bytes"] for row in rows)),
-        "cycles": combined(together, (row["cycles"] for row in rows)),
-        "emulated_s": combined(together, (row["emulated_s"] for row in rows)),
+        "energy_j": reduce_known(sum, (row["energy_j"] for row in rows)),
+        "link_j": reduce_known(sum, (row["link_j"] for row in rows)),
+        "dram_bytes": reduce_known(sum, (row["dram_bytes"] for row in rows)),
+        "cycles": reduce_known(together, (row["cycles"] for row in rows)),
+        "emulated_s": reduce_known(together, (row["emulated_s"] for row in rows)),
     }
 
 
-def summed(reported: Iterable[Mapping[str, float]], name: str) -> dict[str, float]:
+def sum_metric_parts(reported: Iterable[Mapping[str, float]], name: str) -> dict[str, float]:
     """Sum each part of a structured metric over all reports."""
     values: dict[str, list[float]] = {}
     for report in reported:
-        for part, value in _finite(metrics.parts(report, name)).items():
+        for part, value in _drop_non_finite(metrics.parts(report, name)).items():
             values.setdefault(part, []).append(value)
-    return _finite({part: sum(own) for part, own in values.items()})
+    return _drop_non_finite({part: sum(own) for part, own in values.items()})
 
 
-def _nested(flat: Mapping[str, float]) -> dict[str, dict[str, float]]:
+def _nest_paths(flat: Mapping[str, float]) -> dict[str, dict[str, float]]:
     """`{'fp/mac': 1}` as `{'fp': {'mac': 1}}`; totals are left out."""
     nested: dict[str, dict[str, float]] = {}
     for path, value in flat.items():
@@ -308,21 +314,21 @@ def _nested(flat: Mapping[str, float]) -> dict[str, dict[str, float]]:
     return nested
 
 
-def _finite(values: Mapping[str, float]) -> dict[str, float]:
+def _drop_non_finite(values: Mapping[str, float]) -> dict[str, float]:
     """Remove the values that JSON cannot represent."""
     return {name: values[name] for name in sorted(values) if math.isfinite(values[name])}
 
 
-def _number(values: Mapping[str, float], name: str) -> float | None:
+def _get_finite(values: Mapping[str, float], name: str) -> float | None:
     return finite(values.get(name))
 
 
-def _decoded(setting: str) -> object:
+def _decode_setting(setting: str) -> object:
     try:
-        return json.loads(setting, parse_constant=str, parse_float=_float_or_word)
+        return json.loads(setting, parse_constant=str, parse_float=_parse_finite_float)
     except (ValueError, RecursionError):
         return setting
 
 
-def _float_or_word(text: str) -> float | str:
+def _parse_finite_float(text: str) -> float | str:
     return float(text) if math.isfinite(float(text)) else text

@@ -12,27 +12,37 @@ from pathlib import Path
 from typing import Any, Final
 
 from neurofed.errors import ConfigError, DataError
-from neurofed.report.data import Data
+from neurofed.report.data import JsonObject
 from neurofed.report.html import render_html
-from neurofed.report.scalars import Recorded, scalars
+from neurofed.report.scalars import RecordedRun, iterate_scalars
 from neurofed.spec import require_run_id
-from neurofed.storage.files import make_folder, storing
+from neurofed.storage.files import convert_write_errors, make_folder
 
-_BATCH: Final = 1000
+_MLFLOW_BATCH_SIZE: Final = 1000
 """Most metrics in one request to MLflow."""
-_STATES: Final = {"completed": "FINISHED", "stopped": "KILLED", "failed": "FAILED"}
-_HEAD: Final = ("run_id", "workload", "preset", "seed", "workers", "rounds_planned", "strategy", "codec", "chips")
-_NOT_OF_MLFLOW: Final = re.compile(r"[^A-Za-z0-9_\-. :/]")
+_MLFLOW_STATES: Final = {"completed": "FINISHED", "stopped": "KILLED", "failed": "FAILED"}
+_MLFLOW_PARAMETERS: Final = (
+    "run_id",
+    "workload",
+    "preset",
+    "seed",
+    "workers",
+    "rounds_planned",
+    "strategy",
+    "codec",
+    "chips",
+)
+_INVALID_IN_MLFLOW_NAME: Final = re.compile(r"[^A-Za-z0-9_\-. :/]")
 
 
-def json_lines(run: Recorded) -> Iterator[str]:
+def json_lines(run: RecordedRun) -> Iterator[str]:
     """A run as lines of JSON: one of kind `run`, then one of kind `round` for each round, then one of kind `final`.
 
     The objects are the same as in report.json. A round also has `run_id` and the time of its evaluation.
     """
     report = run.report
     bulk = ("rounds", "final")
-    lines: list[Data] = [{"kind": "run", **{key: value for key, value in report.items() if key not in bulk}}]
+    lines: list[JsonObject] = [{"kind": "run", **{key: value for key, value in report.items() if key not in bulk}}]
     for row in report["rounds"]:
         when = {"run_id": report["run_id"], "time_unix_s": run.times.get(row["round"])}
         lines.append({"kind": "round", **when, **row})
@@ -40,7 +50,7 @@ def json_lines(run: Recorded) -> Iterator[str]:
     return (json.dumps(line, ensure_ascii=False, allow_nan=False) for line in lines)
 
 
-def to_tensorboard(run: Recorded, folder: Path) -> Path:
+def to_tensorboard(run: RecordedRun, folder: Path) -> Path:
     """Write the metrics of a run to an event file of TensorBoard.
 
     Args:
@@ -62,17 +72,17 @@ def to_tensorboard(run: Recorded, folder: Path) -> Path:
     if any(target.glob("events.out.tfevents.*")):
         raise DataError(f"{target} already has an export of this run: delete it, or choose another folder")
     make_folder(target)
-    with storing(target):
+    with convert_write_errors(target):
         writer = writers.EventFileWriter(str(target))
-        for number in scalars(run):
-            value = summary_pb2.Summary.Value(tag=number.tag, simple_value=number.value)
+        for scalar in iterate_scalars(run):
+            value = summary_pb2.Summary.Value(tag=scalar.tag, simple_value=scalar.value)
             summary = summary_pb2.Summary(value=[value])
-            writer.add_event(event_pb2.Event(wall_time=number.time_unix_s, step=number.step, summary=summary))
+            writer.add_event(event_pb2.Event(wall_time=scalar.time_unix_s, step=scalar.step, summary=summary))
         writer.close()
     return target
 
 
-def to_mlflow(run: Recorded, target: str) -> str:
+def to_mlflow(run: RecordedRun, target: str) -> str:
     """Record a run in MLflow: parameters, metrics by round, tags, and the report as artifact.
 
     If recording fails, the incomplete run is deleted.
@@ -97,13 +107,13 @@ def to_mlflow(run: Recorded, target: str) -> str:
         target = Path(target).absolute().as_uri()
     mlflow, entities = _load("mlflow", "mlflow"), _load("mlflow.entities", "mlflow")
     try:
-        names = _metric_names((number.tag for number in scalars(run)), as_files=target.startswith("file:"))
-        return _record(run, mlflow.MlflowClient(tracking_uri=target), entities, names)
+        names = _make_mlflow_names((scalar.tag for scalar in iterate_scalars(run)), as_files=target.startswith("file:"))
+        return _create_mlflow_run(run, mlflow.MlflowClient(tracking_uri=target), entities, names)
     except (mlflow.exceptions.MlflowException, ImportError, OSError) as error:  # a database needs more packages
         raise DataError(f"cannot record the run in MLflow at {target}: {error}") from None
 
 
-def _record(run: Recorded, client: Any, entities: Any, names: Mapping[str, str]) -> str:
+def _create_mlflow_run(run: RecordedRun, client: Any, entities: Any, names: Mapping[str, str]) -> str:
     report = run.report
     name = f"neurofed/{report['workload']}"
     known = client.get_experiment_by_name(name)
@@ -112,8 +122,8 @@ def _record(run: Recorded, client: Any, entities: Any, names: Mapping[str, str])
     made = client.create_run(experiment, start_time=began_ms, run_name=report["run_id"])
     run_id: str = made.info.run_id
     try:
-        _fill(run, client, entities, names, run_id)
-        client.set_terminated(run_id, _STATES.get(report["state"], "RUNNING"), ended_ms)
+        _log_to_mlflow(run, client, entities, names, run_id)
+        client.set_terminated(run_id, _MLFLOW_STATES.get(report["state"], "RUNNING"), ended_ms)
     except BaseException:
         with contextlib.suppress(Exception):  # MLflow may be gone; the first error has the reason
             client.delete_run(run_id)
@@ -121,29 +131,32 @@ def _record(run: Recorded, client: Any, entities: Any, names: Mapping[str, str])
     return run_id
 
 
-def _fill(run: Recorded, client: Any, entities: Any, names: Mapping[str, str], run_id: str) -> None:
+def _log_to_mlflow(run: RecordedRun, client: Any, entities: Any, names: Mapping[str, str], run_id: str) -> None:
     """Write all data of a run."""
     report = run.report
-    parameters = {**{key: report[key] for key in _HEAD}, **{f"settings.{k}": v for k, v in report["settings"].items()}}
-    client.log_batch(run_id, params=[entities.Param(_mlflow_name(k), str(v)) for k, v in parameters.items()])
+    parameters = {
+        **{key: report[key] for key in _MLFLOW_PARAMETERS},
+        **{f"settings.{k}": v for k, v in report["settings"].items()},
+    }
+    client.log_batch(run_id, params=[entities.Param(_sanitize_mlflow_name(k), str(v)) for k, v in parameters.items()])
     tags = {"neurofed.version": report["version"], "neurofed.commit": report["commit"]}
     tags |= {"neurofed.state": report["state"], "neurofed.reason": report["reason"]}
     if report["data"]:
         tags |= {"neurofed.data": report["data"]["name"]}
         tags |= {"neurofed.evaluated_by": report["final"]["evaluated_by"] or ""}
     client.log_batch(run_id, tags=[entities.RunTag(key, str(value)) for key, value in tags.items()])
-    numbers = list(scalars(run))
-    for start in range(0, len(numbers), _BATCH):
+    numbers = list(iterate_scalars(run))
+    for start in range(0, len(numbers), _MLFLOW_BATCH_SIZE):
         batch = [
-            entities.Metric(names[number.tag], number.value, int(1000 * number.time_unix_s), number.step)
-            for number in numbers[start : start + _BATCH]
+            entities.Metric(names[scalar.tag], scalar.value, int(1000 * scalar.time_unix_s), scalar.step)
+            for scalar in numbers[start : start + _MLFLOW_BATCH_SIZE]
         ]
         client.log_batch(run_id, metrics=batch)
     client.log_text(run_id, json.dumps(report, indent=1, allow_nan=False), "report.json")
     client.log_text(run_id, render_html(report), "report.html")
 
 
-def _metric_names(tags: Iterable[str], *, as_files: bool) -> dict[str, str]:
+def _make_mlflow_names(tags: Iterable[str], *, as_files: bool) -> dict[str, str]:
     """A unique MLflow name for each series.
 
     Args:
@@ -153,7 +166,7 @@ def _metric_names(tags: Iterable[str], *, as_files: bool) -> dict[str, str]:
     names: dict[str, str] = {}
     taken: set[str] = set()
     for tag in sorted(set(tags)):  # a total comes before its parts
-        name, *parts = _mlflow_name(tag).split("/")
+        name, *parts = _sanitize_mlflow_name(tag).split("/")
         for part in parts:
             name += f"{'.' if as_files and name in taken else '/'}{part}"
         while name in taken:  # the names of two series differ only in characters that MLflow does not allow
@@ -163,8 +176,8 @@ def _metric_names(tags: Iterable[str], *, as_files: bool) -> dict[str, str]:
     return names
 
 
-def _mlflow_name(name: str) -> str:
-    return _NOT_OF_MLFLOW.sub("_", name)
+def _sanitize_mlflow_name(name: str) -> str:
+    return _INVALID_IN_MLFLOW_NAME.sub("_", name)
 
 
 def _load(module: str, extra: str) -> Any:

@@ -14,18 +14,18 @@ from typing import TypeVar
 
 from neurofed import metrics, units
 from neurofed.report import tables
-from neurofed.report.charts import Line, bar_chart, drawable, legend, line_chart, segments
-from neurofed.report.data import Data
+from neurofed.report.charts import ChartLine, bar_chart, filter_drawable, legend, line_chart, list_segments
+from neurofed.report.data import JsonObject
 from neurofed.report.own_data import WORKERS, score_range
-from neurofed.report.page import figure, page, section
-from neurofed.report.tables import tag
+from neurofed.report.page import PROVENANCE_LEGEND, render_figure, render_page, render_section
+from neurofed.report.tables import render_tag
 
 _T = TypeVar("_T")
 _MAX_CLASSES = 20
 """Most names of classes to list."""
 
 
-def render_html(report: Data, pictures: Mapping[str, bytes] = MappingProxyType({})) -> str:
+def render_html(report: JsonObject, pictures: Mapping[str, bytes] = MappingProxyType({})) -> str:
     """Make the page of a report.
 
     Args:
@@ -37,33 +37,35 @@ def render_html(report: Data, pictures: Mapping[str, bytes] = MappingProxyType({
     """
     title = " · ".join(filter(None, [report["workload"], report["preset"], report["run_id"]]))
     body = (
-        _header(report),
-        _curves(report),
-        _own_data(report),
-        _samples(report, pictures),
-        _chip(report),
-        _sparsity(report),
-        *_tables(report),
-        _footer(report),
+        _render_header(report),
+        _render_curves(report),
+        _render_private_data(report),
+        _render_samples(report, pictures),
+        _render_chip_costs(report),
+        _render_firing_rates(report),
+        *_render_tables(report),
+        _render_footer(report),
     )
-    return page(title, body)
+    return render_page(title, body)
 
 
-def _header(report: Data) -> str:
+def _render_header(report: JsonObject) -> str:
     workload = escape(report["workload"] or "run")
     preset = f' <span class="soft">{escape(report["preset"])}</span>' if report["preset"] else ""
     state = escape(report["state"])
     reason = f'<p class="reason">{escape(report["reason"])}</p>' if report["reason"] else ""
     facts = "".join(
-        f"<div><dt>{escape(name)}</dt><dd>{escape(value)}</dd></div>" for name, value in _facts(report) if value
+        f"<div><dt>{escape(name)}</dt><dd>{escape(value)}</dd></div>"
+        for name, value in _list_run_facts(report)
+        if value
     )
     return (
         f'<header>\n<div class="top"><h1>{workload}{preset}</h1><span class="state {state}">{state}</span></div>\n'
-        f'<dl class="facts">{facts}</dl>\n{reason}\n<dl class="numbers">{_numbers(report)}</dl>\n</header>'
+        f'<dl class="facts">{facts}</dl>\n{reason}\n<dl class="numbers">{_render_summary_cards(report)}</dl>\n</header>'
     )
 
 
-def _facts(report: Data) -> list[tuple[str, str]]:
+def _list_run_facts(report: JsonObject) -> list[tuple[str, str]]:
     started = report["started_unix_s"]
     size = f"{units.count(report['parameters'])} parameters, {units.data(report['model_bytes'])}"
     return [
@@ -75,28 +77,28 @@ def _facts(report: Data) -> list[tuple[str, str]]:
         ("codec", report["codec"]),
         ("seed", str(report["seed"])),
         ("model", size if report["parameters"] else ""),
-        ("version", _version(report)),
+        ("version", _format_version(report)),
     ]
 
 
-def _version(report: Data) -> str:
+def _format_version(report: JsonObject) -> str:
     version, commit = report["version"], report["commit"][:12]
     return version if commit in version else f"{version} {commit}"
 
 
-def _numbers(report: Data) -> str:
+def _render_summary_cards(report: JsonObject) -> str:
     final, headline = report["final"], report["headline"]
     done = f"after {final['rounds']} of {report['rounds_planned']} rounds"
     by_workers = final.get("evaluated_by") == WORKERS
     if spread := score_range(final["metrics"], headline):
-        done = f"workers: {' to '.join(map(tables.quality(headline), spread))}, {done}"
+        done = f"workers: {' to '.join(map(tables.get_metric_formatter(headline), spread))}, {done}"
     executed, dense = (sum(final["ops"][kind].values()) for kind in ("executed", "dense"))
     cards = [
-        (headline, tables.quality(headline)(final["metrics"].get(headline)), done, "measured"),
+        (headline, tables.get_metric_formatter(headline)(final["metrics"].get(headline)), done, "measured"),
         (
             "loss",
             units.number(final["loss"]),
-            f"after round {final.get('round', final['rounds'])}, on {_tested_on(by_workers)}",
+            f"after round {final.get('round', final['rounds'])}, on {_name_test_data(by_workers)}",
             "measured",
         ),
         ("bytes up", units.data(final["bytes_up"]), "whole run, from all workers", "measured"),
@@ -118,43 +120,45 @@ def _numbers(report: Data) -> str:
         cards.append(("firing rate", units.percent(final["spike_rate"]), "last round", "measured"))
     return "".join(
         f'<div><dt>{escape(name)}</dt><dd class="big">{escape(value)}</dd>'
-        f'<dd class="also">{escape(also)}</dd><dd>{tag(kind)}</dd></div>'
+        f'<dd class="also">{escape(also)}</dd><dd>{render_tag(kind)}</dd></div>'
         for name, value, also, kind in cards
     )
 
 
-def _curves(report: Data) -> str:
+def _render_curves(report: JsonObject) -> str:
     headline = report["headline"]
     start = report["initial"]["metrics"]
     tested = [{"round": 0, "metrics": start}, *report["rounds"]]
-    quality = drawable((row["round"], row["metrics"].get(headline)) for row in tested)
-    test_loss = drawable((row["round"], row["metrics"].get(metrics.LOSS)) for row in tested)
-    train_loss = drawable((row["round"], row["train_loss"]) for row in report["rounds"])
+    quality = filter_drawable((row["round"], row["metrics"].get(headline)) for row in tested)
+    test_loss = filter_drawable((row["round"], row["metrics"].get(metrics.LOSS)) for row in tested)
+    train_loss = filter_drawable((row["round"], row["train_loss"]) for row in report["rounds"])
     by_workers = report["final"].get("evaluated_by") == WORKERS
     tested_on = "held-out examples" if by_workers else "test"
-    losses = [Line(name, line) for name, line in ((tested_on, test_loss), ("training", train_loss)) if line]
+    losses = [ChartLine(name, line) for name, line in ((tested_on, test_loss), ("training", train_loss)) if line]
     figures = []
     if quality:
         ranges = [(row["round"], score_range(row["metrics"], headline) or ()) for row in tested]
-        spread = [(float(number), *ends) for number, ends in ranges if len(drawable(enumerate(ends))) == 2]
-        show, on_axis = tables.quality(headline), tables.on_axis(headline)
-        chart = line_chart([Line(headline, quality)], f"{headline} by round", show, on_axis, band=spread)
-        figures.append(figure(f"{headline[:1].upper()}{headline[1:]} by round", "measured", chart))
+        spread = [
+            (float(round_number), *ends) for round_number, ends in ranges if len(filter_drawable(enumerate(ends))) == 2
+        ]
+        show, on_axis = tables.get_metric_formatter(headline), tables.get_axis_formatter(headline)
+        chart = line_chart([ChartLine(headline, quality)], f"{headline} by round", show, on_axis, band=spread)
+        figures.append(render_figure(f"{headline[:1].upper()}{headline[1:]} by round", "measured", chart))
     if losses:
-        chart = line_chart(losses, "loss by round", units.number, tables.on_axis(metrics.LOSS))
-        figures.append(figure("Loss by round", "measured", chart + legend([line.name for line in losses])))
-    about = f"The global model on {_tested_on(by_workers)} after each round"
+        chart = line_chart(losses, "loss by round", units.number, tables.get_axis_formatter(metrics.LOSS))
+        figures.append(render_figure("Loss by round", "measured", chart + legend([line.name for line in losses])))
+    about = f"The global model on {_name_test_data(by_workers)} after each round"
     about += ": the mean over the workers." if by_workers else "; round 0 is the untrained model."
     if any(score_range(row["metrics"], headline) for row in tested):
         about += f" The band shows the range of the workers' {headline} on their held-out examples."
-    return section("Quality of the global model", about, figures)
+    return render_section("Quality of the global model", about, figures)
 
 
-def _tested_on(by_workers: bool) -> str:
+def _name_test_data(by_workers: bool) -> str:
     return "the workers' held-out examples" if by_workers else "the test data"
 
 
-def _own_data(report: Data) -> str:
+def _render_private_data(report: JsonObject) -> str:
     data = report.get("data")
     if not data:
         return ""
@@ -167,92 +171,95 @@ def _own_data(report: Data) -> str:
         about += " the score on the worker's held-out examples, and the weight of its update in the model."
     if others := [worker["name"] for worker in report["fleet"] if worker["lacks_data"]]:
         about += f" Workers without this data set did not take part: {', '.join(others)}."
-    return section("The workers' data", about, [], tables.own_data(report))
+    return render_section("The workers' data", about, [], tables.render_private_data(report))
 
 
-def _samples(report: Data, pictures: Mapping[str, bytes]) -> str:
+def _render_samples(report: JsonObject, pictures: Mapping[str, bytes]) -> str:
     figures = []
     for sample in report["samples"]:
         if content := pictures.get(sample["file"]):
             kind = "webp" if sample["file"].endswith(".webp") else "png"
             source = f"data:image/{kind};base64,{b64encode(content).decode()}"
             image = f'<img src="{source}" alt="">'
-            figures.append(figure(sample["caption"], "measured", image))
-    return section("Examples of the model's output", "Samples of the last evaluation.", figures)
+            figures.append(render_figure(sample["caption"], "measured", image))
+    return render_section("Examples of the model's output", "Samples of the last evaluation.", figures)
 
 
-def _chip(report: Data) -> str:
+def _render_chip_costs(report: JsonObject) -> str:
     final = report["final"]
     ops = final["ops"]
     done = {
-        _engine(name): {
+        _format_engine_name(name): {
             "executed": ops["executed"].get(name, 0.0),
             "skipped": max(0.0, dense - ops["executed"].get(name, 0.0)),
         }
-        for name, dense in _in_order(ops["dense"])
+        for name, dense in _sort_engines(ops["dense"])
     }
-    energy = {_engine(name): dict(parts) for name, parts in _in_order(final["energy_by_part"])}
+    energy = {_format_engine_name(name): dict(parts) for name, parts in _sort_engines(final["energy_by_part"])}
     by_size = sorted(final["dram_by_class"].items(), key=lambda item: -item[1])
     dram = {name.replace("_", " "): {"": value} for name, value in by_size}
-    cycles = {_engine(name): {"": value} for name, value in _in_order(final["cycles_by_engine"])}
+    cycles = {_format_engine_name(name): {"": value} for name, value in _sort_engines(final["cycles_by_engine"])}
     figures = [
-        _bars("Energy by engine and component", "modelled", energy, units.energy),
-        _bars("DRAM traffic by tensor class", "modelled", dram, units.data),
-        _bars("Synaptic operations by engine", "counted", done, units.count),
-        _bars("Busy cycles by engine", "modelled", cycles, units.count),
+        _render_bar_figure("Energy by engine and component", "modelled", energy, units.energy),
+        _render_bar_figure("DRAM traffic by tensor class", "modelled", dram, units.data),
+        _render_bar_figure("Synaptic operations by engine", "counted", done, units.count),
+        _render_bar_figure("Busy cycles by engine", "modelled", cycles, units.count),
     ]
     about = (
         "Totals of the emulated chips over all workers and rounds. "
         "FP: forward propagation, BP: back-propagation, WG: weight gradient."
     )
-    return section("Cost on the chips", about, filter(None, figures))
+    return render_section("Cost on the chips", about, filter(None, figures))
 
 
-def _sparsity(report: Data) -> str:
+def _render_firing_rates(report: JsonObject) -> str:
     about = "Fraction of neurons that fired per time step: mean over the workers, weighted by their examples."
-    table = tables.layers(report)
-    return section("Firing rates", about, [], table) if table else ""
+    table = tables.render_layers(report)
+    return render_section("Firing rates", about, [], table) if table else ""
 
 
-def _tables(report: Data) -> Iterable[str]:
-    yield section("Workers", "Totals over the run, and the result of each round.", [], tables.workers(report))
+def _render_tables(report: JsonObject) -> Iterable[str]:
+    yield render_section(
+        "Workers", "Totals over the run, and the result of each round.", [], tables.render_workers(report)
+    )
     about = "Bytes, energy and DRAM: all workers together. Cycles: the slowest worker."
-    yield section("Rounds", about, [], tables.rounds(report) + tables.round_details(report))
+    yield render_section("Rounds", about, [], tables.render_rounds(report) + tables.render_round_details(report))
     if report["notes"]:
         notes = "".join(f"<li>{escape(note)}</li>" for note in report["notes"])
-        yield section("Other events", "", [], f'<ol class="sheet notes">{notes}</ol>')
+        yield render_section("Other events", "", [], f'<ol class="sheet notes">{notes}</ol>')
     if spent := report["final"]["privacy"]:
         about = (
             "<p>Differential privacy limits what the model reveals about a worker: epsilon "
-            f"{units.number(spent.get('epsilon'))} at delta {units.number(spent.get('delta'))}, {tag('modelled')}. "
+            f"{units.number(spent.get('epsilon'))} at delta {units.number(spent.get('delta'))}, "
+            f"{render_tag('modelled')}. "
             "It does not protect the metrics that workers report.</p>"
         )
-        yield section("Privacy", "", [], f'<div class="sheet">{about}</div>')
+        yield render_section("Privacy", "", [], f'<div class="sheet">{about}</div>')
     if report["settings"]:
-        yield section("Settings", "", [], tables.settings(report))
+        yield render_section("Settings", "", [], tables.render_settings(report))
 
 
-def _footer(report: Data) -> str:
+def _render_footer(report: JsonObject) -> str:
     return (
-        f"<footer><p>{tag('measured')}: measured on the workers' machines. {tag('counted')}: exact counts of the "
-        f"emulator. {tag('modelled')}: computed from these counts by the chip's cost model; no real chip was "
-        f"measured.</p><p>{escape(report['cycles_rule'].capitalize())}.</p>"
+        f"<footer>{PROVENANCE_LEGEND}<p>{escape(report['cycles_rule'].capitalize())}.</p>"
         f"<p>{escape(report['emulated_rule'].capitalize())}.</p>"
         f"<p>Made from {report['events']} events.</p></footer>"
     )
 
 
-def _bars(title: str, provenance: str, rows: dict[str, dict[str, float]], show: Callable[[float | None], str]) -> str:
+def _render_bar_figure(
+    title: str, provenance: str, rows: dict[str, dict[str, float]], show: Callable[[float | None], str]
+) -> str:
     if not rows:
         return ""
-    return figure(title, provenance, bar_chart(rows, title, show) + legend(segments(rows)))
+    return render_figure(title, provenance, bar_chart(rows, title, show) + legend(list_segments(rows)))
 
 
-def _in_order(by_engine: Mapping[str, _T]) -> list[tuple[str, _T]]:
+def _sort_engines(by_engine: Mapping[str, _T]) -> list[tuple[str, _T]]:
     """The engines in the order of their work. Unknown names come last."""
     known = {name: place for place, name in enumerate(metrics.ENGINES)}
     return sorted(by_engine.items(), key=lambda item: (known.get(item[0], len(known)), item[0]))
 
 
-def _engine(name: str) -> str:
+def _format_engine_name(name: str) -> str:
     return name.upper() if len(name) <= 2 else name

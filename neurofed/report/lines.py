@@ -8,12 +8,12 @@ from neurofed import metrics, units
 from neurofed.events.summary import is_finished, one_line
 from neurofed.report.data import headline, round_data
 from neurofed.report.own_data import score_range
-from neurofed.report.tables import quality
-from neurofed.standing import date_text, is_standing
+from neurofed.report.tables import get_metric_formatter
+from neurofed.standing import format_utc, is_standing
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 
-class News:
+class SnapshotChanges:
     """Finds the differences between successive snapshots of a run."""
 
     def __init__(self) -> None:
@@ -23,7 +23,7 @@ class News:
     def notes(self, snapshot: Snapshot) -> list[str]:
         """The new notes since the last call."""
         notes = list(snapshot.notes)
-        new, self._notes = _appended(self._notes, notes), notes
+        new, self._notes = _find_appended(self._notes, notes), notes
         return new
 
     def rounds(self, snapshot: Snapshot) -> list[RoundView]:
@@ -35,24 +35,24 @@ class News:
         return new
 
 
-def round_line(snapshot: Snapshot, view: RoundView) -> str:
+def format_round(snapshot: Snapshot, view: RoundView) -> str:
     """A finished round as one line of text."""
     row, name = round_data(view), headline(snapshot)
-    spread = f" ({text})" if (text := range_text(view.metrics, name)) else ""
+    spread = f" ({text})" if (text := format_score_range(view.metrics, name)) else ""
     return (
-        f"round {view.round}/{snapshot.spec.rounds}: {one_line(name, 20)} {quality(name)(row['metrics'].get(name))}"
-        f"{spread},"
+        f"round {view.round}/{snapshot.spec.rounds}: {one_line(name, 20)} "
+        f"{get_metric_formatter(name)(row['metrics'].get(name))}{spread},"
         f" loss {units.number(row['loss'])}, up {units.data(row['bytes_up'])}, down {units.data(row['bytes_down'])},"
         f" energy {units.energy(row['energy_j'])} (modelled), {units.duration(row['wall_s'])}"
     )
 
 
-def standing_lines(snapshot: Snapshot) -> list[str]:
+def format_standing_run(snapshot: Snapshot) -> list[str]:
     """The model in use of a standing run, and the workers' drift, the lowest first. Empty for other runs."""
     if not is_standing(snapshot.spec) or not snapshot.model_since_unix_s:
         return []
     refused = f", {snapshot.models_refused} refused so far" if snapshot.models_refused else ""
-    lines = [f"in use: model of round {snapshot.model_round} since {date_text(snapshot.model_since_unix_s)}{refused}"]
+    lines = [f"in use: model of round {snapshot.model_round} since {format_utc(snapshot.model_since_unix_s)}{refused}"]
     name = headline(snapshot)
     scale, unit = (100, ", points") if name == metrics.ACCURACY else (1, "")
     if drifts := sorted((worker.drift[name], worker.name) for worker in snapshot.workers if name in worker.drift):
@@ -61,18 +61,18 @@ def standing_lines(snapshot: Snapshot) -> list[str]:
     return lines
 
 
-def range_text(found: Mapping[str, float], name: str) -> str:
+def format_score_range(scores: Mapping[str, float], name: str) -> str:
     """Lowest and highest score among the workers; empty if they have no scores.
 
     Args:
-        found: the scores of a model, by name.
+        scores: the scores of a model, by name.
         name: the metric.
     """
-    ends = score_range(found, name)
-    return f"workers {'–'.join(map(quality(name), ends)).replace(' %–', '–')}" if ends else ""
+    ends = score_range(scores, name)
+    return f"workers {'–'.join(map(get_metric_formatter(name), ends)).replace(' %–', '–')}" if ends else ""
 
 
-def _appended(old: list[str], new: list[str]) -> list[str]:
+def _find_appended(old: list[str], new: list[str]) -> list[str]:
     """The new items at the end of a list that may have lost its first items."""
     start = next(k for k in range(len(old) + 1) if old[k:] == new[: len(old) - k])
     return new[len(old) - start :]

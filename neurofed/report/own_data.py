@@ -16,31 +16,31 @@ WORKERS, AGGREGATOR = "workers", "aggregator"
 """Where the global model is evaluated: on the workers, with their held-out examples, or on the aggregator."""
 
 
-def evaluated_by(found: Mapping[str, float]) -> str | None:
+def evaluated_by(scores: Mapping[str, float]) -> str | None:
     """Where the scores of a model were measured; None if there are none.
 
     Args:
-        found: the scores, by name.
+        scores: the scores, by name.
     """
-    if not found:
+    if not scores:
         return None
-    means = {name: value for name, value in metrics.parts(found, metrics.WORKERS).items() if name in found}
-    return WORKERS if means and all(found[name] == value for name, value in means.items()) else AGGREGATOR
+    means = {name: value for name, value in metrics.parts(scores, metrics.WORKERS).items() if name in scores}
+    return WORKERS if means and all(scores[name] == value for name, value in means.items()) else AGGREGATOR
 
 
-def score_range(found: Mapping[str, float], name: str) -> tuple[float, float] | None:
+def score_range(scores: Mapping[str, float], name: str) -> tuple[float, float] | None:
     """The lowest and the highest score among the workers; None if they did not measure it.
 
     Args:
-        found: the scores of a model, by name.
+        scores: the scores of a model, by name.
         name: the metric.
     """
-    ends = [found.get(f"{metrics.WORKERS}/{name}/{end}") for end in ("least", "most")]
+    ends = [scores.get(f"{metrics.WORKERS}/{name}/{end}") for end in ("least", "most")]
     low, high = (end if end is not None and math.isfinite(end) else None for end in ends)
     return None if low is None or high is None else (low, high)
 
 
-def own_scores(snapshot: Snapshot, name: str) -> dict[str, float]:
+def get_worker_scores(snapshot: Snapshot, name: str) -> dict[str, float]:
     """The newest score of each worker, measured on its held-out examples.
 
     Args:
@@ -53,7 +53,7 @@ def own_scores(snapshot: Snapshot, name: str) -> dict[str, float]:
     return {}
 
 
-def own_data(snapshot: Snapshot) -> dict[str, Any] | None:
+def summarize_private_data(snapshot: Snapshot) -> dict[str, Any] | None:
     """The workers' private data in a run, and what each worker contributed to the newest finished round.
 
     Args:
@@ -67,7 +67,7 @@ def own_data(snapshot: Snapshot) -> dict[str, Any] | None:
     agreed = snapshot.data
     view = next((view for view in reversed(snapshot.rounds) if is_finished(view)), RoundView())
     parts = {part.name: part for part in view.workers}
-    weights = {name: _weight(part, has_equal_weights(snapshot.spec)) for name, part in parts.items()}
+    weights = {name: _get_update_weight(part, has_equal_weights(snapshot.spec)) for name, part in parts.items()}
     total = 0 if None in weights.values() else sum(weight or 0 for weight in weights.values())
     return {
         "name": agreed.name,
@@ -78,14 +78,14 @@ def own_data(snapshot: Snapshot) -> dict[str, Any] | None:
             {
                 "name": name,
                 "share": (weights.get(name) or 0) / total if total else None,
-                **_contribution(parts.get(name, WorkerRound()), agreed.offers.get(name, 0)),
+                **_describe_contribution(parts.get(name, WorkerRound()), agreed.offers.get(name, 0)),
             }
             for name in sorted({*agreed.offers, *parts})
         ],
     }
 
 
-def standing_data(snapshot: Snapshot) -> dict[str, Any] | None:
+def summarize_standing_run(snapshot: Snapshot) -> dict[str, Any] | None:
     """The model in use of a standing run, and each worker's drift, for JSON; None for other runs."""
     if not is_standing(snapshot.spec):
         return None
@@ -107,14 +107,14 @@ def trained_examples(part: WorkerRound) -> int | None:
     return None if part.state == WorkerState.WORKER_STATE_DONE and not part.examples else part.examples
 
 
-def _weight(part: WorkerRound, equal: bool) -> int | None:
+def _get_update_weight(part: WorkerRound, equal: bool) -> int | None:
     """The weight of a worker's update in the model; None if it is hidden."""
     if part.state != WorkerState.WORKER_STATE_DONE:
         return 0
     return 1 if equal else trained_examples(part)
 
 
-def _contribution(part: WorkerRound, offered: int) -> dict[str, Any]:
+def _describe_contribution(part: WorkerRound, offered: int) -> dict[str, Any]:
     def reported(name: str) -> int | None:
         value = part.metrics.get(f"{metrics.OWN}/{name}", math.nan)
         return int(value) if math.isfinite(value) else None

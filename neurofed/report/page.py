@@ -6,10 +6,16 @@ from collections.abc import Iterable
 from html import escape
 from importlib import resources
 
-from neurofed.report.tables import tag
+from neurofed.report.tables import render_tag
+
+PROVENANCE_LEGEND = (
+    f"<p>{render_tag('measured')}: measured on the workers' machines. {render_tag('counted')}: exact counts of the "
+    f"emulator. {render_tag('modelled')}: computed from these counts by the chip's cost model; no real chip was "
+    "measured.</p>"
+)
 
 
-def page(title: str, parts: Iterable[str]) -> str:
+def render_page(title: str, parts: Iterable[str]) -> str:
     """A complete page.
 
     Args:
@@ -26,7 +32,7 @@ def page(title: str, parts: Iterable[str]) -> str:
     )
 
 
-def section(title: str, about: str, figures: Iterable[str], more: str = "") -> str:
+def render_section(title: str, about: str, figures: Iterable[str], more: str = "") -> str:
     """A section of a page; empty if it has no content.
 
     Args:
@@ -43,6 +49,6 @@ def section(title: str, about: str, figures: Iterable[str], more: str = "") -> s
     return f"<section>\n<h2>{escape(title)}</h2>\n{what}{grid}{more}\n</section>"
 
 
-def figure(title: str, provenance: str, body: str) -> str:
+def render_figure(title: str, provenance: str, body: str) -> str:
     """A chart with its title, and a mark for the source of its numbers."""
-    return f"<figure><figcaption><h3>{escape(title)}</h3>{tag(provenance)}</figcaption>{body}</figure>"
+    return f"<figure><figcaption><h3>{escape(title)}</h3>{render_tag(provenance)}</figcaption>{body}</figure>"

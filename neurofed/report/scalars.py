@@ -9,10 +9,10 @@ from typing import Final
 
 from neurofed.events.fold import fold
 from neurofed.events.log import read_events
-from neurofed.report.data import PROVENANCE, Data, report_data
+from neurofed.report.data import PROVENANCE, JsonObject, report_data
 from neurofed.v1.monitor_pb2 import Snapshot
 
-_OF_A_ROUND: Final = (
+_ROUND_SCALARS: Final = (
     "train_loss",
     "spike_rate",
     "bytes_up",
@@ -25,7 +25,7 @@ _OF_A_ROUND: Final = (
     "examples",
     "updates",
 )
-_OF_A_WORKER: Final = (
+_WORKER_SCALARS: Final = (
     "loss",
     "spike_rate",
     "bytes_up",
@@ -57,7 +57,7 @@ class Scalar:
 
 
 @dataclass(frozen=True, slots=True)
-class Recorded:
+class RecordedRun:
     """A run read from its event log.
 
     Attributes:
@@ -65,11 +65,11 @@ class Recorded:
         times: when each round was evaluated, in seconds since 1970.
     """
 
-    report: Data
+    report: JsonObject
     times: Mapping[int, float]
 
 
-def recorded(events: Path) -> Recorded:
+def read_recorded_run(events: Path) -> RecordedRun:
     """Read a run.
 
     Args:
@@ -83,10 +83,10 @@ def recorded(events: Path) -> Recorded:
         fold(snapshot, event)
         if event.HasField("model_evaluated"):
             times[event.model_evaluated.round] = event.time_unix_s
-    return Recorded(report_data(snapshot), times)
+    return RecordedRun(report_data(snapshot), times)
 
 
-def scalars(run: Recorded) -> Iterator[Scalar]:
+def iterate_scalars(run: RecordedRun) -> Iterator[Scalar]:
     """All numbers of a run that change between rounds, in the order of rounds. Unknown numbers are left out.
 
     Args:
@@ -97,24 +97,24 @@ def scalars(run: Recorded) -> Iterator[Scalar]:
         yield Scalar(f"measured/{name}", 0, value, begun_s)
     for row in run.report["rounds"]:
         time_s = run.times.get(row["round"], run.report["updated_unix_s"])
-        for tag, value in _numbers(row):
+        for tag, value in _iterate_round_scalars(row):
             yield Scalar(tag, row["round"], float(value), time_s)
 
 
-def _numbers(row: Data) -> Iterator[tuple[str, float]]:
+def _iterate_round_scalars(row: JsonObject) -> Iterator[tuple[str, float]]:
     for name, value in row["metrics"].items():
         yield f"measured/{name}", value
-    yield from _named(row, _OF_A_ROUND, "")
+    yield from _tag_values(row, _ROUND_SCALARS, "")
     for name in ("spike_rates", "gradient_densities"):
         for layer, value in row[name].items():
             yield f"{PROVENANCE[name]}/{name}/{layer}", value
     for part in row["workers"]:
-        yield from _named(part, _OF_A_WORKER, f"workers/{part['name']}/")
+        yield from _tag_values(part, _WORKER_SCALARS, f"workers/{part['name']}/")
         for name, value in part["scores"].items():
             yield f"{PROVENANCE['scores']}/workers/{part['name']}/scores/{name}", value
 
 
-def _named(row: Data, names: tuple[str, ...], prefix: str) -> Iterator[tuple[str, float]]:
+def _tag_values(row: JsonObject, names: tuple[str, ...], prefix: str) -> Iterator[tuple[str, float]]:
     for name in names:
         if row[name] is not None:
             yield f"{PROVENANCE[name]}/{prefix}{name}", row[name]

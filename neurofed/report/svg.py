@@ -10,12 +10,12 @@ PALETTE_SIZE: Final = 8
 """Number of colours in the style sheet. Class `cN` has the N-th colour."""
 
 
-def frame(width: int, height: int, label: str, body: str, kind: str = "chart") -> str:
+def draw_svg(width: int, height: int, label: str, body: str, kind: str = "chart") -> str:
     """An `<svg>` element. `label` is its description for screen readers."""
     return f'<svg class="{kind}" viewBox="0 0 {width} {height}" role="img" aria-label="{escape(label)}">{body}</svg>'
 
 
-def levels(
+def draw_grid_lines(
     values: Iterable[float], up: Callable[[float], float], name: Callable[[float], str], left: float, right: float
 ) -> str:
     """Horizontal grid lines.
@@ -34,7 +34,7 @@ def levels(
     )
 
 
-def point(x: float, y: float, colour: int, radius: float, text: str) -> str:
+def draw_point(x: float, y: float, colour: int, radius: float, text: str) -> str:
     """A point with a tooltip."""
     where = f'cx="{x:.1f}" cy="{y:.1f}" r="{radius}"'
     return f'<circle class="c{colour % PALETTE_SIZE}" {where}><title>{escape(text)}</title></circle>'

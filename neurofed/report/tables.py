@@ -9,9 +9,9 @@ from typing import Final
 
 from neurofed import metrics, units
 from neurofed.report.charts import sparkline
-from neurofed.report.data import Data
+from neurofed.report.data import JsonObject
 
-_GLYPHS: Final = {
+_STATE_SYMBOLS: Final = {
     "done": "●",
     "training": "◐",
     "receiving": "◔",
@@ -22,7 +22,7 @@ _GLYPHS: Final = {
 }
 """A symbol for each state, so that states differ not only in colour."""
 
-_COST_HEAD: Final = [
+_COST_COLUMNS: Final = [
     ("bytes up", "measured"),
     ("bytes down", "measured"),
     ("energy", "modelled"),
@@ -32,22 +32,22 @@ _COST_HEAD: Final = [
 ]
 
 
-def tag(provenance: str) -> str:
+def render_tag(provenance: str) -> str:
     """The mark for the source of a figure."""
     return f'<span class="tag {escape(provenance)}">{escape(provenance)}</span>' if provenance else ""
 
 
-def quality(name: str) -> Callable[[float | None], str]:
+def get_metric_formatter(name: str) -> Callable[[float | None], str]:
     """The format of a metric: accuracy in percent, others as plain numbers."""
     return units.percent if name == metrics.ACCURACY else units.number
 
 
-def on_axis(name: str) -> Callable[[float], str]:
+def get_axis_formatter(name: str) -> Callable[[float], str]:
     """The format of a metric beside an axis."""
     return (lambda value: f"{100 * value:.4g} %") if name == metrics.ACCURACY else (lambda value: f"{value:.4g}")
 
 
-def layers(report: Data) -> str:
+def render_layers(report: JsonObject) -> str:
     """Firing rate and gradient density of each layer, with a small chart over the rounds; empty without a trace."""
     history: dict[str, list[float]] = {}
     for row in report["rounds"]:
@@ -65,35 +65,35 @@ def layers(report: Data) -> str:
         line = sparkline(rates, top, f"firing rate of {name}: {', '.join(map(units.percent, rates))}")
         cells = [line, units.percent(rates[0]), units.percent(rates[-1])]
         rows.append([escape(name), *cells, *([units.percent(density.get(name))] if density else [])])
-    return table(head, rows)
+    return render_table(head, rows)
 
 
-def workers(report: Data) -> str:
+def render_workers(report: JsonObject) -> str:
     """The totals of each worker, and a symbol for its state in each round."""
-    chips = {worker["name"]: _chip_and_gpu(worker) for worker in report["fleet"]}
+    chips = {worker["name"]: _format_chip_and_gpu(worker) for worker in report["fleet"]}
     head = [("worker", ""), ("chip", ""), ("rounds", ""), ("examples", "counted"), ("last loss", "measured")]
     rows = [
         [
             escape(total["name"]),
             escape(chips.get(total["name"], "") or units.MISSING),
-            _strip(report, total["name"]),
+            _render_state_strip(report, total["name"]),
             units.count(total["examples"]),
             units.number(total["loss"]),
-            *_cost(total),
+            *_format_cost_cells(total),
         ]
         for total in report["final"]["workers"]
     ]
     seen = dict.fromkeys(part["state"] for row in report["rounds"] for part in row["workers"])
-    key = "".join(f"<span>{_mark(state, '')} {escape(state)}</span>" for state in seen)
-    return table([*head, *_COST_HEAD], rows) + (f'<p class="key">{key}</p>' if rows else "")
+    key = "".join(f"<span>{_render_state_symbol(state, '')} {escape(state)}</span>" for state in seen)
+    return render_table([*head, *_COST_COLUMNS], rows) + (f'<p class="key">{key}</p>' if rows else "")
 
 
-def _chip_and_gpu(worker: Data) -> str:
+def _format_chip_and_gpu(worker: JsonObject) -> str:
     """The emulated chip, and the GPU if one does the real computation."""
     return ", ".join(part for part in (worker["chip"], worker["device"]) if part not in ("", "cpu"))
 
 
-def own_data(report: Data) -> str:
+def render_private_data(report: JsonObject) -> str:
     """The private data and the scores of each worker; empty if the run has no private data."""
     data = report.get("data")
     if not data:
@@ -108,27 +108,27 @@ def own_data(report: Data) -> str:
             escape(row["name"]),
             units.count(row["examples"]),
             units.count(row["held_out"]),
-            quality(headline)(row["scores"].get(headline)),
+            get_metric_formatter(headline)(row["scores"].get(headline)),
             units.percent(row["share"]),
             *(map(units.count, (row["unreadable"], row["other_classes"])) if left_out else ()),
         ]
         for row in data["workers"]
     ]
-    return table(head, rows)
+    return render_table(head, rows)
 
 
-def rounds(report: Data) -> str:
+def render_rounds(report: JsonObject) -> str:
     """One row for each round, and the totals."""
     headline, final = report["headline"], report["final"]
-    show = quality(headline)
-    head = [("round", ""), (headline, "measured"), ("loss", "measured"), ("updates", "counted"), *_COST_HEAD]
+    show = get_metric_formatter(headline)
+    head = [("round", ""), (headline, "measured"), ("loss", "measured"), ("updates", "counted"), *_COST_COLUMNS]
     rows = [
         [
             str(row["round"]),
             show(row["metrics"].get(headline)),
             units.number(row["loss"]),
             str(row["updates"]),
-            *_cost(row),
+            *_format_cost_cells(row),
             escape(row["straggler"] or units.MISSING),
             units.duration(row["wall_s"]),
             f'<code title="{escape(row["model_sha256"])}">{escape(row["model_sha256"][:8]) or units.MISSING}</code>',
@@ -140,15 +140,15 @@ def rounds(report: Data) -> str:
         show(final["metrics"].get(headline)),
         units.number(final["loss"]),
         str(final["updates"]),
-        *_cost(final),
+        *_format_cost_cells(final),
         "",
         units.duration(final["wall_s"]),
         "",
     ]
-    return table([*head, ("slowest", ""), ("wall time", "measured"), ("model", "")], rows, total if rows else ())
+    return render_table([*head, ("slowest", ""), ("wall time", "measured"), ("model", "")], rows, total if rows else ())
 
 
-def round_details(report: Data) -> str:
+def render_round_details(report: JsonObject) -> str:
     """The parts of all workers in every round, in a closed `<details>`."""
     head = [("worker", ""), ("state", ""), ("examples", "counted"), ("loss", "measured"), ("rate", "measured")]
     shown = []
@@ -156,28 +156,28 @@ def round_details(report: Data) -> str:
         parts = [
             [
                 escape(part["name"]),
-                _state(part),
+                _render_state(part),
                 units.count(part["examples"]),
                 units.number(part["loss"]),
                 units.percent(part["spike_rate"]),
-                *_cost(part),
+                *_format_cost_cells(part),
             ]
             for part in row["workers"]
         ]
-        shown.append(f"<h3>Round {row['round']}</h3>{table([*head, *_COST_HEAD], parts)}")
+        shown.append(f"<h3>Round {row['round']}</h3>{render_table([*head, *_COST_COLUMNS], parts)}")
     return f"<details><summary>Every worker in every round</summary>{''.join(shown)}</details>" if shown else ""
 
 
-def settings(report: Data) -> str:
+def render_settings(report: JsonObject) -> str:
     """All settings of the run."""
     rows = [
         [escape(name), f"<code>{escape(json.dumps(value, ensure_ascii=False))}</code>"]
         for name, value in report["settings"].items()
     ]
-    return table([("setting", ""), ("value", "")], rows)
+    return render_table([("setting", ""), ("value", "")], rows)
 
 
-def _cost(row: Data) -> list[str]:
+def _format_cost_cells(row: JsonObject) -> list[str]:
     return [
         units.data(row["bytes_up"]),
         units.data(row["bytes_down"]),
@@ -188,9 +188,9 @@ def _cost(row: Data) -> list[str]:
     ]
 
 
-def _strip(report: Data, name: str) -> str:
+def _render_state_strip(report: JsonObject, name: str) -> str:
     marks = [
-        _mark(part["state"], f"round {row['round']}: {part['state']}{_because(part)}")
+        _render_state_symbol(part["state"], f"round {row['round']}: {part['state']}{_format_reason(part)}")
         for row in report["rounds"]
         for part in row["workers"]
         if part["name"] == name
@@ -198,20 +198,20 @@ def _strip(report: Data, name: str) -> str:
     return f'<div class="strip">{"".join(marks)}</div>'
 
 
-def _mark(state: str, title: str) -> str:
+def _render_state_symbol(state: str, title: str) -> str:
     hint = f' title="{escape(title)}"' if title else ""
-    return f'<span class="w-{escape(state)}"{hint}>{_GLYPHS.get(state, "?")}</span>'
+    return f'<span class="w-{escape(state)}"{hint}>{_STATE_SYMBOLS.get(state, "?")}</span>'
 
 
-def _state(part: Data) -> str:
-    return f"{_mark(part['state'], '')} {escape(part['state'] + _because(part))}"
+def _render_state(part: JsonObject) -> str:
+    return f"{_render_state_symbol(part['state'], '')} {escape(part['state'] + _format_reason(part))}"
 
 
-def _because(part: Data) -> str:
+def _format_reason(part: JsonObject) -> str:
     return f" ({part['reason']})" if part["reason"] else ""
 
 
-def table(head: Sequence[tuple[str, str]], rows: Sequence[Sequence[str]], total: Sequence[str] = ()) -> str:
+def render_table(head: Sequence[tuple[str, str]], rows: Sequence[Sequence[str]], total: Sequence[str] = ()) -> str:
     """A table whose cells are HTML.
 
     Args:
@@ -221,15 +221,15 @@ def table(head: Sequence[tuple[str, str]], rows: Sequence[Sequence[str]], total:
     """
     kinds = ["" if provenance else ' class="text"' for _, provenance in head]
     names = "".join(
-        f'<th scope="col"{kind}>{escape(name)}{tag(provenance)}</th>'
+        f'<th scope="col"{kind}>{escape(name)}{render_tag(provenance)}</th>'
         for kind, (name, provenance) in zip(kinds, head, strict=True)
     )
-    body = "".join(_row(kinds, row) for row in rows)
-    foot = f"<tfoot>{_row(kinds, total)}</tfoot>" if total else ""
+    body = "".join(_render_row(kinds, row) for row in rows)
+    foot = f"<tfoot>{_render_row(kinds, total)}</tfoot>" if total else ""
     return f'<div class="sheet"><table><thead><tr>{names}</tr></thead><tbody>{body}</tbody>{foot}</table></div>'
 
 
-def _row(kinds: Sequence[str], cells: Sequence[str]) -> str:
+def _render_row(kinds: Sequence[str], cells: Sequence[str]) -> str:
     first, *others = cells
     columns = "".join(f"<td{kind}>{cell}</td>" for kind, cell in zip(kinds[1:], others, strict=True))
     return f'<tr><th scope="row">{first}</th>{columns}</tr>'

@@ -17,27 +17,27 @@ import numpy as np
 from neurofed.errors import UpdateError
 from neurofed.secagg.keystream import Words
 from neurofed.transport import tensors
-from neurofed.transport.tensors import Array, floating, value_limit
+from neurofed.transport.tensors import Array, select_float_tensors, value_limit
 
 FRACTION_BITS = 40
 """The same as in `server.aggregation`; a test compares them."""
 MAX_ABS = tensors.MAX_ABS
 MAX_EXAMPLES = 1 << 22
 """Most examples of one worker, the same as in `server.aggregation`."""
-_PIECE = 1 << 16
+_BLOCK_ELEMENTS = 1 << 16
 
 
-def averaged(model: Mapping[str, Array]) -> dict[str, Array]:
+def select_averaged_tensors(model: Mapping[str, Array]) -> dict[str, Array]:
     """The tensors in the vector: those of floating point, in alphabetical order."""
-    return dict(sorted(floating(model).items()))
+    return dict(sorted(select_float_tensors(model).items()))
 
 
-def length(model: Mapping[str, Array]) -> int:
+def count_vector_elements(model: Mapping[str, Array]) -> int:
     """Number of elements of the vector."""
-    return sum(array.size for array in averaged(model).values()) + 1
+    return sum(array.size for array in select_averaged_tensors(model).values()) + 1
 
 
-def weighted(model: Mapping[str, Array], examples: int, workers: int) -> Words:
+def encode_weighted(model: Mapping[str, Array], examples: int, workers: int) -> Words:
     """A model as a vector.
 
     Args:
@@ -53,11 +53,11 @@ def weighted(model: Mapping[str, Array], examples: int, workers: int) -> Words:
     """
     if not 1 <= examples <= MAX_EXAMPLES:
         raise UpdateError(f"secure aggregation: expected 1 to {MAX_EXAMPLES} examples, got {examples}")
-    vector, start, largest = np.empty(length(model), np.int64), 0, 0.0
-    for name, array in averaged(model).items():
+    vector, start, largest = np.empty(count_vector_elements(model), np.int64), 0, 0.0
+    for name, array in select_averaged_tensors(model).items():
         flat = np.ascontiguousarray(array).reshape(-1)
-        for first in range(0, flat.size, _PIECE):
-            wide = flat[first : first + _PIECE].astype(np.float64)
+        for first in range(0, flat.size, _BLOCK_ELEMENTS):
+            wide = flat[first : first + _BLOCK_ELEMENTS].astype(np.float64)
             top = float(np.abs(wide).max())
             if not top <= value_limit(name):  # also refuses NaN
                 raise UpdateError(f"tensor {name!r}: expected values of at most {value_limit(name):g}, got {top:g}")

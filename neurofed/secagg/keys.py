@@ -11,24 +11,24 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from neurofed.errors import UpdateError
 from neurofed.secagg.keystream import KEY_BYTES
 
-PUBLIC_BYTES = 32
+PUBLIC_KEY_BYTES = 32
 TAG_BYTES = 16
 _NONCE = bytes(12)
 """A constant nonce is safe, because each key encrypts only one letter."""
 
 
-def public_of(private: bytes) -> bytes:
+def derive_public_key(private: bytes) -> bytes:
     """The public key of an X25519 private key."""
     return X25519PrivateKey.from_private_bytes(private).public_key().public_bytes_raw()
 
 
-def require_public(public: bytes) -> None:
+def require_valid_public_key(public: bytes) -> None:
     """Refuse the few public keys that give everybody the same secret (RFC 7748, section 6.1).
 
     Raises:
         UpdateError: if the key is one of them.
     """
-    _derived(bytes(PUBLIC_BYTES), public, b"check", b"", 0, 0)
+    _derive_shared_key(bytes(PUBLIC_KEY_BYTES), public, b"check", b"", 0, 0)
 
 
 def mask_key(private: bytes, public: bytes, session: bytes, one: int, other: int) -> bytes:
@@ -37,7 +37,7 @@ def mask_key(private: bytes, public: bytes, session: bytes, one: int, other: int
     Raises:
         UpdateError: if the public key is not valid.
     """
-    return _derived(private, public, b"mask", session, min(one, other), max(one, other))
+    return _derive_shared_key(private, public, b"mask", session, min(one, other), max(one, other))
 
 
 def seal(private: bytes, public: bytes, session: bytes, sender: int, recipient: int, letter: bytes) -> bytes:
@@ -46,7 +46,7 @@ def seal(private: bytes, public: bytes, session: bytes, sender: int, recipient: 
     Raises:
         UpdateError: if the public key is none.
     """
-    key = _derived(private, public, b"letter", session, sender, recipient)
+    key = _derive_shared_key(private, public, b"letter", session, sender, recipient)
     return ChaCha20Poly1305(key).encrypt(_NONCE, letter, session)
 
 
@@ -56,7 +56,7 @@ def unseal(private: bytes, public: bytes, session: bytes, sender: int, recipient
     Raises:
         UpdateError: if it is not a letter from this sender to this recipient in this session.
     """
-    key = _derived(private, public, b"letter", session, sender, recipient)
+    key = _derive_shared_key(private, public, b"letter", session, sender, recipient)
     try:
         return ChaCha20Poly1305(key).decrypt(_NONCE, sealed, session)
     except InvalidTag:
@@ -66,7 +66,7 @@ def unseal(private: bytes, public: bytes, session: bytes, sender: int, recipient
         ) from None
 
 
-def _derived(private: bytes, public: bytes, purpose: bytes, session: bytes, one: int, other: int) -> bytes:
+def _derive_shared_key(private: bytes, public: bytes, purpose: bytes, session: bytes, one: int, other: int) -> bytes:
     """32 bytes that only the holders of the two private keys can compute (RFC 7748, RFC 5869)."""
     try:
         common = X25519PrivateKey.from_private_bytes(private).exchange(X25519PublicKey.from_public_bytes(public))

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.ciphers.algorithms import ChaCha20
 Words = npt.NDArray[np.uint64]
 
 KEY_BYTES = 32
-_PIECE = 1 << 15
+_BLOCK_WORDS = 1 << 15
 _NONCE = bytes(16)
 
 
@@ -39,10 +39,10 @@ class Keystream:
             values: contiguous; changed in place.
             sign: 1 adds, -1 subtracts.
         """
-        zeros = bytes(8 * min(_PIECE, values.size))
+        zeros = bytes(8 * min(_BLOCK_WORDS, values.size))
         room = bytearray(len(zeros))
-        for start in range(0, values.size, _PIECE):  # in pieces that fit into the processor's cache
-            piece = values[start : start + _PIECE]
+        for start in range(0, values.size, _BLOCK_WORDS):  # in pieces that fit into the processor's cache
+            piece = values[start : start + _BLOCK_WORDS]
             used = 8 * piece.size
             self._cipher.update_into(memoryview(zeros)[:used], memoryview(room)[:used])
             words = np.frombuffer(room, "<u8", piece.size)

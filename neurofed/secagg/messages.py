@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from neurofed.errors import UpdateError
-from neurofed.secagg.keys import PUBLIC_BYTES, TAG_BYTES
+from neurofed.secagg.keys import PUBLIC_KEY_BYTES, TAG_BYTES
 from neurofed.secagg.shamir import SHARE_BYTES
 
 Table = Mapping[int, bytes]
@@ -22,10 +22,10 @@ MASKED = "masked"
 """Name of the vector in a masked update, and of its record."""
 
 DIGEST_BYTES = 32
-KEYS_BYTES = 2 * PUBLIC_BYTES + DIGEST_BYTES
+KEYS_BYTES = 2 * PUBLIC_KEY_BYTES + DIGEST_BYTES
 LETTER_BYTES = 2 * SHARE_BYTES
 SEALED_BYTES = LETTER_BYTES + TAG_BYTES
-_NUMBER_BYTES = 8
+_WORKER_NUMBER_BYTES = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ class Keys:
             UpdateError: if the length is wrong.
         """
         _require_length("keys", data, KEYS_BYTES)
-        return cls(data[:PUBLIC_BYTES], data[PUBLIC_BYTES : 2 * PUBLIC_BYTES], data[2 * PUBLIC_BYTES :])
+        return cls(data[:PUBLIC_KEY_BYTES], data[PUBLIC_KEY_BYTES : 2 * PUBLIC_KEY_BYTES], data[2 * PUBLIC_KEY_BYTES :])
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ class Shares:
     keys: Table
 
 
-def letter_of(key_share: bytes, seed_share: bytes) -> bytes:
+def pack_letter(key_share: bytes, seed_share: bytes) -> bytes:
     """The letter of one worker to another, before encryption."""
     return key_share + seed_share
 
@@ -87,7 +87,7 @@ def read_letter(letter: bytes) -> tuple[bytes, bytes]:
 
 def pack(table: Table) -> bytes:
     """A table as bytes, in the order of the workers' numbers."""
-    return b"".join(number.to_bytes(_NUMBER_BYTES) + table[number] for number in sorted(table))
+    return b"".join(number.to_bytes(_WORKER_NUMBER_BYTES) + table[number] for number in sorted(table))
 
 
 def unpack(data: bytes, entry_bytes: int) -> dict[int, bytes]:
@@ -96,9 +96,9 @@ def unpack(data: bytes, entry_bytes: int) -> dict[int, bytes]:
     Raises:
         UpdateError: if the length is wrong, or a worker occurs twice.
     """
-    step = _NUMBER_BYTES + entry_bytes
+    step = _WORKER_NUMBER_BYTES + entry_bytes
     rows = [data[start : start + step] for start in range(0, len(data), step)]
-    table = {int.from_bytes(row[:_NUMBER_BYTES]): row[_NUMBER_BYTES:] for row in rows}
+    table = {int.from_bytes(row[:_WORKER_NUMBER_BYTES]): row[_WORKER_NUMBER_BYTES:] for row in rows}
     if len(data) % step or len(table) != len(rows):
         raise UpdateError(
             f"secure aggregation: a table of {len(data)} bytes is malformed: it must have {step} bytes for each "

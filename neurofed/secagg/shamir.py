@@ -37,17 +37,17 @@ def split(secret: bytes, threshold: int, count: int) -> list[bytes]:
     if len(secret) != SECRET_BYTES:
         raise ValueError(f"expected a secret of {SECRET_BYTES} bytes, got {len(secret)}")
     terms = [int.from_bytes(secret), *(secrets.randbelow(PRIME) for _ in range(threshold - 1))]
-    return [_value(terms, x).to_bytes(SHARE_BYTES) for x in range(1, count + 1)]
+    return [_evaluate_polynomial(terms, x).to_bytes(SHARE_BYTES) for x in range(1, count + 1)]
 
 
-def _value(terms: list[int], x: int) -> int:
+def _evaluate_polynomial(terms: list[int], x: int) -> int:
     total = 0
     for term in reversed(terms):
         total = (total * x + term) % PRIME
     return total
 
 
-class Joiner:
+class ShareCombiner:
     """Joins the shares of a set of holders.
 
     Args:
@@ -72,14 +72,14 @@ class Joiner:
             raise UpdateError(
                 f"secret sharing: the shares come from the workers {sorted(shares)} instead of {sorted(self._factors)}"
             )
-        numbers = {x: number_of(share) for x, share in shares.items()}
+        numbers = {x: parse_share(share) for x, share in shares.items()}
         total = sum(numbers[x] * factor for x, factor in self._factors.items()) % PRIME
         if total >> (8 * SECRET_BYTES):
             raise UpdateError("secret sharing: the shares do not belong to the same secret")
         return total.to_bytes(SECRET_BYTES)
 
 
-def number_of(share: bytes) -> int:
+def parse_share(share: bytes) -> int:
     """A share as a number.
 
     Raises:

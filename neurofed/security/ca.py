@@ -12,11 +12,11 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from neurofed.security.identity import Role, subject_of
+from neurofed.security.identity import Role, build_subject
 
 CA_DAYS = 3650
 LEAF_DAYS = 365
-_SKEW = timedelta(minutes=5)
+_CLOCK_SKEW_MARGIN = timedelta(minutes=5)
 """Certificates are valid from this time before their creation, because a board's clock may be behind."""
 
 PublicKey = ec.EllipticCurvePublicKey
@@ -46,7 +46,7 @@ def fingerprint(certificate: x509.Certificate) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Authority:
+class CertificateAuthority:
     """A certificate authority.
 
     Attributes:
@@ -58,14 +58,14 @@ class Authority:
     key: PrivateKey
 
     @classmethod
-    def create(cls, days: int = CA_DAYS) -> Authority:
+    def create(cls, days: int = CA_DAYS) -> CertificateAuthority:
         """A new authority. It can sign certificates, but no further authorities."""
         key = new_key()
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "neurofed CA")])
         builder = (
-            _builder(subject, subject, key.public_key(), days)
+            _start_certificate(subject, subject, key.public_key(), days)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .add_extension(_key_usage(signs_certificates=True), critical=True)
+            .add_extension(_build_key_usage(signs_certificates=True), critical=True)
         )
         return cls(builder.sign(key, hashes.SHA256()), key)
 
@@ -87,19 +87,19 @@ class Authority:
         usage = ExtendedKeyUsageOID.SERVER_AUTH if role is Role.SERVER else ExtendedKeyUsageOID.CLIENT_AUTH
         authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
         builder = (
-            _builder(subject_of(role, name), self.certificate.subject, key, days)
+            _start_certificate(build_subject(role, name), self.certificate.subject, key, days)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(_key_usage(signs_certificates=False), critical=True)
+            .add_extension(_build_key_usage(signs_certificates=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage([usage]), critical=False)
             .add_extension(authority, critical=False)
         )
         if hosts:
-            names = x509.SubjectAlternativeName([_general_name(host) for host in hosts])
+            names = x509.SubjectAlternativeName([_host_to_general_name(host) for host in hosts])
             builder = builder.add_extension(names, critical=False)
         return builder.sign(self.key, hashes.SHA256())
 
 
-def _builder(subject: x509.Name, issuer: x509.Name, key: PublicKey, days: int) -> x509.CertificateBuilder:
+def _start_certificate(subject: x509.Name, issuer: x509.Name, key: PublicKey, days: int) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
     return (
         x509.CertificateBuilder()
@@ -107,13 +107,13 @@ def _builder(subject: x509.Name, issuer: x509.Name, key: PublicKey, days: int) -
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - _SKEW)
+        .not_valid_before(now - _CLOCK_SKEW_MARGIN)
         .not_valid_after(now + timedelta(days=days))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 
 
-def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
+def _build_key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=not signs_certificates,
         key_cert_sign=signs_certificates,
@@ -127,7 +127,7 @@ def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     )
 
 
-def _general_name(host: str) -> x509.GeneralName:
+def _host_to_general_name(host: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:

@@ -11,19 +11,21 @@ from typing import Any
 
 import grpc
 
-from neurofed.security.identity import Peer, Role, caller
+from neurofed.security.identity import Peer, Role, identify_caller
 from neurofed.security.revocation import RevocationList
 
 _LOG = logging.getLogger(__name__)
-_CHECK_S = 1.0
+_RECHECK_INTERVAL_S = 1.0
 
-_HEALTH = "grpc.health.v1.Health"
-_REFLECTION = "grpc.reflection.v1alpha.ServerReflection"
-ALLOWED: Mapping[Role, frozenset[str]] = {
+_HEALTH_SERVICE = "grpc.health.v1.Health"
+_REFLECTION_SERVICE = "grpc.reflection.v1alpha.ServerReflection"
+SERVICES_BY_ROLE: Mapping[Role, frozenset[str]] = {
     Role.SERVER: frozenset(),
-    Role.WORKER: frozenset({_HEALTH, "neurofed.v1.FleetService"}),
-    Role.OPERATOR: frozenset({_HEALTH, _REFLECTION, "neurofed.v1.ControlService", "neurofed.v1.MonitorService"}),
-    Role.VIEWER: frozenset({_HEALTH, _REFLECTION, "neurofed.v1.MonitorService"}),
+    Role.WORKER: frozenset({_HEALTH_SERVICE, "neurofed.v1.FleetService"}),
+    Role.OPERATOR: frozenset(
+        {_HEALTH_SERVICE, _REFLECTION_SERVICE, "neurofed.v1.ControlService", "neurofed.v1.MonitorService"}
+    ),
+    Role.VIEWER: frozenset({_HEALTH_SERVICE, _REFLECTION_SERVICE, "neurofed.v1.MonitorService"}),
 }
 """The services that each role can call. Other services are refused."""
 
@@ -31,7 +33,7 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 
 @dataclass(eq=False, slots=True)
-class _Call:
+class _OpenCall:
     """An open call."""
 
     peer: Peer
@@ -39,7 +41,7 @@ class _Call:
     refusal: str = ""
 
 
-class Guard(grpc.aio.ServerInterceptor):
+class AccessGuard(grpc.aio.ServerInterceptor):
     """Refuses calls that the caller's certificate does not allow. Ends open calls when it expires or is revoked.
 
     Args:
@@ -48,7 +50,7 @@ class Guard(grpc.aio.ServerInterceptor):
 
     def __init__(self, revoked: RevocationList) -> None:
         self._revoked = revoked
-        self._open: set[_Call] = set()
+        self._open: set[_OpenCall] = set()
 
     async def intercept_service(
         self, continuation: Callable[[Any], Awaitable[Any]], handler_call_details: grpc.HandlerCallDetails
@@ -56,24 +58,24 @@ class Guard(grpc.aio.ServerInterceptor):
         """Add the check to a handler."""
         handler = await continuation(handler_call_details)
         service = handler_call_details.method.strip("/").rpartition("/")[0]
-        return handler and self._guarded(handler, service)
+        return handler and self._wrap_handler(handler, service)
 
     async def watch(self) -> None:
         """Until cancelled, end open calls whose certificate was revoked or has expired."""
         while True:
-            await asyncio.sleep(_CHECK_S)
+            await asyncio.sleep(_RECHECK_INTERVAL_S)
             for call in list(self._open):
-                call.refusal = self._complaint(call.peer)
+                call.refusal = self._check_validity(call.peer)
                 if call.refusal:
                     _LOG.warning("%s; the call was ended", call.refusal)
                     call.work.cancel()
 
-    def _guarded(self, handler: Any, service: str) -> Any:
+    def _wrap_handler(self, handler: Any, service: str) -> Any:
         inner = handler.unary_unary or handler.unary_stream or handler.stream_unary or handler.stream_stream
 
         async def behaviour(request: object, context: Context) -> object:
             peer = await self._admit(service, context)
-            call = _Call(peer, asyncio.ensure_future(_run(inner, request, context)))
+            call = _OpenCall(peer, asyncio.ensure_future(_call_handler(inner, request, context)))
             self._open.add(call)
             try:
                 return await call.work
@@ -97,20 +99,22 @@ class Guard(grpc.aio.ServerInterceptor):
         )
 
     async def _admit(self, service: str, context: Context) -> Peer:
-        peer = caller(context)
+        peer = identify_caller(context)
         if peer is None:
-            complaint = "the caller's certificate has no role and name: create one with `neurofed provision`"
+            refusal = "the caller's certificate has no role and name: create one with `neurofed provision`"
         else:
-            complaint = self._complaint(peer)
-            if not complaint and service not in ALLOWED[peer.role]:
-                roles = " or ".join(role for role, services in ALLOWED.items() if service in services) or "no role"
-                complaint = f"{peer} may not call {service}: use a certificate with the role {roles}"
-        if complaint or peer is None:
-            _LOG.warning("refused a call of %s from %s: %s", service, context.peer(), complaint)
-            await context.abort(grpc.StatusCode.PERMISSION_DENIED, complaint)
+            refusal = self._check_validity(peer)
+            if not refusal and service not in SERVICES_BY_ROLE[peer.role]:
+                roles = (
+                    " or ".join(role for role, services in SERVICES_BY_ROLE.items() if service in services) or "no role"
+                )
+                refusal = f"{peer} may not call {service}: use a certificate with the role {roles}"
+        if refusal or peer is None:
+            _LOG.warning("refused a call of %s from %s: %s", service, context.peer(), refusal)
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, refusal)
         return peer
 
-    def _complaint(self, peer: Peer) -> str:
+    def _check_validity(self, peer: Peer) -> str:
         """Why a certificate is not valid; empty if it is valid."""
         if peer.serial in self._revoked:
             return f"the certificate {peer.serial} of {peer} is revoked: ask the operator for a new one"
@@ -119,7 +123,7 @@ class Guard(grpc.aio.ServerInterceptor):
         return ""
 
 
-async def _run(inner: Callable[..., Any], request: object, context: Context) -> object:
+async def _call_handler(inner: Callable[..., Any], request: object, context: Context) -> object:
     """Call a gRPC handler of any kind."""
     result = inner(request, context)
     if inspect.isasyncgen(result):

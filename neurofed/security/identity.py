@@ -13,7 +13,7 @@ import grpc
 from cryptography import x509
 from cryptography.x509.oid import NameOID
 
-NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 """Valid names. They are used in certificates, logs and file names."""
 
 
@@ -51,12 +51,12 @@ class Peer:
         return datetime.now(UTC) > self.expires
 
 
-def serial_of(certificate: x509.Certificate) -> str:
+def get_serial(certificate: x509.Certificate) -> str:
     """The serial number of a certificate, in hexadecimal."""
     return f"{certificate.serial_number:x}"
 
 
-def subject_of(role: Role, name: str) -> x509.Name:
+def build_subject(role: Role, name: str) -> x509.Name:
     """The subject of a certificate with role and name."""
     return x509.Name(
         [
@@ -67,7 +67,7 @@ def subject_of(role: Role, name: str) -> x509.Name:
     )
 
 
-def hosts_of(pem: bytes) -> list[str]:
+def read_hosts(pem: bytes) -> list[str]:
     """The host names and IP addresses in a server's certificate."""
     try:
         names = x509.load_pem_x509_certificate(pem).extensions.get_extension_for_class(x509.SubjectAlternativeName)
@@ -76,32 +76,32 @@ def hosts_of(pem: bytes) -> list[str]:
     return [str(name.value) for name in names.value]
 
 
-def peer_of(certificate: x509.Certificate) -> Peer | None:
+def identify_peer(certificate: x509.Certificate) -> Peer | None:
     """The holder of a certificate; None if its subject has no valid role and name."""
     units = certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATIONAL_UNIT_NAME)
     names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     if len(units) != 1 or len(names) != 1 or units[0].value not in list(Role):
         return None
     name = str(names[0].value)
-    if not NAME.fullmatch(name):
+    if not NAME_PATTERN.fullmatch(name):
         return None
-    return Peer(Role(str(units[0].value)), name, serial_of(certificate), certificate.not_valid_after_utc)
+    return Peer(Role(str(units[0].value)), name, get_serial(certificate), certificate.not_valid_after_utc)
 
 
 @lru_cache(maxsize=1024)
-def _peer_of_pem(pem: bytes) -> Peer | None:
-    return peer_of(x509.load_pem_x509_certificate(pem))
+def _identify_peer_in_pem(pem: bytes) -> Peer | None:
+    return identify_peer(x509.load_pem_x509_certificate(pem))
 
 
-def caller(context: grpc.aio.ServicerContext[Any, Any]) -> Peer | None:
+def identify_caller(context: grpc.aio.ServicerContext[Any, Any]) -> Peer | None:
     """The caller; None without TLS, and if its certificate has no valid role and name."""
     pem = next(iter(context.auth_context().get("x509_pem_cert", ())), None)
-    return _peer_of_pem(pem) if pem else None
+    return _identify_peer_in_pem(pem) if pem else None
 
 
 async def require_name(context: grpc.aio.ServicerContext[Any, Any], name: str) -> None:
     """End a call if its name differs from the name in the caller's certificate."""
-    peer = caller(context)
+    peer = identify_caller(context)
     if peer is not None and peer.name != name:
         await context.abort(
             grpc.StatusCode.PERMISSION_DENIED,

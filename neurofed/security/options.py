@@ -17,7 +17,7 @@ _LOG = logging.getLogger(__name__)
 
 CA_FILE, CERT_FILE, KEY_FILE, REVOKED_FILE = "ca.crt", "tls.crt", "tls.key", "revoked.txt"
 """Names of the files in a folder of credentials."""
-ENVIRONMENT = (
+NETWORK_VARIABLES = (
     *("NEUROFED_TLS_DIR", "NEUROFED_TLS_CA", "NEUROFED_TLS_CERT", "NEUROFED_TLS_KEY", "NEUROFED_TLS_REVOKED"),
     *("NEUROFED_INSECURE", "NEUROFED_TOKEN_FILE", "NEUROFED_ENROL_DIR"),
     *("NEUROFED_HTTP", "NEUROFED_HTTP_TOKEN_FILE", "NEUROFED_HTTP_ENROL"),
@@ -88,9 +88,9 @@ class Security:
         if cert is None:
             return None
         from neurofed.security.credentials import read_certificate
-        from neurofed.security.identity import peer_of
+        from neurofed.security.identity import identify_peer
 
-        peer = peer_of(read_certificate(cert))
+        peer = identify_peer(read_certificate(cert))
         return peer.name if peer else None
 
     def _files(self) -> dict[str, Path | None]:

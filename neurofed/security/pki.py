@@ -18,20 +18,22 @@ from pathlib import Path
 from cryptography import x509
 
 from neurofed.errors import ConfigError, CredentialsError
-from neurofed.security.ca import LEAF_DAYS, Authority, PublicKey, cert_pem, fingerprint, key_pem, new_key
+from neurofed.security.ca import LEAF_DAYS, CertificateAuthority, PublicKey, cert_pem, fingerprint, key_pem, new_key
 from neurofed.security.credentials import read_certificate, read_key
-from neurofed.security.identity import NAME, Peer, Role, hosts_of, peer_of, serial_of
+from neurofed.security.identity import NAME_PATTERN, Peer, Role, get_serial, identify_peer, read_hosts
 from neurofed.security.options import CA_FILE, CERT_FILE, KEY_FILE, REVOKED_FILE
 from neurofed.security.private import make_folder, write_private
 from neurofed.security.revocation import read_serials
 from neurofed.security.tokens import TokenStore
-from neurofed.storage.files import storing
+from neurofed.storage.files import convert_write_errors
 from neurofed.storage.text_files import read_text
 
 CA_KEY_FILE = "ca.key"
-_HOST = re.compile(r"(?=.{1,253}$)[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?(\.[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?)*")
-_LOOPBACK = ("localhost", "127.0.0.1", "::1")
-_REVOKED_HEAD = "# One revoked serial number per line. The aggregator reads this file again after each change.\n"
+_HOST_PATTERN = re.compile(
+    r"(?=.{1,253}$)[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?(\.[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?)*"
+)
+_LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
+_REVOKED_FILE_HEADER = "# One revoked serial number per line. The aggregator reads this file again after each change.\n"
 
 
 class CaFolder:
@@ -47,7 +49,7 @@ class CaFolder:
     def __init__(self, folder: Path) -> None:
         self._issued = folder / "issued"
         self.tokens = TokenStore(folder / "tokens")
-        self._authority = Authority(read_certificate(folder / CA_FILE), read_key(folder / CA_KEY_FILE))
+        self._authority = CertificateAuthority(read_certificate(folder / CA_FILE), read_key(folder / CA_KEY_FILE))
 
     @property
     def pem(self) -> bytes:
@@ -64,12 +66,12 @@ class CaFolder:
     ) -> x509.Certificate:
         """Sign a certificate, and keep a copy for a later revocation; see `Authority.issue`."""
         certificate = self._authority.issue(role, name, key, hosts, days)
-        write_private(self._issued / f"{serial_of(certificate)}.crt", cert_pem(certificate))
+        write_private(self._issued / f"{get_serial(certificate)}.crt", cert_pem(certificate))
         return certificate
 
     def issued(self) -> list[Peer]:
         """The holders of all certificates, by role, name and time."""
-        peers = (peer_of(read_certificate(path)) for path in self._issued.glob("*.crt"))
+        peers = (identify_peer(read_certificate(path)) for path in self._issued.glob("*.crt"))
         return sorted((p for p in peers if p), key=lambda p: (p.role, p.name, p.expires, p.serial))
 
 
@@ -110,14 +112,14 @@ class Pki:
             raise ConfigError(f"{root} is the current folder, which would be replaced: give the name of a new folder")
         parent = root.absolute().parent
         make_folder(parent)
-        with storing(root), tempfile.TemporaryDirectory(prefix=f".{root.name}.", dir=parent) as temporary:
+        with convert_write_errors(root), tempfile.TemporaryDirectory(prefix=f".{root.name}.", dir=parent) as temporary:
             draft = Path(temporary) / "pki"
-            authority = Authority.create()
+            authority = CertificateAuthority.create()
             write_private(draft / "ca" / CA_FILE, cert_pem(authority.certificate))
             write_private(draft / "ca" / CA_KEY_FILE, key_pem(authority.key))
             pki = cls(draft)
             pki.issue(Role.SERVER, Role.SERVER, hosts, days=days)
-            write_private(draft / "server" / REVOKED_FILE, _REVOKED_HEAD.encode())
+            write_private(draft / "server" / REVOKED_FILE, _REVOKED_FILE_HEADER.encode())
             for role, name in ((Role.OPERATOR, "operator"), (Role.VIEWER, "viewer")):
                 pki.issue(role, name, days=days)
             for name in workers:
@@ -148,7 +150,7 @@ class Pki:
         Raises:
             ConfigError: if a name or host is not valid, or if there is a certificate without `renew`, or none with it.
         """
-        if not NAME.fullmatch(name):
+        if not NAME_PATTERN.fullmatch(name):
             raise ConfigError(f"invalid name {name!r}: use up to 64 letters, digits, '.', '_' or '-', such as board-1")
         folder = self.folder_of(role, name)
         if renew and not (folder / CERT_FILE).exists():
@@ -159,7 +161,7 @@ class Pki:
         if hosts and role is not Role.SERVER:
             raise ConfigError(f"--host is only for the role server, not for {role}: remove it")
         if role is Role.SERVER:
-            hosts = _server_names(hosts, folder / CERT_FILE)
+            hosts = _choose_server_hosts(hosts, folder / CERT_FILE)
         key = read_key(folder / KEY_FILE) if renew else new_key()
         certificate = self.ca.issue(role, name, key.public_key(), hosts, days)
         write_private(folder / CA_FILE, self.ca.pem)
@@ -173,7 +175,7 @@ class Pki:
         Raises:
             ConfigError: if the name is not valid, or the file exists already.
         """
-        if not NAME.fullmatch(name):
+        if not NAME_PATTERN.fullmatch(name):
             raise ConfigError(f"invalid name {name!r}: use up to 64 letters, digits, '.', '_' or '-', such as board-1")
         if path.exists():
             raise ConfigError(f"{path} already exists: choose another file")
@@ -199,7 +201,11 @@ class Pki:
         revoked = self.revoked()
         found = [p for p in issued if (p.name in wanted or p.serial in wanted) and p.serial not in revoked]
         path = self._root / "server" / REVOKED_FILE
-        old = read_text(path, "a list of revoked certificates", CredentialsError) if path.exists() else _REVOKED_HEAD
+        old = (
+            read_text(path, "a list of revoked certificates", CredentialsError)
+            if path.exists()
+            else _REVOKED_FILE_HEADER
+        )
         lines = [*old.removesuffix("\n").split("\n"), *(f"{peer.serial}  # {peer}" for peer in found)]
         write_private(path, "".join(f"{line}\n" for line in lines).encode())
         return found
@@ -210,19 +216,19 @@ class Pki:
         return read_serials(path) if path.exists() else frozenset()
 
 
-def _server_names(hosts: Sequence[str], certificate: Path) -> list[str]:
+def _choose_server_hosts(hosts: Sequence[str], certificate: Path) -> list[str]:
     """The hosts for the server's certificate."""
     for host in hosts:
         if not _is_host(host):
             raise ConfigError(f"invalid host {host!r}: give a host name or an IP address, without a port")
     if not hosts and certificate.exists():
-        return hosts_of(cert_pem(read_certificate(certificate)))
-    return list(dict.fromkeys((*hosts, *_LOOPBACK)))
+        return read_hosts(cert_pem(read_certificate(certificate)))
+    return list(dict.fromkeys((*hosts, *_LOOPBACK_HOSTS)))
 
 
 def _is_host(host: str) -> bool:
     try:
         ipaddress.ip_address(host)
     except ValueError:
-        return bool(_HOST.fullmatch(host)) and not host.replace(".", "").isdecimal()
+        return bool(_HOST_PATTERN.fullmatch(host)) and not host.replace(".", "").isdecimal()
     return True

@@ -7,7 +7,7 @@ import stat
 from pathlib import Path
 
 from neurofed.errors import CredentialsError
-from neurofed.storage.files import storing, write_atomically
+from neurofed.storage.files import convert_write_errors, write_atomically
 
 _MAX_BYTES = 1 << 20
 
@@ -20,7 +20,7 @@ def make_folder(folder: Path) -> None:
     """
     if not folder.is_dir():
         make_folder(folder.parent)
-        with storing(folder):
+        with convert_write_errors(folder):
             folder.mkdir(mode=0o700)
 
 

@@ -10,7 +10,7 @@ from neurofed.errors import CredentialsError
 from neurofed.storage.text_files import read_lines
 
 _LOG = logging.getLogger(__name__)
-_SERIAL = re.compile(r"[0-9a-f]{1,40}")
+_SERIAL_PATTERN = re.compile(r"[0-9a-f]{1,40}")
 
 
 class RevocationList:
@@ -27,23 +27,23 @@ class RevocationList:
         self._path = path
         self._seen: tuple[int, ...] | None = None
         self._serials: frozenset[str] = frozenset()
-        if state := self._state():
+        if state := self._stat_file():
             self._serials, self._seen = read_serials(self._path), state
 
     def __contains__(self, serial: str) -> bool:
-        if (state := self._state()) != self._seen:
+        if (state := self._stat_file()) != self._seen:
             self._seen = state
-            self._read_again()
+            self._reload()
         return serial in self._serials
 
-    def _state(self) -> tuple[int, ...] | None:
+    def _stat_file(self) -> tuple[int, ...] | None:
         try:
             stat = self._path.stat() if self._path else None
         except OSError:
             return None
         return (stat.st_mtime_ns, stat.st_size, stat.st_ino) if stat else None
 
-    def _read_again(self) -> None:
+    def _reload(self) -> None:
         """Read the changed file. If it cannot be read, the old list stays valid."""
         try:
             self._serials = read_serials(self._path)
@@ -61,11 +61,11 @@ def read_serials(path: Path | None) -> frozenset[str]:
     """
     lines = read_lines(path, "a list of revoked certificates", CredentialsError) if path else []
     serials = set()
-    for number, line in lines:
+    for line_number, line in lines:
         serial = line.partition("#")[0].strip().lower().replace(":", "").lstrip("0")
-        if serial and not _SERIAL.fullmatch(serial):
+        if serial and not _SERIAL_PATTERN.fullmatch(serial):
             raise CredentialsError(
-                f"{path}, line {number}: {line!r} is not a hexadecimal serial number: correct or delete the line"
+                f"{path}, line {line_number}: {line!r} is not a hexadecimal serial number: correct or delete the line"
             )
         serials.add(serial)
     return frozenset(serials - {""})

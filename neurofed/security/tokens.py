@@ -14,7 +14,7 @@ from neurofed.security.private import read_secret, write_private
 
 
 @dataclass(frozen=True, slots=True)
-class Token:
+class JoinToken:
     """The content of a worker's token file.
 
     Attributes:
@@ -34,7 +34,7 @@ class Token:
         write_private(path, json.dumps(asdict(self), indent=1).encode())
 
     @classmethod
-    def read(cls, path: Path) -> Token:
+    def read(cls, path: Path) -> JoinToken:
         """Read a worker's token file.
 
         Raises:
@@ -60,10 +60,10 @@ class TokenStore:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
-    def new(self, name: str, lifetime: timedelta, ca: str) -> Token:
+    def new(self, name: str, lifetime: timedelta, ca: str) -> JoinToken:
         """Create a token."""
         expires = (datetime.now(UTC) + lifetime).isoformat(timespec="seconds")
-        token = Token(name, secrets.token_urlsafe(32), expires, ca)
+        token = JoinToken(name, secrets.token_urlsafe(32), expires, ca)
         self._write(self._path(token.secret), {"name": name, "expires": expires, "used_by": ""})
         return token
 

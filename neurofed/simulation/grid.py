@@ -132,7 +132,7 @@ class SimulatedGrid(Grid):
             if isinstance(outcome, str):
                 yield flower.reply_message(request, None, outcome)
             else:
-                yield flower.reply_message(request, flower.unpacked(outcome))
+                yield flower.reply_message(request, flower.unpack_metrics(outcome))
 
     def _exchange(self, messages: list[Message]) -> Iterator[Message]:
         """Replies: with `enough`, in the order of simulated time, else in the order of computation."""
@@ -162,7 +162,7 @@ class SimulatedGrid(Grid):
             if isinstance(outcome, str):
                 yield 0.0, flower.reply_message(request, None, outcome)
             else:
-                yield self._timed(request, job.client, _with_link(flower.unpacked(outcome), job.client))
+                yield self._timed(request, job.client, _with_link(flower.unpack_metrics(outcome), job.client))
 
     def _timed(self, request: Message, client: Client, records: RecordDict) -> tuple[float, Message]:
         """A result and its time, or the reason why it does not arrive."""

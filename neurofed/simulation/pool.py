@@ -21,7 +21,7 @@ from flwr.app import RecordDict
 
 from neurofed import flower
 from neurofed.errors import NeuroFedError, RunFailedError, StoppedError
-from neurofed.local_fleet import LocalData, sharers
+from neurofed.local_fleet import LocalData, count_processes_per_device
 from neurofed.simulation.host import Host
 from neurofed.simulation.population import Client, Population
 from neurofed.transport.buffers import Rope
@@ -110,7 +110,7 @@ class Pool:
         for number in range(count):
             ours, theirs = context.Pipe()
             name = devices[number % len(devices)]
-            where = theirs, folder, population, data, (name, sharers(devices, count)[name])
+            where = theirs, folder, population, data, (name, count_processes_per_device(devices, count)[name])
             process = context.Process(target=_serve, args=where, daemon=True)
             process.start()
             theirs.close()
@@ -130,13 +130,13 @@ class Pool:
                 blob = _bytes(ready) if result.HasField("content") else b""
                 self._begin(ready, waiting, running)  # so the process is busy while this one aggregates
                 failed = result.error.reason
-                yield job, failed if failed else flower.records_of(result.content, blob)
+                yield job, failed if failed else flower.content_to_records(result.content, blob)
 
     def _begin(self, connection: Connection, waiting: Iterator[Job], running: dict[Connection, Job]) -> None:
         if (job := next(waiting, None)) is None:
             return
         self._check()
-        content, rope = flower.content_of(job.records)
+        content, rope = flower.records_to_content(job.records)
         task = fleet_pb2.Task(task_id=str(job.client.number), round=job.round_number, kind=job.kind, content=content)
         try:
             connection.send_bytes(task.SerializeToString())
@@ -213,8 +213,8 @@ def _serve(
 
 def _result(host: Host, client: Client, task: fleet_pb2.Task, blob: bytes) -> tuple[fleet_pb2.Result, Rope]:
     try:
-        records = host.do(client, flower.records_of(task.content, blob), task.kind, task.round)
-        content, rope = flower.content_of(records)
+        records = host.do(client, flower.content_to_records(task.content, blob), task.kind, task.round)
+        content, rope = flower.records_to_content(records)
         return fleet_pb2.Result(task_id=task.task_id, content=content), rope
     except Exception as error:
         return fleet_pb2.Result(task_id=task.task_id, error=fleet_pb2.TaskError(reason=_why(error))), Rope(())

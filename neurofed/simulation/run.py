@@ -15,7 +15,7 @@ from typing import Any
 
 from neurofed.compatibility import RunSetup, require_compatible
 from neurofed.errors import ConfigError, DataError, RunNotFoundError, StoppedError
-from neurofed.local_fleet import LocalData, require_data_of, sharers
+from neurofed.local_fleet import LocalData, count_processes_per_device, require_same_data
 from neurofed.simulation.clock import Clock, Clocks
 from neurofed.simulation.grid import SimulatedGrid
 from neurofed.simulation.own_data import agreed_on
@@ -110,7 +110,7 @@ def resume(folder: Path, data: LocalData | None = None) -> tuple[Run, Plan]:
         raise DataError(f"{folder / FILE}: expected a file of `neurofed simulate`, got an error: {error}") from None
     run = Run(folder, data.tests if data else {})
     try:
-        require_data_of(run.snapshot.spec, data.name if data else "")
+        require_same_data(run.snapshot.spec, data.name if data else "")
     except ConfigError:
         run.log.close()
         raise
@@ -147,7 +147,7 @@ def train(
 
     torch.set_num_threads(1)
     spare_compiler()
-    on_first = sharers(devices, processes)[devices[0]] if processes > 1 else 1
+    on_first = count_processes_per_device(devices, processes)[devices[0]] if processes > 1 else 1
     used = device.use(devices[0], on_first)
     _compare_devices(run, used)
     wish = run.snapshot.spec

@@ -13,7 +13,7 @@ from pathlib import Path
 from neurofed.errors import StorageError
 from neurofed.transport.buffers import Buffer
 
-_TEMPORARY = re.compile(r"\..+\.[a-z0-9_]{8}")
+_TEMPORARY_NAME = re.compile(r"\..+\.[a-z0-9_]{8}")
 """Name of a file that `write_atomically` has not completed."""
 _REMEDIES = {
     **dict.fromkeys((errno.EACCES, errno.EPERM, errno.EROFS), "give this user write access"),
@@ -31,7 +31,7 @@ def write_atomically(path: Path, data: bytes | Iterable[Buffer], mode: int = 0o6
         StorageError: if the file cannot be written; the old file is kept.
     """
     parts = [data] if isinstance(data, bytes) else data
-    with storing(path):
+    with convert_write_errors(path):
         if path.exists() and not path.is_file():
             with path.open("wb") as file:
                 file.writelines(parts)
@@ -60,7 +60,7 @@ def make_folder(folder: Path) -> None:
         StorageError: if the folder cannot be created.
     """
     if not folder.is_dir():
-        with storing(folder):
+        with convert_write_errors(folder):
             folder.mkdir(parents=True, exist_ok=True)
             sync_folder(folder.parent)
 
@@ -68,7 +68,7 @@ def make_folder(folder: Path) -> None:
 def remove_temporaries(folder: Path) -> None:
     """Remove temporary files that are left from crashes. No other process may write to the folder."""
     for path in folder.iterdir() if folder.is_dir() else ():
-        if _TEMPORARY.fullmatch(path.name):
+        if _TEMPORARY_NAME.fullmatch(path.name):
             path.unlink(missing_ok=True)
 
 
@@ -82,7 +82,7 @@ def sync_folder(folder: Path) -> None:
 
 
 @contextlib.contextmanager
-def storing(path: Path) -> Iterator[None]:
+def convert_write_errors(path: Path) -> Iterator[None]:
     """Turn an `OSError` while writing to `path` into a `StorageError`.
 
     Raises:

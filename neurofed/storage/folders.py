@@ -8,7 +8,7 @@ from pathlib import Path
 from neurofed.errors import ConfigError
 
 
-def expanded(path: str | Path) -> Path:
+def expand_home(path: str | Path) -> Path:
     """Replace `~` in a path by the home folder.
 
     Raises:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from neurofed.storage.files import make_folder, storing, sync_folder
+from neurofed.storage.files import convert_write_errors, make_folder, sync_folder
 
 
 def reserve_run_id(out: Path) -> str:
@@ -22,15 +22,15 @@ def reserve_run_id(out: Path) -> str:
     make_folder(out)
     stamp = time.strftime("%Y%m%d-%H%M%S")
     name, number = stamp, 1
-    while not _made(out / name):
+    while not _try_make_folder(out / name):
         number += 1
         name = f"{stamp}-{number}"
     return name
 
 
-def _made(folder: Path) -> bool:
+def _try_make_folder(folder: Path) -> bool:
     """Make a folder; False if the name exists already."""
-    with storing(folder):
+    with convert_write_errors(folder):
         try:
             folder.mkdir()
         except FileExistsError:

@@ -45,11 +45,11 @@ def write(path: Path, arrays: Mapping[str, Array], facts: Mapping[str, Any]) -> 
     ordered = sorted(arrays, key=lambda name: (-arrays[name].itemsize, name))  # so that each is aligned to its type
     rows = {name: np.asarray(arrays[name], arrays[name].dtype.newbyteorder("<"), order="C") for name in ordered}
     text, order = json.dumps(facts, sort_keys=True), json.dumps(list(arrays))
-    header = _header(rows, {"facts": text, "order": order, "xxh3_128": _checksum(text + order, rows)})
+    header = _build_header(rows, {"facts": text, "order": order, "xxh3_128": _compute_checksum(text + order, rows)})
     write_atomically(path, [header, *(row.reshape(-1).view(np.uint8).data for row in rows.values())])
 
 
-def _header(arrays: Mapping[str, Array], metadata: Mapping[str, str]) -> bytes:
+def _build_header(arrays: Mapping[str, Array], metadata: Mapping[str, str]) -> bytes:
     """The header of a safetensors file, before the bytes of the tensors.
 
     The `save` of the safetensors package copies all tensors twice, which would need much memory. Its `save_file` does
@@ -78,14 +78,14 @@ def read(path: Path) -> tuple[dict[str, Array], dict[str, Any]]:
             order = json.loads(header["order"])
             arrays = {name: file.get_tensor(name) for name in order}
             whole = len(arrays) == len(file.keys())
-        if not whole or _checksum(header["facts"] + header["order"], arrays) != header["xxh3_128"]:
+        if not whole or _compute_checksum(header["facts"] + header["order"], arrays) != header["xxh3_128"]:
             raise ValueError("the checksum is wrong")
         return arrays, json.loads(header["facts"])
     except (OSError, ValueError, KeyError, TypeError, safetensors.SafetensorError) as error:
         raise DataError(f"the state file {path.name} is missing or damaged: {error}") from error
 
 
-def _checksum(facts: str, arrays: Mapping[str, Array]) -> str:
+def _compute_checksum(facts: str, arrays: Mapping[str, Array]) -> str:
     """The checksum of the data and tensors of a state file, in hexadecimal."""
     checksum = Checksum(facts.encode())
     for name in sorted(arrays):

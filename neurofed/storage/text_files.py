@@ -23,13 +23,13 @@ MAX_BYTES = 1 << 28
 """Largest size of a file, ten times that of published lists and captions."""
 MAX_TOML_BYTES = 1 << 24
 _DELIMITERS = ",;\t"
-AROUND = f'{string.whitespace}\xa0{_DELIMITERS}"'
+CELL_PADDING = f'{string.whitespace}\xa0{_DELIMITERS}"'
 """Characters that spreadsheets add around cells and rows."""
-Error = type[NeuroFedError]
+ErrorClass = type[NeuroFedError]
 T = TypeVar("T")
 
 
-def read_text(path: Path, what: str = "text", error: Error = ConfigError, max_bytes: int = MAX_BYTES) -> str:
+def read_text(path: Path, what: str = "text", error: ErrorClass = ConfigError, max_bytes: int = MAX_BYTES) -> str:
     """Read a text file.
 
     Args:
@@ -55,7 +55,7 @@ def read_text(path: Path, what: str = "text", error: Error = ConfigError, max_by
     return decode(data, str(path), what, error)
 
 
-def decode(data: bytes, where: str, what: str = "text", error: Error = ConfigError) -> str:
+def decode(data: bytes, where: str, what: str = "text", error: ErrorClass = ConfigError) -> str:
     """Decode the bytes of a text file. `where` is its name for errors; the rest is as for `read_text`."""
     encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
     try:
@@ -65,30 +65,30 @@ def decode(data: bytes, where: str, what: str = "text", error: Error = ConfigErr
         before, is_text = problem.object[: problem.start].decode(encoding, errors="ignore"), False
         got = f"the byte 0x{problem.object[problem.start]:02x}"
     if not is_text:
-        line = _unified(before).count("\n") + 1
+        line = _normalize_newlines(before).count("\n") + 1
         raise error(
             f"{where}, line {line}: cannot read {what}, because {got} is not UTF-8 text: save the file as UTF-8"
         )
-    return _unified(text)
+    return _normalize_newlines(text)
 
 
-def read_toml(path: Path, what: str = "a TOML file", error: Error = ConfigError) -> dict[str, Any]:
+def read_toml(path: Path, what: str = "a TOML file", error: ErrorClass = ConfigError) -> dict[str, Any]:
     """Read a TOML file. Arguments and errors are as for `read_text`."""
-    return _parsed(tomllib.loads, read_text(path, what, error, MAX_TOML_BYTES), path, what, error)
+    return _parse_text(tomllib.loads, read_text(path, what, error, MAX_TOML_BYTES), path, what, error)
 
 
-def read_json(path: Path, what: str = "a JSON file", error: Error = ConfigError) -> Any:
+def read_json(path: Path, what: str = "a JSON file", error: ErrorClass = ConfigError) -> Any:
     """Read a JSON file. Arguments and errors are as for `read_text`."""
-    return _parsed(json.loads, read_text(path, what, error), path, what, error)
+    return _parse_text(json.loads, read_text(path, what, error), path, what, error)
 
 
-def read_lines(path: Path, what: str = "a list", error: Error = ConfigError) -> list[tuple[int, str]]:
+def read_lines(path: Path, what: str = "a list", error: ErrorClass = ConfigError) -> list[tuple[int, str]]:
     """Read the non-empty lines of a file, with their numbers. Arguments and errors are as for `read_text`."""
     lines = enumerate(read_text(path, what, error).split("\n"), 1)
-    return [(number, bare) for number, line in lines if (bare := line.strip(AROUND))]
+    return [(number, bare) for number, line in lines if (bare := line.strip(CELL_PADDING))]
 
 
-def read_numbers(path: Path, what: str, error: Error = ConfigError) -> Iterator[tuple[int, list[str]]]:
+def read_numbers(path: Path, what: str, error: ErrorClass = ConfigError) -> Iterator[tuple[int, list[str]]]:
     """Read the rows of a CSV file of numbers, with their line numbers. Arguments and errors are as for `read_text`.
 
     Commas, semicolons or tabs separate cells. Empty rows, empty cells at the end of a row, and titles (rows before the
@@ -117,12 +117,12 @@ def _is_number(cell: str) -> bool:
     return True
 
 
-def _unified(text: str) -> str:
+def _normalize_newlines(text: str) -> str:
     """Unify line ends, and remove byte order marks, which joined files can have anywhere."""
     return text.replace("\ufeff", "").replace("\r\n", "\n").replace("\r", "\n")
 
 
-def _parsed(parse: Callable[[str], T], text: str, path: Path, what: str, error: Error) -> T:
+def _parse_text(parse: Callable[[str], T], text: str, path: Path, what: str, error: ErrorClass) -> T:
     try:
         return parse(text)
     except RecursionError:

@@ -14,7 +14,7 @@ from neurofed.events.log import EventLog
 from neurofed.telemetry.spans import RoundSpans, work_span
 from neurofed.v1.monitor_pb2 import Event
 
-VARIABLE: Final = "NEUROFED_TRACES"
+TRACES_VARIABLE: Final = "NEUROFED_TRACES"
 """`otlp` switches traces on. OTEL_EXPORTER_OTLP_ENDPOINT has the collector's address."""
 
 _R = TypeVar("_R")
@@ -29,9 +29,9 @@ def trace_run(log: EventLog) -> None:
     Raises:
         ConfigError: if NEUROFED_TRACES has another value, or the extra is missing.
     """
-    if not _wanted():
+    if not _is_tracing_on():
         return
-    sender, rounds = _sender("neurofed-aggregator"), RoundSpans()
+    sender, rounds = _get_sender("neurofed-aggregator"), RoundSpans()
     for event in log.read():
         rounds.take(event)
 
@@ -55,9 +55,9 @@ def trace_work(execute: Callable[[Any], _R], worker: str) -> Callable[[Any], _R]
     Raises:
         ConfigError: as for `trace_run`.
     """
-    if not _wanted():
+    if not _is_tracing_on():
         return execute
-    sender = _sender("neurofed-worker")
+    sender = _get_sender("neurofed-worker")
 
     @functools.wraps(execute)
     def traced(running: Any) -> _R:
@@ -75,18 +75,18 @@ def trace_work(execute: Callable[[Any], _R], worker: str) -> Callable[[Any], _R]
     return traced
 
 
-def _wanted() -> bool:
-    value = os.environ.get(VARIABLE, "")
+def _is_tracing_on() -> bool:
+    value = os.environ.get(TRACES_VARIABLE, "")
     if value not in ("", "otlp"):
-        raise ConfigError(f"{VARIABLE}: expected otlp or an empty value, got {value!r}")
+        raise ConfigError(f"{TRACES_VARIABLE}: expected otlp or an empty value, got {value!r}")
     return bool(value)
 
 
 @functools.cache
-def _sender(service: str) -> Any:
+def _get_sender(service: str) -> Any:
     """The sender of this process. The remaining spans are sent when the process ends."""
-    from neurofed.telemetry.otlp import Sender
+    from neurofed.telemetry.otlp import SpanSender
 
-    sender = Sender(service)
+    sender = SpanSender(service)
     atexit.register(sender.close)
     return sender

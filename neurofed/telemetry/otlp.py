@@ -14,10 +14,10 @@ from neurofed.errors import ConfigError, LinkError
 from neurofed.telemetry.spans import Span
 from neurofed.version import __version__
 
-_BATCH: Final = 500
+_EXPORT_BATCH_SIZE: Final = 500
 
 
-class Sender:
+class SpanSender:
     """Sends spans in batches from a separate thread. Spans that the collector refuses are lost.
 
     Args:
@@ -29,10 +29,10 @@ class Sender:
     """
 
     def __init__(self, service: str, endpoint: str | None = None) -> None:
-        self._translate = _Translation(service)
-        self._batches = _load("opentelemetry.sdk.trace.export").BatchSpanProcessor(_exporter(endpoint))
+        self._translate = _SpanConverter(service)
+        self._batches = _load("opentelemetry.sdk.trace.export").BatchSpanProcessor(_create_exporter(endpoint))
 
-    def __enter__(self) -> Sender:
+    def __enter__(self) -> SpanSender:
         return self
 
     def __exit__(
@@ -49,23 +49,23 @@ class Sender:
         self._batches.shutdown()
 
 
-def deliver(spans: Sequence[Span], service: str, endpoint: str | None = None) -> None:
+def send_spans(spans: Sequence[Span], service: str, endpoint: str | None = None) -> None:
     """Send spans, and wait until the collector has them.
 
     Args:
         spans: what to send.
-        service: as for `Sender`.
-        endpoint: as for `Sender`.
+        service: as for `SpanSender`.
+        endpoint: as for `SpanSender`.
 
     Raises:
         ConfigError: if the extra is missing.
         LinkError: if the collector does not accept them.
     """
-    translate, exporter = _Translation(service), _exporter(endpoint)
+    translate, exporter = _SpanConverter(service), _create_exporter(endpoint)
     taken = _load("opentelemetry.sdk.trace.export").SpanExportResult.SUCCESS
     try:
-        for start in range(0, len(spans), _BATCH):
-            if exporter.export([translate(span) for span in spans[start : start + _BATCH]]) is not taken:
+        for start in range(0, len(spans), _EXPORT_BATCH_SIZE):
+            if exporter.export([translate(span) for span in spans[start : start + _EXPORT_BATCH_SIZE]]) is not taken:
                 raise LinkError(
                     f"no OpenTelemetry collector answers at {endpoint or 'the address in OTEL_*'}: check the address"
                 )
@@ -73,7 +73,7 @@ def deliver(spans: Sequence[Span], service: str, endpoint: str | None = None) ->
         exporter.shutdown()
 
 
-class _Translation:
+class _SpanConverter:
     """Converts spans to the library's spans."""
 
     def __init__(self, service: str) -> None:
@@ -102,7 +102,7 @@ class _Translation:
         return self._api.SpanContext(trace, number, is_remote=False, trace_flags=flags)
 
 
-def _exporter(endpoint: str | None) -> Any:
+def _create_exporter(endpoint: str | None) -> Any:
     return _load("opentelemetry.exporter.otlp.proto.grpc.trace_exporter").OTLPSpanExporter(endpoint=endpoint)
 
 

@@ -11,11 +11,11 @@ from typing import Any, Final
 from neurofed.events.summary import one_line
 from neurofed.v1.monitor_pb2 import Event, ModelEvaluated
 
-Value = str | int | float
+AttributeValue = str | int | float
 
-_ENDS_A_ROUND: Final = frozenset({"round_started", "run_paused", "run_finished", "run_started"})
-_ENDS_A_TASK: Final = frozenset({"result_rejected", "task_failed", "task_withdrawn", "worker_lost"})
-_STEPS: Final = {"round_aggregated": "aggregate", "checkpoint_written": "checkpoint"}
+_ROUND_END_EVENTS: Final = frozenset({"round_started", "run_paused", "run_finished", "run_started"})
+_TASK_END_EVENTS: Final = frozenset({"result_rejected", "task_failed", "task_withdrawn", "worker_lost"})
+_STEP_SPAN_NAMES: Final = {"round_aggregated": "aggregate", "checkpoint_written": "checkpoint"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,15 +39,15 @@ class Span:
     parent: int
     start_ns: int
     end_ns: int
-    attributes: Mapping[str, Value] = field(default_factory=dict)
+    attributes: Mapping[str, AttributeValue] = field(default_factory=dict)
     error: str = ""
 
 
 @dataclass(slots=True)
-class _Open:
+class _OpenSpan:
     name: str
     start_ns: int
-    attributes: dict[str, Value]
+    attributes: dict[str, AttributeValue]
 
 
 class RoundSpans:
@@ -60,43 +60,46 @@ class RoundSpans:
 
     def __init__(self) -> None:
         self._run_id = self._workload = ""
-        self._begun: Counter[int] = Counter()
+        self._attempts: Counter[int] = Counter()
         self._begun_before = 0
-        self._round: _Open | None = None
-        self._number = 0
-        self._tasks: dict[str, _Open] = {}
+        self._round: _OpenSpan | None = None
+        self._round_number = 0
+        self._tasks: dict[str, _OpenSpan] = {}
         self._step_ns = 0
 
     def take(self, event: Event) -> list[Span]:
         """The spans that end with this event."""
         kind, now_ns = str(event.WhichOneof("payload")), int(event.time_unix_s * 1e9)
-        ended = self._close_round(now_ns, "interrupted") if kind in _ENDS_A_ROUND else []
+        ended = self._close_round(now_ns, "interrupted") if kind in _ROUND_END_EVENTS else []
         if kind == "run_submitted":
             self._run_id, self._workload = event.run_submitted.run_id, event.run_submitted.spec.workload
         elif kind == "round_started":
-            self._number, self._step_ns = event.round_started.round, now_ns
-            self._begun_before = self._begun[self._number]
-            self._begun[self._number] += 1
-            about: dict[str, Value] = {"neurofed.workload": self._workload}
-            self._round = _Open("round", now_ns, {**about, "neurofed.workers": len(event.round_started.workers)})
+            self._round_number, self._step_ns = event.round_started.round, now_ns
+            self._begun_before = self._attempts[self._round_number]
+            self._attempts[self._round_number] += 1
+            about: dict[str, AttributeValue] = {"neurofed.workload": self._workload}
+            self._round = _OpenSpan("round", now_ns, {**about, "neurofed.workers": len(event.round_started.workers)})
         elif kind == "model_evaluated":
             ended += self._evaluation(event.model_evaluated, now_ns)
         elif self._round:
-            ended += self._within(kind, getattr(event, kind), now_ns)
+            ended += self._handle_round_event(kind, getattr(event, kind), now_ns)
         return ended
 
-    def _within(self, kind: str, payload: Any, now_ns: int) -> list[Span]:
-        if kind in _STEPS:
-            step = self._step(_STEPS[kind], now_ns)
+    def _handle_round_event(self, kind: str, payload: Any, now_ns: int) -> list[Span]:
+        if kind in _STEP_SPAN_NAMES:
+            step = self._step(_STEP_SPAN_NAMES[kind], now_ns)
             return [step, *self._close_round(now_ns, "")] if kind == "checkpoint_written" else [step]
-        if kind in _ENDS_A_TASK:
+        if kind in _TASK_END_EVENTS:
             worker = payload.name if kind == "worker_lost" else payload.worker
             return self._close_task(worker, now_ns, error=payload.reason or kind)
-        if getattr(payload, "round", 0) != self._number:  # a late update of an earlier round
+        if getattr(payload, "round", 0) != self._round_number:  # a late update of an earlier round
             return []
         if kind == "task_sent":
-            about: dict[str, Value] = {"neurofed.worker": payload.worker, "neurofed.bytes_down": payload.bytes_down}
-            self._tasks[payload.worker] = _Open(payload.kind, now_ns, about)
+            about: dict[str, AttributeValue] = {
+                "neurofed.worker": payload.worker,
+                "neurofed.bytes_down": payload.bytes_down,
+            }
+            self._tasks[payload.worker] = _OpenSpan(payload.kind, now_ns, about)
         elif kind == "result_received":
             self._step_ns = now_ns
             return self._close_task(payload.worker, now_ns, bytes_up=payload.bytes_up)
@@ -106,7 +109,7 @@ class RoundSpans:
         task = self._tasks.pop(worker, None)
         if task is None:
             return []
-        number = task_number(self._run_id, self._number, task.name, worker, self._begun_before)
+        number = derive_task_span_id(self._run_id, self._round_number, task.name, worker, self._begun_before)
         return [
             self._span(
                 task.name, number, task.start_ns, now_ns, {**task.attributes, "neurofed.bytes_up": bytes_up}, error
@@ -115,19 +118,19 @@ class RoundSpans:
 
     def _step(self, name: str, now_ns: int) -> Span:
         start_ns, self._step_ns = self._step_ns, now_ns
-        number = _number(8, _again(self._run_id, self._begun_before), self._number, name)
+        number = _hash_to_id(8, _add_attempt_suffix(self._run_id, self._begun_before), self._round_number, name)
         return self._span(name, number, start_ns, now_ns, {}, "")
 
     def _evaluation(self, event: ModelEvaluated, end_ns: int) -> list[Span]:
         """The evaluation of a round's model. The next round may have started already."""
-        if not self._begun[event.round]:  # the initial model, or a round of an earlier process
+        if not self._attempts[event.round]:  # the initial model, or a round of an earlier process
             return []
-        begun_before = self._begun[event.round] - 1
-        trace, parent = round_numbers(self._run_id, event.round, begun_before)
-        number = _number(8, _again(self._run_id, begun_before), event.round, "evaluate")
-        attributes: dict[str, Value] = {"neurofed.run": self._run_id, "neurofed.round": event.round}
+        begun_before = self._attempts[event.round] - 1
+        trace, parent = derive_round_ids(self._run_id, event.round, begun_before)
+        number = _hash_to_id(8, _add_attempt_suffix(self._run_id, begun_before), event.round, "evaluate")
+        attributes: dict[str, AttributeValue] = {"neurofed.run": self._run_id, "neurofed.round": event.round}
         start_ns = end_ns - int(event.evaluation_s * 1e9)
-        if self._round and event.round == self._number:  # the round waits for it
+        if self._round and event.round == self._round_number:  # the round waits for it
             start_ns, self._step_ns = max(start_ns, self._step_ns) if event.evaluation_s else self._step_ns, end_ns
         return [Span("evaluate", trace, number, parent, start_ns, end_ns, attributes)]
 
@@ -136,15 +139,15 @@ class RoundSpans:
         if opened is None:
             return []
         left = [span for worker in list(self._tasks) for span in self._close_task(worker, now_ns, error="no result")]
-        trace, number = round_numbers(self._run_id, self._number, self._begun_before)
-        attributes = {**opened.attributes, "neurofed.run": self._run_id, "neurofed.round": self._number}
+        trace, number = derive_round_ids(self._run_id, self._round_number, self._begun_before)
+        attributes = {**opened.attributes, "neurofed.run": self._run_id, "neurofed.round": self._round_number}
         return [*left, Span("round", trace, number, 0, opened.start_ns, now_ns, attributes, error)]
 
     def _span(
-        self, name: str, number: int, start_ns: int, end_ns: int, attributes: Mapping[str, Value], error: str
+        self, name: str, number: int, start_ns: int, end_ns: int, attributes: Mapping[str, AttributeValue], error: str
     ) -> Span:
-        trace, parent = round_numbers(self._run_id, self._number, self._begun_before)
-        attributes = {**attributes, "neurofed.run": self._run_id, "neurofed.round": self._number}
+        trace, parent = derive_round_ids(self._run_id, self._round_number, self._begun_before)
+        attributes = {**attributes, "neurofed.run": self._run_id, "neurofed.round": self._round_number}
         return Span(name, trace, number, parent, start_ns, max(start_ns, end_ns), attributes, one_line(error))
 
 
@@ -170,29 +173,33 @@ def work_span(
         error: why it failed; empty if it did not fail.
         begun_before: how often the round was started before.
     """
-    trace, _ = round_numbers(run_id, number, begun_before)
-    task_id = _again(task_id, begun_before)
-    attributes: dict[str, Value] = {"neurofed.worker": worker, "neurofed.run": run_id, "neurofed.round": number}
-    own, parent = _number(8, "work", task_id), _number(8, "task", task_id)
+    trace, _ = derive_round_ids(run_id, number, begun_before)
+    task_id = _add_attempt_suffix(task_id, begun_before)
+    attributes: dict[str, AttributeValue] = {
+        "neurofed.worker": worker,
+        "neurofed.run": run_id,
+        "neurofed.round": number,
+    }
+    own, parent = _hash_to_id(8, "work", task_id), _hash_to_id(8, "task", task_id)
     return Span("work", trace, own, parent, start_ns, max(start_ns, end_ns), attributes, one_line(error))
 
 
-def round_numbers(run_id: str, number: int, begun_before: int = 0) -> tuple[int, int]:
+def derive_round_ids(run_id: str, number: int, begun_before: int = 0) -> tuple[int, int]:
     """Numbers of a round's trace and of its span."""
-    run = _again(run_id, begun_before)
-    return _number(16, run, number), _number(8, run, number)
+    run = _add_attempt_suffix(run_id, begun_before)
+    return _hash_to_id(16, run, number), _hash_to_id(8, run, number)
 
 
-def task_number(run_id: str, number: int, kind: str, worker: str, begun_before: int = 0) -> int:
+def derive_task_span_id(run_id: str, number: int, kind: str, worker: str, begun_before: int = 0) -> int:
     """Number of the span of a task."""
-    return _number(8, "task", _again(f"{run_id}/{number}/{kind}/{worker}", begun_before))
+    return _hash_to_id(8, "task", _add_attempt_suffix(f"{run_id}/{number}/{kind}/{worker}", begun_before))
 
 
-def _again(name: str, begun_before: int) -> str:
+def _add_attempt_suffix(name: str, begun_before: int) -> str:
     """A name that differs each time a round is started. Names of runs have no `#`."""
     return f"{name}#{begun_before}" if begun_before else name
 
 
-def _number(size_bytes: int, *about: object) -> int:
+def _hash_to_id(size_bytes: int, *about: object) -> int:
     digest = hashlib.sha256("\0".join(map(str, about)).encode()).digest()
     return int.from_bytes(digest[:size_bytes]) or 1  # 0 means that there is none

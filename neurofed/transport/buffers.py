@@ -78,6 +78,6 @@ def crc32c(pieces: Iterable[Buffer]) -> int:
     return crc
 
 
-def rope(blob: Buffer | Rope) -> Rope:
+def as_rope(blob: Buffer | Rope) -> Rope:
     """Wrap a buffer in a `Rope`. A rope is returned unchanged."""
     return blob if isinstance(blob, Rope) else Rope([blob])

@@ -11,7 +11,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from neurofed.transport.buffers import Buffer, Rope, crc32c, rope
+from neurofed.transport.buffers import Buffer, Rope, as_rope, crc32c
 from neurofed.v1 import fleet_pb2
 
 CHUNK_BYTES = 1 << 20
@@ -19,10 +19,10 @@ CHUNK_BYTES = 1 << 20
 Direction = type[fleet_pb2.WorkRequest | fleet_pb2.WorkResponse]
 Message = TypeVar("Message", fleet_pb2.WorkRequest, fleet_pb2.WorkResponse)
 
-_FIELDS = fleet_pb2.Chunk.DESCRIPTOR.fields_by_name
-_OFFSET_TAG = _FIELDS["offset"].number << 3
-_DATA_TAG = _FIELDS["data"].number << 3 | 2
-_TAGS: dict[Direction, int] = {
+_CHUNK_FIELDS = fleet_pb2.Chunk.DESCRIPTOR.fields_by_name
+_OFFSET_TAG = _CHUNK_FIELDS["offset"].number << 3
+_DATA_TAG = _CHUNK_FIELDS["data"].number << 3 | 2
+_CHUNK_TAGS: dict[Direction, int] = {
     kind: kind.DESCRIPTOR.fields_by_name["chunk"].number << 3 | 2
     for kind in (fleet_pb2.WorkRequest, fleet_pb2.WorkResponse)
 }
@@ -69,27 +69,29 @@ def read_frame(kind: type[Message], data: bytes) -> Frame[Message]:
     Raises:
         google.protobuf.message.DecodeError: if it is malformed.
     """
-    if chunk := _chunk_in(kind, data):
+    if chunk := _parse_chunk(kind, data):
         return Frame(kind(), len(data), chunk)
     message = kind.FromString(data)
-    if message.HasField("chunk"):  # a valid chunk whose fields are in another order than those of `chunk_frame`
+    if message.HasField(
+        "chunk"
+    ):  # a valid chunk whose fields are in another order than those of `serialize_chunk_frame`
         chunk = Chunk(message.chunk.offset, message.chunk.data, message.chunk.crc32c)
         return Frame(kind(), len(data), chunk)
     return Frame(message, len(data))
 
 
-def _chunk_in(kind: Direction, data: bytes) -> Chunk | None:
-    """Parse a chunk if its frame has the layout of `chunk_frame`. Return None for any other frame."""
+def _parse_chunk(kind: Direction, data: bytes) -> Chunk | None:
+    """Parse a chunk if its frame has the layout of `serialize_chunk_frame`. Return None for any other frame."""
     try:
-        if data[0] != _TAGS[kind]:
+        if data[0] != _CHUNK_TAGS[kind]:
             return None
-        size, start = _varint(data, 1)
+        size, start = _read_varint(data, 1)
         at = start
         if data[at] == _OFFSET_TAG:
-            _, at = _varint(data, at + 1)
+            _, at = _read_varint(data, at + 1)
         if data[at] != _DATA_TAG or start + size != len(data):
             return None
-        length, begin = _varint(data, at + 1)
+        length, begin = _read_varint(data, at + 1)
         stop = begin + length
         if not 0 <= len(data) - stop <= _MAX_TAIL_BYTES:
             return None
@@ -99,7 +101,7 @@ def _chunk_in(kind: Direction, data: bytes) -> Chunk | None:
     return None if rest.data else Chunk(rest.offset, memoryview(data)[begin:stop], rest.crc32c)
 
 
-def _varint(data: bytes, at: int) -> tuple[int, int]:
+def _read_varint(data: bytes, at: int) -> tuple[int, int]:
     """Read a protobuf varint at position `at`. Return it and the position after it.
 
     Raises:
@@ -115,28 +117,28 @@ def _varint(data: bytes, at: int) -> tuple[int, int]:
     raise IndexError
 
 
-def chunk_at(blob: Buffer | Rope, offset: int) -> fleet_pb2.Chunk:
+def build_chunk(blob: Buffer | Rope, offset: int) -> fleet_pb2.Chunk:
     """The chunk of `blob` that begins at `offset`."""
-    data = b"".join(rope(blob).views(offset, offset + CHUNK_BYTES))
+    data = b"".join(as_rope(blob).views(offset, offset + CHUNK_BYTES))
     return fleet_pb2.Chunk(offset=offset, data=data, crc32c=crc32c([data]))
 
 
-def chunk_frame(kind: Direction, blob: Rope, offset: int) -> bytes:
+def serialize_chunk_frame(kind: Direction, blob: Rope, offset: int) -> bytes:
     """The serialised frame with the chunk of `blob` that begins at `offset`.
 
     The bytes are those of `kind(chunk=chunk_at(blob, offset)).SerializeToString()`.
     """
-    head, tail = chunk_ends(kind, blob, offset)
+    head, tail = serialize_chunk_envelope(kind, blob, offset)
     return b"".join((head, *blob.views(offset, offset + CHUNK_BYTES), tail))
 
 
-def chunk_ends(kind: Direction, blob: Rope, offset: int) -> tuple[bytes, bytes]:
-    """The bytes before and after the chunk's data in the frame of `chunk_frame`."""
+def serialize_chunk_envelope(kind: Direction, blob: Rope, offset: int) -> tuple[bytes, bytes]:
+    """The bytes before and after the chunk's data in the frame of `serialize_chunk_frame`."""
     views = blob.views(offset, offset + CHUNK_BYTES)
     size = sum(map(len, views))
     head = fleet_pb2.Chunk(offset=offset).SerializeToString() + _length_prefix(_DATA_TAG, size)
     tail = fleet_pb2.Chunk(crc32c=crc32c(views)).SerializeToString()
-    return _length_prefix(_TAGS[kind], len(head) + size + len(tail)) + head, tail
+    return _length_prefix(_CHUNK_TAGS[kind], len(head) + size + len(tail)) + head, tail
 
 
 def _length_prefix(tag: int, size: int) -> bytes:

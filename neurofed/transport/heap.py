@@ -9,7 +9,7 @@ _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
 """Options of mallopt, from malloc.h."""
 
 
-def keep(largest_bytes: int, spare_bytes: int, *, heaps: int | None = None) -> None:
+def retain_freed_memory(largest_bytes: int, spare_bytes: int, *, heaps: int | None = None) -> None:
     """Keep freed memory in the heap.
 
     By default glibc starts to do this after the first large block was freed. Before that, each chunk needs new pages
@@ -29,7 +29,7 @@ def keep(largest_bytes: int, spare_bytes: int, *, heaps: int | None = None) -> N
         mallopt(_M_TRIM_THRESHOLD, spare_bytes)
 
 
-def trim(spare_bytes: int) -> None:
+def release_free_memory(spare_bytes: int) -> None:
     """Return the free memory of all heaps to the system, except `spare_bytes`."""
     with contextlib.suppress(OSError, AttributeError):
         ctypes.CDLL(None).malloc_trim(spare_bytes)

@@ -46,7 +46,7 @@ def is_floating(array: Array) -> bool:
     return bool(np.issubdtype(array.dtype, np.floating)) or array.dtype == BFLOAT16
 
 
-def floating(model: Mapping[str, Array]) -> dict[str, Array]:
+def select_float_tensors(model: Mapping[str, Array]) -> dict[str, Array]:
     """The floating-point tensors of a model, in its order."""
     return {name: array for name, array in model.items() if is_floating(array)}
 
@@ -61,7 +61,7 @@ def value_limit(name: str) -> float:
     return 2.0**24 if is_statistic(name) else MAX_ABS
 
 
-def manifest_of(arrays: Mapping[str, Array]) -> pb.Manifest:
+def build_manifest(arrays: Mapping[str, Array]) -> pb.Manifest:
     """Create the manifest of `arrays`, in their order.
 
     Raises:
@@ -107,17 +107,17 @@ def size_bytes(manifest: pb.Manifest, limit_bytes: int) -> int:
     return total
 
 
-def rope_of(arrays: Mapping[str, Array]) -> Rope:
+def arrays_to_rope(arrays: Mapping[str, Array]) -> Rope:
     """The bytes of `arrays` in their order, little-endian and row-major. Arrays with this layout are not copied."""
-    return Rope(map(_bytes_of, arrays.values()))
+    return Rope(map(_view_bytes, arrays.values()))
 
 
 def pack(arrays: Mapping[str, Array]) -> bytes:
-    """Like `rope_of`, but copies the arrays into one byte string."""
-    return bytes(rope_of(arrays))
+    """Like `arrays_to_rope`, but copies the arrays into one byte string."""
+    return bytes(arrays_to_rope(arrays))
 
 
-def _bytes_of(array: Array) -> memoryview:
+def _view_bytes(array: Array) -> memoryview:
     """The bytes of an array, little-endian and row-major, without a copy if possible."""
     flat = np.ascontiguousarray(array, dtype=array.dtype.newbyteorder("<")).reshape(-1)
     return flat.view(np.uint8).data.toreadonly()
@@ -146,7 +146,7 @@ def unpack(manifest: pb.Manifest, data: Buffer) -> dict[str, Array]:
     return arrays
 
 
-def require_same(manifest: pb.Manifest, expected: pb.Manifest, who: str) -> None:
+def require_same_tensors(manifest: pb.Manifest, expected: pb.Manifest, who: str) -> None:
     """Check that `manifest` declares the same tensors as `expected`, in any order.
 
     Args:
@@ -176,7 +176,7 @@ def _describe(spec: pb.TensorSpec) -> str:
 def model_digest(arrays: Mapping[str, Array]) -> str:
     """SHA-256 of a model's names, types, shapes and bytes, in hexadecimal. The order of the tensors does not matter."""
     ordered = {name: arrays[name] for name in sorted(arrays)}
-    sha = hashlib.sha256(manifest_of(ordered).SerializeToString(deterministic=True))
+    sha = hashlib.sha256(build_manifest(ordered).SerializeToString(deterministic=True))
     for array in ordered.values():
-        sha.update(_bytes_of(array))
+        sha.update(_view_bytes(array))
     return sha.hexdigest()

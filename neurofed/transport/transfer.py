@@ -33,7 +33,7 @@ MAX_BLOB_BYTES = 4 << 30
 Frame = TypeVar("Frame")
 
 
-class Sending:
+class SendWindow:
     """Decides which chunk of an announced blob may be sent next.
 
     Args:
@@ -90,7 +90,7 @@ class Outbox(Generic[Frame]):
 
     def __init__(self) -> None:
         self._frames: deque[Frame] = deque()
-        self._sending: Sending | None = None
+        self._sending: SendWindow | None = None
         self._chunk: Callable[[int], Frame] | None = None
         self._changed = asyncio.Event()
 
@@ -102,7 +102,7 @@ class Outbox(Generic[Frame]):
         self._frames.append(frame)
         self._changed.set()
 
-    def announce(self, frame: Frame, sending: Sending, chunk: Callable[[int], Frame]) -> None:
+    def announce(self, frame: Frame, sending: SendWindow, chunk: Callable[[int], Frame]) -> None:
         """Announce a blob, and send its chunks when the receiver asks for them. It replaces an earlier blob.
 
         Args:
@@ -165,7 +165,7 @@ class BlobReceiver:
             raise DataError(f"expected a checksum of {CHECKSUM_BYTES} bytes, got {len(announced.xxh3_128)}")
         self.announced = announced
         self.received_bytes = 0
-        self._store = _Memory(announced.size_bytes) if folder is None else _File(folder, announced.size_bytes)
+        self._store = _MemoryStore(announced.size_bytes) if folder is None else _FileStore(folder, announced.size_bytes)
         self._checksum = Checksum()
 
     @property
@@ -210,7 +210,7 @@ class BlobReceiver:
         return self._store.whole(self.received_bytes)
 
 
-class _Memory:
+class _MemoryStore:
     """Stores a blob in memory. The memory of an earlier blob is reused if nothing needs it any more."""
 
     def __init__(self, size_bytes: int) -> None:
@@ -227,16 +227,16 @@ class _Memory:
         return memoryview(b"") if self._bytes is None else self._bytes.data.toreadonly()
 
 
-class _File:
+class _FileStore:
     """Stores a blob in a temporary file without a name. The file of an earlier blob is reused if nothing needs it."""
 
     def __init__(self, folder: Path, size_bytes: int) -> None:
         self._folder, self._size_bytes = folder, size_bytes
-        self._file: _Unnamed | None = None
+        self._file: _AnonymousFile | None = None
 
     def write(self, data: Buffer, offset: int) -> None:
         if self._file is None:
-            self._file = _Unnamed.spare(self._folder, self._size_bytes) or _Unnamed(self._folder)
+            self._file = _AnonymousFile.spare(self._folder, self._size_bytes) or _AnonymousFile(self._folder)
         rest = memoryview(data)
         while rest:
             written = os.pwrite(self._file.descriptor, rest, offset)
@@ -247,11 +247,13 @@ class _File:
         if self._file is None:
             return memoryview(b"")
         array = np.frombuffer(mmap.mmap(self._file.descriptor, size_bytes, access=mmap.ACCESS_READ), np.uint8)
-        weakref.finalize(array, _Unnamed.let_go, self._file).atexit = False  # every view of the array needs the file
+        weakref.finalize(
+            array, _AnonymousFile.let_go, self._file
+        ).atexit = False  # every view of the array needs the file
         return array.data
 
 
-class _Unnamed:
+class _AnonymousFile:
     """An open file without a name. The system deletes it when it is closed.
 
     The last one stays open for the next blob, because its pages in the system's cache can be written again. That takes
@@ -271,7 +273,7 @@ class _Unnamed:
         weakref.finalize(self, self._keep, folder, descriptor).atexit = False
 
     @classmethod
-    def spare(cls, folder: Path, size_bytes: int) -> _Unnamed | None:
+    def spare(cls, folder: Path, size_bytes: int) -> _AnonymousFile | None:
         """The file of an earlier blob, cut to this size; None if there is none in the folder."""
         try:
             kept_folder, descriptor = cls._spare.pop()

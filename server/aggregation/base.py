@@ -19,7 +19,7 @@ import numpy.typing as npt
 
 from neurofed.errors import UpdateError
 from neurofed.transport import tensors
-from neurofed.transport.tensors import floating, value_limit
+from neurofed.transport.tensors import select_float_tensors, value_limit
 
 Array = npt.NDArray[Any]
 
@@ -142,7 +142,7 @@ def require_same(arrays: Model, expected: Model) -> None:
     """
     if arrays.keys() != expected.keys():
         raise UpdateError(f"expected the tensors {sorted(expected)}, got {sorted(arrays)}")
-    for name, like in floating(expected).items():
+    for name, like in select_float_tensors(expected).items():
         got = arrays[name]
         if (got.shape, got.dtype) != (like.shape, like.dtype):
             raise UpdateError(

@@ -18,7 +18,7 @@ import numpy as np
 import numpy.typing as npt
 
 from neurofed.errors import UpdateError
-from neurofed.transport.tensors import floating, is_statistic, value_limit
+from neurofed.transport.tensors import is_statistic, select_float_tensors, value_limit
 from server.aggregation import native
 from server.aggregation.base import MAX_ABS, MAX_EXAMPLES, Array, Model, pieces, require_bounded, require_same
 
@@ -45,7 +45,7 @@ class ExactSum:
     def __init__(self, model: Model) -> None:
         self.model = model
         self.weight = 0
-        self._templates = floating(model)
+        self._templates = select_float_tensors(model)
         self._low = np.empty(sum(array.size for array in self._templates.values()), np.int64)
         self._empty = True
         self._high: Array | None = None

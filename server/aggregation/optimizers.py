@@ -23,7 +23,7 @@ from typing import Annotated, Any
 import numpy as np
 
 from neurofed.settings import Range
-from neurofed.transport.tensors import floating, is_statistic
+from neurofed.transport.tensors import is_statistic, select_float_tensors
 from server.aggregation import fedavg
 from server.aggregation.base import NOTHING, Memory, Model, Rule, Update
 from server.aggregation.exact import Float64Array
@@ -77,7 +77,7 @@ OptimizerStep = Callable[[Float64Array, dict[str, Any], str, slice], Float64Arra
 def _init(moments: bool, model: Model, workers: int, memory: Memory = NOTHING) -> OptimizerState:
     state: dict[str, Any] = {ROUNDS: np.array(memory.get(ROUNDS, 0), np.int64)}
     for prefix in (MOMENTUM, SECOND_MOMENT) if moments else (MOMENTUM,):
-        for name, array in floating(model).items():
+        for name, array in select_float_tensors(model).items():
             dtype, old = np.promote_types(array.dtype, np.float32), memory.get(prefix + name)
             state[prefix + name] = np.zeros(array.size, dtype) if old is None else np.array(old, dtype).reshape(-1)
     return OptimizerState(fedavg.init(model, workers), state)

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from neurofed.errors import UpdateError
-from neurofed.transport.tensors import floating
+from neurofed.transport.tensors import select_float_tensors
 from server.aggregation.base import NOTHING, Array, Memory, Model, Rule, Update, require_fit, require_same
 from server.aggregation.exact import ExactSum, Float64Array
 
@@ -33,7 +33,9 @@ class ScaffoldState:
 
 
 def _init(model: Model, workers: int, memory: Memory = NOTHING) -> ScaffoldState:
-    control = {name: np.array(memory.get(name, np.zeros_like(array))) for name, array in floating(model).items()}
+    control = {
+        name: np.array(memory.get(name, np.zeros_like(array))) for name, array in select_float_tensors(model).items()
+    }
     return ScaffoldState(ExactSum(model), ExactSum(control), workers, control)
 
 

@@ -16,7 +16,7 @@ import numpy as np
 
 from neurofed import metrics
 from neurofed.errors import UpdateError
-from neurofed.transport.tensors import floating
+from neurofed.transport.tensors import select_float_tensors
 from server.aggregation import fedavg
 from server.aggregation.base import Array, Model, Rule, Update
 from server.aggregation.exact import FRACTION_BITS, LOW_BITS
@@ -62,12 +62,12 @@ def _mean_model(update: Update, base: Model) -> Model:
     if not is_sum(update.model):
         return update.model
     words = _parse_words(update)
-    if words is None or words[0].size != sum(array.size for array in floating(base).values()):
+    if words is None or words[0].size != sum(array.size for array in select_float_tensors(base).values()):
         return {}
     low, high = words
     mean = (low.astype(np.float64) + high * 2.0**LOW_BITS) * (2.0**-FRACTION_BITS / max(1, update.examples))
     means, start = dict(base), 0
-    for name, like in floating(base).items():
+    for name, like in select_float_tensors(base).items():
         means[name] = mean[start : start + like.size].reshape(like.shape).astype(like.dtype)
         start += like.size
     return means

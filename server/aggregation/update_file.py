@@ -17,8 +17,8 @@ from pathlib import Path
 import numpy as np
 
 from neurofed.errors import UpdateError
-from neurofed.storage.files import storing
-from neurofed.transport.tensors import floating
+from neurofed.storage.files import convert_write_errors
+from neurofed.transport.tensors import select_float_tensors
 from server.aggregation.base import NOTHING, Array, Memory, Model, Update, pieces, require_bounded, require_fit
 
 BLOCK_BYTES = 1 << 20
@@ -50,10 +50,10 @@ class Spool:
 
     def __init__(self, model: Model, workers: int) -> None:
         self.model, self.workers = model, workers
-        self._templates = floating(model)
+        self._templates = select_float_tensors(model)
         self._row_bytes = sum(array.nbytes for array in self._templates.values())
         self._digests: list[bytes] = []
-        with storing(Path(tempfile.gettempdir())):
+        with convert_write_errors(Path(tempfile.gettempdir())):
             self._file, name = tempfile.mkstemp(prefix="neurofed-updates-")
             Path(name).unlink()
         weakref.finalize(self, os.close, self._file)
@@ -124,7 +124,7 @@ def _max_magnitude(values: Array) -> float:
 
 
 def _write(file: int, data: memoryview, offset: int) -> None:
-    with storing(Path(tempfile.gettempdir())):
+    with convert_write_errors(Path(tempfile.gettempdir())):
         while data:
             written = os.pwrite(file, data, offset)
             data, offset = data[written:], offset + written
@@ -132,7 +132,7 @@ def _write(file: int, data: memoryview, offset: int) -> None:
 
 def _read(file: int, row: Array, offset: int) -> None:
     data = row.view(np.uint8).data
-    with storing(Path(tempfile.gettempdir())):
+    with convert_write_errors(Path(tempfile.gettempdir())):
         while data:
             count = os.preadv(file, [data], offset)
             if not count:

@@ -158,7 +158,7 @@ class FleetService(FleetServiceServicer):
                 f"a worker named {request.name!r} is already connected; choose another --name",
             )
         try:
-            offers = own_data.checked(request.data)
+            offers = own_data.validate_offers(request.data)
         except DataError as error:
             await context.abort(StatusCode.INVALID_ARGUMENT, str(error))
         worker = self._admit(request)
@@ -332,7 +332,7 @@ class FleetService(FleetServiceServicer):
         Raises:
             DataError: if the offers are malformed or above the limits.
         """
-        worker.data = own_data.checked(offers)
+        worker.data = own_data.validate_offers(offers)
         self.emit(joined_event(worker, rejoined=False))
         self._notify()
 

@@ -14,7 +14,7 @@ import grpc
 
 from neurofed.errors import DataError
 from neurofed.transport.framing import Frame
-from neurofed.transport.transfer import WINDOW_BYTES, Outbox, Sending
+from neurofed.transport.transfer import WINDOW_BYTES, Outbox, SendWindow
 from neurofed.v1 import fleet_pb2
 from server.fleet.flow_control import FlowControl, UploadWindow
 
@@ -103,7 +103,7 @@ class WorkStream:
         while len(self._tasks) > _MAX_REMEMBERED_TASKS:
             self._tasks.pop(next(iter(self._tasks)))
         self._release_chunks()
-        self._outbox.announce(frame, Sending(task.task_id, size_bytes), lambda offset: _PendingChunk(offset, chunk))
+        self._outbox.announce(frame, SendWindow(task.task_id, size_bytes), lambda offset: _PendingChunk(offset, chunk))
         return len(frame)
 
     def acknowledge(self, received: fleet_pb2.Received) -> bool:

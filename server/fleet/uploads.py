@@ -155,7 +155,7 @@ class UploadReceiver:
         for name, manifest in content.arrays.items():
             declared += tensors.size_bytes(manifest, limit)
             if name in task.content.arrays:
-                tensors.require_same(manifest, task.content.arrays[name], f"worker {self._worker}")
+                tensors.require_same_tensors(manifest, task.content.arrays[name], f"worker {self._worker}")
         if declared > limit:
             raise DataError(f"expected at most {limit} bytes of tensors, got {declared} declared")
         if declared != content.blob.size_bytes:

@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from neurofed.errors import StorageError
-from neurofed.transport.buffers import Buffer, Rope, rope
-from neurofed.transport.framing import CHUNK_BYTES, chunk_ends
+from neurofed.transport.buffers import Buffer, Rope, as_rope
+from neurofed.transport.framing import CHUNK_BYTES, serialize_chunk_envelope
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from neurofed.v1.monitor_pb2 import WorkerEntry, WorkerState
 from server.fleet.stream import WorkStream
@@ -30,7 +30,7 @@ class SharedBlob:
     """A blob that is sent to one or more workers. They share it in memory, and each frame is made when it is sent."""
 
     def __init__(self, blob: Buffer | Rope) -> None:
-        self._blob = rope(blob)
+        self._blob = as_rope(blob)
         self.size_bytes = len(self._blob)
         self._ends: dict[int, tuple[bytes, bytes]] = {}
         self._newest = -1, b""
@@ -41,7 +41,7 @@ class SharedBlob:
         if self._newest[0] == offset:
             return self._newest[1]
         if offset not in self._ends:
-            self._ends[offset] = chunk_ends(fleet_pb2.WorkResponse, self._blob, offset)
+            self._ends[offset] = serialize_chunk_envelope(fleet_pb2.WorkResponse, self._blob, offset)
         head, tail = self._ends[offset]
         frame = b"".join((head, *self._blob.views(offset, offset + CHUNK_BYTES), tail))
         is_last = offset + CHUNK_BYTES >= self.size_bytes

@@ -118,7 +118,7 @@ class ObservedGrid(Grid):
         try:
             if reply.has_error():
                 raise DataError(reply.error.reason or f"error {reply.error.code}")
-            records = flower.unpacked(reply.content)
+            records = flower.unpack_metrics(reply.content)
         except DataError as error:
             self._emit(monitor_pb2.TaskFailed(worker=worker, round=round_number, reason=one_line(str(error))))
             return

@@ -42,7 +42,7 @@ from neurofed.compatibility import MEAN_RULES
 from neurofed.errors import ConfigError, UpdateError
 from neurofed.settings import Range
 from neurofed.transport.buffers import Buffer
-from neurofed.transport.tensors import floating
+from neurofed.transport.tensors import select_float_tensors
 from server.aggregation.base import NOTHING, Memory, Model, Rule, Update, pieces, require_fit
 from server.aggregation.exact import FRACTION_BITS
 from server.privacy import accountant
@@ -210,7 +210,7 @@ def _init(settings: Fixed, model: Model, workers: int, memory: Memory = NOTHING)
         )
     inner = {name: array for name, array in memory.items() if name not in (ROUNDS, CLIP)}
     # In alphabetical order, because noise and norms depend on the order, which differs in a checkpoint.
-    sums = {name: np.zeros(array.size, np.int64) for name, array in sorted(floating(model).items())}
+    sums = {name: np.zeros(array.size, np.int64) for name, array in sorted(select_float_tensors(model).items())}
     return Private(model, workers, clip, int(memory.get(ROUNDS, 0)), inner, sums)
 
 

@@ -21,8 +21,8 @@ from neurofed.secagg import keys as crypto
 from neurofed.secagg import messages
 from neurofed.secagg.keystream import Keystream, Words
 from neurofed.secagg.messages import Keys, Shares, Table
-from neurofed.secagg.shamir import Joiner, number_of
-from neurofed.transport.tensors import floating, value_limit
+from neurofed.secagg.shamir import ShareCombiner, parse_share
+from neurofed.transport.tensors import select_float_tensors, value_limit
 from server.aggregation.base import MAX_EXAMPLES, Array, Model
 from server.aggregation.exact import FRACTION_BITS
 from server.rounds.collection import too_few
@@ -80,7 +80,7 @@ class MaskedSum:
         """
         self._require("keys", 0, worker, worker not in self._keys)
         for key in (keys.sealing, keys.masking):
-            crypto.require_public(key)
+            crypto.require_valid_public_key(key)
         others = {key for other in self._keys.values() for key in (other.sealing, other.masking)}
         if keys.sealing == keys.masking or others & {keys.sealing, keys.masking}:
             raise UpdateError(
@@ -131,7 +131,7 @@ class MaskedSum:
                 "others, got other shares"
             )
         for share in (*shares.seeds.values(), *shares.keys.values()):
-            number_of(share)
+            parse_share(share)
         self._shares[worker] = shares
 
     def _require(self, what: str, step: int, worker: int, expected: bool) -> None:
@@ -180,7 +180,7 @@ class MaskedSum:
         self._close(3, len(self._shares), "sent shares")
         places = {worker: place for place, worker in enumerate(sorted(self._keys), 1)}
         holders = sorted(self._shares)[: self._threshold]
-        joiner = Joiner([places[holder] for holder in holders])
+        joiner = ShareCombiner([places[holder] for holder in holders])
 
         def secret(kind: str, worker: int) -> bytes:
             return joiner.secret({places[holder]: getattr(self._shares[holder], kind)[worker] for holder in holders})
@@ -191,7 +191,7 @@ class MaskedSum:
             Keystream(seed).mask(self._sum, -1)
         for gone in self._letters.keys() - self._arrived:
             private = secret("keys", gone)
-            _require_true(crypto.public_of(private) == self._keys[gone].masking, gone)
+            _require_true(crypto.derive_public_key(private) == self._keys[gone].masking, gone)
             for worker in self._arrived:
                 key = crypto.mask_key(private, self._keys[worker].masking, self._session, gone, worker)
                 Keystream(key).mask(self._sum, -1 if worker < gone else 1)
@@ -217,7 +217,7 @@ def mean_of(total: Words, model: Model, workers: int) -> tuple[Model, int]:
     """The mean model of a sum, the same, bit for bit, as without masks, and its number of examples.
 
     Args:
-        total: the sum of vectors from `neurofed.secagg.fixed.weighted`.
+        total: the sum of vectors from `neurofed.secagg.fixed.encode_weighted`.
         model: the global model. Tensors that are not averaged are copied from it.
         workers: number of vectors in the sum.
 
@@ -228,7 +228,7 @@ def mean_of(total: Words, model: Model, workers: int) -> tuple[Model, int]:
     if not workers <= examples <= MAX_EXAMPLES:
         raise UpdateError(f"secure aggregation: expected {workers} to {MAX_EXAMPLES} examples in total, got {examples}")
     result, start = dict(model), 0
-    for name, like in sorted(floating(model).items()):
+    for name, like in sorted(select_float_tensors(model).items()):
         own, limit = sums[start : start + like.size], int(value_limit(name))
         if max(int(own.max(initial=0)), -int(own.min(initial=0))) > (limit << FRACTION_BITS) * examples:
             raise UpdateError(

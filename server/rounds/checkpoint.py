@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from neurofed.errors import CheckpointError, DataError
 from neurofed.storage import state_file
-from neurofed.storage.files import remove_temporaries, storing, write_atomically
+from neurofed.storage.files import convert_write_errors, remove_temporaries, write_atomically
 from neurofed.transport.tensors import Array
 
 KEEP = 3
@@ -97,7 +97,7 @@ class CheckpointStore:
         if kept and saved.model_round <= int(kept[0].stem.partition("-")[2]) < saved.round_number:
             return
         path = self.folder / f"kept-{ending}"
-        with storing(path):
+        with convert_write_errors(path):
             write_atomically(path, (self.folder / f"round-{ending}").read_bytes())
         for old in self._paths(_KEPT)[KEEP_BURSTS:]:
             old.unlink(missing_ok=True)
@@ -111,7 +111,7 @@ class CheckpointStore:
         path = self.folder / f"round-{newer.round_number:06d}.safetensors"
         replaced = self.folder / f"replaced-{newer.round_number:06d}.safetensors"
         if not replaced.exists():  # else the checkpoint is already a replacement
-            with storing(replaced):
+            with convert_write_errors(replaced):
                 os.link(path, replaced)
         self.save(newer)
 

@@ -100,7 +100,7 @@ class Collector:
             node_id = reply.metadata.src_node_id
             worker, start_round = self._orders.name(node_id), self._orders.landed(node_id)
             if reply.has_error():
-                total.fail(worker, flower.failure_of(reply))
+                total.fail(worker, flower.get_failure_reason(reply))
             elif not self._orders.lacks_model(reply):
                 try:
                     self._add(total, current, worker, current.number if start_round is None else start_round, reply)

@@ -23,7 +23,7 @@ from typing import Any
 import numpy as np
 
 from neurofed import codecs
-from neurofed.codecs.base import Bytes, Codec, Context, Model, applied, difference, digest
+from neurofed.codecs.base import Bytes, Codec, Context, Model, apply_change, digest, subtract_models
 from neurofed.transport.tensors import Array
 
 PREFIX = "sent/"
@@ -70,9 +70,9 @@ class Downloads:
             round_number: the round that starts from it.
         """
         context = Context((self._seed, round_number, _KEY, 0), memory=self._memory)
-        encoded = codecs.write(self._codec, difference(model, self.model), round_number, context)
+        encoded = codecs.write(self._codec, subtract_models(model, self.model), round_number, context)
         self.change, self._memory = encoded.body, encoded.memory
-        self.model = applied(self.model, codecs.read(self._codec, self.change, self.model, round_number))
+        self.model = apply_change(self.model, codecs.read(self._codec, self.change, self.model, round_number))
         self.base_round, self.round_number = self.round_number, round_number
         self.digest = digest(self.model)
 

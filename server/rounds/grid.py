@@ -241,7 +241,7 @@ class FleetGrid(Grid):
         reason, rejected = outcome.error, outcome.rejected
         if outcome.content is not None:
             try:
-                records = flower.unpacked(flower.records_of(outcome.content, outcome.blob))
+                records = flower.unpack_metrics(flower.content_to_records(outcome.content, outcome.blob))
             except DataError as error:
                 reason, rejected = one_line(str(error)), True
                 self.quarantine.add(worker, round_number, reason)
@@ -291,10 +291,10 @@ def _content_of(records: RecordDict, shared: _Shared) -> tuple[records_pb2.Conte
     arrays = flower.array_records(records)
     key = tuple(map(id, arrays.values()))
     if key not in shared:
-        content, blob = flower.content_of(RecordDict(dict(arrays)))
+        content, blob = flower.records_to_content(RecordDict(dict(arrays)))
         shared[key] = (list(arrays.values()), content, SharedBlob(blob))
     _, common, parcel = shared[key]
-    content, _ = flower.content_of(RecordDict({k: v for k, v in records.items() if k not in arrays}))
+    content, _ = flower.records_to_content(RecordDict({k: v for k, v in records.items() if k not in arrays}))
     for name in common.array_order:
         content.arrays[name].CopyFrom(common.arrays[name])
         content.array_order.append(name)

@@ -10,7 +10,7 @@ import numpy as np
 
 from neurofed import flower, metrics
 from neurofed.codecs import choose, read
-from neurofed.codecs.base import Model, applied
+from neurofed.codecs.base import Model, apply_change
 from neurofed.errors import DataError, UpdateError
 from neurofed.transport.record_names import ARRAYS, CHANGE, DIGEST, LACKS, MODEL_BYTES, UPDATE
 from neurofed.transport.tensors import Array
@@ -133,7 +133,7 @@ class Wire:
         change = read(codec, update.model[UPDATE], base, start_round)
         if codec.turns > 1:  # no other worker sends these elements, so the mean would make them too small
             change = {name: values * np.float32(updates) for name, values in change.items()}
-        return replace(update, model=applied(base, change))
+        return replace(update, model=apply_change(base, change))
 
     def learn(self, worker: str, start_round: int) -> None:
         """Record that a worker has trained from the model of a round."""
@@ -185,7 +185,7 @@ def update_of(records: Any, beside: Iterable[str]) -> tuple[Update, Mapping[str,
         UpdateError: if a record is missing, there are too many, or the reply has no number of examples.
     """
     try:
-        records = flower.unpacked(records)
+        records = flower.unpack_metrics(records)
     except DataError as error:
         raise UpdateError(str(error)) from error
     arrays, tables = flower.array_records(records), list(flower.metric_records(records).values())

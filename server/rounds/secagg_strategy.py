@@ -75,7 +75,9 @@ class MaskedStrategy(RuleStrategy):
         tasks = {task.metadata.dst_node_id: task for task in self.configure_train(number, arrays, config, grid)}
         session = number.to_bytes(8) + secrets.token_bytes(16)
         self._failures = []
-        self._sum = MaskedSum(self._threshold, session, fixed.length(self._models[number]), self._failures)
+        self._sum = MaskedSum(
+            self._threshold, session, fixed.count_vector_elements(self._models[number]), self._failures
+        )
 
         def ask_all(what: str, entries: Mapping[int, Mapping[str, Any]]) -> Iterator[tuple[int, RecordDict]]:
             kind = f"{MessageType.QUERY}.{what}"
@@ -162,7 +164,7 @@ class MaskedStrategy(RuleStrategy):
 
     def _has_failed(self, reply: Message) -> bool:
         """Whether a reply is an error. Its reason is kept, for the error message if too few workers are left."""
-        if reason := flower.failure_of(reply):
+        if reason := flower.get_failure_reason(reply):
             self._failures.append(one_line(f"{self._orders.name(reply.metadata.src_node_id)}: {reason}"))
         return bool(reply.has_error())
 

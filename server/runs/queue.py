@@ -19,7 +19,7 @@ from neurofed.errors import ConfigError, DataError, NeuroFedError, RunNotFoundEr
 from neurofed.events.log import read_events
 from neurofed.events.summary import is_over, one_line, run_state_name
 from neurofed.revision import commit, version
-from neurofed.standing import waits_text
+from neurofed.standing import format_wait_condition
 from neurofed.storage.run_name import reserve_run_id
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunEntry, RunSpec, RunState
@@ -326,7 +326,7 @@ def _describe_event(event: monitor_pb2.Event) -> str:
         case "run_started":
             return f"begins with round {event.run_started.first_round}"
         case "run_paused":
-            return f"rests {waits_text(event.run_paused)}".rstrip()
+            return f"rests {format_wait_condition(event.run_paused)}".rstrip()
         case "run_finished":
             end = event.run_finished
             state = run_state_name(end.state)

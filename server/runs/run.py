@@ -21,7 +21,7 @@ from neurofed.errors import NeuroFedError, NotEnoughWorkersError, RunFailedError
 from neurofed.events.log import EventLog
 from neurofed.events.summary import is_finished, is_over
 from neurofed.report import write_report
-from neurofed.standing import waits_text
+from neurofed.standing import format_wait_condition
 from neurofed.storage.files import make_folder
 from neurofed.telemetry.live import trace_run
 from neurofed.transport import heap
@@ -91,7 +91,11 @@ class Run:
     @property
     def waits(self) -> bool:
         """Whether the run is paused, and will continue by itself."""
-        return not self.log.closed and self.log.state == RunState.RUN_STATE_PAUSED and bool(waits_text(self.recent))
+        return (
+            not self.log.closed
+            and self.log.state == RunState.RUN_STATE_PAUSED
+            and bool(format_wait_condition(self.recent))
+        )
 
     @property
     def finished(self) -> bool:
@@ -195,7 +199,7 @@ class Run:
             return
         if not self.waits or all(view.round <= _REPORTED_ROUNDS for view in self.recent.rounds):
             self._report()
-        heap.trim(0)
+        heap.release_free_memory(0)
 
     def _train_on(self, fleet: FleetService, run_number: int) -> None:
         """Train to the end. If a round lacks workers that left for maintenance, wait for them and repeat the round."""

@@ -45,7 +45,7 @@ _STATUS_CODES: Mapping[type[NeuroFedError], grpc.StatusCode] = {
 
 async def _abort_call(error: NeuroFedError, context: Context) -> NoReturn:
     """End a call with an error's text and exit code."""
-    context.set_trailing_metadata(((channels.EXIT_CODE, str(error.exit_code)),))
+    context.set_trailing_metadata(((channels.EXIT_CODE_KEY, str(error.exit_code)),))
     status = next((code for kind, code in _STATUS_CODES.items() if isinstance(error, kind)), grpc.StatusCode.INTERNAL)
     await context.abort(status, str(error))
 

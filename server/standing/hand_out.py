@@ -66,7 +66,7 @@ class HandOut:
                 "partition-id": parts.get(worker.name, 0),
                 "num-partitions": snapshot.spec.workers,
             }
-            content, blob = flower.content_of(RecordDict({ARRAYS: model, CONFIG: ConfigRecord(config)}))
+            content, blob = flower.records_to_content(RecordDict({ARRAYS: model, CONFIG: ConfigRecord(config)}))
             parcel = parcel or SharedBlob(blob)
             task_id = self._sent[worker.name][1]
             task = Task(task_id=task_id, run_id=snapshot.run_id, kind=EVALUATE, content=content)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from neurofed import spec
-from neurofed.standing import ends_burst, is_standing, waits_text
+from neurofed.standing import ends_burst, format_wait_condition, is_standing
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import BurstStarted, RunPaused, Snapshot
 from server.fleet.workers import Worker
@@ -50,7 +50,7 @@ class Waiting:
         if run.every_s:  # counted from the submission, so that the schedule does not slip by the time of the rounds
             now_s = self._clock()
             wait.until_unix_s = now_s + run.every_s - (now_s - snapshot.started_unix_s) % run.every_s
-        return wait if waits_text(wait) else None
+        return wait if format_wait_condition(wait) else None
 
     def for_workers(self, snapshot: Snapshot) -> RunPaused | None:
         """The wait for enough workers; None if there are enough, or if their absence is an error of this run."""

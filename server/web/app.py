@@ -18,7 +18,7 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import Message, Receive, Scope, Send
 
 from neurofed.errors import ConfigError, NeuroFedError, RunNotFoundError, RunStateError, StorageError
-from neurofed.events.summary import entry_view
+from neurofed.events.summary import run_entry_to_dict
 from neurofed.revision import version
 from neurofed.security.identity import Role
 from neurofed.spec import DEFAULT_PORT
@@ -153,7 +153,7 @@ class _Handlers:
 
     async def list_runs(self, _: Request) -> Response:
         """The runs, newest first."""
-        entries = [entry_view(entry) for entry in self._runs.entries()]
+        entries = [run_entry_to_dict(entry) for entry in self._runs.entries()]
         return JSONResponse({"active": self._feeds.active(), "runs": entries})
 
     async def list_workloads(self, _: Request) -> Response:

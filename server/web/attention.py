@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from neurofed import units
-from neurofed.report.data import Data
+from neurofed.report.data import JsonObject
 from neurofed.revision import commit, version
 from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import Snapshot
@@ -47,7 +47,9 @@ def load_alerts() -> dict[str, Alert]:
     return {name: Alert(severity, json.loads(summary), json.loads(action)) for name, severity, summary, action in found}
 
 
-def find_alerts(boards: Sequence[Data], run: Snapshot | None, folder: Path, *, settled: bool = True) -> list[Data]:
+def find_alerts(
+    boards: Sequence[JsonObject], run: Snapshot | None, folder: Path, *, settled: bool = True
+) -> list[JsonObject]:
     """What needs care, the most urgent first.
 
     Args:
@@ -76,7 +78,7 @@ def find_alerts(boards: Sequence[Data], run: Snapshot | None, folder: Path, *, s
     return sorted(lines, key=lambda line: line["severity"] != "critical")
 
 
-def has_other_version(board: Data) -> bool:
+def has_other_version(board: JsonObject) -> bool:
     """Whether a worker runs another version than this aggregator. Of one commit, only some builds have its number."""
     theirs = str(board["version"])
     same = theirs == version() or ("+g" in theirs and theirs.partition("+g")[2] == commit())
@@ -89,7 +91,7 @@ def count_missing_workers(run: Snapshot) -> int:
     return max(0, run.spec.workers - present) if run.state == RunState.RUN_STATE_WAITING else 0
 
 
-def _board_alerts(boards: Sequence[Data]) -> Iterator[tuple[str, str]]:
+def _board_alerts(boards: Sequence[JsonObject]) -> Iterator[tuple[str, str]]:
     found = {
         "NeuroFedWorkerLost": [
             b

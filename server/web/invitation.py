@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from neurofed.errors import ConfigError
 from neurofed.link.addresses import join_address, split_address
-from neurofed.security.identity import NAME, hosts_of
+from neurofed.security.identity import NAME_PATTERN, read_hosts
 from neurofed.security.options import Security, is_loopback
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ class JoinEndpoint:
         """
         host, port = split_address(address)
         credentials = security.credentials(host)
-        host = _choose_public_host(host, hosts_of(credentials.cert) if credentials else [])
+        host = _choose_public_host(host, read_hosts(credentials.cert) if credentials else [])
         enrol_port = split_address(enrol_listen)[1] if enrol_listen else 0
         ca = None
         if makes_tokens and ca_folder:
@@ -88,8 +88,8 @@ class JoinEndpoint:
         Raises:
             ConfigError: if the name is not valid.
         """
-        if not NAME.fullmatch(name):
-            raise ConfigError(f"invalid worker name {name!r}; use a name like board-1 ({NAME.pattern})")
+        if not NAME_PATTERN.fullmatch(name):
+            raise ConfigError(f"invalid worker name {name!r}; use a name like board-1 ({NAME_PATTERN.pattern})")
         if not self.tls:
             return self._steps_without_tls(name)
         if self.ca_folder is None:

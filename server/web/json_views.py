@@ -10,8 +10,8 @@ from google.protobuf.message import Message
 
 from neurofed import metrics
 from neurofed.events.summary import samples_per_s, steps_per_s, worker_condition
-from neurofed.report.data import Data, headline, report_data, round_data, run_figures, summed
-from neurofed.report.own_data import own_data
+from neurofed.report.data import JsonObject, headline, report_data, round_data, sum_metric_parts, summarize_rounds
+from neurofed.report.own_data import summarize_private_data
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerEntry, WorkerState
 
 _MAX_NOTES: Final = 50
@@ -33,7 +33,7 @@ _GLOBAL_EVENTS: Final = frozenset({"run_submitted", "run_started"})
 """Events that can change rounds that they do not name."""
 
 
-def run_view(snapshot: Snapshot, rounds: Mapping[int, Data]) -> Data:
+def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject]) -> JsonObject:
     """The data of a run, with its figures over the given rounds, but without rounds and workers themselves."""
     identity = report_data(Snapshot(**{name: getattr(snapshot, name) for name in _RUN_FIELDS}))
     for name in _OMITTED_KEYS:
@@ -41,16 +41,16 @@ def run_view(snapshot: Snapshot, rounds: Mapping[int, Data]) -> Data:
     identity["workers_wanted"] = identity.pop("workers")
     return {
         **identity,
-        "figures": run_figures(identity["initial"], [rounds[round_number] for round_number in sorted(rounds)]),
+        "figures": summarize_rounds(identity["initial"], [rounds[round_number] for round_number in sorted(rounds)]),
         "headline": headline(snapshot),
-        "data": own_data(snapshot),
+        "data": summarize_private_data(snapshot),
         "notes": list(snapshot.notes[-_MAX_NOTES:]),
         "samples_round": snapshot.samples.round,
         "samples": [{"file": sample.file, "caption": sample.caption} for sample in snapshot.samples.samples],
     }
 
 
-def workers_view(snapshot: Snapshot) -> dict[str, Data]:
+def workers_view(snapshot: Snapshot) -> dict[str, JsonObject]:
     """The workers of the run, by name."""
     speeds = samples_per_s(snapshot)
     return {
@@ -69,7 +69,7 @@ def workers_view(snapshot: Snapshot) -> dict[str, Data]:
     }
 
 
-def round_view(view: RoundView) -> Data:
+def round_view(view: RoundView) -> JsonObject:
     """The figures of a round, as in the report. Figures with parts are summed over the workers."""
     data = round_data(view)
     for part, shown in zip(view.workers, data["workers"], strict=True):
@@ -77,7 +77,7 @@ def round_view(view: RoundView) -> Data:
         shown["train_s"] = reported.get(metrics.TRAIN_S)
         shown["steps_per_s"] = steps_per_s(part)
         shown["core_busy"] = [value for _, value in sorted(metrics.parts(reported, metrics.CORE_BUSY).items())]
-    parts = {name: summed((part.metrics for part in view.workers), key) for name, key in _BREAKDOWNS.items()}
+    parts = {name: sum_metric_parts((part.metrics for part in view.workers), key) for name, key in _BREAKDOWNS.items()}
     return {**data, **parts, "checkpointed": view.checkpointed}
 
 
@@ -92,7 +92,7 @@ def find_changed_rounds(snapshot: Snapshot, events: Iterable[Event]) -> list[Rou
     return [view for view in snapshot.rounds if view.round in round_numbers]
 
 
-def event_view(event: Event) -> Data:
+def event_view(event: Event) -> JsonObject:
     """An event without its metrics, which are in the figures of the round."""
     kind = str(event.WhichOneof("payload") or "")
     payload: Message | None = getattr(event, kind, None)
@@ -101,7 +101,7 @@ def event_view(event: Event) -> Data:
     return {**plain, "seq": event.seq, "time_unix_s": event.time_unix_s, "kind": kind}
 
 
-def board_view(entry: WorkerEntry) -> Data:
+def board_view(entry: WorkerEntry) -> JsonObject:
     """A worker's process and board, from its last heartbeat."""
     return {
         "name": entry.name,

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from neurofed.events.fold import fold
-from neurofed.report.data import Data
+from neurofed.report.data import JsonObject
 from neurofed.v1.monitor_pb2 import Event
 from server.runs.run import Run
 from server.runs.subscription import LogClosedError, watch_events
@@ -71,14 +71,14 @@ class Feed:
         latest: past events for new viewers.
     """
 
-    def __init__(self, run: Run, boards: Callable[[], list[Data]], latest: Iterable[Event] = ()) -> None:
+    def __init__(self, run: Run, boards: Callable[[], list[JsonObject]], latest: Iterable[Event] = ()) -> None:
         self.run, self._boards = run, boards
         self.snapshot = run.snapshot
-        self.rounds: dict[int, Data] = {view.round: round_view(view) for view in self.snapshot.rounds}
+        self.rounds: dict[int, JsonObject] = {view.round: round_view(view) for view in self.snapshot.rounds}
         self._seq = self.snapshot.seq
         self._epoch = secrets.token_hex(4)
         self._pending: list[Event] = []
-        self._recent: deque[Data] = deque(maxlen=_RECENT_EVENTS)
+        self._recent: deque[JsonObject] = deque(maxlen=_RECENT_EVENTS)
         self._add_recent(event_view(event) for event in latest if event.seq <= self._seq)
         self._ring: deque[_Frame] = deque(maxlen=RING_FRAMES)
         self._next_number = 0
@@ -93,7 +93,7 @@ class Feed:
         """Stop following the run."""
         self._task.cancel()
 
-    def whole(self) -> Data:
+    def whole(self) -> JsonObject:
         """The complete state."""
         self._publish()
         return {
@@ -154,8 +154,8 @@ class Feed:
             return self._next_number
         return next((frame.number for frame in self._ring if frame.before == position.seq < frame.seq), None)
 
-    async def _read_missed(self, after_seq: int, until_seq: int) -> AsyncIterator[list[Data]]:
-        events: list[Data] = []
+    async def _read_missed(self, after_seq: int, until_seq: int) -> AsyncIterator[list[JsonObject]]:
+        events: list[JsonObject] = []
         if after_seq < until_seq:
             async for event in watch_events(self.run, after_seq):
                 events.append(event_view(event))
@@ -221,7 +221,7 @@ class Feed:
         }
         self._send(_encode_message("news", news, f"{self._epoch}-{self.snapshot.seq}"), self.snapshot.seq)
 
-    def _add_recent(self, events: Iterable[Data]) -> None:
+    def _add_recent(self, events: Iterable[JsonObject]) -> None:
         self._recent.extend(event for event in events if event["kind"] not in _FREQUENT_EVENTS)
 
     def _send(self, data: bytes, seq: int) -> None:
@@ -235,7 +235,7 @@ class Feed:
         self._frame_sent = asyncio.Event()
 
 
-def _encode_message(kind: str, data: Data, identifier: str) -> bytes:
+def _encode_message(kind: str, data: JsonObject, identifier: str) -> bytes:
     """A message of Server-Sent Events. Without an id, it does not change the viewer's position."""
     text = json.dumps(data, allow_nan=False, separators=(",", ":"))
     head = f"id: {identifier}\n" if identifier else ""

@@ -8,7 +8,7 @@ from typing import Final
 from neurofed.errors import RunNotFoundError
 from neurofed.events.log import read_tail
 from neurofed.events.summary import is_over
-from neurofed.report.data import Data
+from neurofed.report.data import JsonObject
 from neurofed.v1.control_pb2 import RunEntry, RunState
 from neurofed.v1.monitor_pb2 import Event
 from server.fleet.service import FleetService
@@ -66,7 +66,7 @@ class Feeds:
             self._close_idle()
             return feed
 
-    def boards(self) -> list[Data]:
+    def boards(self) -> list[JsonObject]:
         """The current state of the workers' processes and boards."""
         return [board_view(entry) for entry in self._fleet.entries()]
 

@@ -18,8 +18,8 @@ from prometheus_client.registry import Collector, CollectorRegistry
 
 from neurofed.events.summary import run_state_name
 from neurofed.metrics import ENGINES
-from neurofed.prometheus import Parts, bounded, build_info, counter, gauge, single, split
-from neurofed.report.data import Data
+from neurofed.prometheus import LabelValues, build_info, counter, gauge, limit_series, split_paths, unlabelled_sample
+from neurofed.report.data import JsonObject
 from neurofed.v1.control_pb2 import RunState
 from server.web.attention import count_missing_workers, has_other_version
 from server.web.json_views import round_view
@@ -59,9 +59,11 @@ class _RunCollector(Collector):
     def collect(self) -> Iterator[Metric]:
         yield build_info("build_info")
         disk = shutil.disk_usage(self._folder)
-        yield gauge("disk_free_bytes", "Free space on the disk of the runs, measured.", values=single(disk.free))
-        yield gauge("disk_size_bytes", "Size of the disk of the runs, measured.", values=single(disk.total))
-        yield gauge("viewers", "Viewers of the web page.", values=single(self._feeds.viewers))
+        yield gauge(
+            "disk_free_bytes", "Free space on the disk of the runs, measured.", values=unlabelled_sample(disk.free)
+        )
+        yield gauge("disk_size_bytes", "Size of the disk of the runs, measured.", values=unlabelled_sample(disk.total))
+        yield gauge("viewers", "Viewers of the web page.", values=unlabelled_sample(self._feeds.viewers))
         yield from _board_metrics(self._feeds.boards())
         if self._feed:
             whole = self._feed.whole()
@@ -69,7 +71,7 @@ class _RunCollector(Collector):
             all_attempts = [*map(round_view, self._feed.snapshot.undone), *rounds]
             yield from _run_metrics(whole["run"], rounds, all_attempts)
             missing = count_missing_workers(self._feed.snapshot)
-            yield gauge("run_missing_workers", "Workers that a waiting run lacks.", values=single(missing))
+            yield gauge("run_missing_workers", "Workers that a waiting run lacks.", values=unlabelled_sample(missing))
             yield from _quality_metrics(whole["run"])
             yield from _cost_metrics(all_attempts)
             yield from _worker_metrics(whole["workers"], rounds, all_attempts)
@@ -77,8 +79,8 @@ class _RunCollector(Collector):
             yield from _standing_metrics(whole["run"], whole["boards"])
 
 
-def _board_metrics(boards: list[Data]) -> Iterator[Metric]:
-    def column(name: str) -> list[tuple[Parts, float | None]]:
+def _board_metrics(boards: list[JsonObject]) -> Iterator[Metric]:
+    def column(name: str) -> list[tuple[LabelValues, float | None]]:
         return [((board["name"],), board[name]) for board in boards]
 
     yield gauge("worker_up", "1 while a worker is connected.", ("worker",), column("connected"))
@@ -98,20 +100,24 @@ def _board_metrics(boards: list[Data]) -> Iterator[Metric]:
     yield gauge("worker_examples", "Examples of a worker, by data set.", ("worker", "data"), offered)
 
 
-def _run_metrics(run: Data, rounds: list[Data], all_attempts: list[Data]) -> Iterator[Metric]:
+def _run_metrics(run: JsonObject, rounds: list[JsonObject], all_attempts: list[JsonObject]) -> Iterator[Metric]:
     info = {name: str(run[name]) for name in ("run_id", "workload", "preset", "strategy", "codec")}
     yield gauge("run_info", "The run of these metrics.", info, [(tuple(info.values()), 1)])
     yield gauge("run_state", "1 for the state the run is in.", ("state",), [((s,), run["state"] == s) for s in _STATES])
-    yield gauge("run_started_timestamp_seconds", "Time of submission.", values=single(run["started_unix_s"]))
-    yield gauge("run_last_event_timestamp_seconds", "Time of the last event.", values=single(run["updated_unix_s"]))
-    yield gauge("rounds_planned", "Planned number of rounds.", values=single(run["rounds_planned"]))
-    yield gauge("round", "The newest round.", values=single(max((row["round"] for row in rounds), default=0)))
+    yield gauge("run_started_timestamp_seconds", "Time of submission.", values=unlabelled_sample(run["started_unix_s"]))
+    yield gauge(
+        "run_last_event_timestamp_seconds", "Time of the last event.", values=unlabelled_sample(run["updated_unix_s"])
+    )
+    yield gauge("rounds_planned", "Planned number of rounds.", values=unlabelled_sample(run["rounds_planned"]))
+    yield gauge(
+        "round", "The newest round.", values=unlabelled_sample(max((row["round"] for row in rounds), default=0))
+    )
     saved_round = max((row["round"] for row in rounds if row["checkpointed"]), default=0)
-    yield gauge("checkpoint_round", "The newest saved round.", values=single(saved_round))
+    yield gauge("checkpoint_round", "The newest saved round.", values=unlabelled_sample(saved_round))
     evaluated = max((row["round"] for row in rounds if row["wall_s"] is not None), default=0)
-    yield gauge("evaluated_round", "The newest finished round.", values=single(evaluated))
+    yield gauge("evaluated_round", "The newest finished round.", values=unlabelled_sample(evaluated))
     walls = [row["wall_s"] for row in all_attempts if row["wall_s"] is not None]
-    yield counter("rounds", "Rounds finished, with repeated ones.", values=single(len(walls)))
+    yield counter("rounds", "Rounds finished, with repeated ones.", values=unlabelled_sample(len(walls)))
     buckets = [(f"{limit:g}", sum(wall <= limit for wall in walls)) for limit in BUCKETS_S]
     yield HistogramMetricFamily(
         "neurofed_round_duration_seconds",
@@ -121,32 +127,36 @@ def _run_metrics(run: Data, rounds: list[Data], all_attempts: list[Data]) -> Ite
     )
 
 
-def _quality_metrics(run: Data) -> Iterator[Metric]:
-    last: Data = run["figures"]
+def _quality_metrics(run: JsonObject) -> Iterator[Metric]:
+    last: JsonObject = run["figures"]
     yield gauge(
-        "accuracy_ratio", "Accuracy of the global model on the test set, measured.", values=single(last["accuracy"])
+        "accuracy_ratio",
+        "Accuracy of the global model on the test set, measured.",
+        values=unlabelled_sample(last["accuracy"]),
     )
     initial_accuracy = run["initial"]["accuracy"]
     yield gauge(
         "initial_accuracy_ratio",
         "Accuracy of the initial model on the test set, measured.",
-        values=single(initial_accuracy),
+        values=unlabelled_sample(initial_accuracy),
     )
-    yield gauge("loss", "Loss of the global model on the test set, measured.", values=single(last["loss"]))
-    yield gauge("train_loss", "Mean training loss of the workers, measured.", values=single(last["train_loss"]))
+    yield gauge("loss", "Loss of the global model on the test set, measured.", values=unlabelled_sample(last["loss"]))
+    yield gauge(
+        "train_loss", "Mean training loss of the workers, measured.", values=unlabelled_sample(last["train_loss"])
+    )
     yield gauge(
         "spike_rate_ratio",
         "Fraction of neurons that fire per time step, measured.",
-        values=single(last["spike_rate"]),
+        values=unlabelled_sample(last["spike_rate"]),
     )
-    layers = bounded({(name,): rate for name, rate in last["spike_rates"].items()})
+    layers = limit_series({(name,): rate for name, rate in last["spike_rates"].items()})
     yield gauge(
         "layer_spike_rate_ratio", "Fraction of a layer's neurons that fire per time step, measured.", ("layer",), layers
     )
 
 
-def _cost_metrics(rounds: list[Data]) -> Iterator[Metric]:
-    yield counter("updates", "Updates aggregated.", values=single(sum(row["updates"] for row in rounds)))
+def _cost_metrics(rounds: list[JsonObject]) -> Iterator[Metric]:
+    yield counter("updates", "Updates aggregated.", values=unlabelled_sample(sum(row["updates"] for row in rounds)))
     transferred = [((direction,), sum(row[f"bytes_{direction}"] for row in rounds)) for direction in ("up", "down")]
     yield counter("update_bytes", "Bytes of all transferred models, measured.", ("direction",), transferred)
     energy = [((*key, "modelled"), value) for key, value in _sum_by_engine(rounds, "energy_by_part", 2)]
@@ -154,7 +164,7 @@ def _cost_metrics(rounds: list[Data]) -> Iterator[Metric]:
     yield counter("energy_joules", "Energy of the emulated chips and their DRAM, modelled.", labels, energy)
     cycles = _sum_by_engine(rounds, "cycles_by_engine")
     yield counter("engine_cycles", "Busy core-cycles of the emulated engines, modelled.", ("engine",), cycles)
-    dram = bounded(_sum_parts(rounds, "dram_by_class", 1))
+    dram = limit_series(_sum_parts(rounds, "dram_by_class", 1))
     yield counter("dram_bytes", "DRAM traffic of the emulated chips, modelled.", ("tensor_class",), dram)
     ops = [
         ((engine, kind), value)
@@ -166,11 +176,13 @@ def _cost_metrics(rounds: list[Data]) -> Iterator[Metric]:
         ("link_energy_joules", "link_j", "Energy of the emulated boards' links, modelled."),
         ("emulated_seconds", "emulated_s", "Time the emulated federation would take, modelled."),
     ):
-        yield counter(name, description, values=single(sum(row[key] or 0.0 for row in rounds)))
+        yield counter(name, description, values=unlabelled_sample(sum(row[key] or 0.0 for row in rounds)))
 
 
-def _worker_metrics(workers: Mapping[str, Data], rounds: list[Data], all_attempts: list[Data]) -> Iterator[Metric]:
-    parts: list[Data] = rounds[-1]["workers"] if rounds else []
+def _worker_metrics(
+    workers: Mapping[str, JsonObject], rounds: list[JsonObject], all_attempts: list[JsonObject]
+) -> Iterator[Metric]:
+    parts: list[JsonObject] = rounds[-1]["workers"] if rounds else []
     transferred = {(name, direction): 0.0 for name in workers for direction in ("up", "down")}
     for row in all_attempts:
         for part in row["workers"]:
@@ -196,37 +208,39 @@ def _worker_metrics(workers: Mapping[str, Data], rounds: list[Data], all_attempt
     yield gauge("worker_samples_per_second", "Examples trained per second, measured.", label, trained)
 
 
-def _private_data_metrics(run: Data) -> Iterator[Metric]:
+def _private_data_metrics(run: JsonObject) -> Iterator[Metric]:
     """Metrics of a run on private data."""
-    workers: list[Data] = run["data"]["workers"] if run["data"] else []
+    workers: list[JsonObject] = run["data"]["workers"] if run["data"] else []
     scores = [
         ((worker["name"], metric), score)
         for worker in workers
-        for (metric,), score in bounded({(name,): score for name, score in worker["scores"].items()})
+        for (metric,), score in limit_series({(name,): score for name, score in worker["scores"].items()})
     ]
     description = "Score of the global model on a worker's held-out examples, measured."
     yield gauge("worker_score", description, ("worker", "metric"), scores)
     unreadable = [((worker["name"],), worker["unreadable"]) for worker in workers]
     yield gauge("worker_unreadable_examples", "Examples that a worker cannot read.", ("worker",), unreadable)
     description = "Number of examples that a waiting run needs to continue."
-    yield gauge("run_awaited_examples", description, values=single(run["until_examples"] or 0))
+    yield gauge("run_awaited_examples", description, values=unlabelled_sample(run["until_examples"] or 0))
 
 
-def _standing_metrics(run: Data, boards: list[Data]) -> Iterator[Metric]:
+def _standing_metrics(run: JsonObject, boards: list[JsonObject]) -> Iterator[Metric]:
     """The model in use of a standing run, its drift, and what waits. Other runs have no values."""
-    standing: Data = run["standing"] or {}
+    standing: JsonObject = run["standing"] or {}
     for name, description, value in (
         ("model_round", "The round that made the model in use.", standing.get("model_round")),
         ("model_since_timestamp_seconds", "When that model came into use.", standing.get("model_since_unix_s")),
         ("run_due_timestamp_seconds", "Earliest time at which a waiting run continues.", run["until_unix_s"]),
         ("run_awaited_workers", "Workers that must be able to train before it does.", run["until_workers"]),
     ):
-        yield gauge(name, description, values=single(value))
-    yield counter("models_refused", "New models that were worse.", values=single(standing.get("models_refused")))
+        yield gauge(name, description, values=unlabelled_sample(value))
+    yield counter(
+        "models_refused", "New models that were worse.", values=unlabelled_sample(standing.get("models_refused"))
+    )
     drift = [
         ((worker, metric), change)
         for worker, changes in standing.get("drift", {}).items()
-        for (metric,), change in bounded({(name,): change for name, change in changes.items()})
+        for (metric,), change in limit_series({(name,): change for name, change in changes.items()})
     ]
     description = "Change of a worker's score through new examples, before the newest burst, measured."
     yield gauge("worker_score_drift", description, ("worker", "metric"), drift)
@@ -236,14 +250,16 @@ def _standing_metrics(run: Data, boards: list[Data]) -> Iterator[Metric]:
     yield gauge("worker_new_examples", "Examples that wait for the next burst.", ("worker",), new)
 
 
-def _sum_by_engine(rounds: list[Data], name: str, parts: int = 1) -> list[tuple[Parts, float]]:
-    return bounded(_sum_parts(rounds, name, parts, ENGINES))
+def _sum_by_engine(rounds: list[JsonObject], name: str, parts: int = 1) -> list[tuple[LabelValues, float]]:
+    return limit_series(_sum_parts(rounds, name, parts, ENGINES))
 
 
-def _sum_parts(rounds: list[Data], name: str, parts: int, among: Container[str] | None = None) -> dict[Parts, float]:
+def _sum_parts(
+    rounds: list[JsonObject], name: str, parts: int, among: Container[str] | None = None
+) -> dict[LabelValues, float]:
     """The parts of a figure, summed over all rounds."""
-    sums: dict[Parts, float] = {}
+    sums: dict[LabelValues, float] = {}
     for row in rounds:
-        for key, value in split(row.get(name, {}), parts, among).items():
+        for key, value in split_paths(row.get(name, {}), parts, among).items():
             sums[key] = sums.get(key, 0.0) + value
     return sums

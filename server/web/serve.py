@@ -78,7 +78,7 @@ class WebServer:
             )
         self._tokens = read_tokens(token_file) if token_file else {}
         self._files = credentials.files if credentials else None
-        channels.require_free(self._host, port, "--http")
+        channels.require_free_port(self._host, port, "--http")
         self._socket = _listen(self._host, port)
         self._task: asyncio.Task[None] | None = None
         self._feeds: Feeds | None = None

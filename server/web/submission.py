@@ -15,7 +15,7 @@ from google.protobuf.json_format import ParseDict, ParseError
 from neurofed import spec
 from neurofed.errors import ConfigError, NeuroFedError, RunStateError
 from neurofed.events.summary import is_over
-from neurofed.report.data import Data
+from neurofed.report.data import JsonObject
 from neurofed.storage.text_files import read_json
 from neurofed.v1.control_pb2 import RunEntry, RunSpec
 from server.runs import validation
@@ -43,9 +43,9 @@ def read_spec(body: bytes) -> RunSpec:
     return run
 
 
-def list_workloads() -> list[Data]:
+def list_workloads() -> list[JsonObject]:
     """The installed workloads. Each preset has its number of rounds, and whether it can use the workers' own data."""
-    found: list[Data] = []
+    found: list[JsonObject] = []
     for name in registry.available():
         try:
             workload = registry.load(name)
@@ -59,7 +59,7 @@ def list_workloads() -> list[Data]:
     return found
 
 
-def find_similar_run(run: RunSpec, entries: Iterable[RunEntry], folder: Path) -> Data | None:
+def find_similar_run(run: RunSpec, entries: Iterable[RunEntry], folder: Path) -> JsonObject | None:
     """The newest run with the same workload, preset and number of workers, and the mean duration of its rounds.
 
     Args:

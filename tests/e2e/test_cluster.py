@@ -14,7 +14,7 @@ import pytest
 from support import need
 from support_docker import ROOT, need_engine
 
-from neurofed.cluster.layout import Plan, worker_of
+from neurofed.cluster.layout import ClusterLayout, get_worker_name
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
 
@@ -36,9 +36,9 @@ def test_without_an_engine_it_says_what_to_do() -> None:
 
 
 def test_a_container_names_its_worker() -> None:
-    assert worker_of("neurofed-worker-3") == "worker-3"
-    assert worker_of("a-project_worker_12") == "worker-12"
-    assert worker_of("worker") == ""
+    assert get_worker_name("neurofed-worker-3") == "worker-3"
+    assert get_worker_name("a-project_worker_12") == "worker-12"
+    assert get_worker_name("worker") == ""
 
 
 @pytest.fixture(scope="module")
@@ -87,7 +87,7 @@ def test_the_containers_are_those_that_compose_makes(engine: Any) -> None:
     compose = ["docker", "compose", "--file", str(ROOT / "deploy/compose.yaml"), "--project-name", "neurofed"]
     done = subprocess.run([*compose, "config", "--format", "json"], capture_output=True, text=True, check=True)
     services = json.loads(done.stdout)["services"]
-    plan = Plan()
+    plan = ClusterLayout()
     for ours, theirs in ((plan.worker(1), services["worker"]), (plan.aggregator(), services["aggregator"])):
         assert ours["image"] == theirs["image"]
         assert ours["command"] == theirs["command"]

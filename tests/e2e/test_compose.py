@@ -17,7 +17,7 @@ from PIL import Image
 from support_docker import BLAS_CHOICE, ROOT, Compose, asked, need_engine, prometheus_image, scraped, wait_until
 
 from neurofed.cluster import faults
-from neurofed.cluster.federation import Federation, Row
+from neurofed.cluster.federation import ContainerFederation, ContainerStatus
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
 
@@ -60,19 +60,19 @@ def compose(engine: Any, parts: Path, tmp_path_factory: pytest.TempPathFactory) 
 
 
 @pytest.fixture
-def federation(engine: Any, compose: Compose) -> Federation:
+def federation(engine: Any, compose: Compose) -> ContainerFederation:
     """Its view, with all five workers joined."""
-    federation = Federation(engine, PROJECT)
+    federation = ContainerFederation(engine, PROJECT)
     wait_until(lambda: len(_joined(federation)) == 5, "five joined workers")
     return federation
 
 
-def _joined(federation: Federation) -> dict[str, Row]:
+def _joined(federation: ContainerFederation) -> dict[str, ContainerStatus]:
     rows = {row.worker: row for row in federation.status() if row.worker}
     return {name: row for name, row in rows.items() if row.seen not in ("", "lost")}
 
 
-def _worker(federation: Federation, name: str) -> Row:
+def _worker(federation: ContainerFederation, name: str) -> ContainerStatus:
     return next(row for row in federation.status() if row.worker == name)
 
 
@@ -96,7 +96,7 @@ def _inspect(engine: Any, name: str) -> dict[str, Any]:
     return attributes
 
 
-def test_six_containers_are_healthy_and_each_replica_has_its_name(federation: Federation) -> None:
+def test_six_containers_are_healthy_and_each_replica_has_its_name(federation: ContainerFederation) -> None:
     rows = federation.status()
     assert {row.container for row in rows} == {
         f"{PROJECT}-aggregator-1",
@@ -107,7 +107,7 @@ def test_six_containers_are_healthy_and_each_replica_has_its_name(federation: Fe
     assert all(row.rss_bytes for row in rows if row.worker)
 
 
-def test_a_container_lacks_nothing(engine: Any, federation: Federation) -> None:
+def test_a_container_lacks_nothing(engine: Any, federation: ContainerFederation) -> None:
     done = federation.worker("worker-1").exec_run(["neurofed", "doctor", "--json", "--state-dir", "/state"], demux=True)
     levels = {finding["check"]: finding["level"] for finding in json.loads(done.output[0])["findings"]}
     assert set(levels.values()) <= {"ok", "warning"}
@@ -143,7 +143,7 @@ def test_a_volume_of_another_user_is_told_of(
         engine.volumes.get(f"{PROJECT}_of-root").remove()
 
 
-def test_the_containers_have_no_more_rights_than_they_need(engine: Any, federation: Federation) -> None:
+def test_the_containers_have_no_more_rights_than_they_need(engine: Any, federation: ContainerFederation) -> None:
     for row in federation.status():
         found = _inspect(engine, row.container)
         host = found["HostConfig"]
@@ -161,7 +161,7 @@ def test_the_containers_have_no_more_rights_than_they_need(engine: Any, federati
 
 
 def test_the_page_shows_its_numbers_to_who_has_the_token_that_monitoring_gets(
-    engine: Any, federation: Federation
+    engine: Any, federation: ContainerFederation
 ) -> None:
     script = (
         "import ssl, sys, urllib.request as r\n"
@@ -189,7 +189,7 @@ def test_the_page_shows_its_numbers_to_who_has_the_token_that_monitoring_gets(
 
 
 def test_a_run_gives_the_weights_of_a_run_on_this_machine(
-    engine: Any, compose: Compose, federation: Federation, tmp_path: Path
+    engine: Any, compose: Compose, federation: ContainerFederation, tmp_path: Path
 ) -> None:
     variables = dict(entry.split("=", 1) for entry in _inspect(engine, f"{PROJECT}-worker-1")["Config"]["Env"])
     crossover = {"NEUROFED_CROSSOVER": variables["NEUROFED_CROSSOVER"]}
@@ -212,7 +212,7 @@ def test_a_run_gives_the_weights_of_a_run_on_this_machine(
 
 
 def test_workers_train_on_the_folders_that_the_host_has_for_them(
-    compose: Compose, federation: Federation, parts: Path
+    compose: Compose, federation: ContainerFederation, parts: Path
 ) -> None:
     compose.submit("own", "--workload", "image-classification", "--data", "own", "--workers", "2", "--rounds", "1")
     _finish(compose, "own")
@@ -222,7 +222,7 @@ def test_workers_train_on_the_folders_that_the_host_has_for_them(
 
 
 def test_a_killed_worker_comes_back_by_its_name_and_the_run_ends(
-    engine: Any, compose: Compose, federation: Federation
+    engine: Any, compose: Compose, federation: ContainerFederation
 ) -> None:
     compose.submit("killed", *LONG, "--rounds", "8")
     compose.wait_for("killed", "task_progress")
@@ -238,13 +238,13 @@ def test_a_killed_worker_comes_back_by_its_name_and_the_run_ends(
 
 
 def test_who_is_cut_off_is_lost_within_15_s_and_takes_part_again_later(
-    engine: Any, compose: Compose, federation: Federation
+    engine: Any, compose: Compose, federation: ContainerFederation
 ) -> None:
     begun_s = time.monotonic()
-    with faults.cut(engine, federation.worker("worker-3")):
+    with faults.cut_network(engine, federation.worker("worker-3")):
         cut_s = time.monotonic()
         wait_until(lambda: "worker-3" not in _joined(federation), "the loss of worker-3", 15.0)
-        faults.hold(30.0 - (time.monotonic() - cut_s), lambda _: None)
+        faults.wait_with_countdown(30.0 - (time.monotonic() - cut_s), lambda _: None)
     assert time.monotonic() - begun_s >= 30.0
     wait_until(lambda: "worker-3" in _joined(federation), "worker-3")
     compose.submit("after-cut", "--rounds", "1")
@@ -253,12 +253,12 @@ def test_who_is_cut_off_is_lost_within_15_s_and_takes_part_again_later(
 
 
 def test_a_stalled_worker_is_not_waited_for_beyond_the_deadline(
-    engine: Any, compose: Compose, federation: Federation
+    engine: Any, compose: Compose, federation: ContainerFederation
 ) -> None:
     compose.submit("stalled", *LONG, "--min-workers", "4", "--round-timeout-s", "60")
     compose.wait_for("stalled", "task_progress")
     container = federation.worker("worker-4")
-    with faults.paused(container):
+    with faults.pause_processes(container):
         assert "T" in _states(container), "its processes stand still"
         _finish(compose, "stalled")
     assert "T" not in _states(container)
@@ -267,7 +267,7 @@ def test_a_stalled_worker_is_not_waited_for_beyond_the_deadline(
 
 
 def test_a_killed_aggregator_goes_on_with_the_weights_it_would_have_had(
-    engine: Any, compose: Compose, federation: Federation
+    engine: Any, compose: Compose, federation: ContainerFederation
 ) -> None:
     compose.submit("whole", *LONG)
     _finish(compose, "whole")
@@ -280,7 +280,7 @@ def test_a_killed_aggregator_goes_on_with_the_weights_it_would_have_had(
 
 
 def test_maintenance_in_a_run_does_not_change_its_weights(
-    compose: Compose, federation: Federation, monkeypatch: pytest.MonkeyPatch
+    compose: Compose, federation: ContainerFederation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     compose.submit("maintained", *LONG)
     compose.wait_for("maintained", "task_progress")
@@ -293,7 +293,7 @@ def test_maintenance_in_a_run_does_not_change_its_weights(
 
 
 @contextlib.contextmanager
-def _one_more(engine: Any, federation: Federation, **options: Any) -> Iterator[Any]:
+def _one_more(engine: Any, federation: ContainerFederation, **options: Any) -> Iterator[Any]:
     """A container like a worker's, `worker-99`, that nothing starts again."""
     labels = {**federation.worker("worker-1").labels, "com.docker.compose.container-number": "99"}
     container = engine.containers.run(
@@ -306,7 +306,7 @@ def _one_more(engine: Any, federation: Federation, **options: Any) -> Iterator[A
         container.remove(force=True)
 
 
-def test_a_worker_without_memory_enough_is_told_of(engine: Any, federation: Federation) -> None:
+def test_a_worker_without_memory_enough_is_told_of(engine: Any, federation: ContainerFederation) -> None:
     told = ""
     for _ in range(3):  # the engine misses one now and then: see `Row.state`
         with _one_more(engine, federation, command=["worker"], mem_limit="48m", memswap_limit="48m") as container:
@@ -317,7 +317,7 @@ def test_a_worker_without_memory_enough_is_told_of(engine: Any, federation: Fede
     assert told == "out of memory"
 
 
-def test_a_worker_that_was_killed_for_good_is_told_of(engine: Any, federation: Federation) -> None:
+def test_a_worker_that_was_killed_for_good_is_told_of(engine: Any, federation: ContainerFederation) -> None:
     with _one_more(engine, federation, entrypoint=["sleep", "900"]) as container:
         assert _worker(federation, "worker-99").state == "running"
         container.kill()
@@ -325,17 +325,17 @@ def test_a_worker_that_was_killed_for_good_is_told_of(engine: Any, federation: F
         assert _worker(federation, "worker-99").state == "killed"
 
 
-def test_a_worker_on_2_mbit_takes_part(engine: Any, compose: Compose, federation: Federation) -> None:
-    with faults.slowed(engine, federation.worker("worker-5"), 2000):
+def test_a_worker_on_2_mbit_takes_part(engine: Any, compose: Compose, federation: ContainerFederation) -> None:
+    with faults.limit_bandwidth(engine, federation.worker("worker-5"), 2000):
         compose.submit("slow", "--rounds", "2")
         _finish(compose, "slow")
     assert _updates(compose, "slow") == [5, 5]
 
 
 def test_a_worker_on_a_trickle_is_left_behind_at_the_deadline(
-    engine: Any, compose: Compose, federation: Federation
+    engine: Any, compose: Compose, federation: ContainerFederation
 ) -> None:
-    with faults.slowed(engine, federation.worker("worker-5"), 8):
+    with faults.limit_bandwidth(engine, federation.worker("worker-5"), 8):
         # an update of this preset has some 100 kB, more than a minute and a half of such a link
         slow = ("--preset", "small", "--rounds", "1", "--min-workers", "4", "--round-timeout-s", "60")
         compose.submit("trickle", *slow)
@@ -345,7 +345,7 @@ def test_a_worker_on_a_trickle_is_left_behind_at_the_deadline(
 
 
 def test_prometheus_sees_the_aggregator_and_each_worker(
-    engine: Any, compose: Compose, federation: Federation, monkeypatch: pytest.MonkeyPatch
+    engine: Any, compose: Compose, federation: ContainerFederation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("NEUROFED_PROMETHEUS_IMAGE", prometheus_image(engine))
     up = compose("--profile", "monitoring", "up", "--detach", "--no-build", "--pull", "never", "prometheus")
@@ -364,7 +364,7 @@ def test_prometheus_sees_the_aggregator_and_each_worker(
         compose("--profile", "monitoring", "rm", "--stop", "--force", "prometheus")
 
 
-def test_who_is_revoked_is_put_out(compose: Compose, federation: Federation) -> None:
+def test_who_is_revoked_is_put_out(compose: Compose, federation: ContainerFederation) -> None:
     done = compose("run", "--rm", "--no-TTY", "provision", "provision", "revoke", "worker-1")
     assert done.returncode == 0, done.stderr
     wait_until(lambda: "worker-1" not in _joined(federation), "worker-1 to be put out")

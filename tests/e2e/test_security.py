@@ -19,10 +19,10 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from neurofed.link import channels
 from neurofed.security.ca import new_key
 from neurofed.security.credentials import Credentials
-from neurofed.security.identity import Role, subject_of
+from neurofed.security.identity import Role, build_subject
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
-from neurofed.security.tokens import Token
+from neurofed.security.tokens import JoinToken
 from neurofed.transport import protocol
 from neurofed.v1 import enrol_pb2, fleet_pb2
 from neurofed.v1.enrol_pb2_grpc import EnrolServiceStub
@@ -236,7 +236,7 @@ def test_a_new_token_replaces_a_certificate_that_has_expired(federation: Any, ro
 
 
 def _csr(name: str, *, valid: bool = True) -> bytes:
-    request = x509.CertificateSigningRequestBuilder().subject_name(subject_of(Role.OPERATOR, name))
+    request = x509.CertificateSigningRequestBuilder().subject_name(build_subject(Role.OPERATOR, name))
     der = bytearray(request.sign(new_key(), hashes.SHA256()).public_bytes(Encoding.DER))
     der[-1] ^= not valid
     return bytes(der)
@@ -247,7 +247,7 @@ def test_the_enrolment_port_gives_a_worker_its_certificate_and_nothing_else(
 ) -> None:
     enrolment = _start_with_enrolment(federation)
     pki.token("worker-9", timedelta(hours=1), federation.folder / "token")
-    token = Token.read(federation.folder / "token")
+    token = JoinToken.read(federation.folder / "token")
     with channels.channel(enrolment, Credentials(pki.ca.pem)) as channel:
 
         def refusal(secret: str, csr: bytes) -> grpc.StatusCode:
@@ -263,7 +263,7 @@ def test_the_enrolment_port_gives_a_worker_its_certificate_and_nothing_else(
         assert refusal(token.secret, b"\0" * 100_000) is grpc.StatusCode.RESOURCE_EXHAUSTED
         request = enrol_pb2.EnrolRequest(token=token.secret, csr=_csr("worker-9"))
         certificate = x509.load_pem_x509_certificate(EnrolServiceStub(channel).Enrol(request, timeout=20).certificate)
-        assert certificate.subject == subject_of(Role.WORKER, "worker-9"), (
+        assert certificate.subject == build_subject(Role.WORKER, "worker-9"), (
             "the role asked for is not the worker's to say"
         )
         with pytest.raises(grpc.RpcError) as other:

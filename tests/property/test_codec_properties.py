@@ -122,13 +122,13 @@ def test_nothing_takes_more_memory_than_a_few_models(name, seed):
 @given(st.sets(st.integers(0, 5000)), st.integers(0, 14))
 def test_any_set_of_numbers_comes_back(chosen, bits):
     indices = np.array(sorted(chosen), np.int64)
-    gaps = rice.gaps_of(indices)
+    gaps = rice.indices_to_gaps(indices)
     quotients = rice.read_quotients(rice.write_quotients(gaps, bits), len(indices), 5001 >> bits)
-    columns = rice.bit_columns(gaps, bits)
+    columns = rice.integers_to_bits(gaps, bits)
     low = (
         rice.read_columns(rice.write_columns(columns), len(indices), bits) if bits else np.zeros((len(indices), 0), int)
     )
-    assert rice.indices_of((quotients << bits) | rice.number_of(low)).tolist() == indices.tolist()
+    assert rice.gaps_to_indices((quotients << bits) | rice.bits_to_integers(low)).tolist() == indices.tolist()
 
 
 @untimed
@@ -137,8 +137,8 @@ def test_random_sets_take_little_more_than_their_entropy(density, seed):
     size = 200_000
     count = max(200, int(density * size))
     indices = np.sort(np.random.default_rng(seed).choice(size, count, replace=False))
-    gaps = rice.gaps_of(indices)
-    bits = rice.best_bits(gaps)
+    gaps = rice.indices_to_gaps(indices)
+    bits = rice.choose_remainder_bits(gaps)
     p = count / size
     entropy = -size * (p * np.log2(p) + (1 - p) * np.log2(1 - p))
     assert 8 * len(rice.write_quotients(gaps, bits)) + bits * count <= 1.05 * entropy + 8
@@ -161,4 +161,4 @@ def test_any_table_of_numbers_comes_back(table):
 @given(st.binary(max_size=100))
 def test_any_bytes_are_a_table_or_refused(data):
     with contextlib.suppress(DataError):
-        assert len(numbers.unpack(data)) <= numbers.MAX_NUMBERS
+        assert len(numbers.unpack(data)) <= numbers.MAX_METRICS

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from neurofed.transport import framing
 from neurofed.transport.buffers import Rope
-from neurofed.transport.framing import Chunk, chunk_frame, read_frame
+from neurofed.transport.framing import Chunk, read_frame, serialize_chunk_frame
 from neurofed.v1 import fleet_pb2
 
 KINDS = st.sampled_from([fleet_pb2.WorkRequest, fleet_pb2.WorkResponse])
@@ -76,7 +76,7 @@ def test_fields_in_another_order_are_a_chunk_all_the_same(kind):
 @pytest.mark.parametrize("kind", [fleet_pb2.WorkRequest, fleet_pb2.WorkResponse])
 def test_our_own_frames_are_not_parsed_as_a_whole(kind, monkeypatch):
     blob = Rope([bytes(range(256)) * (framing.CHUNK_BYTES // 128)])
-    frame = chunk_frame(kind, blob, framing.CHUNK_BYTES)
-    parsed = framing._chunk_in(kind, frame)
+    frame = serialize_chunk_frame(kind, blob, framing.CHUNK_BYTES)
+    parsed = framing._parse_chunk(kind, frame)
     assert parsed is not None
     assert (parsed.offset, parsed.data) == (framing.CHUNK_BYTES, b"".join(blob.views(1 << 20, 2 << 20)))

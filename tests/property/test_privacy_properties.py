@@ -63,7 +63,7 @@ def test_any_shares_as_many_as_the_threshold_give_the_secret(secret, data):
     threshold = data.draw(st.integers(1, count))
     shares = shamir.split(secret, threshold, count)
     holders = data.draw(st.permutations(range(1, count + 1)))[: data.draw(st.integers(threshold, count))]
-    assert shamir.Joiner(holders).secret({x: shares[x - 1] for x in holders}) == secret
+    assert shamir.ShareCombiner(holders).secret({x: shares[x - 1] for x in holders}) == secret
 
 
 updates = st.lists(st.builds(Update, models, st.integers(1, 1000)), min_size=1, max_size=6)

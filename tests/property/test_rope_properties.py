@@ -2,7 +2,7 @@ import xxhash
 from hypothesis import given
 from hypothesis import strategies as st
 
-from neurofed.transport.buffers import CHECKSUM_BYTES, Rope, rope
+from neurofed.transport.buffers import CHECKSUM_BYTES, Rope, as_rope
 
 pieces = st.lists(st.binary(max_size=20), max_size=8)
 
@@ -32,8 +32,8 @@ def test_nothing_is_copied():
     memory[3:5] = b"XY"
     assert bytes(made) == b"abcXYf"
     assert [bytes(view) for view in made.views(3, 5)] == [b"X", b"Y"]
-    assert rope(made) is made
-    assert bytes(rope(b"abc")) == b"abc"
+    assert as_rope(made) is made
+    assert bytes(as_rope(b"abc")) == b"abc"
 
 
 def test_the_checksum_is_that_of_the_published_test_vector():

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from neurofed.events import history
 from neurofed.events.fold import fold, fold_all
-from neurofed.events.history import History
+from neurofed.events.history import SnapshotHistory
 from neurofed.events.log import EventLog, read_events, to_json_line
 from neurofed.report import render_html, report_data
 from neurofed.v1 import control_pb2 as c
@@ -66,7 +66,7 @@ def test_folding_in_pieces_equals_folding_at_once(events: list[m.Event], cut: in
 @given(histories, st.integers(1, 2), st.integers(1, 5))
 def test_packed_rounds_are_as_they_were(events: list[m.Event], live: int, compact: int) -> None:
     with patch.object(history, "_LIVE_ROUNDS", live), patch.object(history, "_COMPACT_EVENTS", compact):
-        packing = History()
+        packing = SnapshotHistory()
         for number, event in enumerate(events, start=1):
             packing.fold(event)
             assert packing.snapshot() == fold_all(events[:number])

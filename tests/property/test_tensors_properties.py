@@ -28,7 +28,7 @@ manifests = st.builds(pb.Manifest, tensors=st.lists(specs, max_size=4))
 @untimed
 @given(models)
 def test_any_model_comes_back_bit_by_bit(model):
-    manifest = pb.Manifest.FromString(tensors.manifest_of(model).SerializeToString())
+    manifest = pb.Manifest.FromString(tensors.build_manifest(model).SerializeToString())
     data = tensors.pack(model)
     assert tensors.size_bytes(manifest, len(data)) == len(data)
     got = tensors.unpack(manifest, data)

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from neurofed.transport import framing, transfer
 from neurofed.transport.buffers import Checksum
-from neurofed.transport.framing import chunk_at
-from neurofed.transport.transfer import BlobReceiver, Outbox, Sending
+from neurofed.transport.framing import build_chunk
+from neurofed.transport.transfer import BlobReceiver, Outbox, SendWindow
 from neurofed.v1.fleet_pb2 import Received
 from neurofed.v1.records_pb2 import Blob
 
@@ -24,7 +24,7 @@ class Link:
     def __init__(self, blob, receiver, order):
         self.outbox, self.receiver, self.order = Outbox(), receiver, order
         self.under_way, self.acknowledgements, self.sent = [], [], 0
-        self.outbox.announce("announced", Sending("t", len(blob)), lambda offset: chunk_at(blob, offset))
+        self.outbox.announce("announced", SendWindow("t", len(blob)), lambda offset: build_chunk(blob, offset))
 
     def write(self):
         """Take one frame from the sender, if it has any."""

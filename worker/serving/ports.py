@@ -94,7 +94,7 @@ def serve(model: ModelAtWork, listen: str, security: Security) -> ServingPorts:
         raise ConfigError(f"--serve cannot use port {port}, because gRPC takes the next one; choose a lower port")
     credentials, next_port = None if is_loopback(host) else security.credentials(host), port and port + 1
     for port_number in (port, next_port):
-        channels.require_free(host, port_number, "--serve")
+        channels.require_free_port(host, port_number, "--serve")
     ports = ServingPorts(http.start(model, host, port, credentials), *_start_grpc(model, host, next_port, credentials))
     _LOG.info("predictions at %s/predict and over gRPC at %s", ports.url, ports.address)
     return ports

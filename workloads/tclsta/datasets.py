@@ -15,7 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from neurofed.errors import DataError
-from neurofed.storage.folders import expanded
+from neurofed.storage.folders import expand_home
 from workloads.data.dataset import Dataset, Indices, Labelled, Splits, file_splits
 from workloads.data.events import Sensor, read_recording
 from workloads.data.events.frames import Floats, clips_to_inputs, events_to_input, recording_to_input
@@ -175,7 +175,7 @@ class Videos(PublishedSplit):
 
     def _decode_all(self) -> Iterator[tuple[Floats, int, str]]:
         s = self._settings
-        cache = expanded(s.cache) if s.cache else None
+        cache = expand_home(s.cache) if s.cache else None
         clips = videos.list_clips(s.data, self._folder, self._split, s.split)[1]
         hidden = not sys.stderr.isatty()
         with click.progressbar(clips, label=f"{self._split} clips", file=sys.stderr, hidden=hidden) as bar:

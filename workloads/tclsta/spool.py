@@ -10,7 +10,7 @@ from pathlib import Path
 
 import numpy as np
 
-from neurofed.storage.files import storing
+from neurofed.storage.files import convert_write_errors
 from workloads.data.events.frames import Floats
 from workloads.data.private.examples import CACHE_BYTES
 
@@ -34,7 +34,7 @@ class Spool:
             StorageError: if the disk is full.
         """
         self._shape, packed = example.shape, zlib.compress(example.astype(np.float16).tobytes(), 1)
-        with self._lock, storing(Path(tempfile.gettempdir())):
+        with self._lock, convert_write_errors(Path(tempfile.gettempdir())):
             self._offsets.append(self._file.seek(self._offsets[-1]) + self._file.write(packed))
 
     def __getitem__(self, index: int) -> Floats:

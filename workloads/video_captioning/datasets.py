@@ -14,7 +14,7 @@ from typing import NamedTuple
 import numpy as np
 
 from neurofed.errors import DataError
-from neurofed.storage.folders import expanded
+from neurofed.storage.folders import expand_home
 from workloads.data.captions import MIN_WORDS, Words, read_captions
 from workloads.data.dataset import Dataset, Indices, Splits
 from workloads.data.private.examples import iter_held_out
@@ -264,7 +264,7 @@ def choose_vocabulary(settings: Settings, default: Vocabulary) -> Vocabulary:
         ConfigError: if its digest is not the one in the setting `vocabulary_sha256`.
         DataError: if its file is damaged.
     """
-    vocabulary = load_vocabulary(expanded(settings.vocabulary)) if settings.vocabulary else default
+    vocabulary = load_vocabulary(expand_home(settings.vocabulary)) if settings.vocabulary else default
     require(bool(vocabulary.words), f"setting 'min_count': no word occurs {settings.min_count} times; set it lower")
     check_digest(vocabulary, settings.vocabulary_sha256)
     return vocabulary

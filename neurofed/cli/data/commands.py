@@ -18,7 +18,7 @@ from neurofed.errors import ConfigError
 if TYPE_CHECKING:
     from workloads.partition import Scheme
 
-_FOLDER = click.argument("folder", type=click.Path(path_type=Path))
+_FOLDER_ARGUMENT = click.argument("folder", type=click.Path(path_type=Path))
 
 
 @click.group()
@@ -27,7 +27,7 @@ def data() -> None:
 
 
 @data.command()
-@_FOLDER
+@_FOLDER_ARGUMENT
 @click.option("--workload", required=True, help="Workload to train on the folder.")
 @click.option("--preset", default=spec.DEFAULT_PRESET, show_default=True, help="Named group of workload settings.")
 @json_option
@@ -45,9 +45,9 @@ def check(folder: Path, workload: str, preset: str, as_json: bool) -> None:
 
     settings = registry.settings_of(RunSpec(workload=workload, preset=preset, data=registry.OWN))
     layout = registry.layout_of(settings) or Layout(())
-    with _reading(folder):
+    with _convert_read_errors(folder):
         examples = list_examples(folder, layout)
-        with _progress(len(examples), "opening files") as step:
+        with _show_progress(len(examples), "opening files") as step:
             reasons = find_unreadable(folder, examples, step)
         report = report_on(folder, layout, examples, reasons)
     if as_json:
@@ -59,7 +59,7 @@ def check(folder: Path, workload: str, preset: str, as_json: bool) -> None:
 
 
 @data.command()
-@_FOLDER
+@_FOLDER_ARGUMENT
 @click.argument("target", type=click.Path(path_type=Path))
 @click.option(
     "--workers", type=click.IntRange(1), default=spec.DEFAULT_WORKERS, show_default=True, help="Number of workers."
@@ -105,7 +105,7 @@ def split(
     TARGET must be new or empty. FOLDER does not change: the new files are hard links, or copies if TARGET is on another
     disk. A session goes to one worker as a whole. If FOLDER has folders train and test, test becomes TARGET/test.
     """
-    from neurofed.cli.data.tables import print_parts
+    from neurofed.cli.data.tables import print_partitions
     from workloads.data.private import split
 
     for name, value, scheme in (
@@ -116,20 +116,20 @@ def split(
             raise ConfigError(f"{name} needs --partition {scheme}, but the partition is {partition}")
     names = [f"worker-{number}" for number in range(first, first + workers)]
     alpha, classes = 0.3 if alpha is None else alpha, classes_per_worker or 2
-    with _reading(folder):
+    with _convert_read_errors(folder):
         division = split.partition_folder(folder, names, partition, seed, alpha=alpha, classes=classes)
-        with _progress(division.files, "writing files") as step:
+        with _show_progress(division.files, "writing files") as step:
             copied = split.write_partition(division, target, step)
     if as_json:
         click.echo(json.dumps({"parts": division.classes(), "copied": copied}))
         return
-    print_parts(division.classes())
+    print_partitions(division.classes())
     if copied:
         click.echo(f"{copied} files were copied, because the target cannot hold hard links to them")
 
 
 @contextmanager
-def _reading(folder: Path) -> Iterator[None]:
+def _convert_read_errors(folder: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
@@ -137,7 +137,7 @@ def _reading(folder: Path) -> Iterator[None]:
 
 
 @contextmanager
-def _progress(files: int, label: str) -> Iterator[Callable[[], object]]:
+def _show_progress(files: int, label: str) -> Iterator[Callable[[], object]]:
     """Yield a function to call after each file. On a terminal it moves a progress bar."""
     if not sys.stderr.isatty():
         yield lambda: None

@@ -14,7 +14,7 @@ from neurofed.own_data import require_data_name
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-def split_data(text: str) -> tuple[str, Path | None]:
+def split_data_option(text: str) -> tuple[str, Path | None]:
     """Split the value of `--data NAME=FOLDER` into name and folder.
 
     Raises:
@@ -26,7 +26,7 @@ def split_data(text: str) -> tuple[str, Path | None]:
     return name, Path(folder).expanduser().absolute() if folder else None
 
 
-class DataFolders(click.ParamType):  # type: ignore[type-arg]  # generic since click 8.3
+class DataFolderType(click.ParamType):  # type: ignore[type-arg]  # generic since click 8.3
     """`NAME=FOLDER`. In an environment variable, colons separate several values."""
 
     name = "data"
@@ -58,7 +58,7 @@ def data_folders_option(text: str) -> Callable[[F], F]:
     return click.option(
         "--data",
         multiple=True,
-        type=DataFolders(),
+        type=DataFolderType(),
         envvar="NEUROFED_DATA_FOLDERS",
         metavar="NAME=FOLDER",
         callback=as_table,

@@ -17,9 +17,9 @@ from neurofed.events.summary import one_line
 if TYPE_CHECKING:
     from workloads.data.private.check import FolderReport
 
-_ITEMS = 10
+_MAX_LISTED_FILES = 10
 """How many files to print for each finding."""
-_COLUMNS = 8
+_MAX_WORKER_COLUMNS = 8
 """With at most this many workers, each has a column. With more, only totals are printed."""
 
 
@@ -40,16 +40,16 @@ def print_report(report: FolderReport) -> None:
         _print_counts(["training", "held out"], report.classes or {"all": report.total})
     for name, (advice, items) in report.findings.items():
         click.echo(f"{name} ({len(items)}): {advice}")
-        for item in items[:_ITEMS]:
+        for item in items[:_MAX_LISTED_FILES]:
             click.echo(f"  {' | '.join(map(one_line, item))}")
-        if len(items) > _ITEMS:
-            click.echo(f"  and {len(items) - _ITEMS} more: use --json to see all")
+        if len(items) > _MAX_LISTED_FILES:
+            click.echo(f"  and {len(items) - _MAX_LISTED_FILES} more: use --json to see all")
         click.echo()
 
 
-def print_parts(parts: Mapping[str, Counter[str]]) -> None:
+def print_partitions(parts: Mapping[str, Counter[str]]) -> None:
     """Print how many examples of each class the workers have."""
-    if len(parts) > _COLUMNS:
+    if len(parts) > _MAX_WORKER_COLUMNS:
         _print_counts(["examples", "classes"], {name: [part.total(), len(part)] for name, part in parts.items()})
         return
     classes = sorted(set().union(*parts.values()))

@@ -11,8 +11,8 @@ from importlib.resources import files
 from typing import Any, Final
 
 from neurofed import units
-from neurofed.report.charts import bar_chart, segments
-from neurofed.report.svg import PALETTE_SIZE, frame, levels, point
+from neurofed.report.charts import bar_chart, list_segments
+from neurofed.report.svg import PALETTE_SIZE, draw_grid_lines, draw_point, draw_svg
 
 _WIDTH, _HEIGHT = 560, 360
 _LEFT, _RIGHT, _TOP, _BOTTOM = 78, 28, 14, 44
@@ -92,7 +92,7 @@ def draw_pareto(points: Sequence[Mapping[str, Any]], front: Sequence[Mapping[str
 def draw_energy(by_engine: Mapping[str, Mapping[str, float]]) -> str:
     """Energy of a step by engine and component, in joules. Multiplications and additions share one of the 8 colours."""
     rows = {engine.upper(): _merge_arithmetic(parts) for engine, parts in by_engine.items()}
-    return _make_standalone(bar_chart(rows, "Energy of a training step", units.energy), segments(rows))
+    return _make_standalone(bar_chart(rows, "Energy of a training step", units.energy), list_segments(rows))
 
 
 def _merge_arithmetic(parts: Mapping[str, float]) -> dict[str, float]:
@@ -122,12 +122,12 @@ def draw_scatter(
     y_axis = LogAxis.covering([y for _, y in coordinates], _HEIGHT - _BOTTOM, _TOP, y_unit)
     joined = " ".join(f"{x_axis(x):.1f},{y_axis(y):.1f}" for x, y in line)
     dots = "".join(
-        point(x_axis(x), y_axis(y), index, 3.5, f"{name}: {units.si(x)} {x_unit}, {units.si(y)} {y_unit}")
+        draw_point(x_axis(x), y_axis(y), index, 3.5, f"{name}: {units.si(x)} {x_unit}, {units.si(y)} {y_unit}")
         for index, group in enumerate(groups.values())
         for x, y, name in group
     )
     body = f'{_draw_axes(x_axis, y_axis)}<polyline class="c7" points="{joined}"/>{dots}'
-    return _make_standalone(frame(_WIDTH, _HEIGHT, label, body), list(groups))
+    return _make_standalone(draw_svg(_WIDTH, _HEIGHT, label, body), list(groups))
 
 
 def _draw_axes(x_axis: LogAxis, y_axis: LogAxis) -> str:
@@ -140,7 +140,7 @@ def _draw_axes(x_axis: LogAxis, y_axis: LogAxis) -> str:
         f'<text x="{_WIDTH - _RIGHT}" y="{_HEIGHT - 8}" text-anchor="end">{escape(x_axis.unit)}</text>'
         f'<text transform="translate(14 {_TOP}) rotate(-90)" text-anchor="end">{escape(y_axis.unit)}</text>'
     )
-    return levels(y_axis.ticks(), y_axis, units.si, _LEFT, _WIDTH - _RIGHT) + vertical_lines + names
+    return draw_grid_lines(y_axis.ticks(), y_axis, units.si, _LEFT, _WIDTH - _RIGHT) + vertical_lines + names
 
 
 def _make_standalone(svg: str, names: Sequence[str]) -> str:

@@ -9,14 +9,14 @@ from types import FrameType
 
 import click
 
-from neurofed.cli.live.reconnect import Feed
+from neurofed.cli.live.reconnect import ReconnectingEvents
 from neurofed.client import AggregatorClient
 from neurofed.errors import RunNotFoundError, UnreachableError
 from neurofed.events.fold import fold
 from neurofed.v1.monitor_pb2 import Event, Snapshot
 
 
-def follow(client: AggregatorClient, run_id: str, *, quiet: bool = False) -> Snapshot:
+def follow_own_run(client: AggregatorClient, run_id: str, *, quiet: bool = False) -> Snapshot:
     """Show a run that this command started, until it ends.
 
     Args:
@@ -36,12 +36,12 @@ def follow(client: AggregatorClient, run_id: str, *, quiet: bool = False) -> Sna
             fold(snapshot, event)
         return snapshot
     try:
-        return show(client.watch(run_id), snapshot)
+        return show_events(client.watch(run_id), snapshot)
     except UnreachableError as error:
         raise UnreachableError(f"{error}: continue the run with --resume {snapshot.run_id}") from None
 
 
-def look_on(client: AggregatorClient, run_id: str, give_up_after_s: float | None) -> Snapshot:
+def follow_any_run(client: AggregatorClient, run_id: str, give_up_after_s: float | None) -> Snapshot:
     """Show any run until it ends, and reconnect if the aggregator restarts.
 
     Args:
@@ -56,36 +56,42 @@ def look_on(client: AggregatorClient, run_id: str, give_up_after_s: float | None
         UnreachableError: if the first connection fails, or if a broken one cannot be restored in time.
     """
     snapshot = Snapshot()
-    feed = Feed(client.watch, run_id, on_lost=say_lost, on_rewritten=snapshot.Clear, give_up_after_s=give_up_after_s)
-    return show(feed, snapshot)
+    feed = ReconnectingEvents(
+        client.watch,
+        run_id,
+        on_lost=print_connection_state,
+        on_rewritten=snapshot.Clear,
+        give_up_after_s=give_up_after_s,
+    )
+    return show_events(feed, snapshot)
 
 
-def show(events: Iterable[Event], snapshot: Snapshot) -> Snapshot:
+def show_events(events: Iterable[Event], snapshot: Snapshot) -> Snapshot:
     """Fold events into a snapshot and show it: a live table on a terminal, plain lines elsewhere."""
     from rich.console import Console
 
-    from neurofed.cli.live.run_tables import LiveView, final_table
+    from neurofed.cli.live.run_tables import LiveView, render_final_table
 
     console = Console()
     with LiveView(console) as view:
         for event in events:
             fold(snapshot, event)
             view.update(snapshot)
-    console.print(final_table(snapshot))
+    console.print(render_final_table(snapshot))
     return snapshot
 
 
-def say_lost(why: str) -> None:
+def print_connection_state(why: str) -> None:
     """Print that the connection is lost, or, if `why` is empty, that it is restored."""
     click.echo(f"neurofed: connection lost, reconnecting: {why}" if why else "neurofed: connection restored", err=True)
 
 
 @contextmanager
-def stopped_by_interrupt(client: AggregatorClient, run_id: str) -> Iterator[None]:
+def stop_on_interrupt(client: AggregatorClient, run_id: str) -> Iterator[None]:
     """In this context, the first Ctrl-C stops the run; a second one ends this process."""
     presses = 0
 
-    def on_interrupt(number: int, frame: FrameType | None) -> None:
+    def on_interrupt(signal_number: int, frame: FrameType | None) -> None:
         nonlocal presses
         presses += 1
         if presses > 1:

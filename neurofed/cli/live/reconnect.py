@@ -14,14 +14,14 @@ from neurofed.errors import LinkError, UnreachableError
 from neurofed.events.summary import one_line
 from neurofed.v1.monitor_pb2 import Event
 
-_PAUSE_S: Final = (0.2, 5.0)
+_RETRY_DELAYS_S: Final = (0.2, 5.0)
 """First and longest wait between two attempts."""
 
-Watch = Callable[[str, int], Iterator[Event]]
+EventStreamOpener = Callable[[str, int], Iterator[Event]]
 """Opens a stream of a run's events after a number: `AggregatorClient.watch`. An empty name means the newest run."""
 
 
-class Feed:
+class ReconnectingEvents:
     """Iterates over a run's events, and reconnects when the connection breaks.
 
     Args:
@@ -35,7 +35,7 @@ class Feed:
 
     def __init__(
         self,
-        watch: Watch,
+        watch: EventStreamOpener,
         run_id: str = "",
         *,
         on_lost: Callable[[str], None] = lambda why: None,
@@ -59,19 +59,19 @@ class Feed:
             UnreachableError: if the first connection fails, or if a broken one cannot be restored in time.
             NeuroFedError: if the aggregator refuses the request.
         """
-        pause_s, lost_since_s = _PAUSE_S[0], 0.0
+        pause_s, lost_since_s = _RETRY_DELAYS_S[0], 0.0
         while not self._closed.is_set():
             try:
                 for event in self._connect():
                     if lost_since_s:
-                        pause_s, lost_since_s = _PAUSE_S[0], 0.0
+                        pause_s, lost_since_s = _RETRY_DELAYS_S[0], 0.0
                         self._on_lost("")
                     yield event
             except LinkError as error:
                 if self._closed.is_set():
                     return
-                passing = type(error) in (LinkError, UnreachableError) and self._last.seq
-                if not passing or (lost_since_s and self._is_late(lost_since_s)):
+                is_transient = type(error) in (LinkError, UnreachableError) and self._last.seq
+                if not is_transient or (lost_since_s and self._should_give_up(lost_since_s)):
                     raise
                 if not lost_since_s:
                     lost_since_s = time.monotonic()
@@ -81,9 +81,9 @@ class Feed:
                     self._on_lost("")
                 return
             self._closed.wait(pause_s)
-            pause_s = min(2 * pause_s, _PAUSE_S[1])
+            pause_s = min(2 * pause_s, _RETRY_DELAYS_S[1])
 
-    def _is_late(self, since_s: float) -> bool:
+    def _should_give_up(self, since_s: float) -> bool:
         return self._give_up_after_s is not None and time.monotonic() - since_s >= self._give_up_after_s
 
     def _connect(self) -> Iterator[Event]:

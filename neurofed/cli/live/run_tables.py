@@ -17,15 +17,15 @@ from rich.text import Text
 from neurofed import metrics, units
 from neurofed.events.summary import is_finished, one_line, run_state_name
 from neurofed.report.data import headline, report_data, worker_data
-from neurofed.report.lines import News, range_text, round_line, standing_lines
-from neurofed.report.own_data import WORKERS, own_scores
-from neurofed.report.tables import quality
-from neurofed.standing import waits_text
+from neurofed.report.lines import SnapshotChanges, format_round, format_score_range, format_standing_run
+from neurofed.report.own_data import WORKERS, get_worker_scores
+from neurofed.report.tables import get_metric_formatter
+from neurofed.standing import format_wait_condition
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerRound, WorkerView
 
 _MAX_WORKERS: Final = 10
 _MAX_NOTES: Final = 4
-_BLOCKS: Final = "▁▂▃▄▅▆▇█"
+_SPARKLINE_BLOCKS: Final = "▁▂▃▄▅▆▇█"
 CURVE_CELLS: Final = 46
 """Width of a curve in a terminal of 80 columns."""
 STATE_STYLES: Final = {
@@ -57,7 +57,7 @@ class LiveView:
         self._console = console or Console(highlight=False)
         animated = self._console.is_terminal and not self._console.is_dumb_terminal
         self._live = Live(console=self._console, refresh_per_second=1) if animated else None
-        self._news = News()
+        self._changes = SnapshotChanges()
         self._standing: list[str] = []
 
     def __enter__(self) -> LiveView:
@@ -74,16 +74,16 @@ class LiveView:
     def update(self, snapshot: Snapshot) -> None:
         """Show the current state of the run."""
         if self._live:
-            self._live.update(render(snapshot))
+            self._live.update(render_live_table(snapshot))
         else:
-            self._print_news(snapshot)
+            self._print_changes(snapshot)
 
-    def _print_news(self, snapshot: Snapshot) -> None:
-        for note in self._news.notes(snapshot):
+    def _print_changes(self, snapshot: Snapshot) -> None:
+        for note in self._changes.notes(snapshot):
             self._print(note)
-        for view in self._news.rounds(snapshot):
-            self._print(round_line(snapshot, view))
-        if waits_text(snapshot) and (lines := standing_lines(snapshot)) != self._standing:
+        for view in self._changes.rounds(snapshot):
+            self._print(format_round(snapshot, view))
+        if format_wait_condition(snapshot) and (lines := format_standing_run(snapshot)) != self._standing:
             self._standing = lines
             for line in lines:
                 self._print(line)
@@ -92,7 +92,7 @@ class LiveView:
         self._console.print(Text(line), soft_wrap=True)
 
 
-def render(snapshot: Snapshot) -> RenderableType:
+def render_live_table(snapshot: Snapshot) -> RenderableType:
     """The live table: settings, metrics and workers. It fits 80 by 24 characters with five workers.
 
     Args:
@@ -101,20 +101,20 @@ def render(snapshot: Snapshot) -> RenderableType:
     Returns:
         Something for `rich` to print.
     """
-    parts: list[RenderableType] = [_title(snapshot), _settings(snapshot), _progress(snapshot)]
-    parts += [curve(snapshot, name) for name in (headline(snapshot), metrics.LOSS)]
-    parts += [_clipped(line, "") for line in standing_lines(snapshot)]
+    parts: list[RenderableType] = [_render_title(snapshot), _render_settings(snapshot), _render_progress(snapshot)]
+    parts += [render_curve(snapshot, name) for name in (headline(snapshot), metrics.LOSS)]
+    parts += [_make_clipped_text(line, "") for line in format_standing_run(snapshot)]
     if snapshot.rounds:
-        parts.append(_round_table(snapshot))
+        parts.append(_render_round_table(snapshot))
     elif snapshot.workers:
-        parts.append(_fleet_table(snapshot.workers))
+        parts.append(_render_fleet_table(snapshot.workers))
     if snapshot.reason:
-        parts.append(_clipped(one_line(snapshot.reason), "red"))
-    parts += [_clipped(f"· {note}", "dim") for note in snapshot.notes[-_MAX_NOTES:]]
+        parts.append(_make_clipped_text(one_line(snapshot.reason), "red"))
+    parts += [_make_clipped_text(f"· {note}", "dim") for note in snapshot.notes[-_MAX_NOTES:]]
     return Group(*parts)
 
 
-def final_table(snapshot: Snapshot) -> RenderableType:
+def render_final_table(snapshot: Snapshot) -> RenderableType:
     """A row for each round and the totals. Figures are marked as measured or modelled.
 
     Args:
@@ -125,7 +125,7 @@ def final_table(snapshot: Snapshot) -> RenderableType:
     """
     report = report_data(snapshot)
     name, final = report["headline"], report["final"]
-    show = quality(name)
+    show = get_metric_formatter(name)
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=0, show_footer=True, footer_style="bold")
     if final["evaluated_by"] == WORKERS:
         table.caption = Text(f"{one_line(name, 12)} and loss: means over the workers' held-out examples")
@@ -157,16 +157,16 @@ def final_table(snapshot: Snapshot) -> RenderableType:
     return table
 
 
-def curve(snapshot: Snapshot, name: str, width: int = CURVE_CELLS) -> Text:
+def render_curve(snapshot: Snapshot, name: str, width: int = CURVE_CELLS) -> Text:
     """A metric of the global model: its name, its last value and round, and the last rounds as a line of blocks."""
     views = snapshot.rounds[-width:]
     seen = ([snapshot.initial_metrics] if len(views) < width else []) + [view.metrics for view in views]
     values = [found[name] for found in seen if name in found and math.isfinite(found[name])]
     newest = next((f"round {view.round}" for view in reversed(views) if name in view.metrics), "round 0")
-    text = _clipped(f"{one_line(name, 10):10} ", "")
-    text.append(f"{quality(name)(values[-1] if values else None):>8}  ", "bold")
+    text = _make_clipped_text(f"{one_line(name, 10):10} ", "")
+    text.append(f"{get_metric_formatter(name)(values[-1] if values else None):>8}  ", "bold")
     text.append(f"{newest:8}  ", "dim")
-    if spread := range_text(next((found for found in reversed(seen) if name in found), {}), name):
+    if spread := format_score_range(next((found for found in reversed(seen) if name in found), {}), name):
         text.append(f"{spread}  ", "dim")
         width -= len(spread) + 2
     return text.append(sparkline(values, width), "cyan")
@@ -176,20 +176,20 @@ def sparkline(values: Sequence[float], width: int = 24) -> str:
     """The last values as a line of block characters, scaled from the smallest to the largest."""
     shown = values[-width:]
     low, span = min(shown, default=0.0), max(shown, default=0.0) - min(shown, default=0.0)
-    top = len(_BLOCKS) - 1
-    return "".join(_BLOCKS[round((value - low) / span * top) if span else top // 2] for value in shown)
+    top = len(_SPARKLINE_BLOCKS) - 1
+    return "".join(_SPARKLINE_BLOCKS[round((value - low) / span * top) if span else top // 2] for value in shown)
 
 
-def _title(snapshot: Snapshot) -> Text:
+def _render_title(snapshot: Snapshot) -> Text:
     spec, state = snapshot.spec, run_state_name(snapshot.state)
-    text = _clipped("", "")
+    text = _make_clipped_text("", "")
     text.append(f"{one_line(spec.workload, 30)} {one_line(spec.preset, 16)}", "bold")
     text.append(f"  {state}", STATE_STYLES.get(state, ""))
-    text.append(f" {waits_text(snapshot)}".rstrip())
+    text.append(f" {format_wait_condition(snapshot)}".rstrip())
     return text.append(f"  {one_line(snapshot.run_id)}", "dim")
 
 
-def _settings(snapshot: Snapshot) -> Text:
+def _render_settings(snapshot: Snapshot) -> Text:
     spec = snapshot.spec
     named = [
         ("data", spec.data),
@@ -198,10 +198,10 @@ def _settings(snapshot: Snapshot) -> Text:
         ("codec", spec.codec),
         ("seed", str(spec.seed)),
     ]
-    return _clipped("  ".join(f"{name} {one_line(value, 24)}" for name, value in named if value), "dim")
+    return _make_clipped_text("  ".join(f"{name} {one_line(value, 24)}" for name, value in named if value), "dim")
 
 
-def _progress(snapshot: Snapshot) -> RenderableType:
+def _render_progress(snapshot: Snapshot) -> RenderableType:
     finished = sum(is_finished(view) for view in snapshot.rounds)
     current = snapshot.rounds[-1].round if snapshot.rounds else 0
     grid = Table.grid(padding=(0, 2, 0, 0))
@@ -212,10 +212,10 @@ def _progress(snapshot: Snapshot) -> RenderableType:
     return grid
 
 
-def _round_table(snapshot: Snapshot) -> RenderableType:
+def _render_round_table(snapshot: Snapshot) -> RenderableType:
     view, own = snapshot.rounds[-1], snapshot.HasField("data")
     name = headline(snapshot)
-    scores = own_scores(snapshot, name)
+    scores = get_worker_scores(snapshot, name)
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=0)
     table.add_column(f"in round {view.round}\nworker", no_wrap=True, max_width=16, vertical="bottom")
     table.add_column("state", no_wrap=True, vertical="bottom")
@@ -228,14 +228,18 @@ def _round_table(snapshot: Snapshot) -> RenderableType:
         "energy\nmodelled",
     ):
         table.add_column(head, justify="right", no_wrap=True, vertical="bottom")
-    for part in view.workers[:_MAX_WORKERS]:
-        score = quality(name)(scores.get(part.name)) if own else units.percent(worker_data(part)["spike_rate"])
-        table.add_row(*_worker_row(part, score))
-    return _with_more(table, len(view.workers))
+    for worker_round in view.workers[:_MAX_WORKERS]:
+        score = (
+            get_metric_formatter(name)(scores.get(worker_round.name))
+            if own
+            else units.percent(worker_data(worker_round)["spike_rate"])
+        )
+        table.add_row(*_render_worker_row(worker_round, score))
+    return _add_overflow_note(table, len(view.workers))
 
 
-def _worker_row(part: WorkerRound, score: str) -> list[Text | str]:
-    data = worker_data(part)
+def _render_worker_row(worker_round: WorkerRound, score: str) -> list[Text | str]:
+    data = worker_data(worker_round)
     return [
         Text(one_line(data["name"], 16)),
         Text(data["state"], STATE_STYLES.get(data["state"], "")),
@@ -248,21 +252,21 @@ def _worker_row(part: WorkerRound, score: str) -> list[Text | str]:
     ]
 
 
-def _fleet_table(workers: Sequence[WorkerView]) -> RenderableType:
+def _render_fleet_table(workers: Sequence[WorkerView]) -> RenderableType:
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=0)
     for head in ("worker", "state", "chip"):
         table.add_column(head, no_wrap=True)
     for worker in workers[:_MAX_WORKERS]:
         state = "no data" if worker.lacks_data else "joined" if worker.present else "lost"
         table.add_row(Text(one_line(worker.name, 16)), Text(state), Text(one_line(worker.chip, 24)))
-    return _with_more(table, len(workers))
+    return _add_overflow_note(table, len(workers))
 
 
-def _with_more(table: Table, total: int) -> RenderableType:
+def _add_overflow_note(table: Table, total: int) -> RenderableType:
     if total <= _MAX_WORKERS:
         return table
     return Group(table, Text(f"… and {total - _MAX_WORKERS} more", "dim"))
 
 
-def _clipped(text: str, style: str) -> Text:
+def _make_clipped_text(text: str, style: str) -> Text:
     return Text(text, style, no_wrap=True, overflow="ellipsis")

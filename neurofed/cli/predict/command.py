@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from neurofed.api.run_folder import events_of
-from neurofed.cli.imports import uncollected
+from neurofed.api.run_folder import find_event_log
+from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, out_option, security_options
-from neurofed.cli.predict.output import Output
-from neurofed.cli.predict.watch import arriving, versions_of, with_newest_model
+from neurofed.cli.predict.output import PredictionPrinter
+from neurofed.cli.predict.watch import read_file_versions, reload_model_before_each, watch_files
 from neurofed.errors import ConfigError, DataError
 from neurofed.security.options import Security
 
@@ -86,54 +86,62 @@ def predict(
         raise click.UsageError("--attention cannot be used with --worker: use --run or --model")
     if watch and not watch.is_dir():
         raise ConfigError(f"--watch: there is no folder {watch}")
-    from neurofed.api.predicting import found, in_folder
+    from neurofed.api.predicting import expand_paths, list_files
 
-    known = versions_of(in_folder(watch)) if watch else {}  # files may arrive while the model is loaded
-    source = _of_worker(worker, security, top) if worker else _of_model(run_id, model, out, chip, bool(attention))
-    shown = Output(top, attention or output, as_json=as_json)
-    paths = list(found(files, source.endings))
-    known = {**known, **versions_of(paths)}
+    known = read_file_versions(list_files(watch)) if watch else {}  # files may arrive while the model is loaded
+    source = (
+        _make_remote_source(worker, security, top)
+        if worker
+        else _make_local_source(run_id, model, out, chip, bool(attention))
+    )
+    printer = PredictionPrinter(top, attention or output, as_json=as_json)
+    paths = list(expand_paths(files, source.endings))
+    known = {**known, **read_file_versions(paths)}
     for path in paths:
-        shown.show(*source.ask(path))
-    shown.show_cost()
+        printer.show(*source.predict(path))
+    printer.show_cost()
     if watch:
         click.echo(f"waiting for files in {watch}; Ctrl-C ends", err=True)
         with suppress(KeyboardInterrupt):
-            for path in source.renewing(arriving(lambda: in_folder(watch, source.endings), known)):
-                if not shown.has_written(path):  # else each result would be enlarged again
-                    shown.show(*source.ask(path))
-    elif shown.read < len(paths):
-        raise DataError(f"{len(paths) - shown.read} of {len(paths)} files could not be read")
+            for path in source.reload_before_each(watch_files(lambda: list_files(watch, source.endings), known)):
+                if not printer.has_written(path):  # else each result would be enlarged again
+                    printer.show(*source.predict(path))
+    elif printer.read < len(paths):
+        raise DataError(f"{len(paths) - printer.read} of {len(paths)} files could not be read")
 
 
-class _Source(NamedTuple):
+class _PredictionSource(NamedTuple):
     """Makes predictions.
 
     Attributes:
         endings: endings of the files that it reads.
-        ask: returns the prediction of a file, and the name of the chip.
-        renewing: loads the newest model before each of some files.
+        predict: returns the prediction of a file, and the name of the chip.
+        reload_before_each: loads the newest model before each of some files.
     """
 
     endings: Collection[str]
-    ask: Callable[[Path], tuple[Prediction, str]]
-    renewing: Callable[[Iterable[Path]], Iterable[Path]] = iter
+    predict: Callable[[Path], tuple[Prediction, str]]
+    reload_before_each: Callable[[Iterable[Path]], Iterable[Path]] = iter
 
 
-def _of_model(run_id: str, model: str, out: Path, chip: str, attention: bool) -> _Source:
+def _make_local_source(run_id: str, model: str, out: Path, chip: str, attention: bool) -> _PredictionSource:
     from neurofed.api.predicting import open_predictor
 
-    with uncollected():
+    with pause_garbage_collection():
         predictor = open_predictor(run_id, model, out, chip)
-    return _Source(
+    return _PredictionSource(
         predictor.reading.endings,
         lambda file: (predictor.predict(file, attention=attention), predictor.chip.name),
-        lambda files: with_newest_model(files, predictor, events_of(out, run_id).parent) if run_id else files,
+        lambda files: (
+            reload_model_before_each(files, predictor, find_event_log(out, run_id).parent) if run_id else files
+        ),
     )
 
 
-def _of_worker(address: str, security: Security, top: int) -> _Source:
-    from neurofed.cli.predict.remote import ask
+def _make_remote_source(address: str, security: Security, top: int) -> _PredictionSource:
+    from neurofed.cli.predict.remote import request_prediction
     from workloads.own_data import KINDS
 
-    return _Source(frozenset().union(*KINDS.values()), lambda file: ask(address, security, file, top))
+    return _PredictionSource(
+        frozenset().union(*KINDS.values()), lambda file: request_prediction(address, security, file, top)
+    )

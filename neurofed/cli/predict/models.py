@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from neurofed.api.run_folder import events_of
+from neurofed.api.run_folder import find_event_log
 from neurofed.cli.options import json_option, out_option, security_options
 from neurofed.errors import RunStateError
 from neurofed.events.summary import finite, one_line
@@ -31,7 +31,11 @@ def models(run_id: str, out: Path, address: str, security: Security, use: int | 
 
     With --use, predictions and further rounds use the model of this round. The run must not be in a round.
     """
-    entries = _of_aggregator(address, security, run_id, use) if address else _of_folder(events_of(out, run_id), use)
+    entries = (
+        _list_remote_models(address, security, run_id, use)
+        if address
+        else _list_local_models(find_event_log(out, run_id), use)
+    )
     rows: list[dict[str, Any]] = [
         {
             "round": entry.round,
@@ -43,11 +47,15 @@ def models(run_id: str, out: Path, address: str, security: Security, use: int | 
     if as_json:
         click.echo(json.dumps(rows))
         return
-    from neurofed.report.tables import quality
+    from neurofed.report.tables import get_metric_formatter
 
     for row in rows:
         scores = (
-            "  ".join(f"{name} {quality(name)(value)}" for name, value in row["metrics"].items() if "/" not in name)
+            "  ".join(
+                f"{name} {get_metric_formatter(name)(value)}"
+                for name, value in row["metrics"].items()
+                if "/" not in name
+            )
             or "no scores"
         )
         click.echo(f"round {row['round']:<6} {'in use' if row['in_use'] else '':<6}  {scores}")
@@ -55,7 +63,7 @@ def models(run_id: str, out: Path, address: str, security: Security, use: int | 
         click.echo("no models yet: wait until the run has finished a round", err=True)
 
 
-def _of_aggregator(address: str, security: Security, run_id: str, use: int | None) -> list[ModelEntry]:
+def _list_remote_models(address: str, security: Security, run_id: str, use: int | None) -> list[ModelEntry]:
     from neurofed.client import AggregatorClient
 
     with AggregatorClient(address, security) as client:
@@ -64,7 +72,7 @@ def _of_aggregator(address: str, security: Security, run_id: str, use: int | Non
         return client.models(run_id)
 
 
-def _of_folder(events: Path, use: int | None) -> list[ModelEntry]:
+def _list_local_models(events: Path, use: int | None) -> list[ModelEntry]:
     from neurofed.events.log import EventLog, fold_log
     from server.rounds import versions
     from server.rounds.checkpoint import CheckpointStore

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from workloads.prediction import Prediction
 
 
-class Output:
+class PredictionPrinter:
     """The output of one command.
 
     Args:
@@ -43,7 +43,9 @@ class Output:
                 view["picture"] = picture
             click.echo(json.dumps(view))
         else:
-            best = ", ".join(f"{label} {units.percent(sure)}" for label, sure in prediction.scores[: self._top])
+            best = ", ".join(
+                f"{label} {units.percent(confidence)}" for label, confidence in prediction.scores[: self._top]
+            )
             line = f"{prediction.file}: {prediction.error or best or picture or prediction.caption}"
             line += f" ({picture})" if best and picture else ""
             click.echo(line.encode(errors="replace").decode().replace("\n", "\\n"), err=bool(prediction.error))

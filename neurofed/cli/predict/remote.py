@@ -19,10 +19,10 @@ from workloads.own_data import describe_read_error
 from workloads.prediction import Prediction
 
 _TIMEOUT_S = 600.0
-_OF_THE_FILE = (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.RESOURCE_EXHAUSTED)
+_BAD_FILE_CODES = (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.RESOURCE_EXHAUSTED)
 
 
-def ask(address: str, security: Security, file: Path, top: int) -> tuple[Prediction, str]:
+def request_prediction(address: str, security: Security, file: Path, top: int) -> tuple[Prediction, str]:
     """The prediction of a file, and the name of the worker's chip.
 
     Raises:
@@ -39,7 +39,7 @@ def ask(address: str, security: Security, file: Path, top: int) -> tuple[Predict
             answer = PredictServiceStub(channel).Predict(request, timeout=_TIMEOUT_S)
     except grpc.RpcError as error:
         reason = one_line(error.details() or "no reason")
-        if error.code() in _OF_THE_FILE:
+        if error.code() in _BAD_FILE_CODES:
             return Prediction(file, (), reason), ""
         raise UnreachableError(
             f"no prediction from the worker at {address} ({reason}): its gRPC port is the one after that of its --serve"

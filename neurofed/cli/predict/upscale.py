@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from neurofed.api.run_folder import events_of, trained
-from neurofed.cli.imports import uncollected
+from neurofed.api.run_folder import find_event_log, load_latest_checkpoint
+from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import out_option
 from neurofed.errors import ConfigError, DataError
 
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
     from workloads.super_resolution.inference import Progress
     from workloads.super_resolution.model import Student
 
-_MARK = "-x4"
-_FILE = click.Path(dir_okay=False, path_type=Path)
+_OUTPUT_SUFFIX = "-x4"
+_FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
 
 
-class _Model(NamedTuple):
+class _Upscaler(NamedTuple):
     """A function from (source, target, progress) to rows and columns, and its student if ONNX can hold all of it."""
 
     enlarge: Callable[[Path, Path, Progress], tuple[int, int]]
@@ -33,15 +33,15 @@ class _Model(NamedTuple):
 @click.command()
 @click.argument("images", nargs=-1, metavar="[IMAGE_OR_FOLDER]...", type=click.Path(exists=True, path_type=Path))
 @click.option("--run", "run_id", default="", metavar="RUN", help="Use the newest model of this run.")
-@click.option("--student", type=_FILE, help="Use this student.safetensors of a training on your photos.")
+@click.option("--student", type=_FILE_TYPE, help="Use this student.safetensors of a training on your photos.")
 @out_option
 @click.option(
     "-o",
     "--output",
     type=click.Path(path_type=Path),
-    help=f"File for the result, or folder for several. Default: NAME{_MARK}.png beside each image.",
+    help=f"File for the result, or folder for several. Default: NAME{_OUTPUT_SUFFIX}.png beside each image.",
 )
-@click.option("--onnx", type=_FILE, help="Write the model to this ONNX file (extra `onnx`).")
+@click.option("--onnx", type=_FILE_TYPE, help="Write the model to this ONNX file (extra `onnx`).")
 def upscale(
     images: tuple[Path, ...], run_id: str, student: Path | None, out: Path, output: Path | None, onnx: Path | None
 ) -> None:
@@ -54,8 +54,8 @@ def upscale(
         raise click.UsageError("no input: give an image or a folder")
     if run_id and student:
         raise click.UsageError("--run and --student cannot be used together: remove one")
-    with uncollected():
-        model = _of_run(run_id, out) if run_id else _of_file(student)
+    with pause_garbage_collection():
+        model = _load_from_run(run_id, out) if run_id else _load_from_file(student)
     if onnx:
         from workloads.super_resolution.onnx_file import write_onnx
 
@@ -67,12 +67,12 @@ def upscale(
         write_onnx(onnx, model.student)
         click.echo(onnx)
     if output and output.suffix and not output.is_dir() and len(images) == 1 and images[0].is_file():
-        _enlarge(model, images[0], output)
+        _upscale_one(model, images[0], output)
     else:
-        _enlarge_all(model, list(_targets(images, output)))
+        _upscale_all(model, list(_pair_with_output_paths(images, output)))
 
 
-def _targets(images: Sequence[Path], output: Path | None) -> Iterator[tuple[Path, Path]]:
+def _pair_with_output_paths(images: Sequence[Path], output: Path | None) -> Iterator[tuple[Path, Path]]:
     """Each image with the file for its result. Results in a folder are not enlarged again."""
     from workloads.data.images import ENDINGS
     from workloads.data.private.folders import list_files_recursively
@@ -83,26 +83,26 @@ def _targets(images: Sequence[Path], output: Path | None) -> Iterator[tuple[Path
         if given.is_dir():
             root, sources = (
                 given,
-                [file for file in list_files_recursively(given, ENDINGS) if not file.stem.endswith(_MARK)],
+                [file for file in list_files_recursively(given, ENDINGS) if not file.stem.endswith(_OUTPUT_SUFFIX)],
             )
         for source in sources:
             folder = (output or root) / source.parent.relative_to(root)
-            target, number = folder / f"{source.stem}{_MARK}.png", 1
+            target, number = folder / f"{source.stem}{_OUTPUT_SUFFIX}.png", 1
             while target in taken:
                 number += 1
-                target = folder / f"{source.stem}-{number}{_MARK}.png"
+                target = folder / f"{source.stem}-{number}{_OUTPUT_SUFFIX}.png"
             taken.add(target)
             yield source, target
 
 
-def _enlarge_all(model: _Model, pairs: Sequence[tuple[Path, Path]]) -> None:
+def _upscale_all(model: _Upscaler, pairs: Sequence[tuple[Path, Path]]) -> None:
     failed = 0
     for source, target in pairs:
         if target.exists():
             click.echo(f"{target}: exists already, left as it is", err=True)
             continue
         try:
-            _enlarge(model, source, target)
+            _upscale_one(model, source, target)
         except (ConfigError, DataError) as error:
             if len(pairs) == 1:
                 raise
@@ -112,7 +112,7 @@ def _enlarge_all(model: _Model, pairs: Sequence[tuple[Path, Path]]) -> None:
         raise DataError(f"{failed} of {len(pairs)} images could not be enlarged")
 
 
-def _enlarge(model: _Model, source: Path, target: Path) -> None:
+def _upscale_one(model: _Upscaler, source: Path, target: Path) -> None:
     if sys.stderr.isatty():
         with click.progressbar(length=100, label=source.name, file=sys.stderr) as bar:
             rows, columns = model.enlarge(source, target, lambda done, whole: bar.update(100 * done // whole - bar.pos))
@@ -121,7 +121,7 @@ def _enlarge(model: _Model, source: Path, target: Path) -> None:
     click.echo(f"{target}: {columns}x{rows}")
 
 
-def _of_file(path: Path | None) -> _Model:
+def _load_from_file(path: Path | None) -> _Upscaler:
     from workloads.super_resolution.inference import enlarge_image, upscale_file
     from workloads.super_resolution.photo_student import load_student
     from workloads.super_resolution.pretrained import PHOTOS, resolve_path
@@ -131,27 +131,27 @@ def _of_file(path: Path | None) -> _Model:
     def enlarge(source: Path, target: Path, progress: Progress) -> tuple[int, int]:
         return upscale_file(partial(enlarge_image, student.enlarge, progress=progress), source, target)
 
-    return _Model(enlarge, student)
+    return _Upscaler(enlarge, student)
 
 
-def _of_run(run_id: str, out: Path) -> _Model:
+def _load_from_run(run_id: str, out: Path) -> _Upscaler:
     from neurofed.events.log import fold_log
     from workloads import registry
     from workloads.super_resolution.inference import upscale_file
     from workloads.super_resolution.task import SuperResolution
     from workloads.task import as_task
 
-    events = events_of(out, run_id)
+    events = find_event_log(out, run_id)
     run = fold_log(events).spec
     task: Any = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)
     if type(task) is not SuperResolution:  # a plug-in promises no more than the method `upscale`
         upscale = as_task(task).upscaler()
         if upscale is None:
             raise ConfigError(f"--run: the workload {run.workload!r} does not upscale images: choose another run")
-        arrays = trained(events.parent).model
-        return _Model(lambda source, target, _progress: upscale(arrays, source, target))
-    student = task.load_model(trained(events.parent).model)
-    return _Model(
+        arrays = load_latest_checkpoint(events.parent).model
+        return _Upscaler(lambda source, target, _progress: upscale(arrays, source, target))
+    student = task.load_model(load_latest_checkpoint(events.parent).model)
+    return _Upscaler(
         lambda source, target, progress: upscale_file(task.enlarger(student, progress), source, target),
         student if registry.settings_of(run).upsampler == "bicubic" else None,
     )

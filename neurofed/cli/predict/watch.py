@@ -8,21 +8,21 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from neurofed.api.run_folder import trained
+from neurofed.api.run_folder import load_latest_checkpoint
 from neurofed.errors import CheckpointError
 
 if TYPE_CHECKING:
     from workloads.prediction.predictor import Predictor
 
-PAUSE_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 """Time between two looks at the folder. A file is complete if it has not changed meanwhile."""
 
-Versions: TypeAlias = Mapping[Path, tuple[int, int]]
+FileVersions: TypeAlias = Mapping[Path, tuple[int, int]]
 """Size and time of the last change of each file."""
 
 
-def arriving(
-    files: Callable[[], Iterable[Path]], known: Versions, *, wait: Callable[[float], object] = time.sleep
+def watch_files(
+    files: Callable[[], Iterable[Path]], known: FileVersions, *, wait: Callable[[float], object] = time.sleep
 ) -> Iterator[Path]:
     """The files that are new or have changed, each when it is complete. This has no end.
 
@@ -33,8 +33,8 @@ def arriving(
     """
     done, before = dict(known), known
     while True:
-        wait(PAUSE_S)
-        current = versions_of(files())
+        wait(POLL_INTERVAL_S)
+        current = read_file_versions(files())
         for file, version in current.items():
             if version == before.get(file) != done.get(file):
                 done[file] = version
@@ -42,7 +42,7 @@ def arriving(
         before = current
 
 
-def versions_of(files: Iterable[Path]) -> Versions:
+def read_file_versions(files: Iterable[Path]) -> FileVersions:
     """The version of each file, without empty files and those that have just disappeared."""
     versions = {}
     for file in files:
@@ -55,7 +55,7 @@ def versions_of(files: Iterable[Path]) -> Versions:
     return versions
 
 
-def with_newest_model(files: Iterable[Path], predictor: Predictor, folder: Path) -> Iterator[Path]:
+def reload_model_before_each(files: Iterable[Path], predictor: Predictor, folder: Path) -> Iterator[Path]:
     """Before each file, load the newest model of a run that may still be training.
 
     Args:
@@ -66,7 +66,7 @@ def with_newest_model(files: Iterable[Path], predictor: Predictor, folder: Path)
     used = -1
     for file in files:
         with suppress(CheckpointError):
-            newest = trained(folder)
+            newest = load_latest_checkpoint(folder)
             if newest.model_round != used:
                 predictor.load_weights(newest.model)
                 used = newest.model_round

@@ -13,16 +13,16 @@ from textual.binding import Binding, BindingType
 from textual.containers import Horizontal
 from textual.widgets import DataTable, Footer, ProgressBar, Static
 
-from neurofed.cli.live.run_tables import curve
+from neurofed.cli.live.run_tables import render_curve
 from neurofed.cli.tui import panels
-from neurofed.cli.tui.dialogs import Help, Question
-from neurofed.cli.tui.run_state import Watched
+from neurofed.cli.tui.dialogs import ConfirmDialog, HelpDialog
+from neurofed.cli.tui.run_state import MonitoredRun
 from neurofed.errors import NeuroFedError
 from neurofed.events.summary import is_over, one_line
 from neurofed.v1 import control_pb2
 
-_DRAW_S: Final = 0.25
-_RESTING: Final = frozenset(
+_REDRAW_INTERVAL_S: Final = 0.25
+_RESUMABLE_STATES: Final = frozenset(
     {
         control_pb2.RUN_STATE_PAUSING,
         control_pb2.RUN_STATE_PAUSED,
@@ -32,7 +32,7 @@ _RESTING: Final = frozenset(
 )
 
 
-class Control(Protocol):
+class RunControl(Protocol):
     """Controls a run, such as `neurofed.client.AggregatorClient`."""
 
     def pause(self, run_id: str) -> None:
@@ -54,7 +54,7 @@ class MonitorApp(App[None]):
     Args:
         watched: the run.
         control: carries out the commands of the keys.
-        read_on: called after a run that had ended was resumed.
+        resume_reading: called after a run that had ended was resumed.
     """
 
     CSS = """
@@ -76,9 +76,11 @@ class MonitorApp(App[None]):
     ]
     ENABLE_COMMAND_PALETTE = False
 
-    def __init__(self, watched: Watched, control: Control, read_on: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self, watched: MonitoredRun, control: RunControl, resume_reading: Callable[[], None] = lambda: None
+    ) -> None:
         super().__init__()
-        self._watched, self._control, self._read_on = watched, control, read_on
+        self._watched, self._control, self._resume_reading = watched, control, resume_reading
         self._drawn: tuple[int, int] = (-1, 0)
         self._texts: dict[str, Text] = {}
         self._rows: list[str] = []
@@ -102,63 +104,63 @@ class MonitorApp(App[None]):
         """Set up the table and start drawing."""
         self._table().focus()
         self._draw()
-        self.set_interval(_DRAW_S, self._draw)
+        self.set_interval(_REDRAW_INTERVAL_S, self._draw)
 
     def action_pause(self) -> None:
         """Pause a running run, or continue a paused one."""
         with self._watched.lock:
             run_id, state = self._watched.snapshot.run_id, self._watched.snapshot.state
         if state == control_pb2.RUN_STATE_COMPLETED:
-            self._say("the run has completed", "warning")
-        elif state in _RESTING:
-            self._ask_for("resuming", lambda: self._control.resume(run_id), then=self._read_on)
+            self._show_toast("the run has completed", "warning")
+        elif state in _RESUMABLE_STATES:
+            self._call_aggregator("resuming", lambda: self._control.resume(run_id), then=self._resume_reading)
         else:
-            self._ask_for("pausing after this round", lambda: self._control.pause(run_id))
+            self._call_aggregator("pausing after this round", lambda: self._control.pause(run_id))
 
     def action_stop(self) -> None:
         """Stop the run if the user confirms."""
         with self._watched.lock:
             run_id, over = self._watched.snapshot.run_id, is_over(self._watched.snapshot.state)
         if over:
-            self._say("the run has already ended", "warning")
+            self._show_toast("the run has already ended", "warning")
             return
 
-        def answered(yes: bool | None) -> None:
+        def on_answer(yes: bool | None) -> None:
             if yes:
-                self._ask_for("stopping", lambda: self._control.stop(run_id))
+                self._call_aggregator("stopping", lambda: self._control.stop(run_id))
 
-        self.push_screen(Question(f"Stop {run_id}? Its model is kept."), answered)
+        self.push_screen(ConfirmDialog(f"Stop {run_id}? Its model is kept."), on_answer)
 
     def action_drain(self) -> None:
         """Ask the selected worker to finish its task and leave, if the user confirms."""
-        name = self._selected()
+        name = self._get_selected_worker()
         if not name:
-            self._say("no worker is selected", "warning")
+            self._show_toast("no worker is selected", "warning")
             return
         shown = one_line(name, 40)
 
-        def answered(yes: bool | None) -> None:
+        def on_answer(yes: bool | None) -> None:
             if yes:
-                self._ask_for(f"{shown} will leave after its task", lambda: self._control.drain(name))
+                self._call_aggregator(f"{shown} will leave after its task", lambda: self._control.drain(name))
 
-        self.push_screen(Question(f"Drain {shown}? It finishes its task and leaves."), answered)
+        self.push_screen(ConfirmDialog(f"Drain {shown}? It finishes its task and leaves."), on_answer)
 
     def action_help(self) -> None:
         """Show the keys, and which figures are measured or modelled."""
-        self.push_screen(Help())
+        self.push_screen(HelpDialog())
 
     @work(thread=True)
-    def _ask_for(self, done: str, call: Callable[[], Any], then: Callable[[], None] = lambda: None) -> None:
+    def _call_aggregator(self, done: str, call: Callable[[], Any], then: Callable[[], None] = lambda: None) -> None:
         """Call the aggregator in a thread, so that the screen does not freeze."""
         try:
             call()
         except NeuroFedError as error:
-            self.call_from_thread(self._say, one_line(str(error)), "error")
+            self.call_from_thread(self._show_toast, one_line(str(error)), "error")
         else:
-            self.call_from_thread(self._say, done)
+            self.call_from_thread(self._show_toast, done)
             then()
 
-    def _say(self, text: str, severity: Any = "information") -> None:
+    def _show_toast(self, text: str, severity: Any = "information") -> None:
         self.notify(text, severity=severity, markup=False)
 
     def _draw(self) -> None:
@@ -176,14 +178,14 @@ class MonitorApp(App[None]):
 
     def _draw_header(self) -> None:
         watched, snapshot = self._watched, self._watched.snapshot
-        quality, loss = panels.curves(snapshot)
+        quality, loss = panels.get_curve_metrics(snapshot)
         texts = {
-            "title": panels.title(watched),
-            "bill": panels.bill(watched, time.time()),
-            "progress": panels.progress(watched),
-            "quality": curve(snapshot, quality),
-            "loss": curve(snapshot, loss),
-            "standing": panels.standing(snapshot),
+            "title": panels.render_title(watched),
+            "bill": panels.render_cost(watched, time.time()),
+            "progress": panels.render_progress(watched),
+            "quality": render_curve(snapshot, quality),
+            "loss": render_curve(snapshot, loss),
+            "standing": panels.render_standing(snapshot),
         }
         self.query_one("#standing").display = bool(texts["standing"])
         for name, text in texts.items():
@@ -193,10 +195,10 @@ class MonitorApp(App[None]):
 
     def _draw_workers(self) -> None:
         self._set_columns(panels.columns(self._watched.snapshot))
-        table, rows = self._table(), panels.worker_rows(self._watched)
+        table, rows = self._table(), panels.render_worker_rows(self._watched)
         names = [name for name, _ in rows]
         if names != self._rows:
-            selected = self._selected()
+            selected = self._get_selected_worker()
             self._rows = names
             table.clear()
             for name, cells in rows:
@@ -217,7 +219,7 @@ class MonitorApp(App[None]):
         table.clear(columns=True)
         for column in columns:
             last = column is columns[-1]
-            table.add_column(panels.heading(column), width=column.width + (not last), key=column.key)
+            table.add_column(panels.render_heading(column), width=column.width + (not last), key=column.key)
 
     def _draw_events(self) -> None:
         panel = self.query_one("#events", Static)
@@ -230,7 +232,7 @@ class MonitorApp(App[None]):
             self._texts[name] = text
             self.query_one(f"#{name}", Static).update(text, layout=False)
 
-    def _selected(self) -> str:
+    def _get_selected_worker(self) -> str:
         row = self._table().cursor_row
         return self._rows[row] if 0 <= row < len(self._rows) else ""
 

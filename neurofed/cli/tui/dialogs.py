@@ -10,11 +10,11 @@ from textual.binding import Binding, BindingType
 from textual.screen import ModalScreen
 from textual.widgets import Static
 
-_BOX: Final = """
+_DIALOG_CSS: Final = """
     align: center middle;
     Static { width: auto; max-width: 90%; height: auto; border: round $primary; background: $surface; padding: 1 2; }
 """
-_HELP: Final = """\
+_HELP_TEXT: Final = """\
 p      pause the run at the end of its round, or continue it
 s      stop the run and keep its model
 d      drain the selected worker: it finishes its task and leaves
@@ -34,10 +34,10 @@ own held-out examples.
 Press any key to close this help."""
 
 
-class Question(ModalScreen[bool]):
+class ConfirmDialog(ModalScreen[bool]):
     """Asks a question; the answer is y or n."""
 
-    CSS = f"Question {{{_BOX}}}"
+    CSS = f"Question {{{_DIALOG_CSS}}}"
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("y", "answer(True)", "Yes"),
         Binding("n,escape,q", "answer(False)", "No"),
@@ -56,14 +56,14 @@ class Question(ModalScreen[bool]):
         self.dismiss(yes)
 
 
-class Help(ModalScreen[None]):
+class HelpDialog(ModalScreen[None]):
     """Shows the keys, and which figures are measured or modelled."""
 
-    CSS = f"Help {{{_BOX}}}"
+    CSS = f"Help {{{_DIALOG_CSS}}}"
 
     def compose(self) -> ComposeResult:
         """The text."""
-        yield Static(Text(_HELP))
+        yield Static(Text(_HELP_TEXT))
 
     def on_key(self) -> None:
         """Close the help at any key."""

@@ -8,11 +8,11 @@ from typing import Any, Final
 
 from neurofed import metrics, units
 from neurofed.events.summary import one_line, run_state_name
-from neurofed.standing import waits_text
+from neurofed.standing import format_wait_condition
 from neurofed.v1.monitor_pb2 import Event
 
 
-def event_line(event: Event) -> str:
+def format_event(event: Event) -> str:
     """Describe an event, with its local time.
 
     Args:
@@ -24,57 +24,59 @@ def event_line(event: Event) -> str:
     kind = event.WhichOneof("payload")
     if kind is None:
         return ""
-    words = _WORDS.get(kind, lambda payload: _plain(kind, payload))
+    formatter = _EVENT_FORMATTERS.get(kind, lambda payload: _format_other_event(kind, payload))
     clock = time.strftime("%H:%M:%S", time.localtime(min(max(event.time_unix_s, 0.0), 4e9)))
-    return one_line(f"{clock} {words(getattr(event, kind))}")
+    return one_line(f"{clock} {formatter(getattr(event, kind))}")
 
 
-def _plain(kind: str, payload: Any) -> str:
+def _format_other_event(kind: str, payload: Any) -> str:
     """Any other event: its kind, its worker or run, and its reason."""
     who = getattr(payload, "worker", "") or getattr(payload, "name", "")
-    return _with(f"{kind.replace('_', ' ')} {who}".rstrip(), getattr(payload, "reason", ""))
+    return _append_reason(f"{kind.replace('_', ' ')} {who}".rstrip(), getattr(payload, "reason", ""))
 
 
-def _with(text: str, reason: str) -> str:
+def _append_reason(text: str, reason: str) -> str:
     return f"{text}: {reason}" if reason else text
 
 
-def _quality(found: Mapping[str, float]) -> str:
+def _format_scores(scores: Mapping[str, float]) -> str:
     shown = []
-    if metrics.ACCURACY in found:
-        shown.append(f"accuracy {units.percent(found[metrics.ACCURACY])}")
-    return ", ".join([*shown, *([f"loss {units.number(found[metrics.LOSS])}"] if metrics.LOSS in found else [])])
+    if metrics.ACCURACY in scores:
+        shown.append(f"accuracy {units.percent(scores[metrics.ACCURACY])}")
+    return ", ".join([*shown, *([f"loss {units.number(scores[metrics.LOSS])}"] if metrics.LOSS in scores else [])])
 
 
-_WORDS: Final[Mapping[str, Callable[[Any], str]]] = {
+_EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "run_submitted": lambda e: f"{e.run_id} submitted",
     "workers_awaited": lambda e: f"waiting for workers: {len(e.joined)} of {e.wanted}",
     "run_started": lambda e: f"starting at round {e.first_round} with {len(e.workers)} workers",
     "worker_joined": lambda e: (
         f"{e.name} {'rejoined' if e.rejoined else 'joined'}{' without the data of the run' if e.lacks_data else ''}"
     ),
-    "worker_lost": lambda e: _with(f"{e.name} lost", e.reason),
+    "worker_lost": lambda e: _append_reason(f"{e.name} lost", e.reason),
     "round_started": lambda e: f"round {e.round} started with {len(e.workers)} workers",
     "task_sent": lambda e: f"round {e.round}: {e.kind} sent to {e.worker}, {units.data(e.bytes_down)}",
     "task_progress": lambda e: f"round {e.round}: {e.worker} at step {e.step} of {e.steps}",
     "result_received": lambda e: f"round {e.round}: update of {e.worker}, {units.data(e.bytes_up)}",
-    "result_rejected": lambda e: _with(f"round {e.round}: update of {e.worker} rejected", e.reason),
-    "task_failed": lambda e: _with(f"round {e.round}: {e.worker} failed", e.reason),
-    "task_withdrawn": lambda e: _with(f"round {e.round}: task of {e.worker} cancelled", e.reason),
-    "worker_drained": lambda e: _with(f"{e.name} leaves", e.reason),
-    "scores_received": lambda e: _with(f"round {e.round}: {e.purpose} scores of {e.worker}", _quality(e.metrics)),
+    "result_rejected": lambda e: _append_reason(f"round {e.round}: update of {e.worker} rejected", e.reason),
+    "task_failed": lambda e: _append_reason(f"round {e.round}: {e.worker} failed", e.reason),
+    "task_withdrawn": lambda e: _append_reason(f"round {e.round}: task of {e.worker} cancelled", e.reason),
+    "worker_drained": lambda e: _append_reason(f"{e.name} leaves", e.reason),
+    "scores_received": lambda e: _append_reason(
+        f"round {e.round}: {e.purpose} scores of {e.worker}", _format_scores(e.metrics)
+    ),
     "data_agreed": lambda e: f"data {e.name} of {len(e.offers)} workers, {len(e.classes)} classes",
     "run_noted": lambda e: str(e.text),
     "samples_published": lambda e: f"round {e.round}: {len(e.samples)} samples published",
-    "worker_quarantined": lambda e: _with(f"{e.name} in quarantine", e.reason),
+    "worker_quarantined": lambda e: _append_reason(f"{e.name} in quarantine", e.reason),
     "round_aggregated": lambda e: f"round {e.round} aggregated from {e.updates} updates",
-    "model_evaluated": lambda e: _with(f"round {e.round} evaluated", _quality(e.metrics)),
+    "model_evaluated": lambda e: _append_reason(f"round {e.round} evaluated", _format_scores(e.metrics)),
     "checkpoint_written": lambda e: f"round {e.round} saved",
-    "checkpoint_skipped": lambda e: _with(f"{e.file} is damaged and was skipped", e.reason),
+    "checkpoint_skipped": lambda e: _append_reason(f"{e.file} is damaged and was skipped", e.reason),
     "pause_requested": lambda e: "will pause at the end of the round",
-    "run_paused": lambda e: f"waits {waits_text(e)}" if waits_text(e) else "paused",
+    "run_paused": lambda e: f"waits {format_wait_condition(e)}" if format_wait_condition(e) else "paused",
     "burst_started": lambda e: f"a burst begins with round {e.round}",
     "model_chosen": lambda e: f"the model of round {e.model_round} is in use again",
     "run_resumed": lambda e: "resumed",
-    "run_finished": lambda e: _with(run_state_name(e.state), e.reason),
+    "run_finished": lambda e: _append_reason(run_state_name(e.state), e.reason),
 }

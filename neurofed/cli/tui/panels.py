@@ -12,13 +12,13 @@ from rich.text import Text
 
 from neurofed import metrics, units
 from neurofed.cli.live.run_tables import STATE_STYLES
-from neurofed.cli.tui.run_state import Watched
+from neurofed.cli.tui.run_state import MonitoredRun
 from neurofed.events.summary import is_over, one_line, run_state_name, samples_per_s
 from neurofed.report.data import headline, worker_data
-from neurofed.report.lines import standing_lines
-from neurofed.report.own_data import own_scores
-from neurofed.report.tables import quality
-from neurofed.standing import waits_text
+from neurofed.report.lines import format_standing_run
+from neurofed.report.own_data import get_worker_scores
+from neurofed.report.tables import get_metric_formatter
+from neurofed.standing import format_wait_condition
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerRound, WorkerView
 
 _USUAL_HEARTBEAT_S: Final = 8.0
@@ -48,31 +48,31 @@ COLUMNS: Final = (
     Column("heard", "last\nheard", 5),
 )
 """Bytes and energy are totals of the run so far."""
-_OWN_COLUMNS: Final = tuple(
+_PRIVATE_DATA_COLUMNS: Final = tuple(
     Column(column.key, "own\nscore", column.width) if column.key == "rate" else column for column in COLUMNS
 )
 
 
 def columns(snapshot: Snapshot) -> tuple[Column, ...]:
     """The columns of the table of workers. With private data there is a column of the workers' own scores."""
-    return _OWN_COLUMNS if snapshot.HasField("data") else COLUMNS
+    return _PRIVATE_DATA_COLUMNS if snapshot.HasField("data") else COLUMNS
 
 
-def title(watched: Watched) -> Text:
+def render_title(watched: MonitoredRun) -> Text:
     """Name, workload and state of the run."""
     snapshot = watched.snapshot
     state = run_state_name(snapshot.state)
-    text = _line()
+    text = _make_clipped_text()
     text.append(one_line(snapshot.run_id, 34) or "no run yet", "bold")
     text.append(f"  {one_line(snapshot.spec.workload, 22)} {one_line(snapshot.spec.preset, 12)}  ")
     text.append(state, f"bold {STATE_STYLES.get(state, '')}".strip())
-    text.append(f" {waits_text(snapshot)}".rstrip())
+    text.append(f" {format_wait_condition(snapshot)}".rstrip())
     if watched.lost:
         text.append("  reconnecting", "bold red")
     return text
 
 
-def bill(watched: Watched, now_unix_s: float) -> Text:
+def render_cost(watched: MonitoredRun, now_unix_s: float) -> Text:
     """Time and cost of the run so far.
 
     Args:
@@ -82,7 +82,7 @@ def bill(watched: Watched, now_unix_s: float) -> Text:
     snapshot, cost = watched.snapshot, watched.cost()
     until_s = snapshot.updated_unix_s if watched.ended or watched.lost else max(now_unix_s, snapshot.updated_unix_s)
     elapsed_s = until_s - snapshot.started_unix_s if snapshot.started_unix_s else None
-    text = _line("took " if is_over(snapshot.state) else "so far ")
+    text = _make_clipped_text("took " if is_over(snapshot.state) else "so far ")
     text.append(units.duration(elapsed_s and float(round(elapsed_s))))
     for value, name, kind in (
         (units.energy(cost.energy_j), "energy", "modelled"),
@@ -93,48 +93,52 @@ def bill(watched: Watched, now_unix_s: float) -> Text:
     return text
 
 
-def progress(watched: Watched) -> Text:
+def render_progress(watched: MonitoredRun) -> Text:
     """The round as text, beside the progress bar."""
     snapshot = watched.snapshot
     current = snapshot.rounds[-1].round if snapshot.rounds else 0
-    return _line(f"round {current}/{snapshot.spec.rounds}")
+    return _make_clipped_text(f"round {current}/{snapshot.spec.rounds}")
 
 
-def standing(snapshot: Snapshot) -> Text:
+def render_standing(snapshot: Snapshot) -> Text:
     """The model in use, the drift, and the wait, for which the title may be too short. Empty unless the run stands."""
-    lines = standing_lines(snapshot)
-    return _line("\n".join([*lines, f"waits {waits}"] if lines and (waits := waits_text(snapshot)) else lines))
+    lines = format_standing_run(snapshot)
+    return _make_clipped_text(
+        "\n".join([*lines, f"waits {waits}"] if lines and (waits := format_wait_condition(snapshot)) else lines)
+    )
 
 
-def curves(snapshot: Snapshot) -> tuple[str, str]:
+def get_curve_metrics(snapshot: Snapshot) -> tuple[str, str]:
     """The two metrics to show: the workload's own, and the loss."""
     return headline(snapshot), metrics.LOSS
 
 
-def worker_rows(watched: Watched) -> list[tuple[str, list[Text]]]:
+def render_worker_rows(watched: MonitoredRun) -> list[tuple[str, list[Text]]]:
     """The name and the table row of each worker."""
     snapshot = watched.snapshot
-    parts = {part.name: part for part in snapshot.rounds[-1].workers} if snapshot.rounds else {}
+    parts = {worker_round.name: worker_round for worker_round in snapshot.rounds[-1].workers} if snapshot.rounds else {}
     speeds, name = samples_per_s(snapshot), headline(snapshot)
-    scores, own = own_scores(snapshot, name), snapshot.HasField("data")
+    scores, own = get_worker_scores(snapshot, name), snapshot.HasField("data")
     rows = []
     for view in snapshot.workers:
-        part = parts.get(view.name)
-        rate = worker_data(part)["spike_rate"] if part else None
-        score = quality(name)(scores.get(view.name)) if own else units.percent(rate)
-        rows.append((view.name, _row(watched, view, part, speeds.get(view.name), score)))
+        worker_round = parts.get(view.name)
+        rate = worker_data(worker_round)["spike_rate"] if worker_round else None
+        score = get_metric_formatter(name)(scores.get(view.name)) if own else units.percent(rate)
+        rows.append((view.name, _render_row(watched, view, worker_round, speeds.get(view.name), score)))
     return rows
 
 
-def heading(column: Column) -> Text:
+def render_heading(column: Column) -> Text:
     """The head of a column, aligned like its cells."""
-    lines = [_cell(line, column, "bold") for line in column.head.split("\n")]
+    lines = [_render_cell(line, column, "bold") for line in column.head.split("\n")]
     return Text("\n").join(lines)
 
 
-def _row(watched: Watched, view: WorkerView, part: WorkerRound | None, speed: float | None, score: str) -> list[Text]:
-    data = worker_data(part) if part else {}
-    state = _state(view, data.get("state", "idle"))
+def _render_row(
+    watched: MonitoredRun, view: WorkerView, worker_round: WorkerRound | None, speed: float | None, score: str
+) -> list[Text]:
+    data = worker_data(worker_round) if worker_round else {}
+    state = _get_worker_state(view, data.get("state", "idle"))
     cost = watched.cost(view.name)
     age_s = watched.heartbeat_age_s(view.name)
     steps = f"{data['step']}/{data['steps']}" if data.get("steps") else units.MISSING
@@ -142,27 +146,27 @@ def _row(watched: Watched, view: WorkerView, part: WorkerRound | None, speed: fl
         one_line(view.name, COLUMNS[0].width),
         state,
         steps,
-        _short(units.count(speed)),
-        _short(score),
-        _short(units.energy(cost.energy_j)),
-        _short(units.data(cost.bytes_up)),
-        _short(units.data(cost.bytes_down)),
-        _heard(age_s),
+        _strip_spaces(units.count(speed)),
+        _strip_spaces(score),
+        _strip_spaces(units.energy(cost.energy_j)),
+        _strip_spaces(units.data(cost.bytes_up)),
+        _strip_spaces(units.data(cost.bytes_down)),
+        _format_heartbeat_age(age_s),
     ]
     styles = [""] * len(cells)
     styles[1] = STATE_STYLES.get(state, "")
     styles[-1] = "yellow" if age_s is not None and age_s > _OLD_HEARTBEAT_S else ""
-    return [_cell(text, column, style) for text, column, style in zip(cells, COLUMNS, styles, strict=True)]
+    return [_render_cell(text, column, style) for text, column, style in zip(cells, COLUMNS, styles, strict=True)]
 
 
-def _heard(age_s: float | None) -> str:
+def _format_heartbeat_age(age_s: float | None) -> str:
     """The time since a worker's last message. Ages between two heartbeats do not matter, and change all the time."""
     if age_s is None:
         return units.MISSING
     return "now" if age_s < _USUAL_HEARTBEAT_S else f"{min(age_s, 999):.0f} s"
 
 
-def _state(view: WorkerView, state: str) -> str:
+def _get_worker_state(view: WorkerView, state: str) -> str:
     if view.lacks_data:
         return "no data"
     if view.quarantined:
@@ -172,7 +176,7 @@ def _state(view: WorkerView, state: str) -> str:
     return state if view.present else "lost"
 
 
-def _cell(text: str, column: Column, style: str) -> Text:
+def _render_cell(text: str, column: Column, style: str) -> Text:
     cell = Text(text, style, no_wrap=True, overflow="ellipsis", end="")
     cell.truncate(column.width, overflow="ellipsis")
     if column.key not in ("worker", "state"):
@@ -180,10 +184,10 @@ def _cell(text: str, column: Column, style: str) -> Text:
     return cell
 
 
-def _short(text: str) -> str:
+def _strip_spaces(text: str) -> str:
     """Remove the space before the unit, because columns are narrow."""
     return text.replace(" ", "")
 
 
-def _line(text: str = "") -> Text:
+def _make_clipped_text(text: str = "") -> Text:
     return Text(text, no_wrap=True, overflow="ellipsis")

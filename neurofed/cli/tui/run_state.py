@@ -15,18 +15,18 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from neurofed import metrics
-from neurofed.cli.tui.eventline import event_line
+from neurofed.cli.tui.eventline import format_event
 from neurofed.events.fold import fold
 from neurofed.events.summary import is_finished
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerEntry, WorkerRound
 
-_WITH_BYTES: Final = ("task_sent", "result_received", "scores_received")
+_TRANSFER_EVENTS: Final = ("task_sent", "result_received", "scores_received")
 TAIL_LINES: Final = 200
 """Number of event lines to keep."""
 
 
 @dataclass(slots=True)
-class Cost:
+class RunningCost:
     """The cost of a run or worker so far."""
 
     bytes_up: int = 0
@@ -35,14 +35,14 @@ class Cost:
     """Modelled energy; None if operations were not counted."""
 
     @classmethod
-    def of(cls, part: WorkerRound) -> Cost:
+    def of(cls, worker_round: WorkerRound) -> RunningCost:
         """The cost of a worker's part in a round."""
-        energy_j = part.metrics.get(metrics.ENERGY_J, math.nan)
-        return cls(part.bytes_up, part.bytes_down, energy_j if math.isfinite(energy_j) else None)
+        energy_j = worker_round.metrics.get(metrics.ENERGY_J, math.nan)
+        return cls(worker_round.bytes_up, worker_round.bytes_down, energy_j if math.isfinite(energy_j) else None)
 
-    def add(self, more: Cost, less: Cost | None = None) -> None:
+    def add(self, more: RunningCost, less: RunningCost | None = None) -> None:
         """Add a cost. `less` is the earlier value of the same cost, if it was added before."""
-        less = less or Cost()
+        less = less or RunningCost()
         self.bytes_up += more.bytes_up - less.bytes_up
         self.bytes_down += more.bytes_down - less.bytes_down
         if more.energy_j is not None:
@@ -50,7 +50,7 @@ class Cost:
 
 
 @dataclass(slots=True)
-class Watched:
+class MonitoredRun:
     """A run in the monitor. Hold `lock` to read or change it."""
 
     snapshot: Snapshot = field(default_factory=Snapshot)
@@ -64,7 +64,7 @@ class Watched:
     changes: int = 0
     """Number of changes to draw at once. Steps and heartbeats change all the time, and are drawn every second."""
     lock: threading.RLock = field(default_factory=threading.RLock)
-    _costs: dict[str, Cost] = field(default_factory=dict)
+    _costs: dict[str, RunningCost] = field(default_factory=dict)
     _entries: dict[str, tuple[WorkerEntry, float]] = field(default_factory=dict)
 
     def take(self, event: Event) -> None:
@@ -72,14 +72,14 @@ class Watched:
         with self.lock:
             if event.HasField("round_started"):
                 self._close_rounds(event.round_started.round)
-            late = self._late_part(event)
-            before = Cost.of(late) if late else None
+            late = self._find_late_worker_round(event)
+            before = RunningCost.of(late) if late else None
             fold(self.snapshot, event)
             if late:
                 self._add(late, before)
             if event.HasField("task_progress"):
                 return
-            if line := event_line(event):
+            if line := format_event(event):
                 self.tail.append(line)
             self.changes += 1
 
@@ -116,13 +116,13 @@ class Watched:
         entry, asked_s = self._entries[worker]
         return entry.heartbeat_age_s + time.monotonic() - asked_s
 
-    def cost(self, worker: str = "") -> Cost:
+    def cost(self, worker: str = "") -> RunningCost:
         """The cost so far of the run, or of one worker."""
-        known = self._costs.get(worker, Cost())
-        total = Cost(known.bytes_up, known.bytes_down, known.energy_j)
-        for part in self.snapshot.rounds[-1].workers if self.snapshot.rounds else ():
-            if worker in ("", part.name):
-                total.add(Cost.of(part))
+        known = self._costs.get(worker, RunningCost())
+        total = RunningCost(known.bytes_up, known.bytes_down, known.energy_j)
+        for worker_round in self.snapshot.rounds[-1].workers if self.snapshot.rounds else ():
+            if worker in ("", worker_round.name):
+                total.add(RunningCost.of(worker_round))
         return total
 
     def rounds_done(self) -> int:
@@ -130,27 +130,27 @@ class Watched:
         rounds = self.snapshot.rounds
         return max(0, len(rounds) - 1) + (bool(rounds) and is_finished(rounds[-1]))
 
-    def _close_rounds(self, number: int) -> None:
+    def _close_rounds(self, round_number: int) -> None:
         """At the start of a round, add the cost of the rounds before it. Forget rounds that it repeats."""
         rounds = self.snapshot.rounds
-        if rounds and rounds[-1].round < number:
+        if rounds and rounds[-1].round < round_number:
             closed: Iterable[RoundView] = rounds[-1:]
         else:
             self._costs.clear()
-            closed = (view for view in rounds if view.round < number)
+            closed = (view for view in rounds if view.round < round_number)
         for view in closed:
-            for part in view.workers:
-                self._add(part)
+            for worker_round in view.workers:
+                self._add(worker_round)
 
-    def _late_part(self, event: Event) -> WorkerRound | None:
+    def _find_late_worker_round(self, event: Event) -> WorkerRound | None:
         """The worker's part that a late update changes in an earlier round, whose cost is already added."""
-        payload = next((getattr(event, kind) for kind in _WITH_BYTES if event.HasField(kind)), None)
+        payload = next((getattr(event, kind) for kind in _TRANSFER_EVENTS if event.HasField(kind)), None)
         rounds = self.snapshot.rounds
         if payload is None or not rounds or not payload.round or payload.round >= rounds[-1].round:
             return None
         view = next((view for view in reversed(rounds) if view.round == payload.round), RoundView())
-        return next((part for part in view.workers if part.name == payload.worker), None)
+        return next((worker_round for worker_round in view.workers if worker_round.name == payload.worker), None)
 
-    def _add(self, part: WorkerRound, before: Cost | None = None) -> None:
-        for name in ("", part.name):
-            self._costs.setdefault(name, Cost()).add(Cost.of(part), before)
+    def _add(self, worker_round: WorkerRound, before: RunningCost | None = None) -> None:
+        for name in ("", worker_round.name):
+            self._costs.setdefault(name, RunningCost()).add(RunningCost.of(worker_round), before)

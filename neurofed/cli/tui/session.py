@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from neurofed.cli.live.reconnect import Feed
+from neurofed.cli.live.reconnect import ReconnectingEvents
 from neurofed.cli.tui.app import MonitorApp
-from neurofed.cli.tui.run_state import Watched
-from neurofed.cli.tui.threads import Watcher
+from neurofed.cli.tui.run_state import MonitoredRun
+from neurofed.cli.tui.threads import MonitorThreads
 from neurofed.client import AggregatorClient
 from neurofed.events.summary import is_over
 from neurofed.v1.monitor_pb2 import Snapshot
 
-_JOIN_S = 2.0
+_THREAD_JOIN_TIMEOUT_S = 2.0
 
 
 def watch_full_screen(client: AggregatorClient, run_id: str, give_up_after_s: float | None) -> Snapshot:
@@ -28,8 +28,8 @@ def watch_full_screen(client: AggregatorClient, run_id: str, give_up_after_s: fl
         NeuroFedError: if the aggregator refuses the request, before the screen opens; or the error that ended the
             stream of events.
     """
-    watched = Watched()
-    feed = Feed(
+    watched = MonitoredRun()
+    feed = ReconnectingEvents(
         client.watch,
         run_id,
         on_lost=watched.say_lost,
@@ -40,18 +40,18 @@ def watch_full_screen(client: AggregatorClient, run_id: str, give_up_after_s: fl
     for event in events:  # read the first event before the screen opens, so that errors are printed normally
         watched.take(event)
         break
-    watcher = Watcher(watched, feed, client.workers, events)
+    watcher = MonitorThreads(watched, feed, client.workers, events)
     watcher.start()
     try:
         MonitorApp(watched, client, watcher.read_on).run()
     finally:
         watcher.close()
         client.close()
-        watcher.join(_JOIN_S)
-    return _outcome(watched)
+        watcher.join(_THREAD_JOIN_TIMEOUT_S)
+    return _get_final_snapshot(watched)
 
 
-def _outcome(watched: Watched) -> Snapshot:
+def _get_final_snapshot(watched: MonitoredRun) -> Snapshot:
     with watched.lock:
         if watched.error:
             raise watched.error

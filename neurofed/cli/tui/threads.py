@@ -6,16 +6,16 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-from neurofed.cli.live.reconnect import Feed
-from neurofed.cli.tui.run_state import Watched
+from neurofed.cli.live.reconnect import ReconnectingEvents
+from neurofed.cli.tui.run_state import MonitoredRun
 from neurofed.errors import AccessError, NeuroFedError
 from neurofed.v1.monitor_pb2 import Event, WorkerEntry
 
-_ASK_S: Final = 2.0
+_POLL_INTERVAL_S: Final = 2.0
 
 
-class Watcher:
-    """Updates a `Watched` until it is closed.
+class MonitorThreads:
+    """Updates a `MonitoredRun` until it is closed.
 
     Args:
         watched: the run to update.
@@ -26,19 +26,19 @@ class Watcher:
 
     def __init__(
         self,
-        watched: Watched,
-        feed: Feed,
+        watched: MonitoredRun,
+        feed: ReconnectingEvents,
         workers: Callable[[], Iterable[WorkerEntry]],
         events: Iterator[Event] | None = None,
     ) -> None:
         self._watched, self._feed, self._workers = watched, feed, workers
         self._closed = threading.Event()
-        self._asker = threading.Thread(target=self._ask, name="workers", daemon=True)
-        self._reader = self._reading(events or iter(feed))
+        self._poller = threading.Thread(target=self._poll_workers, name="workers", daemon=True)
+        self._reader = self._make_reader(events or iter(feed))
 
     def start(self) -> None:
         """Begin."""
-        self._asker.start()
+        self._poller.start()
         self._reader.start()
 
     def read_on(self) -> None:
@@ -47,7 +47,7 @@ class Watcher:
             if not self._watched.ended or self._closed.is_set():
                 return
             self._watched.ended = False
-            self._reader = self._reading(iter(self._feed))
+            self._reader = self._make_reader(iter(self._feed))
         self._reader.start()
 
     def close(self) -> None:
@@ -57,10 +57,10 @@ class Watcher:
 
     def join(self, timeout_s: float) -> None:
         """Wait for the threads to end."""
-        for thread in (self._reader, self._asker):
+        for thread in (self._reader, self._poller):
             thread.join(timeout_s)
 
-    def _reading(self, events: Iterator[Event]) -> threading.Thread:
+    def _make_reader(self, events: Iterator[Event]) -> threading.Thread:
         return threading.Thread(target=self._read, args=(events,), name="events", daemon=True)
 
     def _read(self, events: Iterator[Event]) -> None:
@@ -72,7 +72,7 @@ class Watcher:
         else:
             self._watched.end()
 
-    def _ask(self) -> None:
+    def _poll_workers(self) -> None:
         while not self._closed.is_set():
             try:
                 self._watched.set_entries(self._workers())
@@ -80,4 +80,4 @@ class Watcher:
                 return
             except NeuroFedError:
                 pass  # the other thread reports a lost connection
-            self._closed.wait(_ASK_S)
+            self._closed.wait(_POLL_INTERVAL_S)

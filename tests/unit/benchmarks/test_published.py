@@ -10,7 +10,7 @@ from PIL import Image
 
 from benchmarks.published import figure, spikingjelly_loop
 from benchmarks.published.training import Training, peer_model
-from neurofed.api.run_folder import trained
+from neurofed.api.run_folder import load_latest_checkpoint
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
@@ -41,7 +41,9 @@ def test_a_short_federation_in_fp32_ends_with_the_weights_of_the_loop(tmp_path):
     run = Training("fedsnn-cifar10", settings)
     task, report = run.task(), run.report(tmp_path)
     ours, (checkpoints,) = task.build_model(), tmp_path.glob("*/checkpoints")
-    ours.load_state_dict({name: torch.tensor(value) for name, value in trained(checkpoints.parent).model.items()})
+    ours.load_state_dict(
+        {name: torch.tensor(value) for name, value in load_latest_checkpoint(checkpoints.parent).model.items()}
+    )
     first, mine = spikingjelly_loop.initial_model(task).state_dict(), spikingjelly_loop.Twin(ours.layers).state_dict()
     for name, theirs in peer_model(task, report).state_dict().items():
         if theirs.is_floating_point():

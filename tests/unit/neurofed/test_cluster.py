@@ -6,8 +6,8 @@ from unittest.mock import MagicMock
 
 from support import need
 
-from neurofed.cluster.federation import Federation
-from neurofed.cluster.layout import NUMBER, Plan
+from neurofed.cluster.federation import ContainerFederation
+from neurofed.cluster.layout import NUMBER_LABEL, ClusterLayout
 
 
 def test_a_command_is_heard_while_it_runs() -> None:
@@ -17,7 +17,7 @@ def test_a_command_is_heard_while_it_runs() -> None:
     container = engine.containers.run.return_value
     container.logs.side_effect = lambda **how: iter([b"round 1\n", b"round 2\n"] if how["follow"] else ())
     container.wait.side_effect = lambda: {"StatusCode": len(heard)}
-    assert Federation(engine, "f").command(Plan("f"), ["monitor"], heard.append) == 2
+    assert ContainerFederation(engine, "f").command(ClusterLayout("f"), ["monitor"], heard.append) == 2
     assert heard == [b"round 1\n", b"round 2\n"]
     container.remove.assert_called_once()
 
@@ -25,7 +25,7 @@ def test_a_command_is_heard_while_it_runs() -> None:
 def test_a_new_worker_is_given_private_data_like_the_others() -> None:
     need("docker", "docker")
     engine = MagicMock()
-    worker = MagicMock(labels={NUMBER: "1"}, status="running")
+    worker = MagicMock(labels={NUMBER_LABEL: "1"}, status="running")
     worker.name = "f-worker-1"
     worker.attrs = {
         "Config": {"Image": "neurofed-worker", "Cmd": ["worker"], "Env": ["NEUROFED_DATA_NAME=camera", "PATH=/bin"]},
@@ -35,7 +35,7 @@ def test_a_new_worker_is_given_private_data_like_the_others() -> None:
     }
     engine.containers.list.return_value = [worker]
     engine.containers.run.return_value.wait.return_value = {"StatusCode": 0}
-    Federation(engine, "f").scale(Plan("f", workers=2))
+    ContainerFederation(engine, "f").scale(ClusterLayout("f", workers=2))
     (created,) = engine.containers.create.call_args_list
     assert created.kwargs["name"] == "f-worker-2"
     assert created.kwargs["environment"]["NEUROFED_DATA_NAME"] == "camera"

@@ -21,7 +21,7 @@ from neurofed.cli.reports import compare, report
 from neurofed.events.fold import fold_all
 from neurofed.events.log import to_json_line
 from neurofed.report import render_html, report_data
-from neurofed.report.comparison import FIGURES, comparison
+from neurofed.report.comparison import COMPARED_TOTALS, compare_runs
 from neurofed.report.comparison_html import render_comparison
 from neurofed.spec import CHOICES
 from neurofed.v1 import control_pb2 as c
@@ -65,7 +65,7 @@ def a_run(
 
 
 def compared(*runs: list[m.Event]) -> dict[str, Any]:
-    data = comparison([report_data(fold_all(run)) for run in runs])
+    data = compare_runs([report_data(fold_all(run)) for run in runs])
     assert data == json.loads(json.dumps(data, allow_nan=False)), "it is data for JSON"
     return data
 
@@ -105,7 +105,7 @@ def test_figures_are_those_of_the_reports() -> None:
     data = compared(*runs)
     for run, row in zip(runs, data["runs"], strict=True):
         final = report_data(fold_all(run))["final"]
-        assert row["final"] == {name: final[name] for name in FIGURES}
+        assert row["final"] == {name: final[name] for name in COMPARED_TOTALS}
     assert data["provenance"]["energy_j"] == "modelled"
     assert data["provenance"]["bytes_up"] == "measured"
 

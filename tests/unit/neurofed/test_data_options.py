@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 import neurofed
-from neurofed.api.local_run import prepare
-from neurofed.cli.data.options import data_folders_option, split_data
+from neurofed.api.local_run import prepare_local_run
+from neurofed.cli.data.options import data_folders_option, split_data_option
 from neurofed.errors import ConfigError
 
 
@@ -32,10 +32,10 @@ def test_what_is_no_name_and_folder_is_refused(given):
 
 
 def test_a_run_takes_one_folder_of_folders():
-    assert split_data("camera=/srv/parts") == ("camera", Path("/srv/parts"))
-    assert split_data("") == ("", None)
+    assert split_data_option("camera=/srv/parts") == ("camera", Path("/srv/parts"))
+    assert split_data_option("") == ("", None)
     with pytest.raises(ConfigError, match="NAME=FOLDER"):
-        split_data("camera")
+        split_data_option("camera")
 
 
 @pytest.mark.parametrize("file", [None, "cat/notes.txt", "cat/0.mp4"])
@@ -47,7 +47,7 @@ def test_a_run_on_a_folder_without_examples_is_refused_at_once(tmp_path, file):
         (tmp_path / "worker-1" / file).write_text("a name is enough")
     run = neurofed.run_spec("image-classification", preset="tiny", workers=2, data="pets")
     with pytest.raises(ConfigError, match="worker-1 has no images"):
-        prepare(run, [run.chip], tmp_path / "runs", data_folder=tmp_path)
+        prepare_local_run(run, [run.chip], tmp_path / "runs", data_folder=tmp_path)
     assert not (tmp_path / "runs").exists()
     run.min_workers = 1
-    assert prepare(run, [run.chip], tmp_path / "runs", data_folder=tmp_path).data.folder == tmp_path
+    assert prepare_local_run(run, [run.chip], tmp_path / "runs", data_folder=tmp_path).data.folder == tmp_path

@@ -111,8 +111,8 @@ from neurofed import cli
 from neurofed.cli import forks
 cli.set_environment()
 assert os.environ["PYTORCH_NVML_BASED_CUDA_CHECK"] == "1"
-forks._import(forks._FOR_AGGREGATOR)
-forks._import(forks._FOR_WORKERS)
+forks._preload_modules(forks._AGGREGATOR_MODULES)
+forks._preload_modules(forks._WORKER_MODULES)
 import neurofed.simulation.host
 print("imported all")
 assert not torch.cuda.is_initialized()

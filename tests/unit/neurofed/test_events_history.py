@@ -9,7 +9,7 @@ from unittest.mock import patch
 from google.protobuf.message import Message
 
 from neurofed.events.fold import fold_all
-from neurofed.events.history import History
+from neurofed.events.history import SnapshotHistory
 from neurofed.v1 import monitor_pb2 as m
 
 FIELDS = {f.message_type.name: f.name for f in m.Event.DESCRIPTOR.oneofs_by_name["payload"].fields}
@@ -29,8 +29,8 @@ def rounds(first: int, last: int) -> list[Message]:
     return found
 
 
-def folded(found: list[m.Event]) -> History:
-    history = History()
+def folded(found: list[m.Event]) -> SnapshotHistory:
+    history = SnapshotHistory()
     for event in found:
         history.fold(event)
     return history

@@ -20,7 +20,7 @@ from neurofed.errors import ConfigError, DataError
 from neurofed.events.fold import fold_all
 from neurofed.events.log import to_json_line
 from neurofed.report import exports, report_data
-from neurofed.report.scalars import Recorded, Scalar, recorded, scalars
+from neurofed.report.scalars import RecordedRun, Scalar, iterate_scalars, read_recorded_run
 from neurofed.v1 import control_pb2 as c
 from neurofed.v1 import monitor_pb2 as m
 
@@ -51,7 +51,7 @@ def evaluated_s(events: list[m.Event], number: int) -> float:
 
 
 def test_a_run_is_series_of_numbers_that_say_where_they_come_from(log: Path, events: list[m.Event]) -> None:
-    found = list(scalars(recorded(log)))
+    found = list(iterate_scalars(read_recorded_run(log)))
     second_s = evaluated_s(events, 2)
     assert Scalar("measured/accuracy", 0, 0.125, evaluated_s(events, 0)) in found
     assert Scalar("measured/accuracy", 2, 0.75, second_s) in found
@@ -84,22 +84,22 @@ def test_tensorboard_reads_the_same_numbers(log: Path, tmp_path: Path) -> None:
     need("tensorboard", "tensorboard")
     from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
 
-    run = recorded(log)
+    run = read_recorded_run(log)
     folder = exports.to_tensorboard(run, tmp_path / "tb")
     assert folder == tmp_path / "tb" / "r"
     read = EventAccumulator(str(folder), size_guidance={"scalars": 0}).Reload()
     got = {(tag, e.step): (e.value, e.wall_time) for tag in read.Tags()["scalars"] for e in read.Scalars(tag)}
     # TensorBoard keeps single precision
-    assert got == {(s.tag, s.step): (pytest.approx(s.value, rel=1e-6), s.time_unix_s) for s in scalars(run)}
+    assert got == {(s.tag, s.step): (pytest.approx(s.value, rel=1e-6), s.time_unix_s) for s in iterate_scalars(run)}
     with pytest.raises(DataError, match="already has an export"):
         exports.to_tensorboard(run, tmp_path / "tb")
 
 
 def test_a_foreign_logs_name_does_not_choose_the_folder(log: Path, tmp_path: Path) -> None:
     need("tensorboard", "tensorboard")
-    run = recorded(log)
+    run = read_recorded_run(log)
     with pytest.raises(ConfigError):
-        exports.to_tensorboard(Recorded({**run.report, "run_id": "../up"}, run.times), tmp_path / "tb")
+        exports.to_tensorboard(RecordedRun({**run.report, "run_id": "../up"}, run.times), tmp_path / "tb")
     assert not (tmp_path / "up").exists()
 
 
@@ -107,7 +107,8 @@ def test_tensorboard_is_written_without_torch(log: Path, tmp_path: Path) -> None
     need("tensorboard", "tensorboard")
     code = (
         "import sys; from pathlib import Path; from neurofed.report import exports, scalars\n"
-        f"exports.to_tensorboard(scalars.recorded(Path({str(log)!r})), Path({str(tmp_path / 'tb')!r}))\n"
+        f"run = scalars.read_recorded_run(Path({str(log)!r}))\n"
+        f"exports.to_tensorboard(run, Path({str(tmp_path / 'tb')!r}))\n"
         "print('torch' in sys.modules, 'tensorflow' in sys.modules)"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
@@ -119,16 +120,16 @@ def test_mlflow_reads_the_same_numbers(log: Path, tmp_path: Path) -> None:
     need("mlflow", "mlflow")
     from mlflow import MlflowClient
 
-    run = recorded(log)
+    run = read_recorded_run(log)
     run_id = exports.to_mlflow(run, str(tmp_path / "ml"))
     client = MlflowClient(tracking_uri=(tmp_path / "ml").as_uri())
     found: Any = client.get_run(run_id)
     assert (found.info.run_name, found.info.status) == ("r", "KILLED")
     assert found.data.params["settings.lr"] == "0.5"
     assert found.data.tags["neurofed.reason"] == "enough"
-    for tag in {number.tag for number in scalars(run)}:
+    for tag in {number.tag for number in iterate_scalars(run)}:
         got = [(e.step, e.value, e.timestamp) for e in client.get_metric_history(run_id, tag)]
-        assert got == [(s.step, s.value, int(1000 * s.time_unix_s)) for s in scalars(run) if s.tag == tag]
+        assert got == [(s.step, s.value, int(1000 * s.time_unix_s)) for s in iterate_scalars(run) if s.tag == tag]
     assert {file.path for file in client.list_artifacts(run_id)} == {"report.html", "report.json"}
 
 
@@ -137,7 +138,7 @@ def test_mlflow_has_what_workers_with_data_of_their_own_scored(tmp_path: Path) -
     need("mlflow", "mlflow")
     from mlflow import MlflowClient
 
-    run_id = exports.to_mlflow(Recorded(report_data(fold_all(numbered(*own_run()))), {}), str(tmp_path / "ml"))
+    run_id = exports.to_mlflow(RecordedRun(report_data(fold_all(numbered(*own_run()))), {}), str(tmp_path / "ml"))
     found: Any = MlflowClient(tracking_uri=(tmp_path / "ml").as_uri()).get_run(run_id).data
     assert (found.tags["neurofed.data"], found.tags["neurofed.evaluated_by"]) == ("camera", "workers")
     assert found.metrics["measured/workers/b/scores/accuracy"] == 0.75
@@ -148,9 +149,9 @@ def test_mlflow_has_what_workers_with_data_of_their_own_scored(tmp_path: Path) -
 
 
 @pytest.fixture
-def parted(log: Path) -> Recorded:
+def parted(log: Path) -> RecordedRun:
     """A run with numbers that have parts of their own."""
-    run = recorded(log)
+    run = read_recorded_run(log)
     metrics = {
         "accuracy": 0.5,
         "accuracy/motion": 0.25,
@@ -163,7 +164,7 @@ def parted(log: Path) -> Recorded:
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning", "ignore::FutureWarning", "ignore::UserWarning")
-def test_mlflow_keeps_a_number_beside_its_parts_in_a_folder(parted: Recorded, tmp_path: Path) -> None:
+def test_mlflow_keeps_a_number_beside_its_parts_in_a_folder(parted: RecordedRun, tmp_path: Path) -> None:
     need("mlflow", "mlflow")
     from mlflow import MlflowClient
 
@@ -171,7 +172,7 @@ def test_mlflow_keeps_a_number_beside_its_parts_in_a_folder(parted: Recorded, tm
     found: Any = MlflowClient(tracking_uri=(tmp_path / "ml").as_uri()).get_run(run_id).data.metrics
     names = ("accuracy", "accuracy.motion", "accuracy.motion.fast", "psnr-db/_", "psnr-db/__")
     assert [found[f"measured/{name}"] for name in names] == [0.5, 0.25, 0.125, 2.0, 1.0]
-    assert len(found) == len({number.tag for number in scalars(parted)})
+    assert len(found) == len({number.tag for number in iterate_scalars(parted)})
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning", "ignore::FutureWarning", "ignore::UserWarning")
@@ -184,14 +185,14 @@ def test_an_export_that_fails_leaves_no_run(log: Path, tmp_path: Path, monkeypat
 
     monkeypatch.setattr(MlflowClient, "log_text", full)
     with pytest.raises(DataError, match="No space left"):
-        exports.to_mlflow(recorded(log), str(tmp_path / "ml"))
+        exports.to_mlflow(read_recorded_run(log), str(tmp_path / "ml"))
     client = MlflowClient(tracking_uri=(tmp_path / "ml").as_uri())
     assert client.search_runs([experiment.experiment_id for experiment in client.search_experiments()]) == []
 
 
 def test_elsewhere_parts_keep_their_names() -> None:
     tags = ["measured/accuracy/motion", "measured/accuracy"]
-    assert exports._metric_names(tags, as_files=False) == {tag: tag for tag in tags}
+    assert exports._make_mlflow_names(tags, as_files=False) == {tag: tag for tag in tags}
 
 
 @pytest.mark.parametrize(

@@ -49,8 +49,8 @@ def _records():
 
 
 def _over_the_wire(records):
-    content, blob = flower.content_of(records)
-    return flower.records_of(pb.Content.FromString(content.SerializeToString()), bytes(blob))
+    content, blob = flower.records_to_content(records)
+    return flower.content_to_records(pb.Content.FromString(content.SerializeToString()), bytes(blob))
 
 
 def test_every_kind_of_value_comes_back():
@@ -74,7 +74,7 @@ def test_arrays_come_back_bit_by_bit_and_in_order():
 
 
 def test_the_header_announces_the_bytes():
-    content, blob = flower.content_of(_records())
+    content, blob = flower.records_to_content(_records())
     assert content.blob.size_bytes == len(blob)
     assert content.blob.xxh3_128 == xxhash.xxh3_128_digest(bytes(blob))
     assert list(content.array_order) == ["model", "before"]
@@ -100,39 +100,39 @@ def test_an_empty_list_stays_an_empty_list():
 @pytest.mark.parametrize("value", [["a"], [b"a"], [True, False]], ids=["texts", "data", "flags"])
 def test_lists_of_other_things_are_refused_rather_than_changed(value):
     with pytest.raises(DataError, match="'entry'"):
-        flower.content_of(RecordDict({"c": ConfigRecord({"entry": value})}))
+        flower.records_to_content(RecordDict({"c": ConfigRecord({"entry": value})}))
 
 
 def test_an_integer_of_more_than_64_bits_is_refused_by_name():
     with pytest.raises(DataError, match="'entry'"):
-        flower.content_of(RecordDict({"c": ConfigRecord({"entry": 2**64})}))
+        flower.records_to_content(RecordDict({"c": ConfigRecord({"entry": 2**64})}))
 
 
 def test_an_array_of_another_type_is_refused():
     with pytest.raises(ManifestError, match="float64"):
-        flower.content_of(RecordDict({"m": flower.to_record({"w": np.zeros(2)})}))
+        flower.records_to_content(RecordDict({"m": flower.to_record({"w": np.zeros(2)})}))
 
 
 @pytest.mark.parametrize("change", [lambda b: b[:-1], lambda b: b + b"\0", lambda b: b""])
 def test_header_and_bytes_must_fit(change):
-    content, blob = flower.content_of(_records())
+    content, blob = flower.records_to_content(_records())
     with pytest.raises(ManifestError):
-        flower.records_of(content, change(bytes(blob)))
+        flower.content_to_records(content, change(bytes(blob)))
 
 
 @pytest.mark.parametrize("order", [[], ["model"], ["model", "model"], ["model", "before", "before"], ["model", "x"]])
 def test_the_order_must_name_each_record_once(order):
-    content, blob = flower.content_of(_records())
+    content, blob = flower.records_to_content(_records())
     content.array_order[:] = order
     with pytest.raises(ManifestError, match="order"):
-        flower.records_of(content, bytes(blob))
+        flower.content_to_records(content, bytes(blob))
 
 
 def test_an_entry_without_a_value_is_refused():
     content = pb.Content()
     content.configs["c"].values["k"].SetInParent()
     with pytest.raises(DataError, match="without a value"):
-        flower.records_of(content, b"")
+        flower.content_to_records(content, b"")
 
 
 @pytest.mark.parametrize("value", [pb.Value(text="x"), pb.Value(flag=True), pb.Value(data=b"x"), pb.Value()])
@@ -140,14 +140,14 @@ def test_a_metric_must_be_a_number(value):
     content = pb.Content()
     content.metrics["m"].values["k"].CopyFrom(value)
     with pytest.raises(DataError, match="number"):
-        flower.records_of(content, b"")
+        flower.content_to_records(content, b"")
 
 
 def test_a_list_that_is_too_long_is_refused(monkeypatch):
     monkeypatch.setattr(flower, "MAX_LIST_LENGTH", 2)
-    content, blob = flower.content_of(RecordDict({"c": ConfigRecord({"list": [1, 2, 3]})}))
+    content, blob = flower.records_to_content(RecordDict({"c": ConfigRecord({"list": [1, 2, 3]})}))
     with pytest.raises(DataError, match="at most 2"):
-        flower.records_of(content, bytes(blob))
+        flower.content_to_records(content, bytes(blob))
 
 
 def test_a_task_is_a_message_and_its_reply_goes_back():

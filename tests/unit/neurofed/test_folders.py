@@ -10,7 +10,7 @@ from support import be_unknown
 
 from neurofed.cli.doctor import doctor
 from neurofed.errors import ConfigError
-from neurofed.storage.folders import expanded, state_home
+from neurofed.storage.folders import expand_home, state_home
 from workloads.settings import data_folder
 
 
@@ -18,7 +18,7 @@ def test_a_user_has_a_folder_for_state(monkeypatch: pytest.MonkeyPatch, tmp_path
     monkeypatch.delenv("XDG_STATE_HOME", raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))
     assert state_home() == tmp_path / ".local" / "state"
-    assert expanded("~/data") == tmp_path / "data"
+    assert expand_home("~/data") == tmp_path / "data"
 
 
 def test_without_a_home_folder_others_can_be_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

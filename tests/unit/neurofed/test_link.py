@@ -67,7 +67,7 @@ def test_the_port_may_be_another_by_default() -> None:
 def silent(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """An address where connections are accepted and nothing is answered, as by an aggregator that hangs."""
     for limit in (
-        "neurofed.client._TIMEOUT_S", "neurofed.link.enrolment._TIMEOUT_S", "worker.fleet_client._JOIN_TIMEOUT_S"
+        "neurofed.client._CALL_TIMEOUT_S", "neurofed.link.enrolment._TIMEOUT_S", "worker.fleet_client._JOIN_TIMEOUT_S"
     ):  # fmt: skip
         monkeypatch.setattr(limit, 0.3)
     with socket.socket() as listener:
@@ -93,7 +93,7 @@ def test_an_aggregator_that_does_not_answer_cannot_be_reached(silent: str) -> No
 def test_enrolment_waits_for_an_aggregator_that_does_not_answer(
     silent: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("neurofed.link.enrolment._PAUSE_S", 0.01)
+    monkeypatch.setattr("neurofed.link.enrolment._RETRY_DELAY_S", 0.01)
     token = tmp_path / "token"
     Pki.create(tmp_path / "pki", ["localhost"], ["board-1"]).token("board-2", timedelta(hours=1), token)
     with caplog.at_level(logging.INFO), pytest.raises(UnreachableError):

@@ -56,7 +56,7 @@ def test_models_have_their_scores(folder: Path) -> None:
 def test_one_command_goes_back(folder: Path) -> None:
     done = run("birds", "--use", "1", "--json")
     assert [(row["round"], row["in_use"]) for row in json.loads(done.stdout)] == [(2, False), (1, True)]
-    assert trained_model.of_run("birds", Path("runs")).round_number == 1
+    assert trained_model.load_from_run("birds", Path("runs")).round_number == 1
     assert fold_log(folder / "events.jsonl").notes[-1].endswith("the model of round 1 is in use again")
 
 

@@ -140,12 +140,12 @@ def test_without_textual_a_note_says_how_to_get_it(
     monkeypatch.setattr("sys.stdin", Terminal())
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True, raising=False)
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
-    assert not aggregator._full_screen_possible()
+    assert not aggregator._can_use_full_screen()
     assert capsys.readouterr().err == "neurofed: the full-screen monitor needs an extra: pip install 'neurofed[tui]'\n"
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: object())
-    assert aggregator._full_screen_possible()
+    assert aggregator._can_use_full_screen()
     monkeypatch.setenv("TERM", "dumb")
-    assert not aggregator._full_screen_possible()
+    assert not aggregator._can_use_full_screen()
     assert capsys.readouterr().err == ""
 
 

@@ -8,7 +8,7 @@ LARGE = 24_000_000
 
 @pytest.fixture(autouse=True)
 def _no_spare(monkeypatch):
-    monkeypatch.setattr(pages, "_spare", [])
+    monkeypatch.setattr(pages, "_spare_blocks", [])
 
 
 @pytest.mark.parametrize("shape", [(), (0,), (3, 5), (LARGE // 4,)])
@@ -33,7 +33,7 @@ def test_memory_is_reused_after_the_last_view_is_gone():
 
 def test_memory_of_another_size_is_freed():
     pages.reused(LARGE)
-    assert len(pages._spare) == 1
+    assert len(pages._spare_blocks) == 1
     array = pages.reused(2 * LARGE)
     assert array.size == 2 * LARGE
-    assert not pages._spare
+    assert not pages._spare_blocks

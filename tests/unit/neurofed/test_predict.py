@@ -18,9 +18,9 @@ import neurofed
 from neuro_engine.nir_io import from_nir
 from neurofed.api import trained_model
 from neurofed.api.predicting import open_predictor
-from neurofed.api.run_folder import trained
+from neurofed.api.run_folder import load_latest_checkpoint
 from neurofed.cli import cli
-from neurofed.cli.predict.watch import with_newest_model
+from neurofed.cli.predict.watch import reload_model_before_each
 from neurofed.errors import CheckpointError, ConfigError, DataError, NeuroFedError, RunNotFoundError, UnknownChipError
 from neurofed.events.log import EventLog
 from neurofed.storage import state_file
@@ -83,9 +83,9 @@ def test_files_that_cannot_be_read_are_named_and_the_others_done() -> None:
 def test_files_that_arrive_later_get_the_newest_model() -> None:
     folder, file = Path("runs/birds"), Path("new/red/0-000.png")
     predictor = open_predictor("birds", "", Path("runs"))
-    files = with_newest_model([file, file, file], predictor, folder)
+    files = reload_model_before_each([file, file, file], predictor, folder)
     first = predictor.predict(next(files))
-    weights = {name: np.flip(array) for name, array in trained(folder).model.items()}
+    weights = {name: np.flip(array) for name, array in load_latest_checkpoint(folder).model.items()}
     CheckpointStore(folder / "checkpoints").save(Checkpoint(2, weights, {}))
     second = predictor.predict(next(files))
     assert first != second

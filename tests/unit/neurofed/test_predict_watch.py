@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from neurofed.api.predicting import in_folder
-from neurofed.cli.predict.watch import arriving, versions_of
+from neurofed.api.predicting import list_files
+from neurofed.cli.predict.watch import read_file_versions, watch_files
 
 
 class EndOfTestError(Exception):
@@ -14,7 +14,7 @@ class EndOfTestError(Exception):
 
 
 def found(folder: Path, *steps: Callable[[], object]) -> list[str]:
-    """The names that `arriving` gives if one of these things happens between two looks."""
+    """The names that `watch_files` gives if one of these things happens between two looks."""
     todo, names = iter(steps), list[str]()
 
     def wait(_: float) -> None:
@@ -23,7 +23,9 @@ def found(folder: Path, *steps: Callable[[], object]) -> list[str]:
             raise EndOfTestError
         step()
 
-    arrivals: Iterator[Path] = arriving(lambda: in_folder(folder, (".png",)), versions_of(in_folder(folder)), wait=wait)
+    arrivals: Iterator[Path] = watch_files(
+        lambda: list_files(folder, (".png",)), read_file_versions(list_files(folder)), wait=wait
+    )
     try:
         for path in arrivals:
             names.append(path.name)

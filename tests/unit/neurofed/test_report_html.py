@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from neurofed.events.fold import fold_all
 from neurofed.report import render_html, report_data, write_report
-from neurofed.report.charts import Line, bar_chart, legend, line_chart, sparkline
+from neurofed.report.charts import ChartLine, bar_chart, legend, line_chart, sparkline
 from neurofed.v1 import control_pb2 as c
 from neurofed.v1 import monitor_pb2 as m
 
@@ -165,7 +165,7 @@ def test_runaway_numbers_do_not_spoil_the_page() -> None:
 
 
 def test_a_line_chart_stays_inside_its_frame() -> None:
-    chart = line_chart([Line("x", [(0, 1.0), (1, 5.5), (2, 3.0)])], "x by round", str, str)
+    chart = line_chart([ChartLine("x", [(0, 1.0), (1, 5.5), (2, 3.0)])], "x by round", str, str)
     points = re.search(r'points="([^"]+)"', chart)
     assert points
     pairs = [tuple(map(float, pair.split(","))) for pair in points[1].split()]
@@ -176,7 +176,7 @@ def test_a_line_chart_stays_inside_its_frame() -> None:
 
 @pytest.mark.parametrize("value", [0.0, 1.0, -3.0, 0.98, 1e-20, 1e20])
 def test_a_level_line_has_an_axis(value: float) -> None:
-    assert "<polyline" in line_chart([Line("x", [(1, value), (2, value)])], "x", str, str)
+    assert "<polyline" in line_chart([ChartLine("x", [(1, value), (2, value)])], "x", str, str)
 
 
 def test_bars_have_lengths_in_proportion() -> None:

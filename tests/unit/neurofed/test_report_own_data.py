@@ -10,14 +10,14 @@ from rich.console import Console
 from support_monitor import a_round, a_spec, numbered
 from support_own_data import MEAN, own_run
 
-from neurofed.cli.live.run_tables import final_table, render
+from neurofed.cli.live.run_tables import render_final_table, render_live_table
 from neurofed.events.fold import fold_all
 from neurofed.events.summary import samples_per_s
 from neurofed.report import render_html, report_data
-from neurofed.report.comparison import comparison
+from neurofed.report.comparison import compare_runs
 from neurofed.report.comparison_html import render_comparison
 from neurofed.report.own_data import evaluated_by, score_range
-from neurofed.report.scalars import Recorded, scalars
+from neurofed.report.scalars import RecordedRun, iterate_scalars
 from neurofed.v1 import monitor_pb2 as m
 
 
@@ -60,8 +60,8 @@ def test_what_secure_aggregation_hides_is_unknown_and_not_zero(equal_weights, sh
         assert [row[key] for key in ("examples", "energy_j", "cycles", "dram_bytes", "emulated_s")] == [None] * 5
     assert samples_per_s(snapshot) == {}
     console = Console(record=True, quiet=True)
-    console.print(render(snapshot), final_table(snapshot))
-    shown = console.export_text() + render_html(report) + render_comparison(comparison([report, report]))
+    console.print(render_live_table(snapshot), render_final_table(snapshot))
+    shown = console.export_text() + render_html(report) + render_comparison(compare_runs([report, report]))
     assert not re.search(r"\b0 ?J\b", shown)
 
 
@@ -95,14 +95,17 @@ def test_pages_say_where_the_accuracy_was_measured() -> None:
     assert "Workers without this data set did not take part: c." in page
     other = report_data(fold_all(numbered(m.RunSubmitted(run_id="r", spec=a_spec()), *a_round(1, ["a"]))))
     assert "held-out" not in render_html(other)
-    data = comparison([own, other])
+    data = compare_runs([own, other])
     assert data["different"]["evaluated_by"] == ["workers", "aggregator"]
     assert [run["range"] for run in data["runs"]] == [[0.25, 0.75], None]
     assert "25.0 % to 75.0 %" in render_comparison(data)
 
 
 def test_exports_have_each_workers_scores() -> None:
-    found = {number.tag: number.value for number in scalars(Recorded(report_data(fold_all(numbered(*own_run()))), {}))}
+    found = {
+        number.tag: number.value
+        for number in iterate_scalars(RecordedRun(report_data(fold_all(numbered(*own_run()))), {}))
+    }
     assert found["measured/workers/accuracy/least"] == 0.25
     assert found["measured/workers/b/scores/accuracy"] == 0.75
     assert found["counted/workers/b/held_out"] == 12

@@ -52,7 +52,7 @@ def test_the_generated_lists_are_up_to_date():
 def test_help_has_each_option_once_and_the_common_ones_first(command):
     text = CliRunner().invoke(cli, [command, "--help"]).output
     titles = re.findall(r"^([A-Z][a-z ]+):$", text, re.MULTILINE)
-    assert titles == [section for section in spec.Section if section in titles]
+    assert titles == [section for section in spec.HelpSection if section in titles]
     assert len(titles) >= 5
     flags = re.findall(r"^  (--[a-z-]+)", text, re.MULTILINE)
     assert flags[:4] == ["--workload", "--preset", "--workers", "--rounds"]
@@ -73,7 +73,7 @@ AggregatorClient.submit = lambda _, run, run_id: str(run.patience_s)
 pathlib.Path("run.toml").write_text("patience-s = 7")
 assert CliRunner().invoke(submit, ["--patience-s", "3"]).output == "3\\n"
 assert CliRunner().invoke(submit, ["run.toml"]).output == "7\\n"
-assert "Seconds of patience." in CliRunner().invoke(submit, ["--help"]).output.partition(spec.Section.ROUNDS)[2]
+assert "Patience." in CliRunner().invoke(submit, ["--help"]).output.partition(spec.HelpSection.ROUNDS)[2]
 assert spec.from_run_config(spec.to_task_config(neurofed.run_spec(patience_s=4))).patience_s == 4
 assert "patience_s" in MoreOptions.__annotations__ and "patience" in spec.FEATURES
 with pytest.raises(neurofed.errors.ConfigError, match="patience-s: expected 0 to 9, got 10"):
@@ -96,7 +96,7 @@ def test_a_new_option_takes_two_edits(tmp_path):
 
     proto = "proto/neurofed/v1/control.proto"
     append(proto, "message RunSpec {", "int32 patience_s = 999;")
-    row = 'RunOption("patience_s", 0, Section.ROUNDS, "Seconds of patience.", _between(0, 9), feature="patience"),'
+    row = 'RunOption("patience_s", 0, HelpSection.ROUNDS, "Patience.", _between(0, 9), feature="patience"),'
     append("neurofed/spec.py", "{option.name: option for option in (", row)
     python("-m", "grpc_tools.protoc", "-I", "proto", "--python_out=.", proto)  # as `make protos`
     python("-m", "proto.write_option_lists")

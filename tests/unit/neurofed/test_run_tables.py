@@ -11,9 +11,9 @@ from google.protobuf.message import Message
 from rich.console import Console, RenderableType
 from support_own_data import own_run
 
-from neurofed.cli.live.run_tables import LiveView, final_table, render, sparkline
+from neurofed.cli.live.run_tables import LiveView, render_final_table, render_live_table, sparkline
 from neurofed.events.fold import fold, fold_all
-from neurofed.report.lines import round_line
+from neurofed.report.lines import format_round
 from neurofed.v1 import control_pb2 as c
 from neurofed.v1 import monitor_pb2 as m
 
@@ -58,7 +58,7 @@ def printed(what: RenderableType, width: int = 80) -> str:
 
 
 def test_the_live_table_fits_a_small_terminal() -> None:
-    lines = printed(render(fold_all(a_run()))).splitlines()
+    lines = printed(render_live_table(fold_all(a_run()))).splitlines()
     assert len(lines) <= 24
     assert max(map(len, lines)) <= 80
     table = "\n".join(line for line in lines if not line.startswith("·"))
@@ -66,7 +66,7 @@ def test_the_live_table_fits_a_small_terminal() -> None:
 
 
 def test_the_live_table_tells_what_happens() -> None:
-    text = printed(render(fold_all(a_run())))
+    text = printed(render_live_table(fold_all(a_run())))
     for part in (
         "video-classification paper",
         "running",
@@ -93,33 +93,33 @@ def test_the_live_table_tells_what_happens() -> None:
 
 def test_scores_of_workers_with_data_of_their_own() -> None:
     run = fold_all(events(*own_run()))
-    assert printed(render(run)).count("25.0") == 2  # the worker's score, and the range
-    assert "accuracy 62.5 % (workers 25.0–75.0 %)" in round_line(run, run.rounds[0])
-    assert "means over the workers' held-out examples" in printed(final_table(run))
+    assert printed(render_live_table(run)).count("25.0") == 2  # the worker's score, and the range
+    assert "accuracy 62.5 % (workers 25.0–75.0 %)" in format_round(run, run.rounds[0])
+    assert "means over the workers' held-out examples" in printed(render_final_table(run))
     wide = fold_all(a_run())
     wide.data.name = "camera"
-    table = printed(render(wide)).splitlines()[5:12]
+    table = printed(render_live_table(wide)).splitlines()[5:12]
     assert max(map(len, table)) <= 80
     assert not any("…" in line for line in table)
-    waiting = printed(render(fold_all(events(*own_run()[:5]))))
+    waiting = printed(render_live_table(fold_all(events(*own_run()[:5]))))
     assert "no data" in waiting
 
 
 def test_a_run_that_waits_shows_who_is_there() -> None:
     waiting = events(m.RunSubmitted(spec=SPEC), m.WorkerJoined(name="a", chip="core4"), m.WorkerLost(name="b"))
-    text = printed(render(fold_all(waiting)))
+    text = printed(render_live_table(fold_all(waiting)))
     assert "waiting" in text
     assert "joined" in text
     assert "core4" in text
 
 
 def test_an_empty_snapshot_can_be_shown() -> None:
-    assert "unspecified" in printed(render(m.Snapshot()))
-    assert "all" in printed(final_table(m.Snapshot()))
+    assert "unspecified" in printed(render_live_table(m.Snapshot()))
+    assert "all" in printed(render_final_table(m.Snapshot()))
 
 
 def test_many_workers_are_cut_short() -> None:
-    text = printed(render(fold_all(a_run([f"w{i:02d}" for i in range(30)]))))
+    text = printed(render_live_table(fold_all(a_run([f"w{i:02d}" for i in range(30)]))))
     assert "… and 20 more" in text
 
 
@@ -127,20 +127,20 @@ def test_names_from_the_network_are_text() -> None:
     name = "[red]x[/red]\x1b[2J"
     spec = c.RunSpec(workload="[b]w\x1b", chip="[i]\x1b")
     run = events(m.RunSubmitted(spec=spec), *a_round(1, [name]), m.ModelEvaluated(round=1, metrics={"[u]\x1b": 1}))
-    for view in (render(fold_all(run)), final_table(fold_all(run))):
+    for view in (render_live_table(fold_all(run)), render_final_table(fold_all(run))):
         text = printed(view)
         assert "\x1b" not in text
-    assert "[red]x" in printed(render(fold_all(run)))
+    assert "[red]x" in printed(render_live_table(fold_all(run)))
 
 
 def test_a_failure_gives_its_reason() -> None:
     failed = m.RunFinished(state=c.RUN_STATE_FAILED, reason="too few workers")
-    assert "too few workers" in printed(render(fold_all(events(failed))))
+    assert "too few workers" in printed(render_live_table(fold_all(events(failed))))
 
 
 def test_the_final_table_has_a_row_a_round_and_totals() -> None:
     run = events(m.RunSubmitted(spec=SPEC), *a_round(1), evaluated(1), *a_round(2), evaluated(2))
-    lines = printed(final_table(fold_all(run))).rstrip().splitlines()
+    lines = printed(render_final_table(fold_all(run))).rstrip().splitlines()
     assert max(map(len, lines)) <= 80
     assert not any("…" in line for line in lines)
     first, total = next(line for line in lines if line.split()[:1] == ["1"]), lines[-1]
@@ -237,7 +237,7 @@ def test_a_round_line_of_another_metric() -> None:
         m.RunSubmitted(spec=SPEC), m.RoundStarted(round=1), m.ModelEvaluated(round=1, metrics={"psnr": 31.257})
     )
     snapshot = fold_all(run)
-    assert round_line(snapshot, snapshot.rounds[0]).startswith("round 1/20: psnr 31.26, loss –")
+    assert format_round(snapshot, snapshot.rounds[0]).startswith("round 1/20: psnr 31.26, loss –")
 
 
 def test_only_the_view_needs_rich() -> None:

@@ -163,10 +163,10 @@ def test_a_log_is_sent_to_a_collector(collector: tuple[str, list[Any], threading
 
 
 def test_spans_are_sent_as_they_come(collector: tuple[str, list[Any], threading.Event]) -> None:
-    from neurofed.telemetry.otlp import Sender
+    from neurofed.telemetry.otlp import SpanSender
 
     endpoint, got, came = collector
-    with Sender("neurofed-worker", endpoint) as sender:
+    with SpanSender("neurofed-worker", endpoint) as sender:
         sender.send(work_span("r/1/train/a", "r", 1, "a", 1, 2, error="broken"))
     assert came.wait(60)
     (span,) = received(got)
@@ -175,11 +175,11 @@ def test_spans_are_sent_as_they_come(collector: tuple[str, list[Any], threading.
 
 def test_a_collector_that_is_not_there_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
     need("opentelemetry.exporter.otlp.proto.grpc.trace_exporter", "otel")
-    from neurofed.telemetry.otlp import deliver
+    from neurofed.telemetry.otlp import send_spans
 
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "1")
     with pytest.raises(LinkError, match="no OpenTelemetry collector answers"):
-        deliver([work_span("r/1/train/a", "r", 1, "a", 1, 2)], "neurofed-worker", "http://127.0.0.1:1")
+        send_spans([work_span("r/1/train/a", "r", 1, "a", 1, 2)], "neurofed-worker", "http://127.0.0.1:1")
 
 
 class Running:
@@ -191,7 +191,7 @@ class Running:
 
 def test_nothing_is_traced_unless_asked_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("NEUROFED_TRACES", raising=False)
-    monkeypatch.setattr(live, "_sender", None)
+    monkeypatch.setattr(live, "_get_sender", None)
 
     def execute(running: Running) -> int:
         return 1
@@ -208,14 +208,14 @@ def test_nothing_is_traced_unless_asked_for(tmp_path: Path, monkeypatch: pytest.
 def test_rounds_are_sent_as_they_end_and_work_finds_its_place_below(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    class Sender:
+    class SpanSender:
         spans: list[Span] = []  # noqa: RUF012
 
         def send(self, span: Span) -> None:
             self.spans.append(span)
 
     monkeypatch.setenv("NEUROFED_TRACES", "otlp")
-    monkeypatch.setattr(live, "_sender", lambda service: Sender())
+    monkeypatch.setattr(live, "_get_sender", lambda service: SpanSender())
 
     def execute(running: Running) -> None:
         raise ValueError("no data")
@@ -228,7 +228,7 @@ def test_rounds_are_sent_as_they_end_and_work_finds_its_place_below(
             live.trace_work(execute, "a")(Running())
         for payload in a_round(1, WORKERS)[3:]:
             log.emit(payload)
-    names = [span.name for span in Sender.spans]
+    names = [span.name for span in SpanSender.spans]
     assert names == ["work", "train", "train", "aggregate", "evaluate", "checkpoint", "round"]
-    work, task = Sender.spans[:2]
+    work, task = SpanSender.spans[:2]
     assert (work.trace, work.parent, work.error) == (task.trace, task.number, "ValueError: no data")

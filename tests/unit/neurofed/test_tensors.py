@@ -36,7 +36,7 @@ def _same(got, expected):
 
 
 def test_arrays_come_back_bit_by_bit_and_in_order():
-    manifest, data = tensors.manifest_of(_arrays()), tensors.pack(_arrays())
+    manifest, data = tensors.build_manifest(_arrays()), tensors.pack(_arrays())
     assert tensors.size_bytes(manifest, LIMIT) == len(data) == 24 + 6 + 0 + 8 + 2 + 6
     for form in (data, memoryview(data)):
         _same(tensors.unpack(manifest, form), _arrays())
@@ -44,21 +44,21 @@ def test_arrays_come_back_bit_by_bit_and_in_order():
 
 
 def test_nothing_is_a_model_too():
-    assert tensors.unpack(tensors.manifest_of({}), tensors.pack({})) == {}
+    assert tensors.unpack(tensors.build_manifest({}), tensors.pack({})) == {}
 
 
 def test_layout_and_byte_order_of_the_host_do_not_show():
     plain = np.arange(6, dtype="<f4").reshape(2, 3)
     for other in (plain.astype(">f4"), np.asfortranarray(plain), np.repeat(plain, 2, axis=1)[:, ::2]):
         assert tensors.pack({"w": other}) == tensors.pack({"w": plain})
-        assert tensors.manifest_of({"w": other}) == tensors.manifest_of({"w": plain})
+        assert tensors.build_manifest({"w": other}) == tensors.build_manifest({"w": plain})
         assert tensors.model_digest({"w": other}) == tensors.model_digest({"w": plain})
 
 
 @pytest.mark.parametrize("dtype", [np.float64, np.int32, np.bool_, np.complex64, "S3", object])
 def test_other_types_may_not_leave(dtype):
     with pytest.raises(ManifestError, match="'w'"):
-        tensors.manifest_of({"w": np.zeros(2, dtype)})
+        tensors.build_manifest({"w": np.zeros(2, dtype)})
 
 
 LIES = {
@@ -133,8 +133,8 @@ def test_the_bytes_must_be_as_many_as_declared(data):
 
 def test_the_same_tensors_in_another_order_are_the_same():
     arrays = _arrays()
-    other = tensors.manifest_of(dict(reversed(arrays.items())))
-    tensors.require_same(other, tensors.manifest_of(arrays), "w1")
+    other = tensors.build_manifest(dict(reversed(arrays.items())))
+    tensors.require_same_tensors(other, tensors.build_manifest(arrays), "w1")
 
 
 @pytest.mark.parametrize(
@@ -149,7 +149,7 @@ def test_the_same_tensors_in_another_order_are_the_same():
 )
 def test_the_first_difference_is_named(got, text):
     with pytest.raises(ManifestError) as caught:
-        tensors.require_same(got, _manifest(("w", F32, [2]), ("v", F32, [2])), "worker 3")
+        tensors.require_same_tensors(got, _manifest(("w", F32, [2]), ("v", F32, [2])), "worker 3")
     assert text in str(caught.value)
     assert str(caught.value).startswith("worker 3: ")
 

@@ -8,8 +8,8 @@ import pytest
 from neurofed.errors import DamagedError, DataError
 from neurofed.transport import framing, transfer
 from neurofed.transport.buffers import Checksum, Rope
-from neurofed.transport.framing import CHUNK_BYTES, chunk_at, chunk_frame
-from neurofed.transport.transfer import BlobReceiver, Outbox, Sending
+from neurofed.transport.framing import CHUNK_BYTES, build_chunk, serialize_chunk_frame
+from neurofed.transport.transfer import BlobReceiver, Outbox, SendWindow
 from neurofed.v1.fleet_pb2 import Chunk, Received, WorkRequest, WorkResponse
 from neurofed.v1.records_pb2 import Blob
 
@@ -39,7 +39,7 @@ def test_a_blob_comes_back_whole(size, on_disk, tmp_path):
     receiver = BlobReceiver(_announce(blob), size, tmp_path if on_disk else None)
     for offset in range(0, size, CHUNK_BYTES):
         assert not receiver.complete
-        receiver.add(chunk_at(blob, offset))
+        receiver.add(build_chunk(blob, offset))
     assert receiver.complete
     got = receiver.finish()
     assert got == blob
@@ -50,24 +50,24 @@ def test_a_blob_comes_back_whole(size, on_disk, tmp_path):
 def test_the_file_of_a_blob_is_used_again_after_its_last_view_is_gone(tmp_path):
     def received(blob):
         receiver = BlobReceiver(_announce(blob), 1000, tmp_path)
-        receiver.add(chunk_at(blob, 0))
+        receiver.add(build_chunk(blob, 0))
         return receiver.finish()
 
     first = received(b"a" * 1000)[10:20]
     second = received(b"b" * 1000)
     assert (first, second[:3]) == (b"a" * 10, b"bbb")
     del second
-    ((_, descriptor),) = transfer._Unnamed._spare
+    ((_, descriptor),) = transfer._AnonymousFile._spare
     third = received(b"c" * 100)
     assert third == b"c" * 100
-    assert not transfer._Unnamed._spare, "it is in use"
+    assert not transfer._AnonymousFile._spare, "it is in use"
     assert os.fstat(descriptor).st_size == 100
     assert first == b"a" * 10
 
 
 def test_the_checksum_is_the_one_of_rfc_3720():
-    assert chunk_at(b"123456789", 0).crc32c == 0xE3069283
-    assert chunk_at(bytes(32), 0).crc32c == 0x8A9136AA
+    assert build_chunk(b"123456789", 0).crc32c == 0xE3069283
+    assert build_chunk(bytes(32), 0).crc32c == 0x8A9136AA
 
 
 @pytest.mark.parametrize("kind", [WorkRequest, WorkResponse])
@@ -75,8 +75,8 @@ def test_the_checksum_is_the_one_of_rfc_3720():
 def test_a_frame_has_the_bytes_that_protocol_buffers_give_it(kind, size):
     blob = bytes(range(1, 252)) * (size // 251 + 1)
     for offset in range(0, size, CHUNK_BYTES):
-        frame = chunk_frame(kind, Rope([blob[:size]]), offset)
-        assert frame == kind(chunk=chunk_at(blob[:size], offset)).SerializeToString()
+        frame = serialize_chunk_frame(kind, Rope([blob[:size]]), offset)
+        assert frame == kind(chunk=build_chunk(blob[:size], offset)).SerializeToString()
 
 
 @pytest.mark.parametrize("size", [101, 1 << 62, -1])
@@ -109,11 +109,11 @@ def test_a_malformed_checksum_is_refused(checksum):
 )
 def test_a_chunk_that_is_not_the_next_is_refused_and_the_rest_still_fits(offset, length):
     receiver = BlobReceiver(_announce(BLOB), limit_bytes=len(BLOB))
-    receiver.add(chunk_at(BLOB, 0))
+    receiver.add(build_chunk(BLOB, 0))
     with pytest.raises(DataError, match="a chunk of 100 bytes at 100 of 1024"):
         receiver.add(_chunk(offset, BLOB[100 : 100 + length]))
     for rest in range(100, len(BLOB), 100):
-        receiver.add(chunk_at(BLOB, rest))
+        receiver.add(build_chunk(BLOB, rest))
     assert receiver.finish() == BLOB
 
 
@@ -127,7 +127,7 @@ def test_nothing_may_follow_the_last_chunk():
 @pytest.mark.usefixtures("small")
 def test_missing_bytes_are_noticed():
     receiver = BlobReceiver(_announce(BLOB), limit_bytes=len(BLOB))
-    receiver.add(chunk_at(BLOB, 0))
+    receiver.add(build_chunk(BLOB, 0))
     with pytest.raises(DataError, match="100 of 1024 bytes"):
         receiver.finish()
 
@@ -140,7 +140,7 @@ def test_a_damaged_chunk_counts_as_not_received(data, sum_of):
         receiver.add(_chunk(0, data, crc32c=google_crc32c.value(sum_of)))
     assert receiver.received_bytes == 0
     for offset in range(0, len(BLOB), 100):
-        receiver.add(chunk_at(BLOB, offset))
+        receiver.add(build_chunk(BLOB, offset))
     assert receiver.finish() == BLOB
 
 
@@ -151,14 +151,14 @@ def test_bytes_of_another_blob_are_noticed(position):
     other[position] ^= 1
     receiver = BlobReceiver(_announce(BLOB), limit_bytes=len(BLOB))
     for offset in range(0, len(BLOB), 100):
-        receiver.add(chunk_at(bytes(other), offset))
+        receiver.add(build_chunk(bytes(other), offset))
     with pytest.raises(DataError, match="checksum"):
         receiver.finish()
 
 
 @pytest.mark.usefixtures("small")
 def test_nothing_goes_before_it_is_asked_for_and_no_more_than_the_window():
-    sending = Sending("t", len(BLOB))
+    sending = SendWindow("t", len(BLOB))
     assert sending.take() is None
     sending.acknowledge(200, 1024)
     assert [sending.take() for _ in range(5)] == [200, 300, 400, 500, None]
@@ -173,7 +173,7 @@ def test_nothing_goes_before_it_is_asked_for_and_no_more_than_the_window():
 
 @pytest.mark.usefixtures("small")
 def test_nothing_goes_beyond_what_was_asked_for():
-    sending = Sending("t", len(BLOB))
+    sending = SendWindow("t", len(BLOB))
     sending.acknowledge(0, 0)
     assert sending.take() is None
     sending.acknowledge(0, 250)
@@ -187,7 +187,7 @@ def test_nothing_goes_beyond_what_was_asked_for():
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize("offset", [-1, 0, 50, 100, 250, 700, 1024, 2000])
 def test_an_acknowledgement_that_cannot_be_true_is_refused(offset):
-    sending = Sending("t", len(BLOB))
+    sending = SendWindow("t", len(BLOB))
     sending.acknowledge(200, 1024)
     for _ in range(4):
         sending.take()
@@ -198,14 +198,14 @@ def test_an_acknowledgement_that_cannot_be_true_is_refused(offset):
 @pytest.mark.parametrize("offset", [-1, 1, 1025])
 def test_nobody_can_ask_for_bytes_that_are_not_there(offset):
     with pytest.raises(DataError):
-        Sending("t", len(BLOB)).acknowledge(offset, 1024)
+        SendWindow("t", len(BLOB)).acknowledge(offset, 1024)
 
 
 @pytest.mark.usefixtures("small")
 def test_small_frames_overtake_chunks_and_a_withdrawn_blob_is_not_sent():
     async def main():
         outbox = Outbox()
-        outbox.announce("task", Sending("t", 1000), lambda offset: offset)
+        outbox.announce("task", SendWindow("t", 1000), lambda offset: offset)
         assert await outbox.get() == "task"
         assert not outbox.acknowledge(Received(task_id="another", offset=0, limit=1000))
         assert not outbox.acknowledge(Received(task_id="t", offset=0, limit=1000))

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from neurofed.errors import UpdateError
-from neurofed.secagg.fixed import weighted
+from neurofed.secagg.fixed import encode_weighted
 from server.aggregation import rule
 from server.aggregation.base import Update
 from server.aggregation.fedavg import FEDAVG
@@ -41,7 +41,7 @@ def test_large_statistics_have_their_mean_in_any_order(name):
 def test_relays_and_masks_give_the_same_bits():
     flat = of(FEDAVG, UPDATES)
     np.testing.assert_equal(of(TREE, [UPDATES[0], Update(of(PARTIAL, UPDATES[1:]), 300)]), flat)
-    total = sum(weighted(update.model, update.examples, 3) for update in UPDATES)
+    total = sum(encode_weighted(update.model, update.examples, 3) for update in UPDATES)
     np.testing.assert_equal(mean_of(total, model(1.0), 3)[0], flat)
 
 
@@ -51,7 +51,7 @@ def test_the_largest_statistics_overflow_nowhere():
     with pytest.raises(UpdateError, match="below 2\\^37"):
         of(PARTIAL, [largest])
     with pytest.raises(UpdateError, match="could overflow"):
-        weighted(largest.model, 1, 3)
+        encode_weighted(largest.model, 1, 3)
 
 
 @pytest.mark.parametrize("name", ["fedavg", "median"])

@@ -12,9 +12,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from support_web import COMPLETED, Run, new_run
 
 from neurofed import units
-from neurofed.cli.live.run_tables import curve
+from neurofed.cli.live.run_tables import render_curve
 from neurofed.cli.tui import panels
-from neurofed.cli.tui.run_state import Watched
+from neurofed.cli.tui.run_state import MonitoredRun
 from neurofed.report import report_data
 from neurofed.report.html import render_html
 from neurofed.v1 import monitor_pb2 as m
@@ -87,14 +87,14 @@ def test_page_runs_prometheus_terminal_and_report_agree(run: Run) -> None:
     assert sums["neurofed_energy_joules_total"] == pytest.approx(final["energy_j"])
     assert sums["neurofed_update_bytes_total"] == final["bytes_up"] + final["bytes_down"]
 
-    watched = Watched()
+    watched = MonitoredRun()
     for event in run.log.read():
         watched.take(event)
     watched.end()
     energy, up, down = units.energy(final["energy_j"]), units.data(final["bytes_up"]), units.data(final["bytes_down"])
-    assert f"energy {energy} modelled  up {up}  down {down} measured" in panels.bill(watched, 0.0).plain
-    assert units.percent(final["accuracy"]) in curve(watched.snapshot, "accuracy", 40).plain
-    assert units.number(final["loss"]) in curve(watched.snapshot, "loss", 40).plain
+    assert f"energy {energy} modelled  up {up}  down {down} measured" in panels.render_cost(watched, 0.0).plain
+    assert units.percent(final["accuracy"]) in render_curve(watched.snapshot, "accuracy", 40).plain
+    assert units.number(final["loss"]) in render_curve(watched.snapshot, "loss", 40).plain
 
     html = render_html(report)
     for text in (energy, up, down, units.percent(final["accuracy"]), units.percent(final["spike_rate"])):

@@ -17,7 +17,7 @@ from neurofed.events.summary import worker_condition
 from neurofed.revision import version
 from neurofed.transport import protocol, tensors
 from neurofed.transport.buffers import Checksum
-from neurofed.transport.framing import CHUNK_BYTES, chunk_at
+from neurofed.transport.framing import CHUNK_BYTES, build_chunk
 from neurofed.transport.transfer import WINDOW_BYTES
 from neurofed.v1 import fleet_pb2, monitor_pb2
 from server.fleet.service import FleetService
@@ -254,7 +254,7 @@ def test_a_damaged_chunk_costs_a_reconnect_and_not_the_transfer(aggregator, join
     content, blob = content_of(model, num_examples=3)
     worker.offer(task.task_id, content)
     worker.upload(blob, until=CHUNK_BYTES)
-    damaged = chunk_at(blob, CHUNK_BYTES)
+    damaged = build_chunk(blob, CHUNK_BYTES)
     damaged.crc32c ^= 1
     worker.send(chunk=damaged)
     assert worker.failure().code() == grpc.StatusCode.DATA_LOSS
@@ -269,7 +269,7 @@ def test_a_damaged_chunk_costs_a_reconnect_and_not_the_transfer(aggregator, join
 def test_damage_without_end_is_no_accident(aggregator, join):
     aggregator_saw = []
     content, blob = content_of(model_of(3 * CHUNK_BYTES), num_examples=3)
-    damaged = chunk_at(blob, 0)
+    damaged = build_chunk(blob, 0)
     damaged.crc32c ^= 1
     for attempt in range(4):
         worker = join()
@@ -298,7 +298,7 @@ def test_a_withdrawn_task_frees_what_was_uploaded_and_its_last_chunks_do_no_harm
     aggregator.fleet.cancel(task.task_id)
     assert worker.receive("cancel").task_id == task.task_id
     assert _arrived_bytes(aggregator) == 0
-    worker.send(chunk=chunk_at(blob, 2 * CHUNK_BYTES))
+    worker.send(chunk=build_chunk(blob, 2 * CHUNK_BYTES))
     aggregator.assign("w", model_of(8), number=2)
     task, model = worker.task()
     assert worker.answer(task, model).accepted
@@ -622,7 +622,7 @@ def test_chunks_without_end_that_nobody_asked_for_cost_the_trust(aggregator, joi
     worker = join()
     blob = bytes(CHUNK_BYTES)
     for _ in range(WINDOW_BYTES // CHUNK_BYTES + 1):
-        worker.send(chunk=chunk_at(blob, 0))
+        worker.send(chunk=build_chunk(blob, 0))
     assert "were not requested" in aggregator.wait_for(monitor_pb2.WorkerQuarantined).reason
 
 

@@ -242,7 +242,7 @@ def test_arrays_that_go_to_several_workers_are_serialised_once():
     assert a.task.content == b.task.content
     assert list(a.task.content.array_order) == ["arrays", "control"]
     blob = np.array([1, 1, 3, 3], np.float32).tobytes()
-    records = flower.records_of(a.task.content, blob)
+    records = flower.content_to_records(a.task.content, blob)
     assert {name: flower.to_numpy(record)["w"].tolist() for name, record in flower.array_records(records).items()} == {
         "arrays": [1, 1],
         "control": [3, 3],

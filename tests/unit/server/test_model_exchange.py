@@ -9,7 +9,7 @@ from flwr.app import ConfigRecord, Message, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
 
 from neurofed import codecs, flower, metrics
-from neurofed.codecs.base import applied, digest
+from neurofed.codecs.base import apply_change, digest
 from neurofed.errors import DataError, UpdateError
 from neurofed.transport.record_names import ARRAYS, CHANGE, CONFIG, DIGEST, LACKS, MODEL_BYTES, NUMBERS, UPDATE
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
@@ -162,10 +162,10 @@ class Grid:
             if model is None or name == self.stubborn:
                 lacks = {LACKS: np.array([number], np.uint8)}
                 return Message(RecordDict({LACKS: flower.to_record(lacks)}), reply_to=message)
-            trained = applied(model, {"w": np.full(4, self.steps[name], np.float32)})
+            trained = apply_change(model, {"w": np.full(4, self.steps[name], np.float32)})
             context = codecs.Context(turn=number + config["partition-id"])
             body = Sender(self.codecs.up, 0.0, store).write(trained, model, number, context)
-            numbers = flower.packed({metrics.NUM_EXAMPLES: 1})
+            numbers = flower.pack_metrics({metrics.NUM_EXAMPLES: 1})
             return Message(RecordDict({UPDATE: flower.to_record({UPDATE: body}), NUMBERS: numbers}), reply_to=message)
         finally:
             flower.set_identity(1, flower.SERVER_NODE_ID)
@@ -258,7 +258,7 @@ def test_an_update_may_be_as_long_as_the_model_however_short_the_change_was():
 @pytest.mark.parametrize("packed", [1, "text", b"", b"nonsense"])
 def test_numbers_that_cannot_be_unpacked_are_refused(packed):
     with pytest.raises(DataError):
-        flower.unpacked(RecordDict({NUMBERS: ConfigRecord({NUMBERS: packed})}))
+        flower.unpack_metrics(RecordDict({NUMBERS: ConfigRecord({NUMBERS: packed})}))
 
 
 @pytest.mark.parametrize(("workers", "enough", "after"), [("ab", 0, [2, 3, 4, 5]), ("abcdefghij", 2, [1, 3, 4, 4])])

@@ -8,7 +8,7 @@ import pytest
 
 from neurofed import spec
 from neurofed.errors import ConfigError, DataError
-from neurofed.own_data import bounded, checked
+from neurofed.own_data import limit_offer_size, validate_offers
 from neurofed.v1.fleet_pb2 import DataOffer
 from server.fleet.uploads import UploadReceiver
 from server.fleet.workers import Worker
@@ -95,9 +95,9 @@ def test_workers_with_different_classes_are_advised_scaffold():
 )
 def test_an_offer_that_no_worker_makes_is_refused(offer):
     with pytest.raises(DataError):
-        checked([offer])
+        validate_offers([offer])
     with pytest.raises(DataError):
-        checked([DataOffer(name=f"d{n}") for n in range(17)])
+        validate_offers([DataOffer(name=f"d{n}") for n in range(17)])
 
 
 def test_a_group_offers_what_its_workers_do_together():
@@ -105,7 +105,7 @@ def test_a_group_offers_what_its_workers_do_together():
     group = united("camera", [*workers, _worker("untold", DataOffer(name="camera")), _worker("nothing")])
     assert group == DataOffer(name="camera", kind="images", examples=12, classes=["bird", "cat", "dog"])
     many = DataOffer(name="camera", kind="images", examples=3000, classes=[f"{n:04}" for n in range(1001)])
-    assert bounded(many, 1) == DataOffer(name="camera", kind="images", examples=3000)
+    assert limit_offer_size(many, 1) == DataOffer(name="camera", kind="images", examples=3000)
 
 
 def test_members_keep_their_numbers():

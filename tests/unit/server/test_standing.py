@@ -10,7 +10,7 @@ from neurofed.api.options import run_spec
 from neurofed.errors import ConfigError
 from neurofed.events.fold import fold_all
 from neurofed.events.log import EventLog
-from neurofed.report.lines import standing_lines
+from neurofed.report.lines import format_standing_run
 from neurofed.standing import ends_burst
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.fleet_pb2 import DataOffer
@@ -100,7 +100,7 @@ def test_going_back_returns_no_spent_privacy(tmp_path):
 def test_the_terminal_has_the_model_in_use_and_the_drift(tmp_path):
     with EventLog(tmp_path / "log", clock=lambda: 86400.0) as log:
         snapshot = fold_all(map(log.emit, standing_run()))
-    assert standing_lines(snapshot) == [
+    assert format_standing_run(snapshot) == [
         "in use: model of round 1 since 1970-01-02 00:00 UTC, 1 refused so far",
         "drift of accuracy, points: b -25",
     ]

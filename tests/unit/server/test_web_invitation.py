@@ -10,7 +10,7 @@ import pytest
 from neurofed.errors import ConfigError, TokenError
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
-from neurofed.security.tokens import Token
+from neurofed.security.tokens import JoinToken
 from server.app import ServerOptions, _create_web_server
 from server.web.invitation import JoinEndpoint
 
@@ -40,7 +40,7 @@ def test_boards_call_a_name_that_the_certificate_has(pki: Path, listening: str, 
 def test_a_token_of_the_page_is_saved_by_its_command_and_valid_for_that_board(pki: Path, tmp_path: Path) -> None:
     save, install, join = entrance(pki, makes_tokens=True).invite("board-3")
     subprocess.run(["sh", "-c", save.command], cwd=tmp_path, check=True)
-    token = Token.read(tmp_path / "board-3.token")  # which refuses a file that others can read
+    token = JoinToken.read(tmp_path / "board-3.token")  # which refuses a file that others can read
     tokens = Pki(pki).ca.tokens
     with pytest.raises(TokenError, match="board-3"):
         tokens.redeem(token.secret, "board-4", "key")

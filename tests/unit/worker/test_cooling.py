@@ -78,7 +78,7 @@ def running():
     workload = registry.load(run.workload)
     model = workload.prepare(workload.settings("tiny", {}), 0).build_model()
     config = {**spec.to_run_config(run), "server-round": 1, "partition-id": 0, "num-partitions": 5}
-    content, blob = flower.content_of(
+    content, blob = flower.records_to_content(
         RecordDict({"arrays": flower.to_record(state_arrays(model)), "config": ConfigRecord(config)})
     )
     return RunningTask(fleet_pb2.Task(task_id="t", round=1, kind="train", content=content), bytes(blob), 7)

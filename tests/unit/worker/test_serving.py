@@ -177,13 +177,16 @@ def test_a_model_that_reads_no_files_is_trained_all_the_same(tmp_path, monkeypat
 
 def test_grpc_has_the_same_answer_and_reasons(board, tmp_path):
     expected, used = board.model.predict(board.picture)
-    assert remote.ask(board.address, Security(), board.picture, 2) == (expected, used.predictor.chip.name)
+    assert remote.request_prediction(board.address, Security(), board.picture, 2) == (
+        expected,
+        used.predictor.chip.name,
+    )
     for name, size, reason in (
         ("a.avi", 1, "cannot read this file ending"),
         ("a.png", serving.MAX_BYTES + 9, "larger than 32 MiB"),
     ):
         (tmp_path / name).write_bytes(bytes(size))
-        assert reason in remote.ask(board.address, Security(), tmp_path / name, 1)[0].error
+        assert reason in remote.request_prediction(board.address, Security(), tmp_path / name, 1)[0].error
 
 
 def test_grpc_with_a_server_certificate_answers_only_its_authority(board, tmp_path, monkeypatch):
@@ -191,10 +194,10 @@ def test_grpc_with_a_server_certificate_answers_only_its_authority(board, tmp_pa
         Pki.create(tmp_path / name, ["127.0.0.1"], [])
     monkeypatch.setattr(ports, "is_loopback", lambda _host: False)
     opened = ports.serve(board.model, "0", Security(tmp_path / "ours" / "server"))
-    assert remote.ask(opened.address, Security(tmp_path / "ours" / "viewer"), board.picture, 1)[0].label
+    assert remote.request_prediction(opened.address, Security(tmp_path / "ours" / "viewer"), board.picture, 1)[0].label
     stranger = Security(tmp_path / "other" / "viewer", ca=tmp_path / "ours" / "viewer" / "ca.crt")
     with pytest.raises(UnreachableError):
-        remote.ask(opened.address, stranger, board.picture, 1)
+        remote.request_prediction(opened.address, stranger, board.picture, 1)
     opened.server.stop(None)
 
 

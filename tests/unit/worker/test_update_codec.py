@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from neurofed import codecs
-from neurofed.codecs.base import applied, difference
+from neurofed.codecs.base import apply_change, subtract_models
 from worker.state import State, StateStore
 from worker.update_codec import Sender
 
@@ -25,7 +25,7 @@ class Kept:
 
 def send(folder, number, step, codec, feedback=1.0, size=8):
     base = {"w": np.zeros((2, size // 2), np.float32)}
-    after = applied(base, {"w": step.reshape(2, -1)})
+    after = apply_change(base, {"w": step.reshape(2, -1)})
     body = Sender(codec, feedback, Kept(folder, number)).write(
         after, base, number, codecs.Context((1, number, 0), turn=number)
     )
@@ -83,5 +83,5 @@ def test_what_is_left_of_a_model_of_another_shape_is_left_alone(tmp_path):
 
 
 def test_the_change_is_in_float32_whatever_the_model_is():
-    change = difference({"w": np.array([1.5], np.float16)}, {"w": np.array([1], np.float16)})
+    change = subtract_models({"w": np.array([1.5], np.float16)}, {"w": np.array([1], np.float16)})
     assert change["w"].dtype == np.float32

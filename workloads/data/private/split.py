@@ -12,7 +12,7 @@ from typing import Final
 import numpy as np
 
 from neurofed.errors import ConfigError
-from neurofed.storage.files import storing
+from neurofed.storage.files import convert_write_errors
 from workloads.data.private.check import group_by
 from workloads.data.private.listing import (
     CAPTIONS,
@@ -140,12 +140,12 @@ def write_partition(partition: FolderPartition, target: Path, on_file: Callable[
 
 def _link_or_copy(source: Path, target: Path) -> bool:
     """Make a hard link, or a copy if that fails. Returns True for a link."""
-    with storing(target):
+    with convert_write_errors(target):
         target.parent.mkdir(parents=True, exist_ok=True)
     try:
         target.hardlink_to(source.resolve())
     except OSError:
-        with source.open("rb") as file, storing(target), target.open("xb") as copy:
+        with source.open("rb") as file, convert_write_errors(target), target.open("xb") as copy:
             shutil.copyfileobj(file, copy)
         return False
     return True

@@ -14,7 +14,7 @@ import numpy as np
 from PIL import Image as Pillow
 
 from neurofed.errors import ConfigError
-from neurofed.storage.files import make_folder, storing
+from neurofed.storage.files import convert_write_errors, make_folder
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.patches import random_crops
 
@@ -45,7 +45,7 @@ class PatchDataset:
     def __init__(self, photos: Iterable[Image], size: int, folder: Path) -> None:
         self._size, self.count, digest = size, 0, hashlib.sha256()
         self._levels: list[tuple[int, int, int]] = []
-        with storing(folder):
+        with convert_write_errors(folder):
             make_folder(folder)
             self._file = tempfile.TemporaryFile(dir=folder)  # noqa: SIM115
             weakref.finalize(self, self._file.close)

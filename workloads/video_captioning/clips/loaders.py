@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from neurofed.errors import ConfigError, DataError
-from neurofed.storage.text_files import AROUND, read_json, read_lines
+from neurofed.storage.text_files import CELL_PADDING, read_json, read_lines
 from workloads.data.captions import split_words
 from workloads.data.private.folders import format_file_names
 from workloads.data.videos import find_video
@@ -49,7 +49,7 @@ def read_sentences(path: Path) -> dict[str, list[tuple[str, ...]]]:
         words = split_words(captions[0]) if len(captions) == 1 else ()
         if not words:
             raise DataError(f"{path.name}, line {number}: expected NAME, a tab and a caption with words, got {line!r}")
-        found.setdefault(name.strip(AROUND), []).append(words)
+        found.setdefault(name.strip(CELL_PADDING), []).append(words)
     return found
 
 

@@ -7,9 +7,9 @@ import pytest
 
 from neurofed import codecs, spec
 from neurofed.codecs import rice
-from neurofed.codecs.allocation import divided, largest
-from neurofed.codecs.base import Context, applied, difference, elements
-from neurofed.codecs.topk import TopK
+from neurofed.codecs.allocation import allocate_budget, select_largest
+from neurofed.codecs.base import Context, apply_change, count_elements, subtract_models
+from neurofed.codecs.topk import TopKCodec
 from neurofed.errors import ConfigError, DataError, UnknownNameError, UnknownSettingError, UpdateError
 from neurofed.transport.tensors import BFLOAT16
 
@@ -85,7 +85,7 @@ def test_top_k_is_read_as_one_magnitude_for_each_tensor():
 
 
 def test_top_k_sends_small_tensors_whole():
-    codec = TopK(3, 0.25, "global", whole=2)
+    codec = TopKCodec(3, 0.25, "global", whole=2)
     data = codecs.write(codec, CHANGE, 1, Context()).body
     got = codecs.read(codec, data, MODEL, 1)
     assert sorted(got) == ["w", "z"]
@@ -97,19 +97,19 @@ def test_top_k_sends_small_tensors_whole():
 
 def test_the_same_total_is_divided_uniformly_or_by_activity():
     change = {"a": np.arange(1, 101, dtype=np.float32), "z": np.full(100, 1000, np.float32)}
-    uniform = largest(change, 20, "uniform", {})
+    uniform = select_largest(change, 20, "uniform", {})
     assert [(uniform < 100).sum(), (uniform >= 100).sum()] == [10, 10]
     assert uniform[:10].tolist() == list(range(90, 100)), "the largest of the tensor, in ascending order"
-    active = largest(change, 20, "activity", {"a": 0.3, "z": 0.1})
+    active = select_largest(change, 20, "activity", {"a": 0.3, "z": 0.1})
     assert [(active < 100).sum(), (active >= 100).sum()] == [15, 5]
-    assert (largest(change, 20, "global", {}) >= 100).all()
-    assert largest(change, 20, "activity", {}).tolist() == uniform.tolist(), "nothing was counted"
+    assert (select_largest(change, 20, "global", {}) >= 100).all()
+    assert select_largest(change, 20, "activity", {}).tolist() == uniform.tolist(), "nothing was counted"
 
 
 def test_elements_are_counted_over_all_tensors():
     change = {name: np.arange(1, 11, dtype=np.float32) for name in "abc"}
-    assert largest(change, 6, "uniform", {"a": 9.0}).tolist() == [8, 9, 18, 19, 28, 29]
-    active = largest(change, 8, "activity", {"a": 0.5, "c": 0.5})  # nothing is known of b: always active
+    assert select_largest(change, 6, "uniform", {"a": 9.0}).tolist() == [8, 9, 18, 19, 28, 29]
+    active = select_largest(change, 8, "activity", {"a": 0.5, "c": 0.5})  # nothing is known of b: always active
     assert active.tolist() == [8, 9, 16, 17, 18, 19, 28, 29]
 
 
@@ -130,7 +130,7 @@ def test_elements_are_counted_over_all_tensors():
     ],
 )
 def test_shares_of_a_total(total, sizes, weights, expected):
-    assert divided(total, np.array(sizes), np.array(weights)).tolist() == expected
+    assert allocate_budget(total, np.array(sizes), np.array(weights)).tolist() == expected
 
 
 def test_low_rank_is_exact_for_matrices_of_that_rank():
@@ -172,16 +172,16 @@ def test_low_rank_starts_afresh_after_a_change_that_was_zero():
 
 def test_a_change_is_applied_in_the_models_types_and_leaves_whole_numbers_alone():
     model = {"w": np.ones(2, np.float16), "h": np.ones(2, BFLOAT16), "n": np.array([4], np.int64)}
-    after = applied(model, {"w": np.array([0.5, 1e9], np.float32), "h": np.array([1, 2], np.float32)})
+    after = apply_change(model, {"w": np.array([0.5, 1e9], np.float32), "h": np.array([1, 2], np.float32)})
     assert [a.dtype for a in after.values()] == [np.float16, BFLOAT16, np.int64]
     assert after["w"].tolist() == [1.5, np.inf], "which an aggregation rule refuses"
     assert after["n"].tolist() == [4]
-    assert list(difference({"h": after["h"], "n": after["n"]}, {"h": model["h"], "n": model["n"]})) == ["h"]
+    assert list(subtract_models({"h": after["h"], "n": after["n"]}, {"h": model["h"], "n": model["n"]})) == ["h"]
 
 
 def test_a_change_that_is_not_finite_is_not_sent():
     with pytest.raises(DataError, match=r"'w'.*finite"):
-        difference({"w": np.array([np.nan], np.float32)}, {"w": np.zeros(1, np.float32)})
+        subtract_models({"w": np.array([np.nan], np.float32)}, {"w": np.zeros(1, np.float32)})
 
 
 @pytest.mark.parametrize("name", codecs.NAMES)
@@ -233,7 +233,7 @@ def test_a_model_without_floating_tensors_has_changes_without_bytes():
     for name in codecs.NAMES:
         codec, data = written(name, {})
         assert codecs.read(codec, data, model, 7) == {}
-    assert elements(model) == 0
+    assert count_elements(model) == 0
 
 
 @pytest.mark.parametrize(
@@ -313,7 +313,7 @@ def test_quotients_that_are_no_two_numbers_are_refused(section):
 def test_rows_of_bits_are_as_many_as_expected_with_zeros_behind():
     rows = rice.read_columns(np.array([0b0111_0100], np.uint8), 2, 3)
     assert rows.tolist() == [[0, 1, 1], [1, 0, 1]]
-    assert rice.number_of(rows).tolist() == [3, 5]
+    assert rice.bits_to_integers(rows).tolist() == [3, 5]
     for section in ([], [0b0110_1100, 0], [0b0110_1110], [0b0110_1101]):
         with pytest.raises(UpdateError, match=r"bits|padding"):
             rice.read_columns(np.array(section, np.uint8), 2, 3)

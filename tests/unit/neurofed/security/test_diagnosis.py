@@ -16,15 +16,17 @@ import pytest
 from neurofed.errors import NeuroFedError, UnreachableError, UntrustedError
 from neurofed.link import channels, handshake
 from neurofed.security import ca
-from neurofed.security.ca import Authority, cert_pem, key_pem, new_key
+from neurofed.security.ca import CertificateAuthority, cert_pem, key_pem, new_key
 from neurofed.security.credentials import Credentials
 from neurofed.security.identity import Role
 
-OURS, THEIRS = Authority.create(), Authority.create()
+OURS, THEIRS = CertificateAuthority.create(), CertificateAuthority.create()
 HOSTS = ("127.0.0.1",)
 
 
-def _leaf(authority: Authority, role: Role, *, hosts: tuple[str, ...] = HOSTS, days: int = 1) -> tuple[bytes, bytes]:
+def _leaf(
+    authority: CertificateAuthority, role: Role, *, hosts: tuple[str, ...] = HOSTS, days: int = 1
+) -> tuple[bytes, bytes]:
     key = new_key()
     return cert_pem(authority.issue(role, role, key.public_key(), hosts, days)), key_pem(key)
 
@@ -32,11 +34,11 @@ def _leaf(authority: Authority, role: Role, *, hosts: tuple[str, ...] = HOSTS, d
 def _leaf_of_tomorrow() -> tuple[bytes, bytes]:
     """As a machine sees a certificate whose clock is a day behind."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ca, "_SKEW", -timedelta(days=1))
+        patch.setattr(ca, "_CLOCK_SKEW_MARGIN", -timedelta(days=1))
         return _leaf(OURS, Role.SERVER, days=2)
 
 
-def _own(folder: Path, trusted: Authority, leaf: tuple[bytes, bytes]) -> Credentials:
+def _own(folder: Path, trusted: CertificateAuthority, leaf: tuple[bytes, bytes]) -> Credentials:
     files = folder / "tls.crt", folder / "tls.key"
     for path, data in zip(files, leaf, strict=True):
         path.write_bytes(data)
@@ -61,7 +63,7 @@ def _server(leaf: tuple[bytes, bytes] | None) -> Iterator[str]:
 def _failure(address: str, credentials: Credentials | None) -> NeuroFedError:
     with channels.channel(address, credentials) as channel, pytest.raises(grpc.RpcError) as failed:
         channel.unary_unary("/neurofed.v1.MonitorService/ListWorkers")(b"", timeout=30)
-    return channels.in_our_words(failed.value, address, credentials)
+    return channels.as_error(failed.value, address, credentials)
 
 
 @pytest.mark.parametrize(
@@ -129,7 +131,7 @@ def test_who_does_not_answer_is_not_called_untrusted(
         if kind == "nobody":
             listener.close()
         for credentials in (None, own):
-            assert handshake.distrust("127.0.0.1", port, credentials) is None
+            assert handshake.diagnose_tls("127.0.0.1", port, credentials) is None
             if kind == "nobody":
                 assert isinstance(_failure(f"127.0.0.1:{port}", credentials), UnreachableError)
         if kind == "hangs up":

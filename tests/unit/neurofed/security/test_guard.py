@@ -13,8 +13,8 @@ import pytest
 from google.protobuf.descriptor import FileDescriptor
 
 from neurofed.link import channels
-from neurofed.security.guard import ALLOWED, Guard
-from neurofed.security.identity import Peer, Role, caller
+from neurofed.security.guard import SERVICES_BY_ROLE, AccessGuard
+from neurofed.security.identity import Peer, Role, identify_caller
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
 from neurofed.security.revocation import RevocationList
@@ -26,7 +26,7 @@ FOLDERS = {Role.WORKER: "worker-board-1", Role.OPERATOR: "operator", Role.VIEWER
 
 
 def _who(context: grpc.aio.ServicerContext[Any, Any]) -> bytes:
-    peer = caller(context)
+    peer = identify_caller(context)
     assert peer
     return str(peer).encode()
 
@@ -65,7 +65,7 @@ class Aggregator:
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        self.guard = Guard(RevocationList(root / "server" / "revoked.txt"))
+        self.guard = AccessGuard(RevocationList(root / "server" / "revoked.txt"))
         self.server = grpc.aio.server(interceptors=[self.guard])
         for service in SERVICES:
             self.server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, _HANDLERS),))
@@ -115,14 +115,14 @@ def test_a_role_may_call_its_services_and_no_other(root: Path, role: Role) -> No
 
 
 def test_the_aggregators_own_certificate_opens_nothing(root: Path) -> None:
-    assert ALLOWED[Role.SERVER] == frozenset()
+    assert SERVICES_BY_ROLE[Role.SERVER] == frozenset()
 
 
 def test_every_service_of_the_protocol_is_somebodys(root: Path) -> None:
     files: list[FileDescriptor] = [fleet_pb2.DESCRIPTOR, control_pb2.DESCRIPTOR, monitor_pb2.DESCRIPTOR]
     services = {service.full_name for file in files for service in file.services_by_name.values()}
     assert services == {FLEET, CONTROL, MONITOR}
-    assert services <= frozenset().union(*ALLOWED.values())
+    assert services <= frozenset().union(*SERVICES_BY_ROLE.values())
 
 
 def test_calls_of_every_kind_pass_the_guard_unchanged(root: Path) -> None:

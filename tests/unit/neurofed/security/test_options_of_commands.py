@@ -9,7 +9,7 @@ import pytest
 
 from neurofed.cli.aggregator import monitor, runs, stop, submit
 from neurofed.cli.serve import join, server
-from neurofed.security.options import ENVIRONMENT
+from neurofed.security.options import NETWORK_VARIABLES
 
 COMMANDS = (server, join, submit, runs, stop, monitor)
 
@@ -26,4 +26,4 @@ def test_every_command_on_the_network_takes_the_same_options(command: click.Comm
 
 def test_the_environment_speaks_for_every_option() -> None:
     names = {str(option.envvar) for command in COMMANDS for option in _options(command) if option.envvar}
-    assert names == set(ENVIRONMENT)
+    assert names == set(NETWORK_VARIABLES)

@@ -17,7 +17,7 @@ from cryptography.x509.verification import PolicyBuilder, Store, VerificationErr
 from neurofed.cli.provision import provision
 from neurofed.errors import ConfigError, CredentialsError
 from neurofed.security.credentials import load, read_certificate
-from neurofed.security.identity import Role, peer_of
+from neurofed.security.identity import Role, identify_peer
 from neurofed.security.pki import Pki
 
 
@@ -47,7 +47,7 @@ def test_each_folder_is_whole_and_says_who_it_is_for(root: Path) -> None:
     ]:
         found = root / folder
         load(found / "ca.crt", found / "tls.crt", found / "tls.key")
-        peer = peer_of(read_certificate(found / "tls.crt"))
+        peer = identify_peer(read_certificate(found / "tls.crt"))
         assert peer
         assert (peer.role, peer.name) == (role, name)
 

@@ -9,7 +9,7 @@ import pytest
 
 from neurofed.errors import ConfigError, CredentialsError, TokenError
 from neurofed.security.pki import Pki
-from neurofed.security.tokens import Token, TokenStore
+from neurofed.security.tokens import JoinToken, TokenStore
 
 HOUR = timedelta(hours=1)
 
@@ -53,7 +53,7 @@ def test_expired_and_unknown_tokens_do_not_count(store: TokenStore) -> None:
 def test_the_file_holds_what_a_worker_needs(root: Path, pki: Pki) -> None:
     file = root / "board-3.token"
     pki.token("board-3", HOUR, file)
-    token = Token.read(file)
+    token = JoinToken.read(file)
     assert (token.name, token.ca) == ("board-3", pki.ca.pem.decode())
     pki.ca.tokens.redeem(token.secret, "board-3", "key")
     with pytest.raises(ConfigError, match="choose another file"):
@@ -68,7 +68,7 @@ def test_other_files_are_no_tokens(tmp_path: Path, content: bytes) -> None:
     file.write_bytes(content)
     file.chmod(0o600)
     with pytest.raises(CredentialsError, match="provision token"):
-        Token.read(file)
+        JoinToken.read(file)
 
 
 def test_a_token_that_others_can_read_is_refused(root: Path, pki: Pki) -> None:
@@ -76,4 +76,4 @@ def test_a_token_that_others_can_read_is_refused(root: Path, pki: Pki) -> None:
     pki.token("board-3", HOUR, file)
     file.chmod(0o644)
     with pytest.raises(CredentialsError, match="mode 0644"):
-        Token.read(file)
+        JoinToken.read(file)

@@ -12,7 +12,7 @@ from rich.text import Text
 from support import need
 from support_monitor import PATIENCE_S, Stage, a_round, a_spec, wait_until
 
-from neurofed.cli.live.reconnect import Feed
+from neurofed.cli.live.reconnect import ReconnectingEvents
 from neurofed.client import AggregatorClient
 from neurofed.errors import AccessError, LinkError
 from neurofed.events.summary import run_state_name
@@ -25,8 +25,8 @@ from textual.pilot import Pilot  # noqa: E402 (after the test was skipped where 
 from textual.widgets import DataTable, Static  # noqa: E402
 
 from neurofed.cli.tui.app import MonitorApp  # noqa: E402
-from neurofed.cli.tui.run_state import Watched  # noqa: E402
-from neurofed.cli.tui.threads import Watcher  # noqa: E402
+from neurofed.cli.tui.run_state import MonitoredRun  # noqa: E402
+from neurofed.cli.tui.threads import MonitorThreads  # noqa: E402
 
 SCORES = {"accuracy": 0.875}
 WORKERS = ["board-1", "board-2", "[bold]"]
@@ -52,15 +52,15 @@ class Session:
     """A monitor of the stage's run, as `watch_full_screen` puts it together."""
 
     def __init__(self, stage: Stage, control: Any = None, give_up_after_s: float | None = None) -> None:
-        self.watched = Watched()
+        self.watched = MonitoredRun()
         self._client = AggregatorClient(stage.address)
-        feed = Feed(
+        feed = ReconnectingEvents(
             self._client.watch,
             on_lost=self.watched.say_lost,
             on_rewritten=self.watched.restart,
             give_up_after_s=give_up_after_s,
         )
-        self._watcher = Watcher(self.watched, feed, self._client.workers)
+        self._watcher = MonitorThreads(self.watched, feed, self._client.workers)
         self.app = MonitorApp(self.watched, control or self._client, self._watcher.read_on)
 
     def drive(self, script: Callable[[Pilot[None]], Awaitable[None]]) -> None:

@@ -78,8 +78,8 @@ def test_the_order_of_tensors_is_without_effect():
     """A model from a checkpoint has another one than a worker's own."""
     model = model_of(0.5)
     turned = dict(reversed(model.items()))
-    vector = fixed.weighted(model, 3, 5)
-    np.testing.assert_array_equal(fixed.weighted(turned, 3, 5), vector)
+    vector = fixed.encode_weighted(model, 3, 5)
+    np.testing.assert_array_equal(fixed.encode_weighted(turned, 3, 5), vector)
     mean, _ = mean_of(vector, turned, 1)
     assert {n: mean[n].tobytes() for n in model} == {n: model[n].tobytes() for n in model}
 
@@ -98,7 +98,7 @@ def test_what_is_seen_of_an_update_is_uniform():
     workers = {n: MaskedWorker(n, 2, SESSION, seeded(n)) for n in (1, 2, 3)}
     roster = {n: worker.keys() for n, worker in workers.items()}
     sent = {n: worker.letters(roster) for n, worker in workers.items()}
-    seen = workers[2].mask({n: sent[n][2] for n in (1, 3)}, fixed.weighted(model, 100, 3))
+    seen = workers[2].mask({n: sent[n][2] for n in (1, 3)}, fixed.encode_weighted(model, 100, 3))
     octets = np.bincount(seen.view(np.uint8), minlength=256)
     assert stats.chisquare(octets).pvalue > 0.001
     for bit in (0, 31, 40, 63):
@@ -201,10 +201,10 @@ def test_letters_that_were_changed_or_are_of_another_round_or_worker_cannot_be_o
 
 def test_a_letter_belongs_to_its_session():
     one, two = seeded(1)(32), seeded(2)(32)
-    sealed = keys.seal(one, keys.public_of(two), b"run/1", 1, 2, b"letter")
-    assert keys.unseal(two, keys.public_of(one), b"run/1", 1, 2, sealed) == b"letter"
+    sealed = keys.seal(one, keys.derive_public_key(two), b"run/1", 1, 2, b"letter")
+    assert keys.unseal(two, keys.derive_public_key(one), b"run/1", 1, 2, sealed) == b"letter"
     with pytest.raises(UpdateError):
-        keys.unseal(two, keys.public_of(one), b"run/2", 1, 2, sealed)
+        keys.unseal(two, keys.derive_public_key(one), b"run/2", 1, 2, sealed)
 
 
 # -- what is refused by the aggregator
@@ -248,7 +248,7 @@ def test_letters_and_vectors_that_do_not_fit_are_refused_and_the_round_goes_on()
 def test_a_vector_that_is_sent_twice_counts_once():
     rounds = Round(MODELS, THRESHOLD)
     letters = rounds.exchange_letters(rounds.exchange_keys())
-    vector = rounds.workers[1].mask(letters[1], fixed.weighted(*MODELS[1], 5))
+    vector = rounds.workers[1].mask(letters[1], fixed.encode_weighted(*MODELS[1], 5))
     rounds.aggregator.add(1, vector)
     with pytest.raises(UpdateError):
         rounds.aggregator.add(1, vector)
@@ -263,7 +263,7 @@ def test_false_shares_are_found_out(of):
         table = dict(getattr(shares, of))
         if number == 2:
             victim = min(table)
-            table[victim] = (shamir.number_of(table[victim]) ^ 1).to_bytes(shamir.SHARE_BYTES)
+            table[victim] = (shamir.parse_share(table[victim]) ^ 1).to_bytes(shamir.SHARE_BYTES)
         tables = {"seeds": shares.seeds, "keys": shares.keys, of: table}
         rounds.aggregator.open(number, Shares(**tables))
     with pytest.raises(UpdateError, match=r"false|do not belong to the same secret"):
@@ -304,27 +304,27 @@ def test_tables_that_do_not_come_out_even_are_refused():
 @pytest.mark.parametrize("examples", [0, -1, fixed.MAX_EXAMPLES + 1])
 def test_examples_are_bounded(examples):
     with pytest.raises(UpdateError, match=r"expected 1 to 4194304 examples"):
-        fixed.weighted(model_of(1.0), examples, 3)
+        fixed.encode_weighted(model_of(1.0), examples, 3)
 
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf, 64.5, -65.0])
 def test_values_are_bounded(value):
     with pytest.raises(UpdateError, match="expected values of at most 64"):
-        fixed.weighted(model_of(value), 1, 3)
+        fixed.encode_weighted(model_of(value), 1, 3)
 
 
 def test_what_could_overflow_the_sum_is_not_sent_and_what_could_not_is():
     """Four vectors of 64 * 2^40 * 32767 are just below 2^63; with 32768 they would be -2^63."""
-    sent = fixed.weighted(model_of(64.0), 32767, 4)
+    sent = fixed.encode_weighted(model_of(64.0), 32767, 4)
     assert 4 * int(sent[0]) < 2**63
     with pytest.raises(UpdateError, match="the sum of 4 masked updates"):
-        fixed.weighted(model_of(64.0), 32768, 4)
-    fixed.weighted(model_of(0.5), 32768, 4)
+        fixed.encode_weighted(model_of(64.0), 32768, 4)
+    fixed.encode_weighted(model_of(0.5), 32768, 4)
 
 
 def test_a_sum_that_cannot_be_one_of_models_is_refused():
     like = model_of(0.0)
-    none = np.zeros(fixed.length(like), np.uint64)
+    none = np.zeros(fixed.count_vector_elements(like), np.uint64)
     for examples in (0, 2, 2**31):
         none[-1] = examples
         with pytest.raises(UpdateError, match="expected 3 to 2147483647 examples"):
@@ -375,24 +375,24 @@ def test_the_prime_is_one():
 def test_shares_by_hand():
     """1234 + 166 x + 94 x^2 at 1, 2 and 3."""
     shares = {x: value.to_bytes(33) for x, value in [(1, 1494), (2, 1942), (3, 2578)]}
-    assert int.from_bytes(shamir.Joiner([1, 2, 3]).secret(shares)) == 1234
+    assert int.from_bytes(shamir.ShareCombiner([1, 2, 3]).secret(shares)) == 1234
 
 
 def test_shares_below_the_threshold_fit_any_secret():
     """For each other secret there is a share that makes it of the two that are known."""
     shares = shamir.split(seeded(1)(32), 3, 5)
     two = {1: shares[0], 2: shares[1]}
-    joiner, zero = shamir.Joiner([1, 2, 3]), (0).to_bytes(33)
+    joiner, zero = shamir.ShareCombiner([1, 2, 3]), (0).to_bytes(33)
     at_zero = int.from_bytes(joiner.secret({1: zero, 2: zero, 3: (1).to_bytes(33)}))
     for wanted in (0, 1, 2**256 - 1):
-        known = sum(shamir.number_of(two[x]) * f for x, f in ((1, 3), (2, -3)))
+        known = sum(shamir.parse_share(two[x]) * f for x, f in ((1, 3), (2, -3)))
         third = (wanted - known) * pow(at_zero, -1, shamir.PRIME) % shamir.PRIME
         assert int.from_bytes(joiner.secret({**two, 3: third.to_bytes(33)})) == wanted
 
 
 def test_malformed_shares_are_refused():
     shares = dict(enumerate(shamir.split(bytes(32), 2, 3), 1))
-    joiner = shamir.Joiner([1, 3])
+    joiner = shamir.ShareCombiner([1, 3])
     for wrong in (
         {1: shares[1]},
         {1: shares[1], 2: shares[2]},
@@ -403,7 +403,7 @@ def test_malformed_shares_are_refused():
             joiner.secret(wrong)
     for holders in ([1, 1], [0, 1]):
         with pytest.raises(UpdateError, match="holders"):
-            shamir.Joiner(holders)
+            shamir.ShareCombiner(holders)
     for threshold, count in [(0, 3), (4, 3)]:
         with pytest.raises(ConfigError, match="threshold"):
             shamir.split(bytes(32), threshold, count)
