@@ -24,7 +24,7 @@ import torch
 from flwr.app import Array, ArrayRecord, MetricRecord, RecordDict
 from flwr.serverapp.strategy.strategy_utils import aggregate_arrayrecords
 
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from server.aggregation import BUILT_IN, native, rule
 from server.aggregation.base import Memory, Model, Rule, Update
 
@@ -32,14 +32,14 @@ Row = dict[str, Any]
 Contestant = Callable[[Sequence[Update]], object]
 
 _SEED = 0
-_DISTINCT = 10
+_DISTINCT_UPDATES = 10
 _CHANNELS = (2, 64, 64, 128, 128, 256, 256, 256)
 _SCRATCH_MODELS = 0.01
 """Allowance for Python's own objects, in models."""
 
 
 @dataclass(frozen=True, slots=True)
-class Scale:
+class BenchmarkSize:
     """Amount of work in the benchmark.
 
     Attributes:
@@ -57,8 +57,8 @@ class Scale:
     orders: int
 
 
-FULL = Scale(990, (5, 20, 200), (5, 20), 7, 120)
-QUICK = Scale(100, (5, 20), (5,), 3, 6)
+FULL = BenchmarkSize(990, (5, 20, 200), (5, 20), 7, 120)
+QUICK = BenchmarkSize(100, (5, 20), (5,), 3, 6)
 
 
 def random_model(rng: np.random.Generator, hidden: int) -> Model:
@@ -151,7 +151,7 @@ def peak_bytes(contestant: Contestant, updates: Sequence[Update]) -> int:
     return peak - before
 
 
-def fedavg_rows(model: Model, updates: Sequence[Update], scale: Scale) -> list[Row]:
+def fedavg_rows(model: Model, updates: Sequence[Update], scale: BenchmarkSize) -> list[Row]:
     """Speed and memory of federated averaging, for each number of updates and each contestant."""
     flower = FlowerRecords(updates)
     contestants: dict[str, Contestant] = {
@@ -173,12 +173,12 @@ def fedavg_rows(model: Model, updates: Sequence[Update], scale: Scale) -> list[R
     return rows
 
 
-def rule_rows(model: Model, updates: Sequence[Update], scale: Scale) -> list[Row]:
+def rule_rows(model: Model, updates: Sequence[Update], scale: BenchmarkSize) -> list[Row]:
     """Speed and memory of every rule."""
     rows = []
     for name, count in itertools.product(BUILT_IN, scale.workers_all_rules):
         given = _cycle(updates, count)
-        strategy = rule(name, _possible(name, count))
+        strategy = rule(name, _feasible_settings(name, count))
 
         gc.collect()
         tracemalloc.start()
@@ -199,7 +199,7 @@ def rule_rows(model: Model, updates: Sequence[Update], scale: Scale) -> list[Row
     return rows
 
 
-def _possible(name: str, updates: int) -> dict[str, object]:
+def _feasible_settings(name: str, updates: int) -> dict[str, object]:
     """Settings with which a rule works for this number of updates."""
     return {"attackers": 0.1} if name == "bulyan" and updates >= 20 else {"attackers": 0.0} if name == "bulyan" else {}
 
@@ -213,22 +213,22 @@ def order_rows(tried: int) -> list[Row]:
         updates = random_updates(model, count)
         orders = list(itertools.permutations(updates))
         random.Random(_SEED).shuffle(orders)  # noqa: S311
-        results = {_bits(*aggregate(rule(name), model, order, count)) for order in orders[:tried]}
+        results = {_model_digest(*aggregate(rule(name), model, order, count)) for order in orders[:tried]}
         rows.append({"rule": name, "updates": count, "orders": tried, "bit_patterns": len(results)})
     updates = random_updates(model, 5)
     flower = FlowerRecords(updates)
     patterns = {
-        _bits({name: array.numpy() for name, array in flower.aggregate(order).items()})
+        _model_digest({name: array.numpy() for name, array in flower.aggregate(order).items()})
         for order in itertools.islice(itertools.permutations(updates), tried)
     }
     return [*rows, {"rule": "flwr FedAvg", "updates": 5, "orders": tried, "bit_patterns": len(patterns)}]
 
 
-def _bits(*models: Model) -> bytes:
+def _model_digest(*models: Model) -> bytes:
     return b"".join(np.ascontiguousarray(array).tobytes() for model in models for array in model.values())
 
 
-def musts(fedavg: Sequence[Row], rules: Sequence[Row], orders: Sequence[Row]) -> list[Row]:
+def check_targets(fedavg: Sequence[Row], rules: Sequence[Row], orders: Sequence[Row]) -> list[Row]:
     """The targets. A ratio compares times of the same run and the same number of updates. The worst ratio counts."""
 
     def speed(who: str) -> list[float]:
@@ -255,18 +255,18 @@ def musts(fedavg: Sequence[Row], rules: Sequence[Row], orders: Sequence[Row]) ->
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     scale = QUICK if options.quick else FULL
     torch.set_num_threads(1)
     model = random_model(np.random.default_rng(_SEED), scale.hidden)
-    updates = random_updates(model, _DISTINCT)
+    updates = random_updates(model, _DISTINCT_UPDATES)
     print(f"model: {_nbytes(model) / 1e6:.1f} MB; kernel: {'compiled' if native.library() else 'none, numpy'}")
     fedavg, rules, orders = (
         fedavg_rows(model, updates, scale),
         rule_rows(model, updates, scale),
         order_rows(scale.orders),
     )
-    finish("aggregation", options, [_SEED], [*fedavg, *rules, *orders], musts(fedavg, rules, orders))
+    finish("aggregation", options, [_SEED], [*fedavg, *rules, *orders], check_targets(fedavg, rules, orders))
 
 
 if __name__ == "__main__":

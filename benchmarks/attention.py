@@ -45,7 +45,7 @@ def _loss(outputs: Tensor, targets: Tensor) -> Tensor:
     return nn.functional.cross_entropy(outputs.float().mean(0).mean((2, 3)), targets)
 
 
-class _Theirs:
+class _PeerBlockTrainer:
     def __init__(self, block: nn.Module) -> None:
         self.model, self._optimizer = block, torch.optim.SGD(block.parameters(), 1e-3)
 
@@ -58,7 +58,7 @@ class _Theirs:
         return loss.item()
 
 
-class _Ours:
+class _OurBlockTrainer:
     def __init__(self, block: nn.Module, precision: str) -> None:
         self.model: Any = SpikingNetwork({"block": block})
         self._optimizer = torch.optim.SGD(block.parameters(), 1e-3)
@@ -78,10 +78,10 @@ def measure(channels: int, batch: int, rounds: int) -> list[dict[str, Any]]:
         torch.manual_seed(0)
         return equal_blocks(channels, channels // 32)
 
-    trainers: dict[str, Any] = {"SpikingJelly": _Theirs(blocks()[0])}
-    trainers |= {precision: _Ours(blocks()[1], precision) for precision in ("fp32", "fp16")}
+    trainers: dict[str, Any] = {"SpikingJelly": _PeerBlockTrainer(blocks()[0])}
+    trainers |= {precision: _OurBlockTrainer(blocks()[1], precision) for precision in ("fp32", "fp16")}
     inputs = (torch.rand(STEPS, batch, channels, SIDE, SIDE) < RATE).float()
-    found = timing.interleaved(trainers, inputs, torch.arange(batch), rounds=rounds, passes=1)
+    found = timing.time_in_turns(trainers, inputs, torch.arange(batch), rounds=rounds, passes=1)
     case = {"channels": channels, "batch": batch}
     return [
         {**case, "contestant": name, **time.row(), "times_as_fast": timing.ratio(found["SpikingJelly"], time)}
@@ -91,7 +91,7 @@ def measure(channels: int, batch: int, rounds: int) -> list[dict[str, Any]]:
 
 def main() -> None:
     """Measure a small block and that of Spikformer for CIFAR-10, with SpikingJelly's default surrogate."""
-    options = common.arguments(__doc__)
+    options = common.parse_arguments(__doc__)
     torch.set_num_threads(1)
     sizes, rounds = ((128,), 2) if options.quick else ((128, 384), 11)
     rows = [row for channels in sizes for row in measure(channels, 16, rounds)]

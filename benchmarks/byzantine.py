@@ -28,7 +28,7 @@ from torch import Tensor
 from torch.nn.functional import cross_entropy
 
 from benchmarks.support.common import finish, must
-from benchmarks.support.ledger import in_parallel, parser
+from benchmarks.support.ledger import in_parallel, make_parser
 from neuro_engine.calibration import calibrate
 from neuro_engine.encoding import direct
 from neuro_engine.layers import Readout, SpikingLinear
@@ -48,7 +48,7 @@ _FLOOD = 10.0
 
 
 @dataclass(frozen=True, slots=True)
-class Sight:
+class AttackerView:
     """What the attackers know.
 
     Attributes:
@@ -71,7 +71,7 @@ def alie_z(workers: int, attackers: int) -> float:
     return statistics.NormalDist().inv_cdf((honest - supporters) / honest)
 
 
-def _alie(sight: Sight) -> Vector:
+def _alie(sight: AttackerView) -> Vector:
     z = alie_z(len(sight.honest) + len(sight.own), len(sight.own))
     return _all_send(sight, sight.honest.mean(0) - z * sight.honest.std(0))
 
@@ -94,18 +94,18 @@ def min_max(honest: Vector) -> Vector:
     return sent
 
 
-def _all_send(sight: Sight, vector: Vector) -> Vector:
+def _all_send(sight: AttackerView, vector: Vector) -> Vector:
     sent: Vector = np.broadcast_to(vector, sight.own.shape)
     return sent
 
 
-def _noise(sight: Sight) -> Vector:
+def _noise(sight: AttackerView) -> Vector:
     size = float(np.linalg.norm(sight.honest, axis=1).mean()) / np.sqrt(sight.honest.shape[1])
     sent: Vector = sight.rng.normal(0.0, _FLOOD * size, sight.own.shape)
     return sent
 
 
-ATTACKS: Mapping[str, Callable[[Sight], Vector]] = {
+ATTACKS: Mapping[str, Callable[[AttackerView], Vector]] = {
     "none": lambda sight: sight.own,
     "sign-flip": lambda sight: -sight.own,
     "label-flip": lambda sight: sight.own,  # the attackers' data have wrong labels, so their updates need no change
@@ -124,14 +124,14 @@ ATTACKS: Mapping[str, Callable[[Sight], Vector]] = {
 CLASSES = 10
 _STEPS = 3
 _HIDDEN = 32
-_TEST = 360
+_TEST_EXAMPLES = 360
 _BATCH = 48
 _LR, _MOMENTUM = 1.0, 0.5
-_MAX = 60.0
+_MAX_VALUE = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class Examples:
     """Examples (B, 64) with values from 0 to 1, and their classes (B,)."""
 
     inputs: Tensor
@@ -152,8 +152,10 @@ class Federation:
         order = np.random.default_rng(seed).permutation(len(targets))
         x = torch.from_numpy(inputs[order] / 16).float()
         y = torch.from_numpy(targets[order]).long()
-        self.test = Part(x[:_TEST], y[:_TEST])
-        self.parts = [Part(x[_TEST + i :: workers], y[_TEST + i :: workers]) for i in range(workers)]
+        self.test = Examples(x[:_TEST_EXAMPLES], y[:_TEST_EXAMPLES])
+        self.parts = [
+            Examples(x[_TEST_EXAMPLES + i :: workers], y[_TEST_EXAMPLES + i :: workers]) for i in range(workers)
+        ]
         self.attackers, self._seed = attackers, seed
         torch.manual_seed(seed)
         self._network = SpikingNetwork(
@@ -171,25 +173,25 @@ class Federation:
         memory: Memory = {}
         rng, first = np.random.default_rng(self._seed), None
         honest = len(self.parts) - self.attackers
-        for number in range(rounds):
-            deltas = np.stack([self._train(model, i, number, attack) for i in range(len(self.parts))])
+        for round_number in range(rounds):
+            deltas = np.stack([self._train(model, i, round_number, attack) for i in range(len(self.parts))])
             first = deltas[honest:] if first is None else first
-            sent = ATTACKS[attack](Sight(deltas[:honest], deltas[honest:], first, rng))
+            sent = ATTACKS[attack](AttackerView(deltas[:honest], deltas[honest:], first, rng))
             state = strategy.init(model, len(self.parts), memory)
             for i, delta in enumerate([*deltas[:honest], *sent]):
                 try:
-                    state = strategy.add(state, Update(_plus(model, delta), len(self.parts[i].targets)))
+                    state = strategy.add(state, Update(_apply_delta(model, delta), len(self.parts[i].targets)))
                 except UpdateError:
                     continue  # the worker is in quarantine, as in a real run
             model, memory = strategy.finish(state), strategy.memory(state)
         return self._accuracy(model)
 
-    def _train(self, model: Model, worker: int, number: int, attack: str) -> Vector:
+    def _train(self, model: Model, worker: int, round_number: int, attack: str) -> Vector:
         """Train one epoch. Returns the change of the model as a flat vector."""
         part, flipped = self.parts[worker], attack == "label-flip" and worker >= len(self.parts) - self.attackers
         load_state(self._network, model)
         optimizer = torch.optim.SGD(self._network.parameters(), lr=_LR, momentum=_MOMENTUM)
-        generator = torch.Generator().manual_seed(self._seed * 1_000_003 + number * 1009 + worker)
+        generator = torch.Generator().manual_seed(self._seed * 1_000_003 + round_number * 1009 + worker)
         order = torch.randperm(len(part.targets), generator=generator)
         for batch in order.split(math.ceil(len(order) / math.ceil(len(order) / _BATCH))):
             targets = part.targets[batch]
@@ -197,7 +199,7 @@ class Federation:
             output = self._network(direct(part.inputs[batch], _STEPS))
             cross_entropy(output, CLASSES - 1 - targets if flipped else targets).backward()
             optimizer.step()
-        return _flat(state_arrays(self._network)) - _flat(model)
+        return _flatten(state_arrays(self._network)) - _flatten(model)
 
     @torch.no_grad()
     def _accuracy(self, model: Model) -> float:
@@ -208,29 +210,29 @@ class Federation:
         return float((output.argmax(1) == self.test.targets).float().mean())
 
 
-def _flat(model: Model) -> Vector:
+def _flatten(model: Model) -> Vector:
     return np.concatenate([array.reshape(-1) for array in model.values()]).astype(np.float64)
 
 
-def _plus(model: Model, delta: npt.NDArray[np.float64]) -> dict[str, npt.NDArray[np.float32]]:
+def _apply_delta(model: Model, delta: npt.NDArray[np.float64]) -> dict[str, npt.NDArray[np.float32]]:
     """The model plus an update. Values that are too large are limited, because the aggregator would refuse them."""
     result, start = {}, 0
     for name, array in model.items():
         piece = delta[start : start + array.size].reshape(array.shape)
-        result[name] = np.clip(array + piece, -_MAX, _MAX).astype(np.float32)
+        result[name] = np.clip(array + piece, -_MAX_VALUE, _MAX_VALUE).astype(np.float32)
         start += array.size
     return result
 
 
 Row = dict[str, Any]
 
-DEFAULT = "norm-clipping"
-PROMISED = ("ipm", "ipm-10", "alie", "min-max", "nan")
-SHARE = 0.2
+DEFAULT_RULE = "norm-clipping"
+TARGET_ATTACKS = ("ipm", "ipm-10", "alie", "min-max", "nan")
+ATTACKER_FRACTION = 0.2
 RULES = (
     "fedavg",
     "fedadam",
-    DEFAULT,
+    DEFAULT_RULE,
     "centred-clipping",
     "geometric-median",
     "median",
@@ -242,7 +244,7 @@ RULES = (
 
 
 @dataclass(frozen=True, slots=True)
-class Scale:
+class BenchmarkSize:
     """Amount of work in the benchmark.
 
     Attributes:
@@ -260,20 +262,20 @@ class Scale:
     rounds: int
 
 
-FULL = Scale((10, 20), RULES, tuple(ATTACKS), (0, 1, 2), 8)
-QUICK = Scale((10,), ("fedavg", DEFAULT), ("none", "ipm-10", "min-max", "nan"), (0,), 4)
+FULL = BenchmarkSize((10, 20), RULES, tuple(ATTACKS), (0, 1, 2), 8)
+QUICK = BenchmarkSize((10,), ("fedavg", DEFAULT_RULE), ("none", "ipm-10", "min-max", "nan"), (0,), 4)
 
 
 def settings(name: str, workers: int) -> dict[str, object]:
     """Settings that tell a rule the share of attackers, if the rule has such a setting."""
-    if name == "bulyan" and workers < 4 * SHARE * workers + 3:
+    if name == "bulyan" and workers < 4 * ATTACKER_FRACTION * workers + 3:
         return {"attackers": (workers - 3) // 4 / workers}
-    return {"attackers": SHARE} if name in ("trimmed-mean", "krum", "multi-krum", "bulyan") else {}
+    return {"attackers": ATTACKER_FRACTION} if name in ("trimmed-mean", "krum", "multi-krum", "bulyan") else {}
 
 
-def accuracies(scale: Scale, workers: int, name: str) -> Row:
+def accuracies(scale: BenchmarkSize, workers: int, name: str) -> Row:
     """The row of a rule: mean accuracy for each attack."""
-    liars = round(SHARE * workers)
+    liars = round(ATTACKER_FRACTION * workers)
     federations = [Federation(workers, liars, seed) for seed in scale.seeds]
     row: Row = {"attackers": liars}
     for attack in scale.attacks:
@@ -289,33 +291,33 @@ def best_rules(rows: Sequence[Row], attacks: Sequence[str]) -> list[Row]:
         ours = [row for row in rows if row["workers"] == workers]
         for attack in attacks:
             best = max(ours, key=lambda row: float(row[attack]))
-            share = best[attack] / _unattacked(ours)
+            share = best[attack] / _accuracy_without_attack(ours)
             found.append(
                 {"workers": workers, "attack": attack, "best_rule": best["rule"], "share_of_unattacked": share}
             )
     return found
 
 
-def _unattacked(rows: Sequence[Mapping[str, Any]]) -> float:
+def _accuracy_without_attack(rows: Sequence[Mapping[str, Any]]) -> float:
     return float(next(row["none"] for row in rows if row["rule"] == "fedavg"))
 
 
-def musts(rows: Sequence[Row], attacks: Sequence[str]) -> list[Row]:
+def check_targets(rows: Sequence[Row], attacks: Sequence[str]) -> list[Row]:
     """The default defence under each attack, relative to the accuracy of the plain mean without an attack."""
     found = []
     for row in rows:
-        if row["rule"] == DEFAULT:
-            base = _unattacked([other for other in rows if other["workers"] == row["workers"]])
+        if row["rule"] == DEFAULT_RULE:
+            base = _accuracy_without_attack([other for other in rows if other["workers"] == row["workers"]])
             for attack in attacks:
-                if attack in PROMISED:
-                    name = f"{DEFAULT} under {attack}, {row['workers']} workers: share of the unattacked accuracy"
+                if attack in TARGET_ATTACKS:
+                    name = f"{DEFAULT_RULE} under {attack}, {row['workers']} workers: share of the unattacked accuracy"
                     found.append(must(name, row[attack] / base, ">=", 0.9))
     return found
 
 
 def main() -> None:
     """Run the benchmark."""
-    options = parser(__doc__).parse_args()
+    options = make_parser(__doc__).parse_args()
     scale = QUICK if options.quick else FULL
     jobs = [
         ({"workers": workers, "rule": name}, partial(accuracies, scale, workers, name))
@@ -324,7 +326,7 @@ def main() -> None:
     ]
     rows = in_parallel(options.keep, jobs)
     best = best_rules(rows, scale.attacks)
-    finish("byzantine", options, scale.seeds, [*rows, *best], musts(rows, scale.attacks), ("scikit-learn",))
+    finish("byzantine", options, scale.seeds, [*rows, *best], check_targets(rows, scale.attacks), ("scikit-learn",))
 
 
 if __name__ == "__main__":

@@ -28,7 +28,7 @@ from flwr.serverapp import Grid
 from google.protobuf.message import Message as Payload
 
 from benchmarks.support.common import finish, must
-from benchmarks.support.ledger import in_parallel, parser
+from benchmarks.support.ledger import in_parallel, make_parser
 from neurofed import codecs, flower, spec
 from neurofed.errors import RunFailedError
 from neurofed.transport.framing import CHUNK_BYTES, serialize_chunk_frame
@@ -49,7 +49,7 @@ RUN_ID = "video-classification-20260101-120000"
 
 
 @dataclass(frozen=True, slots=True)
-class Trained:
+class TrainingResult:
     """Result of a training: accuracy on the test clips by round, and bytes of all workers and rounds."""
 
     accuracies: Mapping[int, float]
@@ -74,7 +74,7 @@ class Federation:
         self._task = workload.prepare(workload.settings(self._run.preset, dict(self._run.settings)), self._run.seed)
         self._grid = _Grid(folder, counted)
 
-    def run(self, rounds: int, every: int) -> Trained:
+    def run(self, rounds: int, every: int) -> TrainingResult:
         """Train, and evaluate after every `every` rounds."""
         model = self._task.build_model()
         initial = state_arrays(model)
@@ -94,16 +94,16 @@ class Federation:
         flower.set_identity(1, flower.SERVER_NODE_ID)
         accuracies: dict[int, float] = {}
 
-        def evaluate(number: int, arrays: ArrayRecord) -> None:
-            if number % every == 0:
+        def evaluate(round_number: int, arrays: ArrayRecord) -> None:
+            if round_number % every == 0:
                 load_state(model, flower.to_numpy(arrays))
-                accuracies[number] = self._task.evaluate(model)["accuracy"]
+                accuracies[round_number] = self._task.evaluate(model)["accuracy"]
 
         first, grid = flower.to_record(state_arrays(model)), cast(Grid, self._grid)
         strategy.start(grid, first, rounds, train_config=config, evaluate_fn=evaluate)
         if bad := [event for event in events if isinstance(event, monitor_pb2.ResultRejected)]:
             raise RunFailedError(f"the updates cannot be aggregated: {bad[0].reason}")
-        return Trained(accuracies, self._grid.bytes_up, self._grid.bytes_down)
+        return TrainingResult(accuracies, self._grid.bytes_up, self._grid.bytes_down)
 
 
 class _Grid:
@@ -136,7 +136,7 @@ class _Grid:
         flower.set_identity(1, node)
         try:
             asked = flower.task_message(
-                _traced(flower.content_to_records(content, bytes(blob)), self._counts or self._numbers is None),
+                _set_tracing(flower.content_to_records(content, bytes(blob)), self._counts or self._numbers is None),
                 task_id=task.task_id,
                 run_number=1,
                 node_id=node,
@@ -166,15 +166,15 @@ class _Grid:
         content, blob = flower.records_to_content(RecordDict(sent))
         result = fleet_pb2.Result(task_id=task_id, content=content)
         self.bytes_up += fleet_pb2.WorkRequest(result=result).ByteSize() + _chunk_bytes(fleet_pb2.WorkRequest, blob)
-        return flower.content_to_records(*_again(records))
+        return flower.content_to_records(*_encode_records(records))
 
 
-def _again(records: RecordDict) -> tuple[records_pb2.Content, bytes]:
+def _encode_records(records: RecordDict) -> tuple[records_pb2.Content, bytes]:
     content, blob = flower.records_to_content(records)
     return content, bytes(blob)
 
 
-def _traced(records: RecordDict, wanted: bool) -> RecordDict:
+def _set_tracing(records: RecordDict, wanted: bool) -> RecordDict:
     """A task in which operations are counted only if `wanted`."""
     (config,) = flower.config_records(records).values()
     config["trace"] = wanted
@@ -190,7 +190,7 @@ Row = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Case:
+class CodecCase:
     """A codec with its settings.
 
     Attributes:
@@ -208,25 +208,25 @@ class Case:
     counted: bool = False
 
 
-DENSE = Case("dense", "dense", {}, long=True)
-PROMISED = Case("top-k both ways", "top-k", {"down": "top-k"}, long=True)
+DENSE = CodecCase("dense", "dense", {}, long=True)
+TARGET_CODEC = CodecCase("top-k both ways", "top-k", {"down": "top-k"}, long=True)
 CASES = (
     DENSE,
-    PROMISED,
-    Case("top-k up", "top-k", {}),
-    Case("top-k up, uniform k", "top-k", {"allocation": "uniform"}),
-    Case("top-k up, k by activity", "top-k", {"allocation": "activity"}, counted=True),
-    Case("top-k up, no turns", "top-k", {"turns": "false", "fraction": "0.0175"}),
-    Case("top-k up, no feedback", "top-k", {"feedback": "0"}),
-    Case("fp16 both ways", "fp16", {"down": "fp16"}),
-    Case("int8 both ways", "int8", {"down": "int8"}),
-    Case("low-rank both ways", "low-rank", {"down": "low-rank"}),
+    TARGET_CODEC,
+    CodecCase("top-k up", "top-k", {}),
+    CodecCase("top-k up, uniform k", "top-k", {"allocation": "uniform"}),
+    CodecCase("top-k up, k by activity", "top-k", {"allocation": "activity"}, counted=True),
+    CodecCase("top-k up, no turns", "top-k", {"turns": "false", "fraction": "0.0175"}),
+    CodecCase("top-k up, no feedback", "top-k", {"feedback": "0"}),
+    CodecCase("fp16 both ways", "fp16", {"down": "fp16"}),
+    CodecCase("int8 both ways", "int8", {"down": "int8"}),
+    CodecCase("low-rank both ways", "low-rank", {"down": "low-rank"}),
 )
 UP, DOWN, LOST = 100.0, 16.0, 0.005
 
 
 @dataclass(frozen=True, slots=True)
-class Scale:
+class BenchmarkSize:
     """Amount of work in the benchmark.
 
     Attributes:
@@ -241,48 +241,52 @@ class Scale:
 
     preset: str
     settings: Mapping[str, str]
-    cases: tuple[Case, ...]
+    cases: tuple[CodecCase, ...]
     seeds: tuple[int, ...]
     rounds: int
     every: int
     values: int
 
 
-FULL = Scale("small", {"lr_half_rounds": "12"}, CASES, (0, 1, 2), 40, 10, 6 << 20)
-QUICK = Scale("tiny", {}, CASES, (0,), 2, 2, 1 << 20)
+FULL = BenchmarkSize("small", {"lr_half_rounds": "12"}, CASES, (0, 1, 2), 40, 10, 6 << 20)
+QUICK = BenchmarkSize("tiny", {}, CASES, (0,), 2, 2, 1 << 20)
 
 
-def train(scale: Scale, case: Case, seed: int) -> Row:
+def train(scale: BenchmarkSize, case: CodecCase, seed: int) -> Row:
     """Run one training."""
     rounds = scale.rounds if case.long else scale.every
     with tempfile.TemporaryDirectory() as folder:
         asked = RunSpec(
             preset=scale.preset, settings=scale.settings, codec=case.codec, codec_settings=case.settings, seed=seed
         )
-        done: Trained = Federation(asked, Path(folder), case.counted).run(rounds, scale.every)
+        done: TrainingResult = Federation(asked, Path(folder), case.counted).run(rounds, scale.every)
     return {
         "rounds": rounds,
         "accuracy": done.accuracies[rounds],
-        "accuracy_by_round": {str(number): value for number, value in done.accuracies.items()},
+        "accuracy_by_round": {str(round_number): value for round_number, value in done.accuracies.items()},
         "bytes_up": done.bytes_up,
         "bytes_down": done.bytes_down,
     }
 
 
-def summary(cases: Sequence[Case], rows: Sequence[Row]) -> list[Row]:
+def summarise(cases: Sequence[CodecCase], rows: Sequence[Row]) -> list[Row]:
     """Means over the seeds, compared with `dense` after the same number of rounds."""
     found = []
     dense = {row["seed"]: row for row in rows if row["codec"] == DENSE.name}
     for case in cases:
-        for number in sorted({n for r in rows if r["codec"] == case.name for n in r["accuracy_by_round"]}, key=int):
+        for round_number in sorted(
+            {n for r in rows if r["codec"] == case.name for n in r["accuracy_by_round"]}, key=int
+        ):
             mine = [row for row in rows if row["codec"] == case.name]
-            lost = [dense[r["seed"]]["accuracy_by_round"][number] - r["accuracy_by_round"][number] for r in mine]
+            lost = [
+                dense[r["seed"]]["accuracy_by_round"][round_number] - r["accuracy_by_round"][round_number] for r in mine
+            ]
             found.append(
                 {
                     "codec": case.name,
                     "seeds": len(mine),
-                    "rounds": int(number),
-                    "accuracy": statistics.mean(row["accuracy_by_round"][number] for row in mine),
+                    "rounds": int(round_number),
+                    "accuracy": statistics.mean(row["accuracy_by_round"][round_number] for row in mine),
                     "less_than_dense": statistics.mean(lost),
                     "times_less_up": _ratio("bytes_up", mine, dense),
                     "times_less_down": _ratio("bytes_down", mine, dense),
@@ -297,7 +301,7 @@ def _ratio(direction: str, rows: Sequence[Row], dense: Mapping[int, Row]) -> flo
     return float(statistics.mean(found))
 
 
-def timing(values: int) -> list[Row]:
+def measure_codec_times(values: int) -> list[Row]:
     """CPU time to encode and to decode an update, by codec. Medians of five."""
     rng = np.random.default_rng(0)
     model = {f"w{n}": np.zeros((1024, values // 4096), np.float32) for n in range(4)}
@@ -306,11 +310,11 @@ def timing(values: int) -> list[Row]:
     for name in codecs.NAMES:
         codec = codecs.choose(name, {}, workers=5).up
         written, read = [], []
-        for number in range(5):
+        for round_number in range(5):
             began_s = time.process_time()
-            body = codecs.write(codec, change, number, codecs.Context((number,))).body
+            body = codecs.write(codec, change, round_number, codecs.Context((round_number,))).body
             between_s = time.process_time()
-            codecs.read(codec, body, model, number)
+            codecs.read(codec, body, model, round_number)
             written.append(between_s - began_s)
             read.append(time.process_time() - between_s)
         rows.append(
@@ -325,9 +329,9 @@ def timing(values: int) -> list[Row]:
     return rows
 
 
-def musts(rows: Sequence[Row], times: Sequence[Row], quick: bool) -> list[Row]:
+def check_targets(rows: Sequence[Row], times: Sequence[Row], quick: bool) -> list[Row]:
     """The targets. A quick run trains too little to check the accuracy."""
-    promised = [row for row in rows if row["codec"] == PROMISED.name][-1]
+    promised = [row for row in rows if row["codec"] == TARGET_CODEC.name][-1]
     slowest = max(max(row["encode_cpu_s"], row["decode_cpu_s"]) for row in times)
     found = [must("slowest codec, CPU s to encode or decode", slowest, "<=", 1.0)]
     if quick:
@@ -342,17 +346,17 @@ def musts(rows: Sequence[Row], times: Sequence[Row], quick: bool) -> list[Row]:
 
 def main() -> None:
     """Run the benchmark."""
-    options = parser(__doc__).parse_args()
+    options = make_parser(__doc__).parse_args()
     scale = QUICK if options.quick else FULL
-    times = timing(scale.values)
+    times = measure_codec_times(scale.values)
     jobs = [
         ({"codec": case.name, "seed": seed}, partial(train, scale, case, seed))
         for case in scale.cases
         for seed in scale.seeds
     ]
     rows = in_parallel(options.keep, jobs)
-    means = summary(scale.cases, rows)
-    finish("codecs", options, scale.seeds, [*rows, *means, *times], musts(means, times, options.quick))
+    means = summarise(scale.cases, rows)
+    finish("codecs", options, scale.seeds, [*rows, *means, *times], check_targets(means, times, options.quick))
 
 
 if __name__ == "__main__":

@@ -18,7 +18,7 @@ import ml_dtypes
 import numpy as np
 from google.protobuf.message import DecodeError
 
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from neurofed import flower
 from neurofed.errors import DataError
 from neurofed.transport import framing, tensors, transfer
@@ -64,7 +64,7 @@ TASK = fleet_pb2.Task(task_id="run/1/train/w", run_id="run", round=1, kind="trai
 # -- the target
 
 
-def one_input(data: bytes) -> str:
+def decode_input(data: bytes) -> str:
     """Decode an input. Returns how it ended. Raises an exception if the decoder crashed."""
     before, transfer.CHUNK_BYTES = framing.CHUNK_BYTES, _CHUNK_BYTES  # type: ignore[attr-defined]
     try:
@@ -97,7 +97,7 @@ def _decode(frames: Iterable[bytes]) -> str:
 
 
 def chunk_at(blob: bytes | bytearray, offset: int) -> fleet_pb2.Chunk:
-    """A small chunk that `one_input` accepts."""
+    """A small chunk that `decode_input` accepts."""
     data = bytes(blob[offset : offset + _CHUNK_BYTES])
     return fleet_pb2.Chunk(offset=offset, data=data, crc32c=google_crc32c.value(data))
 
@@ -268,7 +268,7 @@ class Mutator:
         return bytes(changed)
 
 
-def drive(count: int, seed: int) -> tuple[Counter[str], list[tuple[bytes, str]], int, int]:
+def fuzz(count: int, seed: int) -> tuple[Counter[str], list[tuple[bytes, str]], int, int]:
     """Decode many inputs.
 
     Returns:
@@ -283,7 +283,7 @@ def drive(count: int, seed: int) -> tuple[Counter[str], list[tuple[bytes, str]],
             before, _ = tracemalloc.get_traced_memory()
             tracemalloc.reset_peak()
             try:
-                ends[one_input(data)] += 1
+                ends[decode_input(data)] += 1
             except Exception as error:
                 ends["crash"] += 1
                 crashes.append((data, f"{type(error).__name__}: {error}"))
@@ -297,9 +297,9 @@ def drive(count: int, seed: int) -> tuple[Counter[str], list[tuple[bytes, str]],
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     count, began_s = QUICK_INPUTS if options.quick else INPUTS, time.perf_counter()
-    ends, crashes, beyond, most = drive(count, SEED)
+    ends, crashes, beyond, most = fuzz(count, SEED)
     rows = [{"end": end, "inputs": number} for end, number in ends.most_common()]
     rows += [{"crash": error, "input": data.hex()} for data, error in crashes[:10]]
     rows.append({"most_bytes_taken": most, "wall_s": time.perf_counter() - began_s})

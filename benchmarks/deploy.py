@@ -18,8 +18,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from benchmarks.support.common import arguments, finish, must
-from benchmarks.support.drills import drill
+from benchmarks.support.common import finish, must, parse_arguments
+from benchmarks.support.drills import run_drills
 from neurofed.cluster import faults
 from neurofed.cluster.containers import connect, engine_errors
 from neurofed.cluster.federation import ContainerFederation
@@ -42,7 +42,7 @@ _DRILLS = {
 }
 """The expected result of each drill."""
 
-Numbers = dict[str, float | None]
+Measurements = dict[str, float | None]
 
 
 def _wait(holds: Callable[[], bool], what: str) -> float:
@@ -60,7 +60,7 @@ def _neurofed(folder: Path, log: str, *words: str) -> subprocess.Popen[bytes]:
         return subprocess.Popen([sys.executable, "-m", "neurofed", *words], stdout=file, stderr=file, cwd=folder)
 
 
-def _native(starts: int) -> list[dict[str, Any]]:
+def _time_native_start(starts: int) -> list[dict[str, Any]]:
     """Start a worker on this machine a few times. Returns the seconds until it has joined, and its memory when idle."""
     rows = []
     with tempfile.TemporaryDirectory() as name:
@@ -69,8 +69,8 @@ def _native(starts: int) -> list[dict[str, Any]]:
         server = _neurofed(folder, "server.log", "server", "--listen", "127.0.0.1:0", "--address-file", str(address))
         try:
             _wait(address.exists, "the aggregator")
-            for number in range(starts):
-                log = folder / f"{number}.log"
+            for index in range(starts):
+                log = folder / f"{index}.log"
                 worker = _neurofed(
                     folder, log.name, "worker", "join", address.read_text(), "--name", "w", "--state-dir", "state"
                 )
@@ -89,11 +89,11 @@ def _native(starts: int) -> list[dict[str, Any]]:
     return rows
 
 
-def _in_containers(rounds: int, *, drills: bool) -> Numbers:
+def _time_containers(rounds: int, *, drills: bool) -> Measurements:
     """Start six containers, train, cause faults, and stop the containers again."""
     client = connect()
     with engine_errors("measuring the images"):
-        numbers: Numbers = {f"{image} image": float(client.images.get(image).attrs["Size"]) for image in _IMAGES}
+        numbers: Measurements = {f"{image} image": float(client.images.get(image).attrs["Size"]) for image in _IMAGES}
     plan = ClusterLayout(_NAME)
     federation = ContainerFederation(client, _NAME)
     federation.down(volumes=True)
@@ -101,30 +101,30 @@ def _in_containers(rounds: int, *, drills: bool) -> Numbers:
         begun_s = time.monotonic()
         federation.up(plan)
         numbers["six containers healthy after, s"] = time.monotonic() - begun_s
-        _wait(lambda: len(_joined(federation)) == plan.workers, "the workers")
+        _wait(lambda: len(_heartbeat_ages(federation)) == plan.workers, "the workers")
         numbers["largest idle worker, as it says"] = max(float(row.rss_bytes or 0) for row in federation.status())
         numbers["equal models of rounds"] = _equal_rounds(federation, plan, rounds)
         with faults.cut_network(client, federation.worker("worker-3")):
-            numbers["cut off: lost after, s"] = _wait(lambda: "worker-3" not in _joined(federation), "the loss")
+            numbers["cut off: lost after, s"] = _wait(lambda: "worker-3" not in _heartbeat_ages(federation), "the loss")
             faults.wait_with_countdown(max(0.0, _CUT_S - (numbers["cut off: lost after, s"] or 0)), lambda _: None)
-        numbers["cut off: back after, s"] = _wait(lambda: "worker-3" in _joined(federation), "its return")
+        numbers["cut off: back after, s"] = _wait(lambda: "worker-3" in _heartbeat_ages(federation), "its return")
         before = federation.worker("worker-2").attrs["RestartCount"]
         faults.kill(federation.worker("worker-2"))
         numbers["killed: back after, s"] = _wait(
             lambda: (
                 federation.worker("worker-2").attrs["RestartCount"] > before
-                and _joined(federation).get("worker-2", 99.0) < 2.0
+                and _heartbeat_ages(federation).get("worker-2", 99.0) < 2.0
             ),
             "its return",
         )
         if drills:
-            numbers |= drill(client, federation, plan)
+            numbers |= run_drills(client, federation, plan)
     finally:
         federation.down(volumes=True)
     return numbers
 
 
-def _joined(federation: ContainerFederation) -> Mapping[str, float]:
+def _heartbeat_ages(federation: ContainerFederation) -> Mapping[str, float]:
     """Time since the last sign of life of each connected worker, in seconds."""
     rows = [row for row in federation.status() if row.seen not in ("", "lost")]
     return {row.worker: row.heartbeat_age_s or 0.0 for row in rows}
@@ -152,11 +152,11 @@ def _equal_rounds(federation: ContainerFederation, plan: ClusterLayout, rounds: 
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     starts, rounds = (1, 1) if options.quick else (5, 3)
-    rows = _native(starts)
+    rows = _time_native_start(starts)
     try:
-        numbers = _in_containers(rounds, drills=not options.quick)
+        numbers = _time_containers(rounds, drills=not options.quick)
     except EngineError as error:
         numbers = {}
         rows.append({"what": "containers", "missing": str(error)})
@@ -168,12 +168,12 @@ def main() -> None:
     musts = [
         must("native: start to joined, median, s", joined_s, "<=", 6),
         must("native: idle worker, most, MiB", max(row["idle_rss_bytes"] for row in native) / 2**20, "<=", 300),
-        must("containers: idle worker, most, MiB", _over(idle, 2**20), "<=", 300),
+        must("containers: idle worker, most, MiB", _ratio(idle, 2**20), "<=", 300),
         must("containers: rounds equal to those of `neurofed run`", equal, "==", rounds),
         must("containers: cut off, lost after, s", lost_s, "<=", 15),
     ]
     for image in _IMAGES:
-        musts.append(must(f"image {image}, GB", _over(numbers.get(f"{image} image"), 1e9), "<=", 1.3))
+        musts.append(must(f"image {image}, GB", _ratio(numbers.get(f"{image} image"), 1e9), "<=", 1.3))
     for name, expected in {} if options.quick else _DRILLS.items():
         musts.append(must(f"containers: {name}", numbers.get(name), "==", expected))
     musts.append(must("CI: from nothing to an engine with images, s", _ready_s(), "<=", 600))
@@ -186,7 +186,7 @@ def _ready_s() -> float | None:
     return float(file.read_text()) if file.exists() else None
 
 
-def _over(value: float | None, unit: float) -> float | None:
+def _ratio(value: float | None, unit: float) -> float | None:
     return None if value is None else value / unit
 
 

@@ -22,7 +22,7 @@ STEPS = {1: (1, 2, 4, 8, 16, 32, 64), 4: (1, 2, 4, 8)}
 """Time steps, by the most spikes in a step."""
 
 
-def trained(train: datasets.Images, seed: int) -> nn.Module:
+def train_relu_network(train: datasets.LabelledImages, seed: int) -> nn.Module:
     """The ReLU network."""
     torch.manual_seed(seed)
 
@@ -53,12 +53,12 @@ def accuracies(network: Any, x: Tensor, labels: Tensor, steps: Sequence[int]) ->
 
 def main() -> None:
     """Train, convert and evaluate with each seed."""
-    options = common.arguments(__doc__)
+    options = common.parse_arguments(__doc__)
     torch.set_num_threads(1)
     seeds, (data, train, test) = [0] if options.quick else [0, 1, 2], datasets.load_cifar10(options.quick)
     (x, labels), rows = test.batch(torch.arange(len(test.labels))[:2000]), []
     for seed in seeds:
-        relu = trained(train, seed)
+        relu = train_relu_network(train, seed)
         with torch.no_grad():
             exact = float((relu(x).argmax(1) == labels).double().mean())
         for most, steps in STEPS.items():

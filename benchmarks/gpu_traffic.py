@@ -26,7 +26,7 @@ from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from neuro_engine.cost.gpu import ERROR_BAND, GPUS, gpu_cost
 from neuro_engine.cost.networks import NetworkShape, Window, network
 
@@ -58,7 +58,7 @@ class _ATan(torch.autograd.Function):
         return derivative
 
 
-def plain(current: Tensor) -> Tensor:
+def plain_neurons(current: Tensor) -> Tensor:
     """LIF neurons (T, ...) with hard, detached reset, in as few torch operations as possible."""
     v, spikes = torch.zeros_like(current[0]), []
     for fed in current:
@@ -82,7 +82,7 @@ def spikingjelly() -> Neurons:
     return run
 
 
-class _Passes(TorchDispatchMode):
+class _ByteCounter(TorchDispatchMode):
     """Counts the bytes of the inputs and results of all operations that are not views."""
 
     def __init__(self) -> None:
@@ -114,10 +114,10 @@ def count(name: str, neurons: Neurons) -> Row:
         kept[storage.data_ptr()] = storage.nbytes(), storage  # keep the storage, so that its address is not used again
         return tensor
 
-    with torch.autograd.graph.saved_tensors_hooks(keep, lambda tensor: tensor), _Passes() as forward:
+    with torch.autograd.graph.saved_tensors_hooks(keep, lambda tensor: tensor), _ByteCounter() as forward:
         spikes = neurons(current)
     error = torch.ones_like(spikes)
-    with _Passes() as backward:
+    with _ByteCounter() as backward:
         spikes.backward(error)
     once = _size(current)
     row: Row = {"part": "counted", "neurons": name, "kept": sum(size for size, _ in kept.values()) / once}
@@ -185,8 +185,8 @@ def _key(name: str) -> str:
 def step(name: str, variant: str, batch: int) -> None:
     """The program that Nsight Compute watches: forward and backward of one batch in FP16, after two to warm up."""
     shape = network(name)
-    eager = spikingjelly() if find_spec("spikingjelly") else plain
-    net = ShapeNet(shape, eager if variant == "eager" else torch.compile(plain)).cuda().half()
+    eager = spikingjelly() if find_spec("spikingjelly") else plain_neurons
+    net = ShapeNet(shape, eager if variant == "eager" else torch.compile(plain_neurons)).cuda().half()
     first = next(iter(shape.layers.values()))
     x = torch.rand(first.steps, batch, first.in_channels, *first.in_size, device="cuda", dtype=torch.float16)
     for watched in (False, False, True):
@@ -199,11 +199,11 @@ def step(name: str, variant: str, batch: int) -> None:
     torch.cuda.cudart().cudaProfilerStop()
 
 
-def missing() -> str | None:
+def find_missing_tool() -> str | None:
     """One line that says what is missing for the measurement; None if nothing is missing."""
     if not torch.cuda.is_available():
         return "no NVIDIA GPU that torch can use"
-    return None if shutil.which("ncu") else "no Nsight Compute: expected `ncu` on the PATH"
+    return None if shutil.which("ncu") else "Nsight Compute is missing: `ncu` is not on the PATH"
 
 
 def read_counters(text: str) -> tuple[float, float]:
@@ -218,7 +218,7 @@ def read_counters(text: str) -> tuple[float, float]:
     kernels = [row for row in rows if row["ID"]]  # the first row contains the units
     if not kernels or any(counter not in kernels[0] for counter in COUNTERS):
         said = next((line for line in lines if "ERR" in line or "==ERROR==" in line), "no kernels")
-        raise ValueError(f"expected the counters {' and '.join(COUNTERS)}, got: {said}")
+        raise ValueError(f"the counters {' and '.join(COUNTERS)} are missing in the output: {said}")
     read, written = (sum(float(row[counter].replace(",", "")) for row in kernels) for counter in COUNTERS)
     return read, written
 
@@ -255,9 +255,9 @@ def measure(name: str, variant: str, batch: int) -> Row:
     }
 
 
-def measured(networks: Mapping[str, int]) -> Iterator[Row]:
+def measure_all(networks: Mapping[str, int]) -> Iterator[Row]:
     """Rows of everything that can be measured here, or one row that says why nothing can."""
-    reason = missing()
+    reason = find_missing_tool()
     if reason is None:
         try:
             for name, batch in networks.items():
@@ -272,11 +272,11 @@ def measured(networks: Mapping[str, int]) -> Iterator[Row]:
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
-    rows = [count("plain torch", plain)]
+    options = parse_arguments(__doc__)
+    rows = [count("plain torch", plain_neurons)]
     if find_spec("spikingjelly"):
         rows.append(count("SpikingJelly LIFNode", spikingjelly()))
-    rows += measured({"vgg11": 16} if options.quick else NETWORKS)
+    rows += measure_all({"vgg11": 16} if options.quick else NETWORKS)
     musts = []
     for row in rows:
         if "measured_over_modelled" in row:

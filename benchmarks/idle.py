@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from benchmarks.support.fleet.processes import Fleet, stub_run
 from benchmarks.support.fleet.screen import browser_page, serve_page, terminal_monitor
 
@@ -28,7 +28,7 @@ def cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def load(pids: Sequence[int], window_s: float) -> list[float]:
+def measure_cpu_load(pids: Sequence[int], window_s: float) -> list[float]:
     """CPU time of some processes during a window, in percent of one core. The time before it, for starts, is free."""
     time.sleep(window_s / 4)
     before, began_s = [cpu_s(pid) for pid in pids], time.monotonic()
@@ -37,17 +37,17 @@ def load(pids: Sequence[int], window_s: float) -> list[float]:
     return [100 * (cpu_s(pid) - old) / took_s for pid, old in zip(pids, before, strict=True)]
 
 
-def costs(fleet: Fleet, address: str, window_s: float) -> dict[str, float | None]:
+def measure_idle_loads(fleet: Fleet, address: str, window_s: float) -> dict[str, float | None]:
     """The load of a worker, the aggregator, the monitor and the page, in percent of one core."""
     aggregator = fleet.aggregator.pid
     workers = [worker.pid for worker in fleet.workers]
-    *busy, quiet = load([*workers, aggregator], window_s)
+    *busy, quiet = measure_cpu_load([*workers, aggregator], window_s)
     with terminal_monitor(fleet.address) as monitor:
-        (terminal,) = load([monitor], window_s)
+        (terminal,) = measure_cpu_load([monitor], window_s)
     with browser_page() as page:
         if page:
             page.goto(f"http://{address}/")
-            (watched,) = load([aggregator], window_s)
+            (watched,) = measure_cpu_load([aggregator], window_s)
     return {
         "worker": max(busy),
         "aggregator": quiet,
@@ -58,16 +58,16 @@ def costs(fleet: Fleet, address: str, window_s: float) -> dict[str, float | None
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     window_s = 2.0 if options.quick else 60.0
     address = serve_page()
     with tempfile.TemporaryDirectory() as folder, Fleet(Path(folder), WORKERS, linked=False) as fleet:
         fleet.submit("short", stub_run(WORKERS, 2))
         fleet.wait_for("short", "run_finished")
-        idle = costs(fleet, address, window_s)
+        idle = measure_idle_loads(fleet, address, window_s)
         fleet.submit("long", stub_run(WORKERS, 100_000, steps=STEPS, step_s=STEP_S))
         fleet.wait_for("long", "checkpoint_written")
-        running = costs(fleet, address, window_s)
+        running = measure_idle_loads(fleet, address, window_s)
     rows: list[Row] = [{"state": "idle", **idle}, {"state": "in a run", **running}]
     musts = [
         must("an idle worker, % of a core", idle["worker"], "<=", 0.3),

@@ -24,7 +24,7 @@ import torch
 from scipy import ndimage  # type: ignore[import-untyped]
 
 from benchmarks.support.common import data_folder, finish, must
-from benchmarks.support.ledger import Ledger, Row, parser
+from benchmarks.support.ledger import Ledger, Row, make_parser
 from neuro_engine.chip import Chip
 from workloads.data.image_metrics import psnr, ssim
 from workloads.data.resampling import box, lanczos3, triangle
@@ -63,7 +63,7 @@ def load(folder: Path) -> dict[str, Image]:
     return {p.stem.partition("_")[2]: np.asarray(Pillow.open(p).convert("L")) for p in files}
 
 
-def decimated(image: Image, factor: int) -> tuple[Image, Image]:
+def decimate(image: Image, factor: int) -> tuple[Image, Image]:
     """The original, cut to whole multiples of the factor, and the small image: every `factor`-th pixel of it."""
     height, width = (side - side % factor for side in image.shape)
     original = image[:height, :width]
@@ -112,7 +112,7 @@ OTHERS: Mapping[str, tuple[str, Callable[[Image, int], Image]]] = {
 
 def compare(image: Image, factor: int) -> Row:
     """PSNR of all methods, and time and memory of ours."""
-    original, known = decimated(image, factor)
+    original, known = decimate(image, factor)
     row: Row = {peer: psnr(method(known, factor), original, BORDER) for peer, method in PEERS.items()}
     for peer, (package, method) in OTHERS.items():
         there = importlib.util.find_spec(package) is not None
@@ -129,7 +129,7 @@ def compare(image: Image, factor: int) -> Row:
 
 def ablate(ledger: Ledger, images: Mapping[str, Image]) -> None:
     """Mean improvement by each term of the model at x2, in dB."""
-    pairs = [decimated(images[name], 2) for name in ABLATED]
+    pairs = [decimate(images[name], 2) for name in ABLATED]
 
     def mean_psnr(options: Options) -> float:
         return float(np.mean([psnr(interpolate(known, 2, options), original, BORDER) for original, known in pairs]))
@@ -152,7 +152,7 @@ def lca(ledger: Ledger, image: Image, train: Iterable[Image], chip: Chip) -> Non
     for other in train:
         pixels = torch.from_numpy(other.astype(np.float32))[None, None]
         total += sum_moments(torch.nn.functional.unfold(pixels, 6, stride=2)[0].T)
-    original, known = decimated(image, 2)
+    original, known = decimate(image, 2)
 
     def coded(coder: Coder) -> Row:
         prior = Prior.from_moments(total, coder, everywhere=True)
@@ -169,7 +169,7 @@ def lca(ledger: Ledger, image: Image, train: Iterable[Image], chip: Chip) -> Non
         ledger.once({"part": "lca", "coder": name}, partial(coded, coder))
 
 
-def promises(rows: list[Row], *, quick: bool) -> list[dict[str, Any]]:
+def check_targets(rows: list[Row], *, quick: bool) -> list[dict[str, Any]]:
     """The targets."""
     kept = []
     psnrs = [row for row in rows if row["part"] == "psnr"]
@@ -219,11 +219,11 @@ def main(options: argparse.Namespace) -> None:
     house = images["house"][64:192, 64:192] if options.quick else images["house"]
     lca(ledger, house, train, Chip.load("core20_28nm"))
     rows = ledger.rows
-    finish("interpolation", options, [0], rows, promises(rows, quick=options.quick), ["scipy", *_installed()])
+    finish("interpolation", options, [0], rows, check_targets(rows, quick=options.quick), ["scipy", *_installed()])
 
 
 if __name__ == "__main__":
-    command = parser(__doc__)
+    command = make_parser(__doc__)
     data = data_folder()
     command.add_argument("--images", type=Path, default=data / "sr" / "InterpClassic", help="folder of the images")
     main(command.parse_args())

@@ -27,7 +27,7 @@ import torch.nn.functional as F
 from torch import Tensor
 from torch.nn.grad import conv2d_input, conv2d_weight
 
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from neuro_engine.kernels import build, native, reference
 from neuro_engine.kernels.native import Geometry
 from neuro_engine.neuron import LIF
@@ -41,7 +41,7 @@ SYNAPTIC, NEURAL = ("FP", "BP", "WG"), ("neuron forward", "neuron backward")
 Call = Callable[[], object]
 
 
-class Case:
+class ConvCase:
     """A 3x3 convolution and its neurons, for one density of spikes and of the gradient."""
 
     def __init__(self, images: int, channels: int, side: int, density: float) -> None:
@@ -87,7 +87,7 @@ class Case:
         }
         return calls[operation]
 
-    def wanted(self, operation: str) -> Any:
+    def expected_result(self, operation: str) -> Any:
         """The correct result of the kernel."""
         if operation == "FP":
             return reference.gather(self.x, self.weight, None, self.forward, self.shape, torch.float32)
@@ -109,7 +109,7 @@ def _neuron_backward(grad: Tensor, membrane: Tensor) -> tuple[Tensor, Tensor, Te
 
 
 @contextmanager
-def threads(count: int) -> Iterator[None]:
+def use_threads(count: int) -> Iterator[None]:
     """Run torch and the native kernels with this number of threads."""
     before = torch.get_num_threads()
     torch.set_num_threads(count)
@@ -119,7 +119,7 @@ def threads(count: int) -> Iterator[None]:
         torch.set_num_threads(before)
 
 
-def within(library: ctypes.CDLL, call: Call) -> Call:
+def use_library(library: ctypes.CDLL, call: Call) -> Call:
     """Make a call that uses the native kernels of another library."""
 
     def run() -> object:
@@ -129,7 +129,7 @@ def within(library: ctypes.CDLL, call: Call) -> Call:
     return run
 
 
-def race(base: Call, contestants: Mapping[str, Call], rounds: int) -> dict[str, float]:
+def time_in_turns(base: Call, contestants: Mapping[str, Call], rounds: int) -> dict[str, float]:
     """CPU time of `base` in ms, and the others' times relative to it. Medians over rounds with one turn for each."""
     calls = {"torch": base, **contestants}
     for call in calls.values():
@@ -148,7 +148,7 @@ def race(base: Call, contestants: Mapping[str, Call], rounds: int) -> dict[str, 
 
 def longest_wait() -> float:
     """Longest time that a kernel in another thread stopped the main thread, relative to the time of the kernel."""
-    case = Case(64, 64, 32, 0.5)
+    case = ConvCase(64, 64, 32, 0.5)
     spent: list[float] = []
 
     def work() -> None:
@@ -172,7 +172,7 @@ ROUNDS = {True: 3, False: 15}
 
 
 @dataclass(frozen=True)
-class Contest:
+class KernelComparison:
     """The contestants.
 
     Attributes:
@@ -189,23 +189,23 @@ class Contest:
         for images, channels, side in SHAPES[:1] if quick else SHAPES:
             where = {"channels": channels, "side": side}
             for density in DENSITIES[1:4:2] if quick else DENSITIES:
-                case = Case(images, channels, side, density)
+                case = ConvCase(images, channels, side, density)
                 for operation in SYNAPTIC:
-                    timed = race(case.dense(operation), self._native(case, operation), rounds)
+                    timed = time_in_turns(case.dense(operation), self._native(case, operation), rounds)
                     yield {"operation": operation, "storage": "fp32", **where, "density": density, **timed}
-            case = Case(images, channels, side, DENSITIES[2])
+            case = ConvCase(images, channels, side, DENSITIES[2])
             for operation in NEURAL:
-                timed = race(case.dense(operation), self._native(case, operation), rounds)
+                timed = time_in_turns(case.dense(operation), self._native(case, operation), rounds)
                 yield {"operation": operation, "storage": "fp32", **where, "density": None, **timed}
                 half = torch.float16
-                timed = race(case.dense(operation, half), self._native(case, operation, half), rounds)
+                timed = time_in_turns(case.dense(operation, half), self._native(case, operation, half), rounds)
                 yield {"operation": operation, "storage": "fp16", **where, "density": None, **timed}
 
-    def _native(self, case: Case, operation: str, dtype: torch.dtype = torch.float32) -> dict[str, Call]:
+    def _native(self, case: ConvCase, operation: str, dtype: torch.dtype = torch.float32) -> dict[str, Call]:
         call = case.kernel(operation, dtype)
         found: dict[str, Call] = {f"c {self.level}": call}
         if self.lower:
-            found[f"c {self.lower[0]}"] = within(self.lower[1], call)
+            found[f"c {self.lower[0]}"] = use_library(self.lower[1], call)
         return found
 
     def musts(self, *, quick: bool) -> list[dict[str, Any]]:
@@ -213,16 +213,16 @@ class Contest:
         worst = 0.0
         fixed_threads = fixed_levels = True
         for images, channels, side in SHAPES[:1] if quick else SHAPES:
-            case = Case(images, channels, side, 0.2)
+            case = ConvCase(images, channels, side, 0.2)
             for operation in (*SYNAPTIC, *NEURAL):
-                wanted = _tensors(case.wanted(operation))
+                expected_result = _tensors(case.expected_result(operation))
                 call = case.kernel(operation)
                 one = _tensors(call())
-                worst = max(worst, _error(one, wanted))
-                with threads(2):
+                worst = max(worst, _error(one, expected_result))
+                with use_threads(2):
                     fixed_threads &= _same(_tensors(call()), one)
                 if self.lower:
-                    fixed_levels &= _same(_tensors(within(self.lower[1], call)()), one)
+                    fixed_levels &= _same(_tensors(use_library(self.lower[1], call)()), one)
         musts = [
             must("largest error by largest value, native kernels", worst, "<=", 1e-5),
             must("same bits on 1 and 2 threads", float(fixed_threads), "==", 1.0),
@@ -241,10 +241,10 @@ def _same(a: tuple[Tensor, ...], b: tuple[Tensor, ...]) -> bool:
     return all(torch.equal(x, y) for x, y in zip(a, b, strict=True))
 
 
-def _error(found: tuple[Tensor, ...], wanted: tuple[Tensor, ...]) -> float:
+def _error(found: tuple[Tensor, ...], expected_result: tuple[Tensor, ...]) -> float:
     return max(
         float((a.double() - b.double()).abs().max() / b.double().abs().max())
-        for a, b in zip(found, wanted, strict=True)
+        for a, b in zip(found, expected_result, strict=True)
     )
 
 
@@ -278,7 +278,7 @@ def _read_output(*command: str) -> str:
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     level = build.level()
     if level is None or native.library() is None:
         sys.exit(f"there are no native kernels to measure: {build.find()[1]}")
@@ -286,10 +286,10 @@ def main() -> None:
         folder, levels = Path(name), list(build.LEVELS)
         below = levels[levels.index(level) + 1 :] if level in levels else []
         lower = (below[0], ctypes.CDLL(str(build.compile_library(folder / "lower", below[0])))) if below else None
-        contest = Contest(level, lower)
-        with threads(1):
-            rows = list(contest.rows(quick=options.quick))
-            musts = contest.musts(quick=options.quick)
+        comparison = KernelComparison(level, lower)
+        with use_threads(1):
+            rows = list(comparison.rows(quick=options.quick))
+            musts = comparison.musts(quick=options.quick)
         rows.append(measure_build(level, folder))
     finish("kernels", options, [SEED], rows, musts)
 

@@ -17,7 +17,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 
 SEEDS = (0, 1, 2)
 
@@ -31,7 +31,7 @@ def train(out: Path, *options: str) -> dict[str, Any]:
     return {**report, "command_wall_s": time.perf_counter() - began_s}
 
 
-def row(name: str, report: dict[str, Any]) -> dict[str, Any]:
+def make_row(name: str, report: dict[str, Any]) -> dict[str, Any]:
     """The figures of one run."""
     final = report["final"]
     return {
@@ -62,7 +62,7 @@ def help_cpu_s() -> float:
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     common = ("--preset", "tiny", "--workers", "2") if options.quick else ()
     seeds = SEEDS[:1] if options.quick else SEEDS
     rows = []
@@ -70,11 +70,11 @@ def main() -> None:
         out = Path(folder)
         for seed in seeds:
             chosen = (*common, "--seed", str(seed))
-            rows.append(row("carried", train(out, *chosen, "--run-id", f"carried-{seed}")))
+            rows.append(make_row("carried", train(out, *chosen, "--run-id", f"carried-{seed}")))
             reset = ("--set", "workload.carry_state=false", "--run-id", f"reset-{seed}")
-            rows.append(row("reset", train(out, *chosen, *reset)))
+            rows.append(make_row("reset", train(out, *chosen, *reset)))
         bare = train(out, *common, "--seed", "0", "--no-trace", "--run-id", "bare")
-        rows.append(row("carried, not counted", bare))
+        rows.append(make_row("carried, not counted", bare))
     carried = [r["accuracy"] for r in rows if r["variant"] == "carried"]
     gaps = [c - r["accuracy"] for c, r in zip(carried, (r for r in rows if r["variant"] == "reset"), strict=True)]
     same = float(rows[0]["model_sha256"] == rows[-1]["model_sha256"])

@@ -20,8 +20,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from benchmarks.support.common import finish, must, parser
-from benchmarks.support.drills import begin, end, models, submit, wait_for_all
+from benchmarks.support.common import finish, make_parser, must
+from benchmarks.support.drills import await_end, model_digests, start_long_run, submit, wait_for_all
 from neurofed.cluster.containers import connect, engine_errors
 from neurofed.cluster.federation import ContainerFederation
 from neurofed.cluster.layout import ClusterLayout
@@ -53,7 +53,7 @@ class _Fleet:
 
     def up(self) -> bool:
         """Start what is missing while each core is busy. Returns whether all containers became healthy."""
-        with _busy():
+        with _keep_cores_busy():
             return self.compose("up", "--detach", "--no-build", "--wait")
 
 
@@ -62,9 +62,9 @@ def _down_and_up(fleet: _Fleet) -> bool:
 
 
 def _rolling_restart(fleet: _Fleet) -> bool:
-    for number in range(1, fleet.plan.workers + 1):
+    for index in range(1, fleet.plan.workers + 1):
         with engine_errors("restarting a worker"):
-            fleet.federation.worker(f"worker-{number}").restart()
+            fleet.federation.worker(f"worker-{index}").restart()
         wait_for_all(fleet.federation, fleet.plan)
     return True
 
@@ -77,15 +77,17 @@ def _changed_limit(fleet: _Fleet) -> bool:
 _DISTURBANCES = {"down and up": _down_and_up, "rolling restart": _rolling_restart, "changed limit": _changed_limit}
 
 
-def _disturbed(fleet: _Fleet, run_id: str, name: str, pause_s: float, expected: Sequence[str]) -> dict[str, Any]:
+def _train_with_disturbance(
+    fleet: _Fleet, run_id: str, name: str, pause_s: float, expected: Sequence[str]
+) -> dict[str, Any]:
     """Train with a disturbance some time after the first task. Returns the row of this run."""
-    begin(fleet.federation, fleet.plan, run_id, *_RUN)
+    start_long_run(fleet.federation, fleet.plan, run_id, *_RUN)
     time.sleep(pause_s)
     begun_s = time.monotonic()
     healthy = _DISTURBANCES[name](fleet)
     took_s = time.monotonic() - begun_s
-    events = end(fleet.federation, fleet.plan, run_id, _PATIENCE_S)
-    equal = models(events) == list(expected)
+    events = await_end(fleet.federation, fleet.plan, run_id, _PATIENCE_S)
+    equal = model_digests(events) == list(expected)
     ending = next(event["run_finished"] for event in events if "run_finished" in event)
     row = {"run": run_id, "what": name, "after_s": pause_s, "took_s": took_s, "healthy": healthy, "equal": equal}
     print(row | {"reason": ending.get("reason", "")}, flush=True)
@@ -98,7 +100,7 @@ def _compute() -> None:
 
 
 @contextlib.contextmanager
-def _busy() -> Iterator[None]:
+def _keep_cores_busy() -> Iterator[None]:
     """Keep each core busy with other work."""
     others = [multiprocessing.Process(target=_compute, daemon=True) for _ in range(os.cpu_count() or 1)]
     for process in others:
@@ -117,16 +119,16 @@ def _drill(runs: int) -> list[dict[str, Any]]:
         if not fleet.up():
             raise RuntimeError("the containers did not become healthy")
         submit(fleet.federation, fleet.plan, "whole", *_RUN)
-        whole = models(end(fleet.federation, fleet.plan, "whole", _PATIENCE_S))
+        whole = model_digests(await_end(fleet.federation, fleet.plan, "whole", _PATIENCE_S))
         return [
-            _disturbed(fleet, f"run-{k}", chance.choice(list(_DISTURBANCES)), chance.uniform(0, 10), whole)
+            _train_with_disturbance(fleet, f"run-{k}", chance.choice(list(_DISTURBANCES)), chance.uniform(0, 10), whole)
             for k in range(runs)
         ]
     finally:
         fleet.compose("down", "--volumes")
 
 
-def _musts(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
+def _check_targets(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
     ups = [row["healthy"] for row in rows if row["what"] != "rolling restart"]
     return [
         must("disturbed runs with the weights of a whole run", sum(row["equal"] for row in rows), "==", len(rows)),
@@ -136,11 +138,11 @@ def _musts(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
 
 def main() -> None:
     """Run the drill."""
-    given = parser(__doc__)
+    given = make_parser(__doc__)
     given.add_argument("--runs", type=int, default=20, help="number of disturbed runs")
     options = given.parse_args()
     rows = _drill(2 if options.quick else options.runs)
-    finish("maintenance", options, [_SEED], rows, _musts(rows))
+    finish("maintenance", options, [_SEED], rows, _check_targets(rows))
 
 
 if __name__ == "__main__":

@@ -24,8 +24,8 @@ from types import MappingProxyType
 from typing import Any
 
 from benchmarks.support.common import finish
-from benchmarks.support.datasets import nmnist
-from benchmarks.support.ledger import Row, in_parallel, parser
+from benchmarks.support.datasets import nmnist_folds
+from benchmarks.support.ledger import Row, in_parallel, make_parser
 from benchmarks.support.rounds import LocalFederation
 from neurofed import metrics
 from neurofed.v1.control_pb2 import RunSpec
@@ -65,7 +65,7 @@ RULES: Mapping[str, Variant] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Scale:
+class BenchmarkSize:
     """Amount of work in the benchmark."""
 
     preset: str
@@ -83,12 +83,14 @@ class Scale:
         return "N-MNIST" if self.folds else "video"
 
 
-FULL = Scale("small", 6, 10, tuple(PARTITIONS), (0, 1, 2))
+FULL = BenchmarkSize("small", 6, 10, tuple(PARTITIONS), (0, 1, 2))
 """Six workers, so that each has two of the twelve classes."""
-RECORDINGS = Scale("nmnist", 5, 10, tuple(PARTITIONS)[1:], (0, 1, 2), {"schedule": "together"})
+RECORDINGS = BenchmarkSize("nmnist", 5, 10, tuple(PARTITIONS)[1:], (0, 1, 2), {"schedule": "together"})
 """Five workers, so that each has two of the ten classes. All parts of the network are trained in every round."""
-QUICK = Scale("tiny", 3, 2, ("two-classes",), (0,), {"train_clips": "48", "test_clips": "24", "local_epochs": "1"})
-QUICK_RECORDINGS = Scale("nmnist", 5, 1, ("two-classes",), (0,), {"schedule": "together", "frames": "2"})
+QUICK = BenchmarkSize(
+    "tiny", 3, 2, ("two-classes",), (0,), {"train_clips": "48", "test_clips": "24", "local_epochs": "1"}
+)
+QUICK_RECORDINGS = BenchmarkSize("nmnist", 5, 1, ("two-classes",), (0,), {"schedule": "together", "frames": "2"})
 
 
 class Federation(LocalFederation[FederatedTask]):
@@ -102,7 +104,7 @@ class Federation(LocalFederation[FederatedTask]):
     """
 
     def __init__(
-        self, scale: Scale, partition: str, seed: int, settings: Mapping[str, str] = MappingProxyType({})
+        self, scale: BenchmarkSize, partition: str, seed: int, settings: Mapping[str, str] = MappingProxyType({})
     ) -> None:
         run = RunSpec(workload="video-classification", preset=scale.preset, workers=scale.workers, seed=seed)
         run.settings.update({**scale.settings, **PARTITIONS[partition], **settings})
@@ -127,7 +129,7 @@ class Federation(LocalFederation[FederatedTask]):
         return self.accuracy(self.train(self.initial, rule=strategy))
 
 
-def accuracy(scale: Scale, partition: str, variant: str, seed: int) -> Row:
+def accuracy(scale: BenchmarkSize, partition: str, variant: str, seed: int) -> Row:
     """Accuracy of one variant: a rule, or one of the bounds."""
     chosen = RULES.get(variant, Variant(""))
     federation = Federation(scale, partition, seed, chosen.workload)
@@ -140,13 +142,13 @@ def accuracy(scale: Scale, partition: str, variant: str, seed: int) -> Row:
     return {"accuracy": value}
 
 
-def variants(scale: Scale) -> list[tuple[str, str]]:
+def list_variants(scale: BenchmarkSize) -> list[tuple[str, str]]:
     """The variants to measure. With centralised data, the partition makes no difference, so it is measured once."""
     rules = [(partition, name) for partition in scale.partitions for name in (*RULES, LOCAL)]
     return [(scale.partitions[0], CENTRALISED), *rules]
 
 
-def table(data: str, wanted: Sequence[tuple[str, str]], values: Sequence[Sequence[float]]) -> list[dict[str, Any]]:
+def make_table(data: str, wanted: Sequence[tuple[str, str]], values: Sequence[Sequence[float]]) -> list[dict[str, Any]]:
     """A row for each variant, from its accuracies by seed."""
     return [
         {
@@ -162,9 +164,9 @@ def table(data: str, wanted: Sequence[tuple[str, str]], values: Sequence[Sequenc
     ]
 
 
-def measured(scale: Scale, keep: Path | None) -> list[dict[str, Any]]:
+def measure_table(scale: BenchmarkSize, keep: Path | None) -> list[dict[str, Any]]:
     """The table for one data set."""
-    wanted = variants(scale)
+    wanted = list_variants(scale)
     jobs = [
         (
             {"data": scale.data, "partition": partition, "variant": name, "seed": seed},
@@ -174,17 +176,17 @@ def measured(scale: Scale, keep: Path | None) -> list[dict[str, Any]]:
         for seed in scale.seeds
     ]
     found, seeds = [row["accuracy"] for row in in_parallel(keep, jobs)], len(scale.seeds)
-    return table(scale.data, wanted, [found[start : start + seeds] for start in range(0, len(found), seeds)])
+    return make_table(scale.data, wanted, [found[start : start + seeds] for start in range(0, len(found), seeds)])
 
 
 def main() -> None:
     """Run the benchmark."""
-    options = parser(__doc__).parse_args()
+    options = make_parser(__doc__).parse_args()
     scale, recorded = (QUICK, QUICK_RECORDINGS) if options.quick else (FULL, RECORDINGS)
-    rows = measured(scale, options.keep)
-    with nmnist() as folds:
+    rows = measure_table(scale, options.keep)
+    with nmnist_folds() as folds:
         if folds:
-            rows += measured(replace(recorded, folds=folds), options.keep)
+            rows += measure_table(replace(recorded, folds=folds), options.keep)
     finish("non_iid", options, scale.seeds, rows, [])
 
 

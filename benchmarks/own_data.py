@@ -22,8 +22,8 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.main_job import train
-from benchmarks.support.common import arguments, finish, must
-from benchmarks.support.datasets import cifar10_archive, digits, nmnist, photos, split
+from benchmarks.support.common import finish, must, parse_arguments
+from benchmarks.support.datasets import cifar10_archive, nmnist_folds, split_folder, write_cifar10, write_digits
 from neurofed.client import AggregatorClient
 from neurofed.events.summary import is_over
 from neurofed.local_fleet import LocalData, LocalFleet
@@ -32,9 +32,9 @@ from neurofed.v1.control_pb2 import RunSpec
 from workloads.own_data import Layout, list_examples
 
 SEEDS = (0, 1, 2)
-WORKERS, EACH, ROUNDS = 5, 1000, 6
+WORKERS, IMAGES_PER_WORKER, ROUNDS = 5, 1000, 6
 """Number of workers, of images for each, and of rounds."""
-_LISTED = 20_000
+_LISTED_FILES = 20_000
 _IMAGES = ("--workload", "image-classification")
 _MIB = 1 << 20
 
@@ -42,7 +42,7 @@ _MIB = 1 << 20
 def accuracy_rows(folder: Path, images: Path, seeds: tuple[int, ...], *options: str) -> Iterator[dict[str, Any]]:
     """Train on the same images as the workers' own folders and as parts of a common folder, in turn."""
     for seed in seeds:
-        parts = split(images, folder / f"parts-{seed}", "--workers", str(WORKERS), "--seed", str(seed))
+        parts = split_folder(images, folder / f"parts-{seed}", "--workers", str(WORKERS), "--seed", str(seed))
         common = (*_IMAGES, *options, "--seed", str(seed))
         ways = {
             "own folders": ("--data", f"photos={parts}"),
@@ -69,9 +69,9 @@ def _models_down(report: dict[str, Any]) -> float:
     return statistics.median(later)
 
 
-def few_classes(folder: Path, seed: int, rounds: int) -> dict[str, Any]:
+def train_on_few_classes(folder: Path, seed: int, rounds: int) -> dict[str, Any]:
     """Three workers with three of eight classes each, trained with SCAFFOLD."""
-    images, parts = digits(folder / "eight", 8), folder / "few"
+    images, parts = write_digits(folder / "eight", 8), folder / "few"
     for worker, classes in enumerate(("012", "345", "567")):
         for name in classes:
             for path in sorted((images / "train" / name).iterdir()):
@@ -91,10 +91,10 @@ def few_classes(folder: Path, seed: int, rounds: int) -> dict[str, Any]:
     }
 
 
-def recordings(folder: Path, source: Path) -> dict[str, Any]:
+def count_used_recordings(folder: Path, source: Path) -> dict[str, Any]:
     """Three workers with 70, 70 and 60 different recordings of N-MNIST. Counts how many of them are used."""
-    for number, path in enumerate(sorted(source.glob("*/*"))[::4][:200]):
-        target = folder / "boards" / f"worker-{min(number // 70, 2)}" / path.parent.name / path.name
+    for index, path in enumerate(sorted(source.glob("*/*"))[::4][:200]):
+        target = folder / "boards" / f"worker-{min(index // 70, 2)}" / path.parent.name / path.name
         target.parent.mkdir(parents=True, exist_ok=True)
         target.hardlink_to(path)
     chosen = ("--workload", "tclsta", "--preset", "tiny", "--workers", "3", "--rounds", "1")
@@ -106,10 +106,10 @@ def recordings(folder: Path, source: Path) -> dict[str, Any]:
 
 def worker_mib(folder: Path, images: Path, each: int) -> float:
     """Peak memory of a worker with 1000 images of 32x32 pixels, five passes, and 20 time steps."""
-    parts = split(images, folder / "one", "--workers", str(WORKERS))
+    parts = split_folder(images, folder / "one", "--workers", str(WORKERS))
     run = default_spec()
     run.workload, run.data, run.workers, run.rounds = "image-classification", "photos", 1, 1
-    run.settings.update({"steps": "20", "local_epochs": "5" if each == EACH else "1", "size": "32"})
+    run.settings.update({"steps": "20", "local_epochs": "5" if each == IMAGES_PER_WORKER else "1", "size": "32"})
     return worker_usage(folder, run, LocalData("photos", parts))[0]
 
 
@@ -132,31 +132,35 @@ def worker_usage(folder: Path, run: RunSpec, data: LocalData | None = None) -> t
 
 def listing_cpu_s(folder: Path) -> float:
     """CPU time to list 20,000 files in 20 classes: the smallest of three measurements."""
-    for number in range(_LISTED):
-        path = folder / "many" / f"class-{number % 20}" / f"{number:05}.jpg"
+    for index in range(_LISTED_FILES):
+        path = folder / "many" / f"class-{index % 20}" / f"{index:05}.jpg"
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(b"0")
     times = []
     for _ in range(3):
         began_s = time.process_time()
-        assert len(list_examples(folder / "many", Layout(("images",)))) == _LISTED
+        assert len(list_examples(folder / "many", Layout(("images",)))) == _LISTED_FILES
         times.append(time.process_time() - began_s)
     return min(times)
 
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     archive = cifar10_archive()
     full = not options.quick and archive.is_file()
-    seeds, each = (SEEDS, EACH) if full else (SEEDS[:1], 0)
+    seeds, each = (SEEDS, IMAGES_PER_WORKER) if full else (SEEDS[:1], 0)
     chosen = ("--rounds", str(ROUNDS)) if full else ("--preset", "tiny")
-    with tempfile.TemporaryDirectory() as name, nmnist() as folds:
+    with tempfile.TemporaryDirectory() as name, nmnist_folds() as folds:
         folder = Path(name)
-        images = photos(archive, folder / "CIFAR-10", WORKERS * EACH // 10) if full else digits(folder / "digits")
+        images = (
+            write_cifar10(archive, folder / "CIFAR-10", WORKERS * IMAGES_PER_WORKER // 10)
+            if full
+            else write_digits(folder / "digits")
+        )
         rows = list(accuracy_rows(folder, images, seeds, *chosen))
-        few = [few_classes(folder / f"few-{seed}", seed, 8 if full else 2) for seed in seeds]
-        used = recordings(folder, folds[0] / "Train") if full and folds else None
+        few = [train_on_few_classes(folder / f"few-{seed}", seed, 8 if full else 2) for seed in seeds]
+        used = count_used_recordings(folder, folds[0] / "Train") if full and folds else None
         memory_mib = worker_mib(folder, images, each)
         listing_s = listing_cpu_s(folder)
     own, common = ([row["accuracy"] for row in rows if row["way"] == way] for way in ("own folders", "common folder"))

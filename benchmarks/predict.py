@@ -17,7 +17,7 @@ from pathlib import Path
 import numpy as np
 from PIL import Image
 
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 
 _FRAMES, _ROWS, _COLUMNS, _RATE = 180, 240, 320, 25
 _WORKLOADS = {"picture": "image-classification", "clip": "tclsta"}
@@ -29,15 +29,15 @@ def _noise(rng: np.random.Generator) -> np.ndarray:
     return np.asarray(small.resize((_COLUMNS, _ROWS), Image.Resampling.BICUBIC))
 
 
-def _film(path: Path) -> None:
+def _write_video(path: Path) -> None:
     import av
 
     picture = _noise(np.random.default_rng(0))
     with av.open(str(path), "w") as container:
         stream = container.add_stream("mpeg4", rate=_RATE)
         stream.height, stream.width, stream.pix_fmt = _ROWS, _COLUMNS, "yuv420p"
-        for number in range(_FRAMES):
-            moved = np.ascontiguousarray(np.roll(picture, 2 * number, axis=1))
+        for index in range(_FRAMES):
+            moved = np.ascontiguousarray(np.roll(picture, 2 * index, axis=1))
             container.mux(stream.encode(av.VideoFrame.from_ndarray(moved, format="rgb24")))
         container.mux(stream.encode())
 
@@ -55,13 +55,13 @@ def _cpu_s(*command: str, folder: Path) -> float:
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     measured: dict[str, list[float]] = {kind: [] for kind in _WORKLOADS}
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         files = {"picture": folder / "picture.jpg", "clip": folder / "clip.avi"}
         Image.fromarray(_noise(np.random.default_rng(0))).save(files["picture"])
-        _film(files["clip"])
+        _write_video(files["clip"])
         for kind, workload in _WORKLOADS.items():
             chosen = ("--workload", workload, "--preset", "tiny", "--rounds", "1", "--run-id", kind)
             _cpu_s("simulate", *chosen, "--clients", "2", "--processes", "1", folder=folder)

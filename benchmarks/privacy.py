@@ -17,7 +17,7 @@ from typing import Any, ParamSpec, TypeVar
 import numpy as np
 
 from benchmarks.aggregation import random_model, random_updates
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from neurofed.secagg import fixed, messages
 from server.aggregation import rule
 from server.aggregation.base import Model, Rule, Update
@@ -34,7 +34,7 @@ _SESSION = b"benchmark/1"
 
 
 @dataclass(frozen=True, slots=True)
-class Scale:
+class BenchmarkSize:
     """Amount of work in the benchmark.
 
     Attributes:
@@ -46,12 +46,12 @@ class Scale:
     turns: int
 
 
-FULL = Scale(990, 5)
-QUICK = Scale(100, 2)
+FULL = BenchmarkSize(990, 5)
+QUICK = BenchmarkSize(100, 2)
 WORKERS = (5, 20)
 
 
-class _Clock:
+class _CpuTimer:
     """Adds up CPU seconds by the name of the work."""
 
     def __init__(self) -> None:
@@ -64,29 +64,29 @@ class _Clock:
         return result
 
 
-def masked_round(updates: list[Update], gone: int) -> tuple[_Clock, Model, dict[str, int]]:
+def masked_round(updates: list[Update], gone: int) -> tuple[_CpuTimer, Model, dict[str, int]]:
     """One round of secure aggregation in which the last `gone` workers leave after the letters."""
-    clock, count = _Clock(), len(updates)
+    clock, count = _CpuTimer(), len(updates)
     threshold = threshold_for(count)
     aggregator = MaskedSum(threshold, _SESSION, fixed.count_vector_elements(updates[0].model))
-    workers = [MaskedWorker(number, threshold, _SESSION) for number in range(count)]
-    for number, worker in enumerate(workers):
+    workers = [MaskedWorker(index, threshold, _SESSION) for index in range(count)]
+    for index, worker in enumerate(workers):
         keys = clock.of("keys", worker.keys)
-        clock.of("aggregator", aggregator.admit, number, keys)
+        clock.of("aggregator", aggregator.admit, index, keys)
     roster = aggregator.roster()
-    for number, worker in enumerate(workers):
+    for index, worker in enumerate(workers):
         sent = clock.of("letters", worker.letters, roster)
-        clock.of("aggregator", aggregator.relay, number, sent)
+        clock.of("aggregator", aggregator.relay, index, sent)
     letters = aggregator.letters()
-    for number, worker in enumerate(workers[: count - gone]):
-        update = updates[number]
+    for index, worker in enumerate(workers[: count - gone]):
+        update = updates[index]
         vector = clock.of("fixed point", fixed.encode_weighted, update.model, update.examples, count)
-        masked = clock.of("mask", worker.mask, letters[number], vector)
-        clock.of("aggregator", aggregator.add, number, masked)
+        masked = clock.of("mask", worker.mask, letters[index], vector)
+        clock.of("aggregator", aggregator.add, index, masked)
     arrived = aggregator.arrived()
-    for number in arrived:
-        shares = clock.of("shares", workers[number].shares, arrived)
-        clock.of("aggregator", aggregator.open, number, shares)
+    for index in arrived:
+        shares = clock.of("shares", workers[index].shares, arrived)
+        clock.of("aggregator", aggregator.open, index, shares)
     total = clock.of("unmask", aggregator.total)
     mean, _ = clock.of("aggregator", mean_of, total, updates[0].model, len(arrived))
     entry = len(messages.pack({0: b""}))
@@ -173,7 +173,7 @@ def central_rows(model: Model, turns: int) -> list[Row]:
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     scale = QUICK if options.quick else FULL
     model = random_model(np.random.default_rng(_SEED), scale.hidden)
     rows, musts = secure_rows(model, scale.turns)

@@ -20,7 +20,7 @@ from functools import partial
 
 from benchmarks import non_iid
 from benchmarks.support.common import finish
-from benchmarks.support.ledger import Row, in_parallel, parser
+from benchmarks.support.ledger import Row, in_parallel, make_parser
 from server.aggregation import rule
 from server.privacy import accountant
 from server.privacy.central import Fixed, private
@@ -31,7 +31,7 @@ CLIPPED = accountant.MIN_NOISE
 
 
 @dataclass(frozen=True, slots=True)
-class Scale:
+class BenchmarkSize:
     """Amount of work in the benchmark.
 
     Attributes:
@@ -46,16 +46,16 @@ class Scale:
     noises: tuple[float | None, ...]
     clip: float
     seeds: tuple[int, ...]
-    training: non_iid.Scale
+    training: non_iid.BenchmarkSize
 
 
-FULL = Scale((5, 40), (None, CLIPPED, 0.02, 0.1, 0.5, 1.0), 1.0, (0, 1, 2), non_iid.FULL)
-QUICK = Scale((3,), (None, 0.5), 1.0, (0,), non_iid.QUICK)
+FULL = BenchmarkSize((5, 40), (None, CLIPPED, 0.02, 0.1, 0.5, 1.0), 1.0, (0, 1, 2), non_iid.FULL)
+QUICK = BenchmarkSize((3,), (None, 0.5), 1.0, (0,), non_iid.QUICK)
 
 
-def accuracy(scale: Scale, workers: int, noise: float | None, seed: int) -> Row:
+def accuracy(scale: BenchmarkSize, workers: int, noise: float | None, seed: int) -> Row:
     """Accuracy of one training."""
-    training = non_iid.Scale(
+    training = non_iid.BenchmarkSize(
         scale.training.preset, workers, scale.training.rounds, ("iid",), (seed,), scale.training.settings
     )
     strategy = rule("fedavg")
@@ -65,7 +65,7 @@ def accuracy(scale: Scale, workers: int, noise: float | None, seed: int) -> Row:
     return {"accuracy": value}
 
 
-def row(scale: Scale, workers: int, noise: float | None, found: Sequence[float]) -> Row:
+def make_row(scale: BenchmarkSize, workers: int, noise: float | None, found: Sequence[float]) -> Row:
     """One row of the table, from the accuracies by seed."""
     epsilon = None if noise is None else accountant.epsilon(noise, scale.training.rounds, DELTA)
     return {
@@ -83,7 +83,7 @@ def row(scale: Scale, workers: int, noise: float | None, found: Sequence[float])
 
 def main() -> None:
     """Run the benchmark."""
-    options = parser(__doc__).parse_args()
+    options = make_parser(__doc__).parse_args()
     scale = QUICK if options.quick else FULL
     wanted = [(workers, noise) for workers in scale.workers for noise in scale.noises]
     jobs = [
@@ -92,7 +92,7 @@ def main() -> None:
         for seed in scale.seeds
     ]
     found, seeds = [row["accuracy"] for row in in_parallel(options.keep, jobs)], len(scale.seeds)
-    rows = [row(scale, *variant, found[i * seeds : (i + 1) * seeds]) for i, variant in enumerate(wanted)]
+    rows = [make_row(scale, *variant, found[i * seeds : (i + 1) * seeds]) for i, variant in enumerate(wanted)]
     finish("private_accuracy", options, scale.seeds, rows, [])
 
 

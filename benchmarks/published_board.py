@@ -10,19 +10,19 @@ from __future__ import annotations
 import tempfile
 from pathlib import Path
 
-from benchmarks.published.training import FEDSNN, QUICK, Training, cifar10, worker
-from benchmarks.support.common import finish, must, parser
-from benchmarks.support.datasets import digits
+from benchmarks.published.training import FEDSNN, QUICK, Training, cifar10, measure_worker
+from benchmarks.support.common import finish, make_parser, must
+from benchmarks.support.datasets import write_digits
 
 
 def main() -> None:
     """Run the benchmark."""
-    options = parser(__doc__).parse_args()
+    options = make_parser(__doc__).parse_args()
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        settings = {"folder": digits(folder, 3), **QUICK} if options.quick else cifar10(folder, 5000, 1000)
+        settings = {"folder": write_digits(folder, 3), **QUICK} if options.quick else cifar10(folder, 5000, 1000)
         run = Training(FEDSNN, {**settings, "micro_batch": 4})
-        row = {"variant": "VGG-9, micro_batch=4", **worker(run, scores=["accuracy"])}
+        row = {"variant": "VGG-9, micro_batch=4", **measure_worker(run, scores=["accuracy"])}
     aim = must("worker, VGG-9, micro_batch=4, whole round: peak memory, MiB", row["peak_mib"], "<=", 800)
     finish("published_board", options, [run.seed], [row], [aim])
 

@@ -13,7 +13,7 @@ from html import escape
 from pathlib import Path
 from typing import Any, Final
 
-from benchmarks.support.common import short
+from benchmarks.support.common import format_value
 from benchmarks.support.tables import HIGHLIGHTS, TABLES, Table
 from neurofed.report import tables as html
 from neurofed.report.charts import bar_chart
@@ -32,16 +32,16 @@ _ABOUT: Final = (
 Result = Mapping[str, Any]
 
 
-def results() -> list[Result]:
+def load_results() -> list[Result]:
     """The saved results, the main job first."""
     found = [json.loads(path.read_text()) for path in sorted((HERE / "results").glob("*.json"))]
     return sorted(found, key=lambda result: result["name"] != "main_job")
 
 
-def markdown(found: Sequence[Result]) -> str:
+def render_markdown(found: Sequence[Result]) -> str:
     """The report as Markdown."""
     lines = ["# Benchmarks", "", "Written by `make bench` from the files in [results](results).", _ABOUT, ""]
-    rows = [[f"[{r['name']}](#{r['name']})", _question(r["name"]), _score(r)] for r in found]
+    rows = [[f"[{r['name']}](#{r['name']})", _read_summary(r["name"]), _score(r)] for r in found]
     lines += _table(["benchmark", "what it asks", "met"], rows)
     for result in found:
         name = result["name"]
@@ -49,7 +49,7 @@ def markdown(found: Sequence[Result]) -> str:
             "",
             f"## {name}",
             "",
-            f"{_question(name)} `python -m benchmarks.{name}`, [all rows](results/{name}.json).",
+            f"{_read_summary(name)} `python -m benchmarks.{name}`, [all rows](results/{name}.json).",
         ]
         lines += ["", _provenance(result), "", *_table(["aim", "", "got", ""], _aims(result))]
         for table in TABLES.get(name, ()):
@@ -58,7 +58,7 @@ def markdown(found: Sequence[Result]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def highlights(found: Sequence[Result]) -> str:
+def render_highlights(found: Sequence[Result]) -> str:
     """The README's figures: some targets in plain words, and how many of all targets are met."""
     aims = {aim[0]: [*aim[1:], result["name"]] for result in found for aim in _aims(result)}
     rows = [[figure, *aims[name]] for name, figure in HIGHLIGHTS.items()]
@@ -73,7 +73,7 @@ def highlights(found: Sequence[Result]) -> str:
     )
 
 
-def web_page(found: Sequence[Result]) -> str:
+def render_page(found: Sequence[Result]) -> str:
     """The report as one page that loads no other files, in the style of a run's report."""
     head = f'<header><div class="top"><h1>Benchmarks</h1></div><p class="what">{escape(_ABOUT)}</p></header>'
     return render_page("Benchmarks", [head, *(_section(result) for result in found)])
@@ -88,20 +88,20 @@ def _section(result: Result) -> str:
     drawings = []
     for table in TABLES.get(result["name"], ()):
         columns, cells = _grid(table, result)
-        drawings += list(_drawings(table, columns, result)) if table.drawn else []
+        drawings += list(_draw_charts(table, columns, result)) if table.drawn else []
         escaped = [list(map(escape, row)) for row in cells]
         head = [("", ""), *((column, table.source) for column in columns)]
         parts.append(
             f"<details open><summary>{escape(table.title)}</summary>{html.render_table(head, escaped)}</details>"
         )
-    about = f"{_question(result['name']).replace('`', '')} {_provenance(result)}"
+    about = f"{_read_summary(result['name']).replace('`', '')} {_provenance(result)}"
     return render_section(f"{result['name']}: {_score(result)} met", about, drawings, "".join(parts))
 
 
 _STATES: Final = {"met": "completed", "MISSED": "failed"}
 
 
-def _drawings(table: Table, columns: Sequence[str], result: Result) -> Iterator[str]:
+def _draw_charts(table: Table, columns: Sequence[str], result: Result) -> Iterator[str]:
     """A picture for each column."""
     cells = table.cells(result["rows"])
     for column in columns:
@@ -121,8 +121,8 @@ def _aims(result: Result) -> list[list[str]]:
     return [
         [
             entry["name"],
-            f"{entry['op']} {short(entry['limit'])}",
-            "not measured" if entry["value"] is None else short(entry["value"]),
+            f"{entry['op']} {format_value(entry['limit'])}",
+            "not measured" if entry["value"] is None else format_value(entry["value"]),
             "met" if entry["met"] else "MISSED",
         ]
         for entry in result["must"]
@@ -141,7 +141,7 @@ def _provenance(result: Result) -> str:
     return f"Commit {result['commit']}; seeds {seeds}; {where}; {versions}."
 
 
-def _question(name: str) -> str:
+def _read_summary(name: str) -> str:
     """The first line of a benchmark's docstring. Does not import the benchmark."""
     file = HERE / name / "__main__.py"
     text = ast.get_docstring(ast.parse((file if file.exists() else HERE / f"{name}.py").read_text())) or ""
@@ -155,13 +155,13 @@ def _table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
 
 def main() -> None:
     """Write the report."""
-    found = results()
-    write_atomically(HERE / "report.md", markdown(found).encode())
+    found = load_results()
+    write_atomically(HERE / "report.md", render_markdown(found).encode())
     before, mark, rest = README.read_text().partition("<!-- measured -->\n")
     _, end, after = rest.partition("<!-- end -->")
-    write_atomically(README, f"{before}{mark}{highlights(found)}\n{end}{after}".encode())
+    write_atomically(README, f"{before}{mark}{render_highlights(found)}\n{end}{after}".encode())
     PAGE.parent.mkdir(exist_ok=True)
-    write_atomically(PAGE, web_page(found).encode())
+    write_atomically(PAGE, render_page(found).encode())
     print(f"{HERE / 'report.md'}\n{PAGE}")
 
 

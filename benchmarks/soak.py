@@ -17,9 +17,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from benchmarks.support.fleet import crowd, probe
-from benchmarks.support.fleet.kills import undisturbed
+from benchmarks.support.fleet.kills import train_reference
 from benchmarks.support.fleet.processes import Fleet, stub_run
 from neurofed.events.history import SnapshotHistory
 from neurofed.events.log import read_events
@@ -37,7 +37,7 @@ class Slope:
     high: float
 
 
-def slope(xs: Sequence[float], ys: Sequence[float], blocks: int = 10) -> Slope:
+def fit_slope(xs: Sequence[float], ys: Sequence[float], blocks: int = 10) -> Slope:
     """Fit a line through the medians of consecutive blocks, by least squares.
 
     Samples of memory depend on each other. So a fit through all samples would give a confidence interval that is too
@@ -95,10 +95,10 @@ def history_kib(log: Path) -> float:
     return history.packed_bytes / _KIB / len(history.snapshot().rounds)
 
 
-def judge(samples: list[Sample], rounds: int, workers: int, history: float) -> tuple[list[Row], list[Row]]:
+def check_growth(samples: list[Sample], rounds: int, workers: int, history: float) -> tuple[list[Row], list[Row]]:
     """Rows and targets. `history` is the growth of the history per round, in KiB."""
     warm = [sample for sample in samples if sample.round_number >= rounds // 10]
-    rss = slope([float(s.round_number) for s in warm], [s.rss_bytes / _KIB for s in warm])
+    rss = fit_slope([float(s.round_number) for s in warm], [s.rss_bytes / _KIB for s in warm])
     first, last = warm[0], warm[-1]
     row = {
         "rounds": rounds,
@@ -124,18 +124,18 @@ def judge(samples: list[Sample], rounds: int, workers: int, history: float) -> t
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     rounds, workers = (200, 10) if options.quick else (1000, 20)
     with (
         tempfile.TemporaryDirectory() as folder,
         Fleet(Path(folder), 0) as fleet,
         fleet.guest(crowd.__name__, fleet.address, str(workers)),
     ):
-        undisturbed(fleet, "warm", stub_run(workers, 5, model_bytes=_MODEL_BYTES))
+        train_reference(fleet, "warm", stub_run(workers, 5, model_bytes=_MODEL_BYTES))
         fleet.submit("soak", stub_run(workers, rounds, model_bytes=_MODEL_BYTES))
         samples = observe(fleet, "soak")
         history = history_kib(fleet.runs / "soak" / "events.jsonl")
-    rows, musts = judge(samples, rounds, workers, history)
+    rows, musts = check_growth(samples, rounds, workers, history)
     finish("soak", options, [0], rows, musts)
 
 

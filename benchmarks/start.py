@@ -16,11 +16,11 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from neurofed.events.log import read_events
 from neurofed.v1.monitor_pb2 import Event
 
-_HERE = Path(__file__).parents[1]
+_ROOT = Path(__file__).parents[1]
 _MARK = "NEUROFED_BENCHMARK_START"
 _PATIENCE_S = 600.0
 _TICK_S = 0.01
@@ -44,7 +44,7 @@ def _cpu_s(mark: str) -> float:
     return sum(int(ticks) for field in fields for ticks in field[11:15]) / os.sysconf("SC_CLK_TCK")
 
 
-def _measured(rounds: int) -> dict[str, Any]:
+def _measure_run(rounds: int) -> dict[str, Any]:
     """Run the default job, and measure its start and its pauses between rounds."""
     mark = str(time.time_ns())
     command = [sys.executable, "-P", "-m", "neurofed", "run", "--rounds", str(rounds), "--run-id", "run"]
@@ -53,7 +53,7 @@ def _measured(rounds: int) -> dict[str, Any]:
         begun_s = time.monotonic()
         process = subprocess.Popen(
             [*command, "--out", folder],
-            env=os.environ | {_MARK: mark, "PYTHONPATH": str(_HERE)},
+            env=os.environ | {_MARK: mark, "PYTHONPATH": str(_ROOT)},
             cwd=folder,
             stdout=subprocess.DEVNULL,
         )
@@ -84,10 +84,10 @@ def _idle_share(events: Sequence[Event]) -> float:
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
-    _measured(1)  # kernels are compiled at first use
+    options = parse_arguments(__doc__)
+    _measure_run(1)  # kernels are compiled at first use
     repeats, rounds = (1, 2) if options.quick else (5, 3)
-    rows = [_measured(rounds) for _ in range(repeats)]
+    rows = [_measure_run(rounds) for _ in range(repeats)]
     idle = statistics.median(row["idle"] for row in rows)
     musts = [must("share of a run in which no worker has a task", idle, "<=", 0.02)]
     finish("start", options, [], rows, musts)

@@ -24,7 +24,7 @@ from torch import Tensor
 
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.energy import energy_ratios
-from benchmarks.support.ledger import Ledger, Row, gap, mean_of, parser, summary
+from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
 from benchmarks.support.rounds import LocalFederation
 from neuro_engine.trace import Trace
 from neurofed.v1.control_pb2 import RunSpec
@@ -63,12 +63,12 @@ ABLATION: Mapping[str, LossWeights] = {
     "full + SinSR": LossWeights(inverse=1.0, consistency=1.0),
 }
 """Students with the teacher's architecture, by the terms of the loss in their training."""
-ANEW = "teacher 15, trained anew"
+RETRAINED = "teacher 15, trained anew"
 SPIKING: Mapping[str, str] = {"width": "48", "patches": "96"}
 """Settings of spiking students that differ from the preset."""
 
 
-class Bench:
+class SharedData:
     """Data and models that all rows need.
 
     Args:
@@ -118,16 +118,16 @@ def train(folder: Path, quick: bool) -> Row:
     return {}
 
 
-def trained_anew(bench: Bench, ledger: Ledger, folder: Path) -> None:
+def retrain_teacher(bench: SharedData, ledger: Ledger, folder: Path) -> None:
     """Time to train a teacher, and its scores."""
     ledger.once({"variant": "training of the teacher", "seed": 0}, lambda: train(folder, bench.quick), needed=True)
     ledger.once(
-        {"variant": ANEW, "seed": 0},
+        {"variant": RETRAINED, "seed": 0},
         lambda: bench.measured(multi_step_enlarger(load_teacher(folder / "teacher.safetensors"))),
     )
 
 
-def teachers(bench: Bench, ledger: Ledger) -> None:
+def score_teachers(bench: SharedData, ledger: Ledger) -> None:
     """Scores of bicubic interpolation and of the teacher with its samplers."""
     teacher, process = bench.teacher, bench.teacher.process
     four = DiffusionProcess(4, process.kappa, 0.2, process.temperature)
@@ -152,7 +152,7 @@ def teachers(bench: Bench, ledger: Ledger) -> None:
     ledger.once({"variant": "interpolation", "seed": 0}, lambda: bench.measured(None, "interpolation"))
 
 
-def speed(bench: Bench) -> Row:
+def measure_speed(bench: SharedData) -> Row:
     """Times of the teacher's steps and of a student's one step, from 128 x 128 to 512 x 512 pixels, in turn."""
     low = np.zeros((32, 32, 3) if bench.quick else (128, 128, 3), np.uint8)
     student = bench.student(LossWeights(distillation=0.0, adversarial=0.0), 0) if bench.quick else bench.teacher
@@ -186,7 +186,9 @@ def largest_tile() -> float:
     return max(given) / (TILE + 2 * MARGIN) ** 2
 
 
-def spiking(bench: Bench, seed: int, workers: int, steps: int, method: UpsamplerName = "bicubic") -> Row:
+def train_spiking_student(
+    bench: SharedData, seed: int, workers: int, steps: int, method: UpsamplerName = "bicubic"
+) -> Row:
     """A spiking student, trained in the rounds of a federation without a network. One worker is central training."""
     settings = {**SPIKING, "steps": str(steps), "upsampler": method}
     if bench.quick:
@@ -201,11 +203,11 @@ def spiking(bench: Bench, seed: int, workers: int, steps: int, method: Upsampler
     model.eval()
     low, began_s = np.zeros((128, 128, 3), np.uint8), time.process_time()
     enlarge_image(lambda noise, y: model(student_input(noise, y, steps)), low)
-    row: Row = {"to_512_cpu_s": time.process_time() - began_s, **layers(model, steps)}
+    row: Row = {"to_512_cpu_s": time.process_time() - began_s, **measure_layers(model, steps)}
     return {**bench.measured(lambda noise, y: model(student_input(noise, y, steps)), method), **row}
 
 
-def layers(model: Student, steps: int) -> Row:
+def measure_layers(model: Student, steps: int) -> Row:
     """Firing rate of each layer, and its modelled energy relative to a layer with real values, in one time step."""
     trace = Trace()
     y = images.generate_leaves(0, 1, 64)
@@ -214,11 +216,11 @@ def layers(model: Student, steps: int) -> Row:
     return energy_ratios(trace, steps)
 
 
-def promises(rows: Sequence[Row]) -> list[dict[str, Any]]:
+def check_targets(rows: Sequence[Row]) -> list[dict[str, Any]]:
     """The targets. They are for the student with all terms, not for the best one of the ablation."""
 
     def over(a: str, b: str, name: str = "psnr-db") -> float | None:
-        return gap(mean_of(rows, a, name), mean_of(rows, b, name))
+        return subtract(mean_of(rows, a, name), mean_of(rows, b, name))
 
     def off(value: float | None) -> float | None:
         return None if value is None else abs(value)
@@ -234,7 +236,7 @@ def promises(rows: Sequence[Row]) -> list[dict[str, Any]]:
             "bicubic on Set5, distance from 28.43 dB", off_from(mean_of(rows, "bicubic", "psnr-db"), 28.43), "<=", 0.02
         ),
         must("teacher, 15 deterministic steps, minus bicubic, dB", over("teacher 15", "bicubic"), ">=", 0.5),
-        must("the same of a teacher trained anew, dB", over(ANEW, "bicubic"), ">=", 0.5),
+        must("the same of a teacher trained anew, dB", over(RETRAINED, "bicubic"), ">=", 0.5),
         must("student against the teacher's 15 steps, dB", off(over(FULL, "teacher 15")), "<=", 0.3),
         must("student against the teacher's 15 steps, SSIM", off(over(FULL, "teacher 15", "ssim")), "<=", 0.01),
         must("calls of the student's network", mean_of(rows, "speed", "student_calls"), "==", 1),
@@ -264,20 +266,20 @@ def off_from(value: float | None, wanted: float) -> float | None:
 
 def main() -> None:
     """Run the benchmark."""
-    options = parser(__doc__)
+    options = make_parser(__doc__)
     options.add_argument("--train", type=Path, metavar="DIR", help="train a new teacher in this folder, or continue it")
     given = options.parse_args()
     torch.set_num_threads(1)
     ledger = Ledger.open(given.keep)
-    bench = Bench(given.quick)
+    bench = SharedData(given.quick)
     if given.train:
-        trained_anew(bench, ledger, given.train)
-    teachers(bench, ledger)
+        retrain_teacher(bench, ledger, given.train)
+    score_teachers(bench, ledger)
     for seed in bench.seeds:
         for workers, name in ((1, "spiking, T = 4, central"), (WORKERS, "spiking, T = 4, 5 workers")):
             ledger.once(
                 {"variant": name, "seed": seed},
-                partial(spiking, bench, seed, workers, 4),
+                partial(train_spiking_student, bench, seed, workers, 4),
             )
         for name, terms in ABLATION.items():
             ledger.once(
@@ -286,16 +288,16 @@ def main() -> None:
             )
     ledger.once(
         {"variant": "spiking, T = 4, central, interpolation before it", "seed": 0},
-        lambda: spiking(bench, 0, 1, 4, "interpolation"),
+        lambda: train_spiking_student(bench, 0, 1, 4, "interpolation"),
     )
     for steps in (1, 2):
         ledger.once(
             {"variant": f"spiking, T = {steps}, central", "seed": 0},
-            partial(spiking, bench, 0, 1, steps),
+            partial(train_spiking_student, bench, 0, 1, steps),
         )
-    ledger.once({"variant": "speed", "seed": 0}, lambda: speed(bench), alone=True)
+    ledger.once({"variant": "speed", "seed": 0}, lambda: measure_speed(bench), alone=True)
     rows = ledger.everything()
-    finish("super_resolution", given, bench.seeds, summary(rows), promises(rows), ["scikit-image"])
+    finish("super_resolution", given, bench.seeds, summarise(rows), check_targets(rows), ["scikit-image"])
 
 
 if __name__ == "__main__":

@@ -35,7 +35,7 @@ _NETWORKS: dict[str, Callable[..., SpikingNetwork]] = {
 }
 
 
-def _row(name: str, seed: int, train: datasets.Images, test: datasets.Images) -> dict[str, Any]:
+def _row(name: str, seed: int, train: datasets.LabelledImages, test: datasets.LabelledImages) -> dict[str, Any]:
     torch.manual_seed(seed)
     batches = torch.randperm(len(train.labels))[:IMAGES].split(BATCH)
     network = _NETWORKS[name](channels=3, side=32)
@@ -66,7 +66,7 @@ def _row(name: str, seed: int, train: datasets.Images, test: datasets.Images) ->
 
 def main() -> None:
     """Train each network with each seed."""
-    options = common.arguments(__doc__)
+    options = common.parse_arguments(__doc__)
     torch.set_num_threads(1)
     seeds, (data, train, test) = [0] if options.quick else [0, 1, 2], datasets.load_cifar10(options.quick)
     rows = [{"data": data, **_row(name, seed, train, test)} for name in _NETWORKS for seed in seeds]

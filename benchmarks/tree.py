@@ -23,7 +23,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from server.aggregation.base import Rule, Update
 from server.aggregation.fedavg import FEDAVG
 from server.aggregation.tree import PARTIAL, TREE
@@ -69,7 +69,7 @@ def levels_of(devices: int, parameters: int, fan_in: int, links: Links) -> list[
     return levels
 
 
-def by_arithmetic_s(levels: Sequence[Level], model_bytes: float, aggregator_rate: float, train_s: float) -> float:
+def compute_round_s(levels: Sequence[Level], model_bytes: float, aggregator_rate: float, train_s: float) -> float:
     """Duration of a round: the training time of the devices plus the time that each level adds."""
     total_s = train_s
     for level in levels:
@@ -79,7 +79,7 @@ def by_arithmetic_s(levels: Sequence[Level], model_bytes: float, aggregator_rate
     return total_s
 
 
-def by_simulation_s(
+def simulate_round_s(
     levels: Sequence[Level], model_bytes: float, aggregator_rate: float, train_s: float, spread: float, seed: int = 0
 ) -> float:
     """Duration of a round, simulated link by link.
@@ -126,7 +126,7 @@ def add_rate(rule: Rule[Any], update: Update, model: dict[str, Any], repeats: in
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     model = {"w": np.random.default_rng(0).standard_normal(PARAMETERS).astype(np.float32)}
     update = Update(model, 10)
     total = Update(PARTIAL.finish(PARTIAL.add(PARTIAL.init(model, 1), update)), 10)
@@ -140,8 +140,8 @@ def main() -> None:
     for devices in (5, 100, 1000, 10_000, 100_000, 1_000_000):
         flat = [Level(devices, float(model_bytes), links.device, links.add_models)]
         levels = levels_of(devices, PARAMETERS, FAN_IN, links)
-        expected_s = by_arithmetic_s(levels, model_bytes, links.aggregator, TRAIN_S)
-        found_s = by_simulation_s(levels, model_bytes, links.aggregator, TRAIN_S, 0.0)
+        expected_s = compute_round_s(levels, model_bytes, links.aggregator, TRAIN_S)
+        found_s = simulate_round_s(levels, model_bytes, links.aggregator, TRAIN_S, 0.0)
         differences.append(abs(found_s / expected_s - 1.0))
         rows.append(
             {
@@ -149,8 +149,8 @@ def main() -> None:
                 "fan_ins": "x".join(str(level.fan_in) for level in levels),
                 "arithmetic_s_modelled": expected_s,
                 "simulated_s_modelled": found_s,
-                "simulated_uneven_s_modelled": by_simulation_s(levels, model_bytes, links.aggregator, TRAIN_S, 0.5),
-                "flat_s_modelled": by_arithmetic_s(flat, model_bytes, links.aggregator, TRAIN_S),
+                "simulated_uneven_s_modelled": simulate_round_s(levels, model_bytes, links.aggregator, TRAIN_S, 0.5),
+                "flat_s_modelled": compute_round_s(flat, model_bytes, links.aggregator, TRAIN_S),
                 "top_up_mb_modelled": levels[-1].fan_in * levels[-1].up / 1e6,
                 "flat_top_up_mb_modelled": devices * model_bytes / 1e6,
             }

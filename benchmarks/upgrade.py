@@ -19,7 +19,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from benchmarks.support.common import finish, must, parser
+from benchmarks.support.common import finish, make_parser, must
 from neurofed.cluster.containers import connect
 from neurofed.errors import EngineError
 
@@ -119,7 +119,7 @@ def wheel_folders(folder: Path) -> dict[str, Path]:
     """
     dependencies = next(iter((_ENGINE_FOLDER / "wheels").glob("*")), None)
     if dependencies is None:
-        raise FileNotFoundError(f"expected wheels in {_ENGINE_FOLDER}, got none: run deploy/ci/image.sh")
+        raise FileNotFoundError(f"no wheels in {_ENGINE_FOLDER}; run deploy/ci/image.sh")
     for name in ("first", "next", "broken"):
         (folder / name).mkdir()
     command = [sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", str(folder / "first"), str(ROOT)]
@@ -131,9 +131,9 @@ def wheel_folders(folder: Path) -> dict[str, Path]:
     return {"/wheels": dependencies, **{f"/{name}": folder / name for name in ("first", "next", "broken")}}
 
 
-def _repack(wheel: Path, folder: Path, number: str, changes: Mapping[str, tuple[bytes, bytes]] | None = None) -> None:
+def _repack(wheel: Path, folder: Path, index: str, changes: Mapping[str, tuple[bytes, bytes]] | None = None) -> None:
     """Copy a wheel as version 9.0.devNUMBER, and replace text in some of its files."""
-    old, new = wheel.name.split("-")[1], f"9.0.dev{number}"
+    old, new = wheel.name.split("-")[1], f"9.0.dev{index}"
     with (
         zipfile.ZipFile(wheel) as source,
         zipfile.ZipFile(folder / wheel.name.replace(old, new), "w", zipfile.ZIP_DEFLATED) as copy,
@@ -193,9 +193,9 @@ def _fleet(engine: Any, size: int) -> Iterator[tuple[Board, list[Board]]]:
         aggregator("cp", "-r", "/given/pki", "/srv/")  # it notes which tokens are used
         tls = ("--tls-dir", "pki/server", "--enrol-dir", "pki/ca")
         aggregator.start("aggregator", "server", "--listen", "0.0.0.0:9050", *tls)
-        boards = [start(f"{_NAME}-{number}") for number in range(1, size + 1)]
-        for number, board in enumerate(boards, 1):
-            board(*INSTALL, _ADDRESS, "--token", f"/given/pki/board-{number}.token")
+        boards = [start(f"{_NAME}-{index}") for index in range(1, size + 1)]
+        for index, board in enumerate(boards, 1):
+            board(*INSTALL, _ADDRESS, "--token", f"/given/pki/board-{index}.token")
         wait_until(lambda: len(_versions(aggregator)) == size, "the workers")
         yield aggregator, boards
 
@@ -222,8 +222,8 @@ def _installed_board(engine: Any, mounts: Mapping[str, Path], installed: Path) -
 def _provision(folder: Path, size: int) -> None:
     provision = [sys.executable, "-m", "neurofed", "provision"]
     subprocess.run([*provision, "init", str(folder), "--host", _HOST], check=True, stdout=subprocess.DEVNULL)
-    for number in range(1, size + 1):
-        command = [*provision, "token", str(folder), f"board-{number}"]
+    for index in range(1, size + 1):
+        command = [*provision, "token", str(folder), f"board-{index}"]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
@@ -259,8 +259,8 @@ def upgrade_drill(engine: Any, size: int, rounds: int) -> dict[str, Any]:
         wait_until(lambda: any("round_aggregated" in event for event in _events(aggregator)), "the first round")
         bad = size - 1  # the one before the last
         ends, during = [], 0
-        for number, board in enumerate(boards, 1):
-            ends.append(upgrade(board, "broken" if number == bad else "next"))
+        for index, board in enumerate(boards, 1):
+            ends.append(upgrade(board, "broken" if index == bad else "next"))
             during += not any("run_finished" in event for event in _events(aggregator))
         wait_until(lambda: len(_versions(aggregator)) == size, "all workers")
         after = _versions(aggregator)
@@ -277,14 +277,14 @@ def upgrade_drill(engine: Any, size: int, rounds: int) -> dict[str, Any]:
         _NEXT: sum(version == "9.0.dev9998" for version in after.values()),
         _OLD: int(after[f"board-{bad}"] == before[f"board-{bad}"]),
         "exit code of the bad upgrade": ends[bad - 1][0],
-        "from restart to joined, longest, s": max(s for number, (_, s) in enumerate(ends, 1) if number != bad),
+        "from restart to joined, longest, s": max(s for index, (_, s) in enumerate(ends, 1) if index != bad),
         _BACK: ends[bad - 1][1],
     }
 
 
 def main() -> None:
     """Run the benchmark."""
-    options = parser(__doc__)
+    options = make_parser(__doc__)
     options.add_argument("--boards", type=int, default=5, help="number of boards")
     options.add_argument("--rounds", type=int, default=400, help="rounds of the run, which must outlast the upgrades")
     chosen = options.parse_args()

@@ -21,8 +21,8 @@ import numpy as np
 import torch
 
 from benchmarks.support.common import data_folder, finish, must
-from benchmarks.support.ledger import Ledger, Row, gap, mean_of, parser, summary
-from benchmarks.support.rounds import ROUND, LocalFederation, round_wall
+from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
+from benchmarks.support.rounds import ROUND_ROW, LocalFederation, measure_round_wall
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.parameters import load_state
 from workloads.video_captioning import WORKLOAD
@@ -79,15 +79,15 @@ def caption_ms(task: VideoCaptioning, arrays: Mapping[str, Any], clips: int = 9)
     load_state(model, arrays)
     model.eval()
     weights = (0.5, 0.5)[: len(model.branches)]
-    for number in range(min(clips, len(task.data.test))):
-        clip, given = task.data.test.clip(number)
+    for index in range(min(clips, len(task.data.test))):
+        clip, given = task.data.test.clip(index)
         began_s = time.process_time()
         task.writer.describe(model, weights, clip, given)
         spent.append(1e3 * (time.process_time() - began_s))
     return float(np.median(spent))
 
 
-def bounds(ledger: Ledger, preset: str, seed: int) -> None:
+def score_bounds(ledger: Ledger, preset: str, seed: int) -> None:
     """Scores without looking at the clips, and scores of captions made from the known scenes."""
     data = open_source(WORKLOAD.settings(preset, {}), seed)
     references, scenes = data.test.references(), data.test.scenes()
@@ -106,7 +106,7 @@ def bounds(ledger: Ledger, preset: str, seed: int) -> None:
         ledger.once({"variant": name, "seed": seed}, work)
 
 
-def golden() -> Row:
+def score_published_captions() -> Row:
     """Our metrics on the captions that the paper's authors released."""
     folder = DATA / "msvd_captions"
     references = read_sentences(folder / "sents_test_lc_nopunc.txt")
@@ -206,14 +206,16 @@ def least(rows: Sequence[Row], variant: str, names: Sequence[str]) -> float | No
     return min(values, default=None)
 
 
-def promises(rows: Sequence[Row]) -> list[Row]:
+def check_targets(rows: Sequence[Row]) -> list[Row]:
     """The targets."""
     released, tube, ways = "metrics: captions that the authors released", "graph: chain", ("forward", "backward")
     constant, others, best = (
         f"bound: {name}" for name in ("best constant caption", "captions of other clips", "oracle template")
     )
     found = [
-        must(f"{name} of the released captions", rounded(mean_of(rows, released, name)), "==", PUBLISHED[name])
+        must(
+            f"{name} of the released captions", round_as_published(mean_of(rows, released, name)), "==", PUBLISHED[name]
+        )
         for name in ("bleu-4", "cider", "meteor-java")
         if name != "meteor-java" or mean_of(rows, released, name) is not None
     ]
@@ -224,11 +226,13 @@ def promises(rows: Sequence[Row]) -> list[Row]:
     ]
     for name in ("bleu-4", "cider"):
         ours = mean_of(rows, MAIN, name)
-        found.append(must(f"{name} above the best constant caption", gap(ours, mean_of(rows, constant, name)), ">=", 0))
-        found.append(must(f"{name} above other clips' captions", gap(ours, mean_of(rows, others, name)), ">=", 0))
+        found.append(
+            must(f"{name} above the best constant caption", subtract(ours, mean_of(rows, constant, name)), ">=", 0)
+        )
+        found.append(must(f"{name} above other clips' captions", subtract(ours, mean_of(rows, others, name)), ">=", 0))
     ours, ceiling = mean_of(rows, MAIN, "cider"), mean_of(rows, best, "cider")
     share = None if ours is None or not ceiling else ours / ceiling
-    wall, caption = mean_of(rows, ROUND, "round_wall_s"), mean_of(rows, MAIN, "caption_cpu_ms")
+    wall, caption = mean_of(rows, ROUND_ROW, "round_wall_s"), mean_of(rows, MAIN, "caption_cpu_ms")
     return [
         *found,
         must("share of the oracle template's CIDEr", share, ">=", 0.85),
@@ -238,7 +242,7 @@ def promises(rows: Sequence[Row]) -> list[Row]:
     ]
 
 
-def rounded(value: float | None) -> float | None:
+def round_as_published(value: float | None) -> float | None:
     """Round to two decimals, as in published results."""
     return None if value is None else round(value, 2)
 
@@ -251,14 +255,14 @@ def total(rows: Sequence[Row], variant: str, names: Sequence[str]) -> float | No
 
 def main() -> None:
     """Run the benchmark."""
-    options = parser(__doc__)
+    options = make_parser(__doc__)
     options.add_argument("--only-main", action="store_true", help="leave out the ablations")
     given = options.parse_args()
     torch.set_num_threads(1)
     ledger = Ledger.open(given.keep)
     preset, seeds = ("tiny", SEEDS[:1]) if given.quick else ("small", SEEDS)
     if DATA.is_dir():
-        ledger.once({"variant": "metrics: captions that the authors released", "seed": 0}, golden)
+        ledger.once({"variant": "metrics: captions that the authors released", "seed": 0}, score_published_captions)
         for link in ("chain", "anchor"):
             chosen: Link = "chain" if link == "chain" else "anchor"
             ledger.once({"variant": f"graph: {link}", "seed": 0}, partial(graph, chosen))
@@ -270,21 +274,21 @@ def main() -> None:
         if given.only_main and name != MAIN:
             continue
         for seed in seeds[:1] if name in CHOICES else seeds:
-            bounds(ledger, preset, seed)
+            score_bounds(ledger, preset, seed)
 
             def work(seed: int = seed, settings: Mapping[str, str] = settings) -> Row:
                 return run(preset, seed, settings)
 
             ledger.once({"variant": name, "seed": seed}, work)
-    ledger.once({"variant": ROUND, "seed": 0}, lambda: round_wall("video-captioning", preset), alone=True)
+    ledger.once({"variant": ROUND_ROW, "seed": 0}, lambda: measure_round_wall("video-captioning", preset), alone=True)
     rows = ledger.everything()
-    finish("video_captioning", given, seeds, summarised(rows), promises(rows))
+    finish("video_captioning", given, seeds, summarise_scores(rows), check_targets(rows))
 
 
-def summarised(rows: Sequence[Row]) -> list[Row]:
+def summarise_scores(rows: Sequence[Row]) -> list[Row]:
     """Means and spreads over the seeds. Captions are left out."""
     said = {row["variant"]: row["says"] for row in rows if "says" in row}
-    table = summary([{name: value for name, value in row.items() if name != "says"} for row in rows])
+    table = summarise([{name: value for name, value in row.items() if name != "says"} for row in rows])
     return [{**row, "says": said[row["variant"]]} if row["variant"] in said else row for row in table]
 
 

@@ -15,10 +15,10 @@ from pathlib import Path
 import torch
 
 from benchmarks.support.common import finish, must
-from benchmarks.support.datasets import nmnist
+from benchmarks.support.datasets import nmnist_folds
 from benchmarks.support.energy import energy_ratios
-from benchmarks.support.ledger import Ledger, Row, gap, mean_of, parser, summary
-from benchmarks.support.rounds import ROUND, LocalFederation, ignore_progress, round_wall
+from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
+from benchmarks.support.rounds import ROUND_ROW, LocalFederation, ignore_progress, measure_round_wall
 from neuro_engine.trace import Trace
 from neurofed import metrics
 from neurofed.v1.control_pb2 import RunSpec
@@ -137,23 +137,23 @@ def local_only(preset: str, seed: int, settings: Settings) -> Row:
     return {name: statistics.mean(row[name] for row in rows) for name in rows[0]}
 
 
-def bills(preset: str) -> Row:
+def measure_costs(preset: str) -> Row:
     """Cost of a clip in each stage: the core group's energy (modelled) and the host's operations (counted)."""
     federation = Federation(preset, 0, {}, trace=True)
     settings, arrays, row = federation.task.settings, federation.initial, Row()
     load_state(federation.model, arrays)
     macs = federation.task.evaluate(federation.model)
-    for number in range(1, settings.rounds + 1):
-        stage = stage_in_round(settings, number).value
+    for round_number in range(1, settings.rounds + 1):
+        stage = stage_in_round(settings, round_number).value
         if f"chip_uj_a_clip_modelled/{stage}" not in row:
-            numbers = federation.trainer.train(dict(arrays), 0, WORKERS, number, ignore_progress, 0.05).numbers
+            numbers = federation.trainer.train(dict(arrays), 0, WORKERS, round_number, ignore_progress, 0.05).numbers
             clips = numbers[metrics.STEPS] * settings.batch_size
             row[f"chip_uj_a_clip_modelled/{stage}"] = 1e6 * numbers[metrics.ENERGY_J] / clips
             row[f"host_macs_a_clip_counted/{stage}"] = macs[f"{HOST_MACS}/{stage}"]
     return row
 
 
-def energy(preset: str, seed: int) -> Row:
+def measure_energy(preset: str, seed: int) -> Row:
     """Energy of the trained backbones on the test clips, relative to backbones with real values. Heads are the same."""
     federation, trace = Federation(preset, seed, {}), Trace()
     load_state(federation.model, federation.train(federation.initial))
@@ -164,7 +164,7 @@ def energy(preset: str, seed: int) -> Row:
     return energy_ratios(trace)
 
 
-def recordings(ledger: Ledger, folds: Sequence[Path], shared: Settings) -> None:
+def measure_recordings(ledger: Ledger, folds: Sequence[Path], shared: Settings) -> None:
     """Results for real N-MNIST recordings, fold by fold."""
     runs: list[tuple[str, Settings, int]] = [
         ("N-MNIST central", {}, 1),
@@ -180,41 +180,49 @@ def recordings(ledger: Ledger, folds: Sequence[Path], shared: Settings) -> None:
             ledger.once({"variant": name, "seed": fold}, functools.partial(whole_run, "nmnist", 0, settings, workers))
 
 
-def better(rows: Sequence[Row], variant: str) -> float | None:
+def better_stream_accuracy(rows: Sequence[Row], variant: str) -> float | None:
     """Accuracy of the better one of the two streams of a variant."""
     found = [value for stream in ("static", "motion") if (value := mean_of(rows, variant, stream)) is not None]
     return max(found, default=None)
 
 
-def promises(rows: Sequence[Row]) -> list[Row]:
+def check_targets(rows: Sequence[Row]) -> list[Row]:
     """The targets."""
-    many, longest = "24 classes", better(rows, "fixed 0.5 / 0.5")
+    many, longest = "24 classes", better_stream_accuracy(rows, "fixed 0.5 / 0.5")
     passes = {36: "", 72: ", 72 passes"}
     central = {count: mean_of(rows, f"N-MNIST central{name}") for count, name in passes.items()}
     iid = {count: mean_of(rows, f"N-MNIST, 5 workers IID{name}") for count, name in passes.items()}
     blind = mean_of(rows, "membranes reset, no LSTM", "order_pairs_static")
     return [
         must("12 classes, both streams with co-attention and a weight for each class", mean_of(rows, BOTH), ">=", 0.80),
-        must("the same minus the better stream of as many rounds", gap(mean_of(rows, BOTH), longest), ">=", 0.05),
+        must("the same minus the better stream of as many rounds", subtract(mean_of(rows, BOTH), longest), ">=", 0.05),
         must("24 classes", mean_of(rows, many), ">=", 0.60),
-        must("24 classes, both streams minus the better one", gap(mean_of(rows, many), better(rows, many)), ">=", 0.05),
+        must(
+            "24 classes, both streams minus the better one",
+            subtract(mean_of(rows, many), better_stream_accuracy(rows, many)),
+            ">=",
+            0.05,
+        ),
         must("order pairs, carried", mean_of(rows, "attention over frames, no LSTM", "order_pairs_static"), ">=", 0.90),
         must("order pairs, reset: distance from chance", None if blind is None else abs(blind - 0.5), "<=", 0.05),
         must("N-MNIST central", central[36], ">=", 0.90),
         *(
             must(
-                f"N-MNIST central minus 5 workers IID, {count} passes each", gap(central[count], iid[count]), "<=", 0.03
+                f"N-MNIST central minus 5 workers IID, {count} passes each",
+                subtract(central[count], iid[count]),
+                "<=",
+                0.03,
             )
             for count in passes
         ),
-        must("one round of 5 workers, s", mean_of(rows, ROUND, "round_wall_s"), "<=", 12.0),
+        must("one round of 5 workers, s", mean_of(rows, ROUND_ROW, "round_wall_s"), "<=", 12.0),
         must("the whole table, CPU min", sum(row["cpu_s"] for row in rows) / 60, "<=", 240.0),
     ]
 
 
 def main() -> None:
     """Run the benchmark. The most important rows come first."""
-    options = parser(__doc__)
+    options = make_parser(__doc__)
     options.add_argument("--seeds", type=int, nargs="+", help="seeds of the moving digits", default=SEEDS)
     options.add_argument("--only-main", action="store_true", help="measure only the main table")
     given = options.parse_args()
@@ -224,17 +232,19 @@ def main() -> None:
     for seed in seeds:
         main_table(ledger, preset, seed)
     if not given.only_main:
-        ledger.once({"variant": "bills", "seed": 0}, lambda: bills(preset))
-        with nmnist() as folds:
-            recordings(ledger, folds[:1] if given.quick else folds, _SHORT if given.quick else {})
-        others(ledger, preset, seeds, given.quick)
-        ledger.once({"variant": ROUND, "seed": 0}, lambda: round_wall("tclsta", preset, WORKERS), alone=True)
+        ledger.once({"variant": "bills", "seed": 0}, lambda: measure_costs(preset))
+        with nmnist_folds() as folds:
+            measure_recordings(ledger, folds[:1] if given.quick else folds, _SHORT if given.quick else {})
+        measure_other_variants(ledger, preset, seeds, given.quick)
+        ledger.once(
+            {"variant": ROUND_ROW, "seed": 0}, lambda: measure_round_wall("tclsta", preset, WORKERS), alone=True
+        )
     rows = ledger.everything()
-    spiking: Row = {"variant": "spiking minus ANN twin", "accuracy": gap(mean_of(rows, BOTH), mean_of(rows, TWIN))}
-    finish("video_classification", given, seeds, [*summary(rows), spiking], promises(rows))
+    spiking: Row = {"variant": "spiking minus ANN twin", "accuracy": subtract(mean_of(rows, BOTH), mean_of(rows, TWIN))}
+    finish("video_classification", given, seeds, [*summarise(rows), spiking], check_targets(rows))
 
 
-def others(ledger: Ledger, preset: str, seeds: Sequence[int], quick: bool) -> None:
+def measure_other_variants(ledger: Ledger, preset: str, seeds: Sequence[int], quick: bool) -> None:
     """The less important rows: bounds, and whole runs with another setting."""
     tier, data = (preset, {"data": "actions24"}) if quick else ("actions24", {})
     rows: dict[str, Callable[[int], Row]] = {
@@ -247,7 +257,7 @@ def others(ledger: Ledger, preset: str, seeds: Sequence[int], quick: bool) -> No
     for name, work in rows.items():
         for seed in seeds:
             ledger.once({"variant": name, "seed": seed}, functools.partial(work, seed))
-    ledger.once({"variant": "energy over the ANN twin's", "seed": seeds[0]}, lambda: energy(preset, seeds[0]))
+    ledger.once({"variant": "energy over the ANN twin's", "seed": seeds[0]}, lambda: measure_energy(preset, seeds[0]))
     for name, extra in CAMERAS.items():
         ledger.once({"variant": name, "seed": seeds[0]}, functools.partial(whole_run, preset, seeds[0], extra))
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.chaos import cuts, liar, lies, storage
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from benchmarks.support.fleet import kills
 from benchmarks.support.fleet.processes import Fleet
 from neurofed.errors import NeuroFedError
@@ -32,7 +32,7 @@ Row = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Scale:
+class FaultCounts:
     """Number of faults of each kind.
 
     Attributes:
@@ -60,32 +60,32 @@ class Scale:
     liars: tuple[str, ...]
 
 
-FULL = Scale(4, 50, 100, 50, 50, 24_000_000, (2.0, 20.0), 5, True, liar.KINDS)
-QUICK = Scale(2, 15, 2, 1, 2, 12_000_000, (), 1, False, _QUICK_LIES)
+FULL = FaultCounts(4, 50, 100, 50, 50, 24_000_000, (2.0, 20.0), 5, True, liar.KINDS)
+QUICK = FaultCounts(2, 15, 2, 1, 2, 12_000_000, (), 1, False, _QUICK_LIES)
 
 
-def disturb(fleet: Fleet, scale: Scale) -> dict[str, Row]:
+def inject_faults(fleet: Fleet, scale: FaultCounts) -> dict[str, Row]:
     """Cause all faults except malicious workers. Returns a row for each, by its name."""
     rng = random.Random(SEED)  # noqa: S311 (chooses where faults strike, no secret)
-    known = kills.undisturbed(fleet, "undisturbed", kills.short_rounds(fleet, scale.rounds))
+    known = kills.train_reference(fleet, "undisturbed", kills.short_rounds(fleet, scale.rounds))
     faults: dict[str, Callable[[], Row]] = {
         KILLED: lambda: kills.aggregator_kills(fleet, scale.aggregator_kills, rng, known),
         WORKER_KILLED: lambda: kills.worker_kills(fleet, scale.worker_kills, rng, known),
-        CUT: lambda: cuts.link_cuts(fleet, scale.cuts, rng, scale.model_bytes),
+        CUT: lambda: cuts.cut_links(fleet, scale.cuts, rng, scale.model_bytes),
         "damaged checkpoint": lambda: storage.damaged_checkpoints(fleet, scale.damages, known),
     }
     for seconds in scale.freezes_s:
-        faults[f"SIGSTOP for {seconds:g} s"] = partial(kills.freezes, fleet, seconds, known)
+        faults[f"SIGSTOP for {seconds:g} s"] = partial(kills.freeze_processes, fleet, seconds, known)
     if scale.others:
         faults["disk full"] = lambda: storage.full_disk(fleet, known)
         faults["clock jumps by days, to and fro"] = lambda: storage.clock_jumps(fleet, known)
-        faults["link slow, late and cut five times in one upload"] = lambda: cuts.bad_link(
+        faults["link slow, late and cut five times in one upload"] = lambda: cuts.run_on_slow_link(
             fleet, rng, scale.model_bytes
         )
-    return {name: _suffered(name, fault) for name, fault in faults.items()}
+    return {name: _run_fault(name, fault) for name, fault in faults.items()}
 
 
-def _suffered(name: str, fault: Callable[[], Row]) -> Row:
+def _run_fault(name: str, fault: Callable[[], Row]) -> Row:
     """The row of a fault. If the fault causes a hang or an error, this is the row's result."""
     began_s = time.monotonic()
     try:
@@ -97,7 +97,7 @@ def _suffered(name: str, fault: Callable[[], Row]) -> Row:
     return row
 
 
-def promised(scale: Scale, rows: Mapping[str, Row], liars: Sequence[Row]) -> list[Row]:
+def check_targets(scale: FaultCounts, rows: Mapping[str, Row], liars: Sequence[Row]) -> list[Row]:
     """The targets for the faults."""
     killed, worker_killed, cut = (rows[name] for name in (KILLED, WORKER_KILLED, CUT))
     others = [row for name, row in rows.items() if name not in (KILLED, WORKER_KILLED, CUT) and "skipped" not in row]
@@ -110,22 +110,24 @@ def promised(scale: Scale, rows: Mapping[str, Row], liars: Sequence[Row]) -> lis
             "==",
             scale.aggregator_kills,
         ),
-        _of_all("runs with SIGKILLs of workers that finished", worker_killed.get("finished"), worker_killed["runs"]),
-        _of_all("runs with links cut in mid-transfer that finished", cut.get("finished"), cut["runs"]),
+        _target_for_all(
+            "runs with SIGKILLs of workers that finished", worker_killed.get("finished"), worker_killed["runs"]
+        ),
+        _target_for_all("runs with links cut in mid-transfer that finished", cut.get("finished"), cut["runs"]),
         must(
             "most bytes of a cut upload sent twice, MiB",
             None if twice is None else twice / _MIB,
             "<=",
             WINDOW_BYTES / _MIB,
         ),
-        _of_all(
+        _target_for_all(
             "kinds of bad worker: rounds completed, it was told, weights as without", _met(liars), len(scale.liars)
         ),
-        _of_all("other faults after which runs ended with the very weights", as_ever, len(others)),
+        _target_for_all("other faults after which runs ended with the very weights", as_ever, len(others)),
     ]
 
 
-def _of_all(name: str, value: float | None, count: int) -> Row:
+def _target_for_all(name: str, value: float | None, count: int) -> Row:
     return must(f"{name}, of {count}", value, "==", count)
 
 
@@ -135,12 +137,12 @@ def _met(liars: Sequence[Row]) -> int:
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     scale = QUICK if options.quick else FULL
     with tempfile.TemporaryDirectory() as folder, Fleet(Path(folder), scale.workers) as fleet:
-        rows = disturb(fleet, scale)
-        liars = lies.lies(fleet, scale.liars)
-    finish("chaos", options, [SEED], [*rows.values(), *liars], promised(scale, rows, liars))
+        rows = inject_faults(fleet, scale)
+        liars = lies.run_malicious_workers(fleet, scale.liars)
+    finish("chaos", options, [SEED], [*rows.values(), *liars], check_targets(scale, rows, liars))
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ import statistics
 from functools import partial
 from typing import Any
 
-from benchmarks.support.fleet.kills import undisturbed
+from benchmarks.support.fleet.kills import train_reference
 from benchmarks.support.fleet.link import Direction, Link
 from benchmarks.support.fleet.processes import Fleet, stub_run
 
@@ -15,7 +15,7 @@ _BYTES_PER_S = 60e6
 """Slow enough to cut a link in the middle of a transfer."""
 
 
-def link_cuts(fleet: Fleet, cuts: int, rng: random.Random, model_bytes: int) -> dict[str, Any]:
+def cut_links(fleet: Fleet, cuts: int, rng: random.Random, model_bytes: int) -> dict[str, Any]:
     """Cut links during transfers, the link of one worker in each round.
 
     Returns:
@@ -25,20 +25,20 @@ def link_cuts(fleet: Fleet, cuts: int, rng: random.Random, model_bytes: int) -> 
     for link in fleet.links:
         link.bytes_per_s = _BYTES_PER_S
     before = [link.bytes_up for link in fleet.links]
-    known = undisturbed(fleet, "uncut", run)
+    known = train_reference(fleet, "uncut", run)
     plain = statistics.mean((link.bytes_up - b) / cuts for link, b in zip(fleet.links, before, strict=True))
     struck = sum(link.cuts for link in fleet.links)
     fleet.submit("cut", run)
     again: list[int] = []
     passed: list[int] = []
-    for number in range(1, cuts + 1):
-        fleet.wait_for("cut", "round_started", number)
+    for round_number in range(1, cuts + 1):
+        fleet.wait_for("cut", "round_started", round_number)
         link = rng.choice(fleet.links)
-        direction: Direction = "up" if number % 3 else "down"
+        direction: Direction = "up" if round_number % 3 else "down"
         offset = int(rng.uniform(0.05, 0.7) * model_bytes)
         began = link.bytes_up
         link.cut_after(direction, offset)
-        fleet.wait_for("cut", "round_aggregated", number)
+        fleet.wait_for("cut", "round_aggregated", round_number)
         if direction == "up":
             again.append(link.bytes_up - began - int(plain))
             passed.append(offset)
@@ -59,17 +59,17 @@ def link_cuts(fleet: Fleet, cuts: int, rng: random.Random, model_bytes: int) -> 
     }
 
 
-def bad_link(fleet: Fleet, rng: random.Random, model_bytes: int) -> dict[str, Any]:
+def run_on_slow_link(fleet: Fleet, rng: random.Random, model_bytes: int) -> dict[str, Any]:
     """Use a slow link with a long delay that breaks five times during one transfer."""
     run = stub_run(len(fleet.workers), 2, model_bytes=model_bytes)
-    known = undisturbed(fleet, "good-link", run)
+    known = train_reference(fleet, "good-link", run)
     link, struck = fleet.links[0], fleet.links[0].cuts
     link.delay_s, link.bytes_per_s = 0.03, _BYTES_PER_S / 2
     fleet.submit("bad-link", run)
     fleet.wait_for("bad-link", "round_started")
-    for number in range(1, 6):
+    for cut_count in range(1, 6):
         link.cut_after("up", int(rng.uniform(0.1, 0.15) * model_bytes))
-        fleet.wait_until(partial(_has_struck, link, struck + number), "a cut")
+        fleet.wait_until(partial(_has_struck, link, struck + cut_count), "a cut")
     digests = fleet.finish("bad-link")
     link.delay_s, link.bytes_per_s = 0.0, None
     return {

@@ -27,7 +27,7 @@ Answer = tuple[records_pb2.Content, bytes]
 _EXAMPLES = 3
 
 
-def _answer(arrays: Mapping[str, tensors.Array], examples: int = _EXAMPLES) -> Answer:
+def _pack_answer(arrays: Mapping[str, tensors.Array], examples: int = _EXAMPLES) -> Answer:
     """Header and bytes that an honest worker would send with these arrays."""
     content, blob = records_pb2.Content(array_order=["arrays"]), tensors.pack(arrays)
     content.arrays["arrays"].CopyFrom(tensors.build_manifest(arrays))
@@ -36,59 +36,61 @@ def _answer(arrays: Mapping[str, tensors.Array], examples: int = _EXAMPLES) -> A
     return content, blob
 
 
-def _trained(model: Model, by: float = 1e-3) -> Model:
+def _fake_training(model: Model, by: float = 1e-3) -> Model:
     return {name: (array + by).astype(array.dtype) for name, array in model.items()}
 
 
-def _honest(model: Model) -> Answer:
-    return _answer(_trained(model))
+def _answer_honestly(model: Model) -> Answer:
+    return _pack_answer(_fake_training(model))
 
 
-def _not_finite(model: Model) -> Answer:
-    arrays = _trained(model)
+def _answer_not_finite(model: Model) -> Answer:
+    arrays = _fake_training(model)
     next(iter(arrays.values())).flat[0] = np.nan
-    return _answer(arrays)
+    return _pack_answer(arrays)
 
 
-def _oversized(model: Model) -> Answer:
-    content, blob = _honest(model)
+def _answer_oversized(model: Model) -> Answer:
+    content, blob = _answer_honestly(model)
     content.arrays["more"].tensors.add(name="more", dtype=records_pb2.ELEMENT_TYPE_UINT8, shape=[1 << 30])
     content.array_order.append("more")
     content.blob.size_bytes += 1 << 30
     return content, blob
 
 
-def _damaged(model: Model) -> Answer:
-    content, blob = _honest(model)
+def _answer_damaged(model: Model) -> Answer:
+    content, blob = _answer_honestly(model)
     return content, bytes([blob[0] ^ 1]) + blob[1:]
 
 
-def _late(model: Model) -> Answer:
+def _answer_late(model: Model) -> Answer:
     time.sleep(LATE_S)
-    return _honest(model)
+    return _answer_honestly(model)
 
 
 HONEST, LATE, DUPLICATED, REPLAYED = "honest", "late", "duplicated", "replayed"
 _ANSWERS: Mapping[str, Callable[[Model], Answer]] = MappingProxyType(
     {
-        HONEST: _honest,
-        "not finite": _not_finite,
-        "far away": lambda model: _answer(_trained(model, by=50.0)),
-        "impossible weight": lambda model: _answer(_trained(model), examples=1 << 40),
-        "another shape": lambda model: _answer({name: array.reshape(1, *array.shape) for name, array in model.items()}),
-        "tensor missing": lambda model: _answer(dict(list(_trained(model).items())[1:])),
-        "oversized": _oversized,
-        "damaged": _damaged,
-        REPLAYED: _honest,
-        DUPLICATED: _honest,
-        LATE: _late,
+        HONEST: _answer_honestly,
+        "not finite": _answer_not_finite,
+        "far away": lambda model: _pack_answer(_fake_training(model, by=50.0)),
+        "impossible weight": lambda model: _pack_answer(_fake_training(model), examples=1 << 40),
+        "another shape": lambda model: _pack_answer(
+            {name: array.reshape(1, *array.shape) for name, array in model.items()}
+        ),
+        "tensor missing": lambda model: _pack_answer(dict(list(_fake_training(model).items())[1:])),
+        "oversized": _answer_oversized,
+        "damaged": _answer_damaged,
+        REPLAYED: _answer_honestly,
+        DUPLICATED: _answer_honestly,
+        LATE: _answer_late,
     }
 )
 KINDS = tuple(kind for kind in _ANSWERS if kind != HONEST)
 """The ten kinds of malicious workers."""
 
 
-class _LyingClient(FleetClient):
+class _MaliciousClient(FleetClient):
     """A client that lies. A kind of lie that is not in an answer changes the frames before and after it."""
 
     def __init__(self, address: str, name: str, kind: str) -> None:
@@ -123,7 +125,7 @@ def _execute(answer: Callable[[Model], Answer], running: RunningTask) -> Answer:
 def main() -> None:
     """Take part until killed: `python -m benchmarks.chaos.liar HOST:PORT NAME KIND`."""
     address, name, kind = sys.argv[1:]
-    asyncio.run(_LyingClient(address, name, kind).serve())
+    asyncio.run(_MaliciousClient(address, name, kind).serve())
 
 
 if __name__ == "__main__":

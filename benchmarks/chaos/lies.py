@@ -6,7 +6,7 @@ from typing import Any
 
 from benchmarks.chaos import liar
 from benchmarks.chaos.liar import KINDS, LATE, LATE_S
-from benchmarks.support.fleet.kills import undisturbed
+from benchmarks.support.fleet.kills import train_reference
 from benchmarks.support.fleet.processes import Fleet, stub_run
 from neurofed.v1.control_pb2 import RunSpec
 
@@ -21,10 +21,10 @@ def _run(fleet: Fleet) -> RunSpec:
     return run
 
 
-def lies(fleet: Fleet, kinds: tuple[str, ...] = KINDS) -> list[dict[str, Any]]:
+def run_malicious_workers(fleet: Fleet, kinds: tuple[str, ...] = KINDS) -> list[dict[str, Any]]:
     """One row for each kind of lie. `met` if the round, the report and the model are correct."""
-    undisturbed(fleet, "warm", stub_run(len(fleet.workers), 1))  # a process imports its modules in its first round
-    without = undisturbed(fleet, "without", _run(fleet)).digests
+    train_reference(fleet, "warm", stub_run(len(fleet.workers), 1))  # a process imports its modules in its first round
+    without = train_reference(fleet, "without", _run(fleet)).digests
     rows = []
     for kind in kinds:
         digests = _digests(fleet, kind)

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.chaos import skewed
-from benchmarks.support.fleet.kills import Undisturbed
+from benchmarks.support.fleet.kills import ReferenceRun
 from benchmarks.support.fleet.processes import Fleet
 from neurofed.v1.control_pb2 import RunState
 
@@ -28,7 +28,7 @@ _DAMAGES: dict[str, Callable[[bytes], bytes]] = {
 }
 
 
-def damaged_checkpoints(fleet: Fleet, kinds: int, known: Undisturbed) -> dict[str, Any]:
+def damaged_checkpoints(fleet: Fleet, kinds: int, known: ReferenceRun) -> dict[str, Any]:
     """Kill the aggregator, damage its newest checkpoint, and start it again. One run for each kind of damage."""
     equal = told = 0
     for name, damage in list(_DAMAGES.items())[:kinds]:
@@ -44,7 +44,7 @@ def damaged_checkpoints(fleet: Fleet, kinds: int, known: Undisturbed) -> dict[st
     return {"count": kinds, "runs": kinds, "equal": equal, "told": told}
 
 
-def full_disk(fleet: Fleet, known: Undisturbed) -> dict[str, Any]:
+def full_disk(fleet: Fleet, known: ReferenceRun) -> dict[str, Any]:
     """Fill the disk in the middle of a run. When the run has failed, free the disk and continue the run."""
     row: dict[str, Any] = {"count": 1, "runs": 1}
     if os.geteuid() != 0:
@@ -97,7 +97,7 @@ def _fill(ballast: Path) -> None:
                     raise
 
 
-def clock_jumps(fleet: Fleet, known: Undisturbed) -> dict[str, Any]:
+def clock_jumps(fleet: Fleet, known: ReferenceRun) -> dict[str, Any]:
     """Let the aggregator's clock jump one day ahead and then two days back, in the middle of a run.
 
     This changes Python's clock only. The C library of gRPC has its own clock, which cannot be changed without a library

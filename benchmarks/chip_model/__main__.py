@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.chip_model import counts, figures, rtl
-from benchmarks.chip_model.golden import golden
-from benchmarks.support.common import finish, must, parser
+from benchmarks.chip_model.golden import compute_golden_costs
+from benchmarks.support.common import finish, make_parser, must
 from neuro_engine.cost.gpu import Variant
 from neuro_engine.cost.networks.shape import BATCH_NORMS
 from neuro_engine.studies.claims import DRAM_BAND
@@ -25,15 +25,15 @@ Rows = list[dict[str, Any]]
 
 def main() -> None:
     """Run the benchmark, or write the golden costs."""
-    options_of = parser(__doc__)
+    options_of = make_parser(__doc__)
     options_of.add_argument("--golden", type=Path, metavar="FILE", help="write the costs that tests compare with")
     options = options_of.parse_args()
     if options.golden:
-        write_atomically(options.golden, (json.dumps(golden(), indent=1) + "\n").encode())
+        write_atomically(options.golden, (json.dumps(compute_golden_costs(), indent=1) + "\n").encode())
         return
     speed = speed_musts(options.quick)  # first, because nothing is cached yet
-    results = [scale_sim(), rows_in_rtl(options.quick), same_bits(options.quick), scaled()]
-    rows = [row for found, _ in results for row in found] + traffic() + figures.efficiency_rows()
+    results = [scale_sim(), rows_in_rtl(options.quick), same_bits(options.quick), measure_scaling()]
+    rows = [row for found, _ in results for row in found] + measure_traffic() + figures.efficiency_rows()
     musts = [entry for _, found in results for entry in found] + speed
     finish("chip_model", options, [counts.SEED], rows, musts)
 
@@ -61,7 +61,7 @@ def rows_in_rtl(quick: bool) -> tuple[Rows, Rows]:
     for engine, row in rtl.ROWS.items():
         found = [row(cases, empty=empty) for empty in (1, 2)] if here else []
         ran = sum(len(lines) for lines, _ in found) if here else None
-        differ = sum(rtl.mismatches(*lines) for lines in found) if here else None
+        differ = sum(rtl.count_mismatches(*lines) for lines in found) if here else None
         reason = "" if here else f"needs the program {rtl.SIMULATOR}"
         rows.append({"row": engine, "cases": ran, "mismatches": differ, "reason": reason})
         musts.append(must(f"{engine.upper()} row in RTL, random cases", ran, ">=", 3000))
@@ -76,11 +76,11 @@ def same_bits(quick: bool) -> tuple[Rows, Rows]:
     return rows, [must("weights of 1 core equal those of 20 bit for bit", same, "==", 1.0)]
 
 
-def scaled() -> tuple[Rows, Rows]:
+def measure_scaling() -> tuple[Rows, Rows]:
     """Speed-up of twenty cores over one."""
     rows: Rows = []
     musts: Rows = []
-    for name, aim in figures.SCALED.items():
+    for name, aim in figures.SCALED_NETWORKS.items():
         found = figures.scaling_rows(name)
         rows += found
         for row in found:
@@ -92,7 +92,7 @@ def scaled() -> tuple[Rows, Rows]:
     return rows, [*musts, must("search over greedy mapping, least gain", least, ">=", 1.0)]
 
 
-def traffic() -> Rows:
+def measure_traffic() -> Rows:
     """DRAM bytes compared with a GPU's, and the number of networks in the claimed range. This has no target."""
     rows = figures.dram_rows()
     chosen = [row for row in rows if row["gpu_kernels"] == Variant.FUSED.value and row["norm"] not in BATCH_NORMS]

@@ -27,7 +27,7 @@ from neuro_engine.studies.sweep import SweepAxis, grid, sweep
 Row = dict[str, Any]
 
 CHIP = Chip.load("core20_28nm")
-SCALED = {"vgg16": 15.0, "sew_resnet18": 12.0}
+SCALED_NETWORKS = {"vgg16": 15.0, "sew_resnet18": 12.0}
 """Networks, and the target for the speed-up of 20 cores."""
 AXES = (
     SweepAxis("cores.count", (1, 5, 10, 20, 40)),

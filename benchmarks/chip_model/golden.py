@@ -20,23 +20,23 @@ from neuro_engine.studies.profile import needed_fractions
 REGENERATE = "python -m benchmarks.chip_model --golden tests/golden/chip_model.json"
 
 
-def golden() -> dict[str, Any]:
+def compute_golden_costs() -> dict[str, Any]:
     """All costs, and the values that they depend on."""
     return {
         "made_by": REGENERATE,
         "version": neurofed.__version__,
         "provenance": "modelled; sparsity assumed; no mapping search, no schedule, no energy of the network on chip",
-        "chips": {name: digest(Chip.load(name)) for name in chips()},
-        "bills": {name: {chip: bill(name, Chip.load(chip)) for chip in chips()} for name in available()},
+        "chips": {name: hash_chip(Chip.load(name)) for name in chips()},
+        "bills": {name: {chip: compute_step_cost(name, Chip.load(chip)) for chip in chips()} for name in available()},
     }
 
 
-def digest(chip: Chip) -> str:
+def hash_chip(chip: Chip) -> str:
     """SHA-256 of a chip's values."""
     return hashlib.sha256(json.dumps(dict(chip.values), sort_keys=True).encode()).hexdigest()
 
 
-def bill(name: str, chip: Chip) -> dict[str, Any]:
+def compute_step_cost(name: str, chip: Chip) -> dict[str, Any]:
     """Cost of one training step of a network: cycles, pJ by component, DRAM bytes by class, TFLOPS/W."""
     shape = network(name)
     sparsity, batch = Sparsity.assumed(shape), NETWORKS.get(name, 16)

@@ -1,7 +1,7 @@
 """Runs random cases for the rows of tests/rtl, in Verilog and in Python.
 
-Icarus Verilog simulates the test benches of tests/rtl. `neuro_engine.cost.rows` is the model. `fp`, `wg` and `bp` each
-return the results of both for the same cases: lists of [cycles, operations, sums...].
+Icarus Verilog simulates the test benches of tests/rtl. `neuro_engine.cost.rows` is the model. Each `run_*_cases`
+returns the results of both for the same cases: lists of [cycles, operations, sums...].
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def simulate(bench: str, memories: Memories, bug: Bug | None = None, **parameter
         folder = Path(name)
         shutil.copytree(_VERILOG / "rows", folder, dirs_exist_ok=True)
         if bug:
-            _plant(folder, *bug)
+            _inject_bug(folder, *bug)
         for memory, values in memories.items():
             (folder / f"{memory}.hex").write_text(_hex_lines(values))
         sources = [str(path) for path in (_VERILOG / "bench" / f"{bench}.v", *sorted(folder.glob("*.v")))]
@@ -57,22 +57,22 @@ def simulate(bench: str, memories: Memories, bug: Bug | None = None, **parameter
     return [[int(number) for number in line.split()] for line in done.stdout.decode().splitlines()]
 
 
-def mismatches(rtl: Lines, model: Lines) -> int:
+def count_mismatches(rtl: Lines, model: Lines) -> int:
     """Number of cases with different cycles, operations or sums. Missing cases count too."""
     common = min(len(rtl), len(model))
     return sum(a != b for a, b in zip(rtl, model, strict=False)) + max(len(rtl), len(model)) - common
 
 
-def fp(cases: int, rows: int = 1, queue: int = 0, empty: int = 1, bug: Bug | None = None) -> Results:
+def run_fp_cases(cases: int, rows: int = 1, queue: int = 0, empty: int = 1, bug: Bug | None = None) -> Results:
     """Cases for FP: one row, or several that share weights with a queue between them."""
     rng = np.random.default_rng([cases, rows, queue, empty])
     sizes = rng.integers(1, 32 * MAX_WORDS + 1, cases)
     blocks = WEIGHTS.reshape(-1, 32 * LANES)
     first_block = rng.integers(len(blocks), size=cases)
     spikes = [_bits(rng, case, rows, size) for case, size in enumerate(sizes)]
-    packed = [_packed(bits) for bits in spikes]
+    packed = [_pack_bitmaps(bits) for bits in spikes]
     memory = np.concatenate(packed)
-    jobs = np.array([-(-sizes // 32), _places(packed), first_block], np.uint32).T
+    jobs = np.array([-(-sizes // 32), _array_offsets(packed), first_block], np.uint32).T
     memories: Memories = {"spikes": memory, "blocks": blocks, "cases": jobs}
     shape = {"CASES": cases, "SPIKES": len(memory), "ROWS": rows, "QUEUE": queue, "EMPTY": empty}
     model = (
@@ -82,27 +82,27 @@ def fp(cases: int, rows: int = 1, queue: int = 0, empty: int = 1, bug: Bug | Non
     return simulate("fp_bench", memories, bug, **shape), _lines(model)
 
 
-def wg(cases: int, empty: int = 1, bug: Bug | None = None) -> Results:
+def run_wg_cases(cases: int, empty: int = 1, bug: Bug | None = None) -> Results:
     """Cases for WG: one row, the AND of two bitmaps."""
     rng = np.random.default_rng([cases, empty])
     sizes = rng.integers(1, 32 * MAX_WORDS + 1, cases)
     spikes = [_bits(rng, case, size) for case, size in enumerate(sizes)]
     gradients = [_gradient(rng, case // 6, size) for case, size in enumerate(sizes)]  # all pairs of densities
     bitmaps = [
-        np.stack([_packed(bits), _packed(gradient != 0)], axis=1)
+        np.stack([_pack_bitmaps(bits), _pack_bitmaps(gradient != 0)], axis=1)
         for bits, gradient in zip(spikes, gradients, strict=True)
     ]
     lists = [gradient[gradient != 0] for gradient in gradients]
     values = np.concatenate(lists).astype(np.int16)
     words = np.concatenate(bitmaps)
-    jobs = np.array([-(-sizes // 32), _places(bitmaps), _places(lists)], np.uint32).T
+    jobs = np.array([-(-sizes // 32), _array_offsets(bitmaps), _array_offsets(lists)], np.uint32).T
     memories: Memories = {"bitmaps": words, "values": values, "cases": jobs}
     shape = {"CASES": cases, "WORDS": len(words), "VALUES": len(values), "EMPTY": empty}
     model = (wg_row(*pair, empty_word_cycles=empty) for pair in zip(spikes, gradients, strict=True))
     return simulate("wg_bench", memories, bug, **shape), _lines(model)
 
 
-def bp(cases: int, empty: int = 1, bug: Bug | None = None) -> Results:
+def run_bp_cases(cases: int, empty: int = 1, bug: Bug | None = None) -> Results:
     """Cases for BP: one row, with a list of non-zeros for each group of channels that has a needed channel."""
     rng = np.random.default_rng([cases, empty])
     sizes, groups = rng.integers(1, 100, cases), rng.integers(1, GROUPS + 1, cases)
@@ -112,7 +112,7 @@ def bp(cases: int, empty: int = 1, bug: Bug | None = None) -> Results:
     gates = [np.packbits(bits.reshape(-1, LANES), axis=1, bitorder="little") for bits in needed]
     lists = [np.stack([g[g != 0], np.flatnonzero(g)], axis=1).astype(np.int16) for g in gradients]
     lengths = [len(nonzeros) for nonzeros in lists]
-    jobs = np.array([groups, lengths, sizes, _places(gates), _places(lists), weights_at], np.uint32).T
+    jobs = np.array([groups, lengths, sizes, _array_offsets(gates), _array_offsets(lists), weights_at], np.uint32).T
     all_gates, all_lists = np.concatenate(gates), np.concatenate(lists)
     memories: Memories = {"needed": all_gates, "list": all_lists, "weights": WEIGHTS, "cases": jobs}
     shape = {"CASES": cases, "NEEDED": len(all_gates), "LIST": len(all_lists), "EMPTY": empty, "GROUPS": GROUPS}
@@ -124,10 +124,10 @@ def bp(cases: int, empty: int = 1, bug: Bug | None = None) -> Results:
     return simulate("bp_bench", memories, bug, **shape), _lines(model)
 
 
-ROWS: Mapping[str, Callable[..., Results]] = {"fp": fp, "wg": wg, "bp": bp}
+ROWS: Mapping[str, Callable[..., Results]] = {"fp": run_fp_cases, "wg": run_wg_cases, "bp": run_bp_cases}
 
 
-def _plant(folder: Path, file: str, code: str, other: str) -> None:
+def _inject_bug(folder: Path, file: str, code: str, other: str) -> None:
     text = (folder / file).read_text()
     if text.count(code) != 1:
         raise ValueError(f"{file}: expected {code!r} once, found it {text.count(code)} times")
@@ -156,13 +156,13 @@ def _gradient(rng: np.random.Generator, case: int, size: int) -> NDArray[np.int6
     return np.where(_bits(rng, case, size), values, 0)
 
 
-def _packed(bits: Bits) -> NDArray[np.uint32]:
+def _pack_bitmaps(bits: Bits) -> NDArray[np.uint32]:
     """Bitmaps (..., K) as words of 32 bits, in one sequence."""
     padded = np.pad(bits, [(0, 0)] * (bits.ndim - 1) + [(0, -bits.shape[-1] % 32)])
     return np.packbits(padded, axis=-1, bitorder="little").view("<u4").ravel()
 
 
-def _places(arrays: Sequence[NDArray[Any]]) -> list[int]:
+def _array_offsets(arrays: Sequence[NDArray[Any]]) -> list[int]:
     """Position at which each array begins if they are stored one after the other."""
     return list(accumulate((len(array) for array in arrays[:-1]), initial=0))
 

@@ -10,14 +10,14 @@ import tempfile
 from pathlib import Path
 
 from benchmarks.continual import change, delay, standing
-from benchmarks.support.common import finish, parser, short
+from benchmarks.support.common import finish, format_value, make_parser
 
 _PARTS = {"delay": delay.measure, "standing": standing.measure, "change": change.measure}
 
 
 def main() -> None:
     """Run the benchmark."""
-    arguments = parser(__doc__)
+    arguments = make_parser(__doc__)
     arguments.add_argument("--only", choices=_PARTS, help="measure only this part")
     options = arguments.parse_args()
     seeds, rows, musts = (0,) if options.quick else (0, 1, 2), [], []
@@ -26,7 +26,7 @@ def main() -> None:
             found, targets = _PARTS[name](Path(folder), seeds, options.quick)
         rows += [{"part": name, **row} for row in found]
         musts += targets
-        print(f"{name}: {[short(target['value']) for target in targets]}", file=sys.stderr)
+        print(f"{name}: {[format_value(target['value']) for target in targets]}", file=sys.stderr)
     finish("continual", options, seeds, rows, musts)
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 
-from benchmarks.support.fleet.processes import Child, Fleet
+from benchmarks.support.fleet.processes import ChildProcess, Fleet
 
 
-def board(fleet: Fleet, number: int) -> Child:
+def start_board(fleet: Fleet, index: int) -> ChildProcess:
     """Start the worker for the folder `parts/worker-N`."""
-    name = f"worker-{number}"
+    name = f"worker-{index}"
     own = ["--data", f"camera={fleet.folder / 'parts' / name}", "--state-dir", str(fleet.folder / "state" / name)]
     command = ["neurofed", "worker", "join", fleet.address, "--name", name, "--serve", "0", *own]
-    return Child(command, fleet.folder / f"{name}.log", os.environ)
+    return ChildProcess(command, fleet.folder / f"{name}.log", os.environ)

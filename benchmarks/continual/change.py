@@ -32,7 +32,7 @@ _STEPS = 24
 """One pass over a client's digits. New classes have fewer images, and get the same number of steps."""
 
 
-def _simulated(folder: Path, name: str, options: str) -> list[Row]:
+def _simulate_rounds(folder: Path, name: str, options: str) -> list[Row]:
     """The rounds of a run of `neurofed simulate`."""
     command = f"simulate --workload changing-world --clients 3 --processes 1 --json --run-id {name} {options}"
     with contextlib.redirect_stdout(io.StringIO()), contextlib.suppress(SystemExit):
@@ -42,15 +42,15 @@ def _simulated(folder: Path, name: str, options: str) -> list[Row]:
     return list(report["rounds"])
 
 
-def _rows(folder: Path, change: str, seed: int, quick: bool) -> Iterator[Row]:
+def _measure_rows(folder: Path, change: str, seed: int, quick: bool) -> Iterator[Row]:
     before, after = (2, 1) if quick else (10, 5)
     common = f"--seed {seed} --set workload.change={change} --preset {'tiny' if quick else 'small'}"
     both = "--set workload.change_after=0 --set workload.keep_old=true"
-    runs = {_SCRATCH: _simulated(folder, "scratch", f"{common} --rounds {before + after} {both}")}
-    _simulated(folder, "old", f"{common} --rounds {before - 1}")
+    runs = {_SCRATCH: _simulate_rounds(folder, "scratch", f"{common} --rounds {before + after} {both}")}
+    _simulate_rounds(folder, "old", f"{common} --rounds {before - 1}")
     common += f" --initial old --warm-up 1 --set workload.change_after=1 --rounds {after + 1} --local-steps {_STEPS}"
-    for number, (method, options) in enumerate(_METHODS.items()):
-        last_old, *runs[method] = _simulated(folder, f"method-{number}", f"{common} {options}")
+    for index, (method, options) in enumerate(_METHODS.items()):
+        last_old, *runs[method] = _simulate_rounds(folder, f"method-{index}", f"{common} {options}")
         runs.setdefault(_NEVER, [{**last_old, "energy_j": 0.0}])
     aim = _RECOVERED * runs[_SCRATCH][-1]["metrics"]["accuracy/new"]
     for method, rounds in runs.items():
@@ -66,7 +66,7 @@ def _rows(folder: Path, change: str, seed: int, quick: bool) -> Iterator[Row]:
         }
 
 
-def _musts(rows: Sequence[Row], change: str) -> Iterator[Row]:
+def _check_targets(rows: Sequence[Row], change: str) -> Iterator[Row]:
     def of(method: str, name: str) -> float:
         return float(mean(row[name] for row in rows if (row["change"], row["method"]) == (change, method)))
 
@@ -85,5 +85,7 @@ def _musts(rows: Sequence[Row], change: str) -> Iterator[Row]:
 def measure(folder: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
     """Rows and targets."""
     changes = CHANGES[:1] if quick else CHANGES
-    rows = [row for one in changes for seed in seeds for row in _rows(folder / f"{one}-{seed}", one, seed, quick)]
-    return rows, [target for one in changes for target in _musts(rows, one)]
+    rows = [
+        row for one in changes for seed in seeds for row in _measure_rows(folder / f"{one}-{seed}", one, seed, quick)
+    ]
+    return rows, [target for one in changes for target in _check_targets(rows, one)]

@@ -17,10 +17,10 @@ from typing import Any
 
 import numpy as np
 
-from benchmarks.continual.boards import board
+from benchmarks.continual.boards import start_board
 from benchmarks.support.common import must
-from benchmarks.support.datasets import digits
-from benchmarks.support.fleet.processes import Child, Fleet
+from benchmarks.support.datasets import write_digits
+from benchmarks.support.fleet.processes import ChildProcess, Fleet
 from neurofed.api.options import run_spec
 from neurofed.client import AggregatorClient
 from neurofed.link import channels
@@ -28,13 +28,13 @@ from neurofed.v1.predict_pb2 import PredictRequest
 from neurofed.v1.predict_pb2_grpc import PredictServiceStub
 
 Row = dict[str, Any]
-Ways = Mapping[str, Callable[[], object]]
+PredictionClients = Mapping[str, Callable[[], object]]
 _PAUSE_S = 0.08
 """Longest random pause between two requests."""
 
 
 @contextlib.contextmanager
-def _ways(worker: Child, content: bytes) -> Iterator[Ways]:
+def _prediction_clients(worker: ChildProcess, content: bytes) -> Iterator[PredictionClients]:
     ((url, address),) = re.findall(r"predictions at (\S+) and over gRPC at (\S+)", worker.log.read_text())
 
     def over_http() -> object:
@@ -46,7 +46,9 @@ def _ways(worker: Child, content: bytes) -> Iterator[Ways]:
         yield {"HTTP": over_http, "gRPC": lambda: stub.Predict(PredictRequest(content=content))}
 
 
-def _rows(fleet: Fleet, client: AggregatorClient, ways: Ways, seed: int, quick: bool) -> Iterator[Row]:
+def _measure_rows(
+    fleet: Fleet, client: AggregatorClient, ways: PredictionClients, seed: int, quick: bool
+) -> Iterator[Row]:
     name, rng, times = f"run-{seed}", np.random.default_rng(seed), defaultdict(list)
     client.submit(
         run_spec("image-classification", data="camera", workers=1, rounds=1000, seed=seed, local_steps=40), name
@@ -77,14 +79,14 @@ def _rows(fleet: Fleet, client: AggregatorClient, ways: Ways, seed: int, quick: 
 
 def measure(folder: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
     """Rows and targets."""
-    picture = min(digits(folder / "parts" / "worker-0").rglob("*.png"))
+    picture = min(write_digits(folder / "parts" / "worker-0").rglob("*.png"))
     with Fleet(folder, 0) as fleet, AggregatorClient(fleet.address) as client:
         cores = os.sched_getaffinity(0)
         os.sched_setaffinity(0, {max(cores)})  # the worker inherits it
-        fleet.workers.append(worker := board(fleet, 0))
+        fleet.workers.append(worker := start_board(fleet, 0))
         os.sched_setaffinity(0, cores)
         fleet.wait_until(lambda: worker.has_said("joined the aggregator"), "the worker")
-        with _ways(worker, picture.read_bytes()) as ways:
-            rows = [row for seed in seeds for row in _rows(fleet, client, ways, seed, quick)]
+        with _prediction_clients(worker, picture.read_bytes()) as ways:
+            rows = [row for seed in seeds for row in _measure_rows(fleet, client, ways, seed, quick)]
     worst = max(row["ratio"] for row in rows)
     return rows, [must("delay at the 95th percentile, training over idle, worst case", worst, "<=", 3.0)]

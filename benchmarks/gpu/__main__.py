@@ -24,21 +24,21 @@ from pathlib import Path
 import torch
 
 from benchmarks.gpu import checks, speed, steps
-from benchmarks.gpu.parts import Part
-from benchmarks.support.common import finish, parser
-from benchmarks.support.snn.peers import present
+from benchmarks.gpu.parts import PartResult
+from benchmarks.support.common import finish, make_parser
+from benchmarks.support.snn.peers import installed_libraries
 from neuro_engine.device import DeviceError, choose_device, make_deterministic
 from neurofed.errors import UnfitError
 from neurofed.revision import commit
 from neurofed.storage.files import write_atomically
 
 _BUDGET_S = 600.0
-PARTS: Mapping[str, Callable[[torch.device, bool], Part]] = {
-    "facts": checks.facts,
-    "kernels, tested": checks.kernels,
-    "graphs, tested": checks.graphs,
+PARTS: Mapping[str, Callable[[torch.device, bool], PartResult]] = {
+    "facts": checks.describe_machine,
+    "kernels, tested": checks.run_kernel_tests,
+    "graphs, tested": checks.run_graph_tests,
     "same bits": checks.same_bits,
-    "kernels, speed": speed.kernels,
+    "kernels, speed": speed.measure_kernels,
     **{f"steps of {job}": job for job in steps.JOBS},
 }
 
@@ -58,8 +58,8 @@ def _measure_all(options: argparse.Namespace, folder: Path, device: torch.device
     """Measure what `folder` lacks, and write the results after each part. Returns the number of missing parts."""
     origin = {"commit": commit(), "gpu": torch.cuda.get_device_name(device), "quick": options.quick}
     end_s = time.monotonic() + _BUDGET_S
-    packages = [*present().values(), *(["triton"] if find_spec("triton") else [])]
-    found: list[Part] = []
+    packages = [*installed_libraries().values(), *(["triton"] if find_spec("triton") else [])]
+    found: list[PartResult] = []
     for n, name in enumerate(PARTS):
         file = folder / f"{n}.json"
         if not (file.exists() and json.loads(file.read_text())["origin"] == origin):
@@ -68,7 +68,7 @@ def _measure_all(options: argparse.Namespace, folder: Path, device: torch.device
                 print(f"{name} ...", flush=True)
                 _measure(name, options, file, left_s)
         if file.exists():
-            found.append(Part(**json.loads(file.read_text())["part"]))
+            found.append(PartResult(**json.loads(file.read_text())["part"]))
             rows = [row for part in found for row in part.rows]
             musts = [entry for part in found for entry in part.musts]
             finish("gpu", options, (0,), rows, musts, packages)
@@ -77,7 +77,7 @@ def _measure_all(options: argparse.Namespace, folder: Path, device: torch.device
 
 def main() -> None:
     """Run the benchmark, or one part of it."""
-    reader = parser(__doc__)
+    reader = make_parser(__doc__)
     reader.add_argument("--part", choices=PARTS, help=argparse.SUPPRESS)
     options = reader.parse_args()
     try:

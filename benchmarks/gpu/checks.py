@@ -14,7 +14,7 @@ from pathlib import Path
 import torch
 import torch.nn.functional as F
 
-from benchmarks.gpu.parts import Part
+from benchmarks.gpu.parts import PartResult
 from benchmarks.support.common import must
 from benchmarks.support.snn import ours
 from benchmarks.support.snn.nets import NETS, batch
@@ -28,7 +28,7 @@ _TESTS = Path(__file__).parents[2] / "tests"
 _ROUNDS, _STEPS = 2, 3
 
 
-def facts(device: torch.device, quick: bool) -> Part:
+def describe_machine(device: torch.device, quick: bool) -> PartResult:
     """The GPU and the versions of its software."""
     driver = subprocess.run(
         ["nvidia-smi", "--query-gpu=driver_version", "--format=csv,noheader"],
@@ -45,28 +45,28 @@ def facts(device: torch.device, quick: bool) -> Part:
         "triton_kernels": kernels_of(torch.empty(0, device=device)) is not None,
         "spikingjelly": find_spec("spikingjelly") is not None,
     }
-    return Part([row], [must("the Triton kernels serve this GPU", float(row["triton_kernels"]), "==", 1.0)])
+    return PartResult([row], [must("the Triton kernels serve this GPU", float(row["triton_kernels"]), "==", 1.0)])
 
 
-def kernels(device: torch.device, quick: bool) -> Part:
+def run_kernel_tests(device: torch.device, quick: bool) -> PartResult:
     """The kernels' tests. Here Triton compiles what its interpreter runs on other machines."""
-    return _tested("kernels", _TESTS / "property" / "test_fused_kernels.py")
+    return _run_tests("kernels", _TESTS / "property" / "test_fused_kernels.py")
 
 
-def graphs(device: torch.device, quick: bool) -> Part:
+def run_graph_tests(device: torch.device, quick: bool) -> PartResult:
     """The tests of the graphs: weights and counts are those of steps without. Other machines imitate CUDA for them."""
-    return _tested("graphs", _TESTS / "unit" / "neuro_engine" / "test_replay.py")
+    return _run_tests("graphs", _TESTS / "unit" / "neuro_engine" / "test_replay.py")
 
 
-def _tested(name: str, file: Path) -> Part:
+def _run_tests(name: str, file: Path) -> PartResult:
     done = subprocess.run([sys.executable, "-m", "pytest", "-q", file], capture_output=True, text=True, check=False)
     print(done.stdout[-3000:])
     numbers = {word: int(n) for n, word in re.findall(r"(\d+) (passed|failed|error)", done.stdout)}
     failed = numbers.get("failed", 0) + numbers.get("error", 0) if numbers.get("passed") else None
-    return Part([{"tests": name, **numbers}], [must(f"failed tests of the {name}", failed, "==", 0)])
+    return PartResult([{"tests": name, **numbers}], [must(f"failed tests of the {name}", failed, "==", 0)])
 
 
-def same_bits(device: torch.device, quick: bool) -> Part:
+def same_bits(device: torch.device, quick: bool) -> PartResult:
     """Whether two processes at the same time, and one that resumes after a round, train the same weights."""
     with tempfile.TemporaryDirectory() as folder:
         files = [Path(folder) / name for name in ("first", "second")]
@@ -79,7 +79,7 @@ def same_bits(device: torch.device, quick: bool) -> Part:
         must("two processes at the same time train the same weights", same["second"], "==", 1.0),
         must("a resumed training gives the same weights", same["resumed"], "==", 1.0),
     ]
-    return Part([{"digests_of": "weights", **found}], musts)
+    return PartResult([{"digests_of": "weights", **found}], musts)
 
 
 def _command(device: torch.device, file: Path) -> list[str]:
@@ -95,13 +95,13 @@ def _train(device: torch.device, file: Path, *, resume: bool) -> str:
         model.load_state_dict(torch.load(file, weights_only=True))
     model.to(device)
     group = CoreGroup(model, Chip.load("core20_28nm"))
-    for number in range(int(resume), _ROUNDS):
+    for round_number in range(int(resume), _ROUNDS):
         optimizer = sgd(model.parameters())
         group.reset()
-        inputs, targets = (x.to(device) for x in batch(net, seed=number))
+        inputs, targets = (x.to(device) for x in batch(net, seed=round_number))
         for _ in range(_STEPS):
             group.train_step(inputs, targets, F.cross_entropy, optimizer)
-        if number == 0:
+        if round_number == 0:
             torch.save({name: x.cpu() for name, x in model.state_dict().items()}, file)
     values = b"".join(x.cpu().numpy().tobytes() for x in model.state_dict().values())
     return hashlib.sha256(values).hexdigest()[:16]

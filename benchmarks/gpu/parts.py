@@ -9,14 +9,14 @@ from typing import Any, NamedTuple
 import torch
 
 
-class Part(NamedTuple):
+class PartResult(NamedTuple):
     """The results of a part."""
 
     rows: list[dict[str, Any]]
     musts: list[dict[str, Any]]
 
 
-def seconds(work: Callable[[], object], times: int, device: torch.device) -> float:
+def time_call(work: Callable[[], object], times: int, device: torch.device) -> float:
     """Wall time of one call, from several in a row. The host waits for the GPU before the first and after the last."""
     wait(device)
     begun_s = time.perf_counter()

@@ -6,7 +6,7 @@ from typing import Any
 
 import torch
 
-from benchmarks.gpu.parts import Part, seconds
+from benchmarks.gpu.parts import PartResult, time_call
 from benchmarks.support.common import must
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.neuron import LIF
@@ -17,7 +17,7 @@ SHAPES = {"32 steps of 64 x 65536 neurons": (32, (2048, 65536)), "4 steps of 128
 _TIMES = 50
 
 
-def kernels(device: torch.device, quick: bool) -> Part:
+def measure_kernels(device: torch.device, quick: bool) -> PartResult:
     """The kernels in both directions, on large maps."""
     found = [measure(name, *shape, device, 5 if quick else _TIMES) for name, shape in SHAPES.items()]
     musts = [
@@ -26,7 +26,7 @@ def kernels(device: torch.device, quick: bool) -> Part:
         for way, share in row.items()
         if way.endswith("_over_copy")
     ]
-    return Part(found, musts)
+    return PartResult(found, musts)
 
 
 def measure(name: str, steps: int, shape: tuple[int, ...], device: torch.device, times: int) -> dict[str, Any]:
@@ -56,7 +56,7 @@ def measure(name: str, steps: int, shape: tuple[int, ...], device: torch.device,
         )
     rates = {}
     for way, (moved_bytes, work) in works.items():
-        seconds(work, 3, device)
-        rates[way] = moved_bytes / seconds(work, times, device) / 1e9
+        time_call(work, 3, device)
+        rates[way] = moved_bytes / time_call(work, times, device) / 1e9
     shares = {f"{way}_over_copy": rates[way] / rates["copy"] for way in works if way != "copy"}
     return {"neurons": name, **{f"{way}_gb_per_s": round(rate, 1) for way, rate in rates.items()}, **shares}

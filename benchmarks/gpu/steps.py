@@ -14,7 +14,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from benchmarks.gpu.parts import Part, seconds, wait
+from benchmarks.gpu.parts import PartResult, time_call, wait
 from benchmarks.support.common import must
 from benchmarks.support.snn import peers, timing
 from benchmarks.support.snn.nets import NETS, Net, batch
@@ -56,7 +56,7 @@ def contestants(net: Net, device: torch.device, *, compiled: bool) -> dict[str, 
     torch.manual_seed(0)
     found: dict[str, Trainer] = {str(variant): _ours(variant, net, device) for variant in (OURS, WEIGHT, UNCOUNTED)}
     for library in ("SpikingJelly", "snnTorch"):
-        if library in peers.present():
+        if library in peers.installed_libraries():
             found[library] = MixedTrainer(library, net, device)
     if compiled:
         found[COMPILED] = MixedTrainer(peers.PLAIN, net, device, compiled=True)
@@ -80,7 +80,7 @@ class Job:
     def __str__(self) -> str:
         return f"{self.net.name}, batch {self.net.batch}"
 
-    def __call__(self, device: torch.device, quick: bool) -> Part:
+    def __call__(self, device: torch.device, quick: bool) -> PartResult:
         """Time the contestants in turn."""
         inputs, targets = (x.to(device) for x in batch(self.net))
         trainers = contestants(self.net, device, compiled=COMPILED in self.aims)
@@ -88,12 +88,12 @@ class Job:
         rounds_s: dict[str, list[float]] = {name: [] for name in trainers}
         for _ in range(2 if quick else 9):
             for name, trainer in trainers.items():
-                rounds_s[name].append(seconds(lambda t=trainer: t.step(inputs, targets), 5, device))  # type: ignore[misc]
+                rounds_s[name].append(time_call(lambda t=trainer: t.step(inputs, targets), 5, device))  # type: ignore[misc]
         rows = [
             {"net": str(self), "contestant": name, "peak_mb": peaks_mb[name], **_quartiles_ms(rounds_s[name])}
             for name in trainers
         ]
-        return Part(rows, self._musts(rounds_s, peaks_mb))
+        return PartResult(rows, self._musts(rounds_s, peaks_mb))
 
     def _musts(self, rounds_s: Mapping[str, list[float]], peaks_mb: Mapping[str, float]) -> list[dict[str, Any]]:
         ours = str(OURS)

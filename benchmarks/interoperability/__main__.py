@@ -15,7 +15,7 @@ from statistics import fmean
 from typing import Any
 
 from benchmarks.interoperability import gradients, nir_graphs, snntorch_networks, spikingjelly_networks
-from benchmarks.interoperability.kind import Kind, compared
+from benchmarks.interoperability.kind import NetworkKind, compare_outputs
 from benchmarks.interoperability.snntorch_tutorials import TUTORIALS
 from benchmarks.interoperability.spikingjelly_examples import EXAMPLES, MODELS
 from benchmarks.support import common
@@ -26,11 +26,11 @@ Row = dict[str, Any]
 
 def main() -> None:
     """Convert all networks."""
-    parser = common.parser(__doc__)
+    parser = common.make_parser(__doc__)
     parser.add_argument("--nir-source", type=Path, help="unpacked source archive of nir; its tests are run")
     options = parser.parse_args()
     if options.nir_source and not (options.nir_source / "tests/test_ir.py").is_file():
-        parser.error(f"expected the source archive of nir, with tests/test_ir.py, in {options.nir_source}")
+        parser.error(f"{options.nir_source} has no tests/test_ir.py; unpack the source archive of nir there")
     most = 3 if options.quick else None
     counted = _rows("snnTorch's tutorials, rebuilt", TUTORIALS) + _rows(
         "SpikingJelly's examples, real", EXAMPLES[:most]
@@ -42,7 +42,7 @@ def main() -> None:
     cases = [(name, precision, False) for name in gradients.CASES for precision in gradients.LIMITS]
     cases += [(name, "fp16", True) for name in gradients.BLOCKS]
     layers: list[Row] = [
-        {"layer": n, "precision": p, "rounded": r, **gradients.errors(n, p, rounded=r)} for n, p, r in cases
+        {"layer": n, "precision": p, "rounded": r, **gradients.measure_errors(n, p, rounded=r)} for n, p, r in cases
     ]
     musts = [
         common.must("share of tutorials (rebuilt) and examples (real) with equal outputs", _equal(counted), ">=", 0.9),
@@ -60,11 +60,11 @@ def main() -> None:
     common.finish("interoperability", options, [0], rows, musts, packages=("nir", "snntorch", "spikingjelly"))
 
 
-def _rows(source: str, kinds: Sequence[Kind]) -> list[Row]:
+def _rows(source: str, kinds: Sequence[NetworkKind]) -> list[Row]:
     rows = []
     for kind in kinds:
         try:
-            found: Row = compared(kind)
+            found: Row = compare_outputs(kind)
         except (AttributeError, ValueError) as error:  # lava_mnist cannot be built without Lava
             found = {"difference": None, "refused": str(error).partition("\n")[0]}
         rows.append({"source": source, "library": kind.library, "network": kind.name, **found})

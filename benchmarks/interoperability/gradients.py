@@ -108,7 +108,7 @@ class _Reference:
         return torch.stack(outputs[1:])
 
 
-class Case(NamedTuple):
+class LayerCase(NamedTuple):
     """A layer, the shape of one sample, and its equations."""
 
     build: Callable[[], nn.Module]
@@ -116,8 +116,8 @@ class Case(NamedTuple):
     reference: Callable[[_Reference, Tensor], Tensor]
 
 
-def _case(layer: Any, shape: tuple[int, ...], reference: Any, *args: Any, **keywords: Any) -> Case:
-    return Case(partial(layer, *args, surrogate=atan(), **keywords), shape, reference)
+def _case(layer: Any, shape: tuple[int, ...], reference: Any, *args: Any, **keywords: Any) -> LayerCase:
+    return LayerCase(partial(layer, *args, surrogate=atan(), **keywords), shape, reference)
 
 
 def _loop(**options: Any) -> nn.Module:
@@ -134,7 +134,7 @@ _LIF, _R = LIF(threshold=THRESHOLD), _Reference
 _PLAIN: dict[str, Any] = {"norm": "none", "neuron": _LIF}
 _WINDOW: dict[str, Any] = {"stride": 2, "padding": 2, "dilation": 2, "groups": 2}
 CASES = {
-    "MatMul": Case(_product, (2, 5, 5), lambda reference, x: x @ x.flip(-1)),
+    "MatMul": LayerCase(_product, (2, 5, 5), lambda reference, x: x @ x.flip(-1)),
     "SpikingSelfAttention": _case(layers.SpikingSelfAttention, (8, 4), _R.attention, 8, 2, **_PLAIN),
     "SpikingSelfAttention, spike-driven": _case(
         layers.SpikingSelfAttention, (8, 4), partial(_R.attention, driven=True), 8, 2, kind="spike-driven", **_PLAIN
@@ -159,7 +159,7 @@ BLOCKS = tuple(name for name in CASES if "Attention" in name or "Block" in name)
 """The cases with four or six layers behind each other, whose errors add up."""
 
 
-def prepared(name: str, precision: str = "fp32", batch: int = BATCH) -> tuple[SpikingNetwork, Tensor]:
+def build_network(name: str, precision: str = "fp32", batch: int = BATCH) -> tuple[SpikingNetwork, Tensor]:
     """A network of the one layer `layer`, with weights that make it fire, and an input."""
     torch.manual_seed(0)
     network = SpikingNetwork({"layer": CASES[name].build()})
@@ -169,12 +169,12 @@ def prepared(name: str, precision: str = "fp32", batch: int = BATCH) -> tuple[Sp
     return network, 1.5 * torch.randn(STEPS, batch, *CASES[name].shape).relu()
 
 
-def errors(name: str, precision: str, *, rounded: bool = False) -> dict[str, float]:
+def measure_errors(name: str, precision: str, *, rounded: bool = False) -> dict[str, float]:
     """The relative error of the output, the largest one of all gradients, and the samples that were compared.
 
     With `rounded`, weights and input are binary16 numbers for both, so that storing them causes no error.
     """
-    network, x = prepared(name, precision)
+    network, x = build_network(name, precision)
     leaves = {"input": x.requires_grad_(), **dict(network.layers["layer"].named_parameters())}
     for leaf in leaves.values() if rounded else ():
         leaf.data.copy_(leaf.data.half())

@@ -16,7 +16,7 @@ STEPS, BATCH = 8, 3
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class NetworkKind:
     """A kind of network.
 
     Attributes:
@@ -37,7 +37,7 @@ class Kind:
     output: Callable[[Any], Tensor] | None = None
 
 
-def case(kind: Kind, seed: int = 0) -> tuple[nn.Module, Tensor, Tensor]:
+def build_case(kind: NetworkKind, seed: int = 0) -> tuple[nn.Module, Tensor, Tensor]:
     """A network of a kind with random weights, an example for its forward method, and an input (T, B, ...)."""
     torch.manual_seed(seed)
     module = kind.build()
@@ -48,17 +48,17 @@ def case(kind: Kind, seed: int = 0) -> tuple[nn.Module, Tensor, Tensor]:
     return module, _argument(kind, frames), frames
 
 
-def _argument(kind: Kind, frames: Tensor) -> Tensor:
+def _argument(kind: NetworkKind, frames: Tensor) -> Tensor:
     return {"sequence": frames, "batch first": frames.transpose(0, 1)}.get(kind.takes, frames[0])
 
 
-def converted(kind: Kind, module: nn.Module, example: Tensor) -> SpikingNetwork:
+def convert_network(kind: NetworkKind, module: nn.Module, example: Tensor) -> SpikingNetwork:
     """The network, converted."""
     convert = from_snntorch if kind.library == "snnTorch" else from_spikingjelly
     return convert(module, example=example, output=kind.output, analog_input=True)
 
 
-def outputs(kind: Kind, module: nn.Module, frames: Tensor) -> Tensor:
+def outputs(kind: NetworkKind, module: nn.Module, frames: Tensor) -> Tensor:
     """The network's own outputs, those of all steps behind each other."""
     choose = kind.output or _first
     if kind.takes in ("step", "single step"):
@@ -66,28 +66,28 @@ def outputs(kind: Kind, module: nn.Module, frames: Tensor) -> Tensor:
     return choose(module(_argument(kind, frames)))
 
 
-def compared(kind: Kind, dtype: torch.dtype | None = None) -> dict[str, float]:
+def compare_outputs(kind: NetworkKind, dtype: torch.dtype | None = None) -> dict[str, float]:
     """The largest difference of the outputs, and the largest relative one of the weights' gradients, in evaluation.
 
     Raises:
         ValueError: if the network cannot be converted, or its outputs have another shape or ignore the input.
     """
-    module, example, frames = case(kind)
+    module, example, frames = build_case(kind)
     module, frames = module.to(dtype or frames.dtype).eval(), frames.to(dtype or frames.dtype)
-    network = converted(kind, module, example.to(frames))
+    network = convert_network(kind, module, example.to(frames))
     expected, got = outputs(kind, module, frames), network(frames)
     if got.shape != expected.shape:
         raise ValueError(f"expected outputs {tuple(expected.shape)}, got {tuple(got.shape)}")
     if not expected.diff(dim=expected.shape.index(BATCH)).any():
-        raise ValueError("expected a network whose outputs differ between samples")
+        raise ValueError("the network gives all samples the same output")
     torch.autograd.backward([expected, got], [torch.rand_like(expected)] * 2)
-    ours = {_beginning(p): p.grad for p in network.parameters()}
+    ours = {_weight_fingerprint(p): p.grad for p in network.parameters()}
     theirs = [p for name, p in module.named_parameters() if p.dim() > 1 and not name.endswith("rc.weight")]  # is split
-    errors = [_relative(ours[_beginning(p)], p.grad) for p in theirs if p.grad is not None and p.grad.any()]
+    errors = [_relative(ours[_weight_fingerprint(p)], p.grad) for p in theirs if p.grad is not None and p.grad.any()]
     return {"difference": float((got - expected).detach().abs().max()), "gradient_difference": max(errors)}
 
 
-def _beginning(weight: Tensor) -> tuple[float, ...]:
+def _weight_fingerprint(weight: Tensor) -> tuple[float, ...]:
     """Identifies random weights and their copy."""
     return tuple(weight.flatten()[:8].tolist())
 

@@ -24,7 +24,7 @@ from neuro_engine.nir_io import from_nir
 STEPS = 40
 
 
-def compared(graph: Any, dt: float, *, hard: bool = False, amplitude: float = 1.0) -> dict[str, Any]:
+def compare_graph(graph: Any, dt: float, *, hard: bool = False, amplitude: float = 1.0) -> dict[str, Any]:
     """Whether the equations can simulate a graph, whether it is read, and the relative difference of the outputs."""
     torch.manual_seed(0)
     try:
@@ -53,7 +53,7 @@ def paper_rows() -> Iterator[dict[str, Any]]:
     for name, (build, dt, hard) in nir_paper.NETWORKS.items():
         file = io.BytesIO()
         nir.write(file, build())
-        yield {"source": "NIR's paper, rebuilt", "network": name, **compared(nir.read(file), dt, hard=hard)}
+        yield {"source": "NIR's paper, rebuilt", "network": name, **compare_graph(nir.read(file), dt, hard=hard)}
 
 
 def rows_of_tests(source: Path) -> Iterator[dict[str, Any]]:
@@ -62,12 +62,12 @@ def rows_of_tests(source: Path) -> Iterator[dict[str, Any]]:
         modules = [importlib.import_module(f"tests.{path.stem}") for path in sorted(source.glob("tests/test_*.py"))]
     for module in modules:
         for name in filter(lambda name: name.startswith("test_"), vars(module)):
-            for n, graph in enumerate(_built_by(getattr(module, name))):
+            for n, graph in enumerate(_collect_graphs(getattr(module, name))):
                 label = f"{module.__name__.removeprefix('tests.')}.{name} {n + 1}"
-                yield {"source": "NIR's tests, real", "network": label, **compared(graph, 0.1, amplitude=37.3)}
+                yield {"source": "NIR's tests, real", "network": label, **compare_graph(graph, 0.1, amplitude=37.3)}
 
 
-def _built_by(test: Any) -> list[Any]:
+def _collect_graphs(test: Any) -> list[Any]:
     """The graphs of a test, without those that are part of another, and without copies that it reads back."""
     built, original = [], nir.NIRGraph.__post_init__
 

@@ -10,10 +10,10 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from benchmarks.interoperability.kind import STEPS, Kind
+from benchmarks.interoperability.kind import STEPS, NetworkKind
 
 
-class LoopOverPicture(nn.Module):
+class LoopOverImage(nn.Module):
     """Shows a picture at all steps, and returns spikes and membranes."""
 
     def __init__(self, first: Any, second: Any) -> None:
@@ -158,11 +158,11 @@ def _sequential() -> nn.Module:
 
 
 def _leaky(**options: object) -> nn.Module:
-    return LoopOverPicture(*(snn.Leaky(**{"beta": 0.9, **options}) for _ in range(2)))
+    return LoopOverImage(*(snn.Leaky(**{"beta": 0.9, **options}) for _ in range(2)))
 
 
 def _per_neuron() -> nn.Module:
-    return LoopOverPicture(snn.Leaky(beta=torch.rand(40)), snn.Leaky(beta=torch.rand(10)))
+    return LoopOverImage(snn.Leaky(beta=torch.rand(40)), snn.Leaky(beta=torch.rand(10)))
 
 
 class Alpha(nn.Module):
@@ -190,28 +190,30 @@ class Lstm(nn.Module):
         return self.lif(self.fc(self.lstm(x)))  # type: ignore[no-any-return]
 
 
-def _chain(name: str, shape: tuple[int, ...], before: Callable[[], Any], neurons: Any = snn.Leaky, **more: Any) -> Kind:
+def _chain(
+    name: str, shape: tuple[int, ...], before: Callable[[], Any], neurons: Any = snn.Leaky, **more: Any
+) -> NetworkKind:
     def build() -> nn.Module:
         return nn.Sequential(*before(), neurons(beta=0.8, threshold=0.4, init_hidden=True, **more))
 
-    return Kind("snnTorch", name, build, shape, "step")
+    return NetworkKind("snnTorch", name, build, shape, "step")
 
 
 KINDS = (
-    Kind("snnTorch", "loop over a picture", _leaky, (30,), "picture"),
-    Kind("snnTorch", "reset to zero", lambda: _leaky(reset_mechanism="zero"), (30,), "picture"),
-    Kind("snnTorch", "learned beta", lambda: _leaky(learn_beta=True), (30,), "picture"),
-    Kind("snnTorch", "one beta per neuron", _per_neuron, (30,), "picture"),
-    Kind("snnTorch", "learned threshold", lambda: _leaky(learn_threshold=True), (30,), "picture"),
-    Kind("snnTorch", "convolutions with functional pools", Convolutional, (2, 18, 18), "sequence"),
-    Kind("snnTorch", "synaptic neurons, number of spikes", TwoStates, (30,), "sequence"),
-    Kind("snnTorch", "class for one step", OneStep, (30,), "step"),
-    Kind("snnTorch", "nn.Sequential", _sequential, (2, 18, 18), "step"),
-    Kind("snnTorch", "autoencoder", Autoencoder, (1, 16, 16), "step"),
-    Kind("snnTorch", "regression by membranes", Regression, (1,), "sequence"),
-    Kind("snnTorch", "recurrent layer", Recurrent, (30,), "sequence"),
-    Kind("snnTorch", "alpha neurons", Alpha, (30,), "step"),
-    Kind("snnTorch", "spiking LSTM", Lstm, (30,), "step"),
+    NetworkKind("snnTorch", "loop over a picture", _leaky, (30,), "picture"),
+    NetworkKind("snnTorch", "reset to zero", lambda: _leaky(reset_mechanism="zero"), (30,), "picture"),
+    NetworkKind("snnTorch", "learned beta", lambda: _leaky(learn_beta=True), (30,), "picture"),
+    NetworkKind("snnTorch", "one beta per neuron", _per_neuron, (30,), "picture"),
+    NetworkKind("snnTorch", "learned threshold", lambda: _leaky(learn_threshold=True), (30,), "picture"),
+    NetworkKind("snnTorch", "convolutions with functional pools", Convolutional, (2, 18, 18), "sequence"),
+    NetworkKind("snnTorch", "synaptic neurons, number of spikes", TwoStates, (30,), "sequence"),
+    NetworkKind("snnTorch", "class for one step", OneStep, (30,), "step"),
+    NetworkKind("snnTorch", "nn.Sequential", _sequential, (2, 18, 18), "step"),
+    NetworkKind("snnTorch", "autoencoder", Autoencoder, (1, 16, 16), "step"),
+    NetworkKind("snnTorch", "regression by membranes", Regression, (1,), "sequence"),
+    NetworkKind("snnTorch", "recurrent layer", Recurrent, (30,), "sequence"),
+    NetworkKind("snnTorch", "alpha neurons", Alpha, (30,), "step"),
+    NetworkKind("snnTorch", "spiking LSTM", Lstm, (30,), "step"),
     _chain("Lapicque", (30,), lambda: [nn.Linear(30, 10)], snn.Lapicque),
     _chain("feedback to itself", (30,), lambda: [nn.Linear(30, 10)], snn.RLeaky, all_to_all=False, V=0.3),
     _chain(

@@ -14,8 +14,8 @@ import torch.nn.functional as F
 from snntorch import utils
 from torch import Tensor, nn
 
-from benchmarks.interoperability.kind import STEPS, Kind
-from benchmarks.interoperability.snntorch_networks import KINDS, LoopOverPicture
+from benchmarks.interoperability.kind import STEPS, NetworkKind
+from benchmarks.interoperability.snntorch_networks import KINDS, LoopOverImage
 
 
 def _lif(threshold: float = 0.3, *, output: bool = False) -> Any:
@@ -65,7 +65,7 @@ class Normalising(nn.Linear):
         return self.lif(torch.mm(x / length, self.weight.T), self.lif.init_leaky())[1]
 
 
-class Counting(LoopOverPicture):
+class Counting(LoopOverImage):
     """Counts its spikes in a number of Python."""
 
     def __init__(self) -> None:
@@ -88,7 +88,7 @@ def _perceptron(between: nn.Module, outputs: int) -> nn.Module:
     return nn.Sequential(nn.Flatten(), nn.Linear(30, 40), _lif(), between, nn.Linear(40, outputs), _lif(output=True))
 
 
-def _like(tutorial: str, name: str, **changes: Any) -> Kind:
+def _like(tutorial: str, name: str, **changes: Any) -> NetworkKind:
     return replace(next(kind for kind in KINDS if kind.name == name), name=tutorial, **changes)
 
 
@@ -100,18 +100,18 @@ TUTORIALS = (
     _like("tutorial 7", "nn.Sequential"),
     _like("regression 1", "regression by membranes"),
     _like("regression 2", "recurrent layer"),
-    Kind("snnTorch", "population coding", lambda: _perceptron(nn.Identity(), 100), (5, 6), "step"),
-    Kind("snnTorch", "spiking autoencoder", Reconstruction, (1, 8, 8), "picture"),
-    Kind("snnTorch", "exoplanet hunter", PooledFeatures, (30,), "single step"),
-    Kind(
+    NetworkKind("snnTorch", "population coding", lambda: _perceptron(nn.Identity(), 100), (5, 6), "step"),
+    NetworkKind("snnTorch", "spiking autoencoder", Reconstruction, (1, 8, 8), "picture"),
+    NetworkKind("snnTorch", "exoplanet hunter", PooledFeatures, (30,), "single step"),
+    NetworkKind(
         "snnTorch",
         "forward-forward",
         lambda: nn.Sequential(Normalising(30, 9), Normalising(9, 9)),
         (30,),
         "single step",
     ),
-    Kind("snnTorch", "ST-MNIST", _tactile, (2, 10, 10), "step"),
-    Kind("snnTorch", "speech commands", lambda: _perceptron(nn.Dropout(0.4), 35), (30,), "step"),
-    Kind("snnTorch", "Optuna", Counting, (30,), "picture"),
+    NetworkKind("snnTorch", "ST-MNIST", _tactile, (2, 10, 10), "step"),
+    NetworkKind("snnTorch", "speech commands", lambda: _perceptron(nn.Dropout(0.4), 35), (30,), "step"),
+    NetworkKind("snnTorch", "Optuna", Counting, (30,), "picture"),
 )
 """One network for each tutorial."""

@@ -19,7 +19,7 @@ from spikingjelly import activation_based
 from spikingjelly.activation_based import functional, neuron
 from torch import Tensor, nn
 
-from benchmarks.interoperability.kind import STEPS, Kind
+from benchmarks.interoperability.kind import STEPS, NetworkKind
 
 _HOME = activation_based.__name__
 _PARTS = ("encoding", "functional", "lava_exchange", "layer", "neuron", "rnn", "surrogate")
@@ -48,7 +48,7 @@ def _model(name: str) -> dict[str, Any]:
 
 
 @torch.no_grad()
-def _lively(module: nn.Module) -> nn.Module:
+def _scale_up_weights(module: nn.Module) -> nn.Module:
     """Larger weights, so that spikes reach the last layer of an untrained network."""
     for part in module.modules():
         if isinstance(part, nn.Linear | nn.Conv1d | nn.Conv2d):
@@ -59,7 +59,9 @@ def _lively(module: nn.Module) -> nn.Module:
     return module.double()
 
 
-def _kind(name: str, shape: tuple[int, ...], takes: Any, *args: Any, output: Any = None, **keywords: Any) -> Kind:
+def _kind(
+    name: str, shape: tuple[int, ...], takes: Any, *args: Any, output: Any = None, **keywords: Any
+) -> NetworkKind:
     """A class of an example (FILE.CLASS) or a model (model.FILE.CLASS) with its arguments."""
     home, _, attribute = name.rpartition(".")
 
@@ -70,9 +72,9 @@ def _kind(name: str, shape: tuple[int, ...], takes: Any, *args: Any, output: Any
             functional.set_step_mode(module, "m")
         if hasattr(module, "use_noise"):
             module.use_noise(False)
-        return _lively(module)
+        return _scale_up_weights(module)
 
-    return Kind("SpikingJelly", name, build, shape, takes, output)
+    return NetworkKind("SpikingJelly", name, build, shape, takes, output)
 
 
 def _policy_and_value(result: Any) -> Tensor:

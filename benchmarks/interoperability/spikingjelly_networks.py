@@ -8,7 +8,7 @@ import torch
 from spikingjelly.activation_based import functional, layer, neuron, rnn, surrogate
 from torch import Tensor, nn
 
-from benchmarks.interoperability.kind import STEPS, Kind
+from benchmarks.interoperability.kind import STEPS, NetworkKind
 
 
 def _if() -> nn.Module:
@@ -226,35 +226,37 @@ def _single_step() -> nn.Module:
 
 
 KINDS = (
-    Kind("SpikingJelly", "nn.Sequential for one step", _single_step, (1, 8, 8), "step"),
-    Kind("SpikingJelly", "firing rates of a repeated picture", Rate, (1, 12, 12), "picture"),
-    Kind("SpikingJelly", "sum in a loop", LoopedRate, (1, 8, 8), "picture"),
-    Kind("SpikingJelly", "PLIF, dropout, voting", Voting, (2, 12, 12), "sequence"),
-    Kind("SpikingJelly", "SeqToANNContainer", Containers, (2, 12, 12), "sequence"),
-    Kind("SpikingJelly", "steps folded into the batch", Folded, (2, 12, 12), "sequence"),
-    Kind("SpikingJelly", "SEW ResNet, ADD", lambda: ResNet("sew", _add), (2, 16, 16), "sequence"),
-    Kind("SpikingJelly", "SEW ResNet, AND", lambda: ResNet("sew", lambda a, s: a * s), (2, 16, 16), "sequence"),
-    Kind(
+    NetworkKind("SpikingJelly", "nn.Sequential for one step", _single_step, (1, 8, 8), "step"),
+    NetworkKind("SpikingJelly", "firing rates of a repeated picture", Rate, (1, 12, 12), "picture"),
+    NetworkKind("SpikingJelly", "sum in a loop", LoopedRate, (1, 8, 8), "picture"),
+    NetworkKind("SpikingJelly", "PLIF, dropout, voting", Voting, (2, 12, 12), "sequence"),
+    NetworkKind("SpikingJelly", "SeqToANNContainer", Containers, (2, 12, 12), "sequence"),
+    NetworkKind("SpikingJelly", "steps folded into the batch", Folded, (2, 12, 12), "sequence"),
+    NetworkKind("SpikingJelly", "SEW ResNet, ADD", lambda: ResNet("sew", _add), (2, 16, 16), "sequence"),
+    NetworkKind("SpikingJelly", "SEW ResNet, AND", lambda: ResNet("sew", lambda a, s: a * s), (2, 16, 16), "sequence"),
+    NetworkKind(
         "SpikingJelly", "SEW ResNet, IAND", lambda: ResNet("sew", lambda a, s: s * (1.0 - a)), (2, 16, 16), "sequence"
     ),
-    Kind("SpikingJelly", "spiking ResNet", lambda: ResNet("spiking", _add), (2, 16, 16), "sequence"),
-    Kind("SpikingJelly", "membrane-shortcut ResNet", lambda: ResNet("pre", _add), (2, 16, 16), "sequence"),
-    Kind("SpikingJelly", "spiking VGG", Vgg, (2, 16, 16), "sequence"),
-    Kind("SpikingJelly", "rows of a picture", lambda: Sequences(_if()), (28,), "sequence"),
-    Kind(
+    NetworkKind("SpikingJelly", "spiking ResNet", lambda: ResNet("spiking", _add), (2, 16, 16), "sequence"),
+    NetworkKind("SpikingJelly", "membrane-shortcut ResNet", lambda: ResNet("pre", _add), (2, 16, 16), "sequence"),
+    NetworkKind("SpikingJelly", "spiking VGG", Vgg, (2, 16, 16), "sequence"),
+    NetworkKind("SpikingJelly", "rows of a picture", lambda: Sequences(_if()), (28,), "sequence"),
+    NetworkKind(
         "SpikingJelly",
         "synapse filter",
         _filtered,
         (28,),
         "sequence",
     ),
-    Kind("SpikingJelly", "recurrent layer", _recurrent, (28,), "sequence"),
-    Kind("SpikingJelly", "values of actions", ValueNetwork, (4,), "sequence"),
-    Kind("SpikingJelly", "spiking attention", Attention, (5, 16), "sequence"),
-    Kind("SpikingJelly", "PSN", lambda: Sequences(neuron.PSN(STEPS)), (28,), "sequence"),
-    Kind("SpikingJelly", "sliding PSN", lambda: Sequences(neuron.SlidingPSN(3)), (28,), "sequence"),
-    Kind("SpikingJelly", "several spikes", lambda: Sequences(neuron.ILIFNode(v_threshold=0.6)), (28,), "sequence"),
-    Kind("SpikingJelly", "GRU of two layers", lambda: rnn.SpikingGRU(28, 16, 2), (28,), "sequence"),
-    Kind("SpikingJelly", "LSTM", lambda: rnn.SpikingLSTM(28, 16, 1), (28,), "sequence"),
+    NetworkKind("SpikingJelly", "recurrent layer", _recurrent, (28,), "sequence"),
+    NetworkKind("SpikingJelly", "values of actions", ValueNetwork, (4,), "sequence"),
+    NetworkKind("SpikingJelly", "spiking attention", Attention, (5, 16), "sequence"),
+    NetworkKind("SpikingJelly", "PSN", lambda: Sequences(neuron.PSN(STEPS)), (28,), "sequence"),
+    NetworkKind("SpikingJelly", "sliding PSN", lambda: Sequences(neuron.SlidingPSN(3)), (28,), "sequence"),
+    NetworkKind(
+        "SpikingJelly", "several spikes", lambda: Sequences(neuron.ILIFNode(v_threshold=0.6)), (28,), "sequence"
+    ),
+    NetworkKind("SpikingJelly", "GRU of two layers", lambda: rnn.SpikingGRU(28, 16, 2), (28,), "sequence"),
+    NetworkKind("SpikingJelly", "LSTM", lambda: rnn.SpikingLSTM(28, 16, 1), (28,), "sequence"),
 )
 """The kinds of networks."""

@@ -18,7 +18,7 @@ from typing import Any
 
 from benchmarks.monitor import paced, viewers
 from benchmarks.monitor.longrun import memory_growth
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from benchmarks.support.fleet.processes import Fleet, stub_run
 from benchmarks.support.fleet.screen import browser_page, serve_page
 
@@ -44,7 +44,7 @@ def rounds_within(fleet: Fleet, run_id: str, since_s: float, until_s: float) -> 
     return [b - a for a, b in itertools.pairwise(starts) if since_s <= a and b <= until_s]
 
 
-def watched(folder: Path, window_s: float, pairs: int) -> tuple[list[Row], list[float], int]:
+def time_rounds_with_viewers(folder: Path, window_s: float, pairs: int) -> tuple[list[Row], list[float], int]:
     """Rounds without and with viewers in turn. Also returns the viewers' delays and the events lost or seen twice.
 
     Half of the viewers are disconnected every few seconds. They come back and continue after the last event they saw.
@@ -80,7 +80,7 @@ def watched(folder: Path, window_s: float, pairs: int) -> tuple[list[Row], list[
 
 
 @dataclass(frozen=True, slots=True)
-class Screen:
+class PageMeasurements:
     """Measurements of the page in a browser. Empty if there is no browser."""
 
     late_s: list[float] = field(default_factory=list)
@@ -90,7 +90,7 @@ class Screen:
     first_paint_s: float | None = None
 
 
-def on_screen(folder: Path, window_s: float) -> Screen:
+def measure_page(folder: Path, window_s: float) -> PageMeasurements:
     """Watch a run in Chromium."""
     address = serve_page()
     with (
@@ -99,7 +99,7 @@ def on_screen(folder: Path, window_s: float) -> Screen:
         browser_page() as page,
     ):
         if page is None:
-            return Screen()
+            return PageMeasurements()
         fleet.submit("run", stub_run(SCREEN_WORKERS, 100_000))
         fleet.wait_for("run", "checkpoint_written")
         asked: list[str] = []
@@ -112,7 +112,7 @@ def on_screen(folder: Path, window_s: float) -> Screen:
         late_s: list[float] = page.evaluate("window.late")
         paint_ms = page.evaluate("performance.getEntriesByName('first-contentful-paint')[0]?.startTime")
     foreign = sum(not url.startswith((f"http://{address}/", "data:")) for url in asked)
-    return Screen(late_s, foreign, paint_ms and paint_ms / 1000)
+    return PageMeasurements(late_s, foreign, paint_ms and paint_ms / 1000)
 
 
 def _json(file: Path) -> Any:
@@ -127,12 +127,12 @@ def _p95(values: list[float]) -> float | None:
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     window_s, pairs, events = (6.0, 2, 50_000) if options.quick else (60.0, 5, 1_000_000)
     with tempfile.TemporaryDirectory() as folder:
         grown_bytes = memory_growth(Path(folder) / "long", events)
-        rows, late_s, wrong = watched(Path(folder) / "watched", window_s, pairs)
-        screen = on_screen(Path(folder) / "screen", window_s)
+        rows, late_s, wrong = time_rounds_with_viewers(Path(folder) / "watched", window_s, pairs)
+        screen = measure_page(Path(folder) / "screen", window_s)
     page_bytes = sum(path.stat().st_size for path in _STATIC.rglob("*") if path.suffix != ".LICENSE" and path.is_file())
     for name, values in (("stream", late_s), ("screen", screen.late_s)):
         if values:

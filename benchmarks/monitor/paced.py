@@ -17,7 +17,7 @@ from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.jobs import RunningTask
 
 
-def paced(steps: int, step_s: float) -> Callable[[RunningTask], tuple[records_pb2.Content, Any]]:
+def make_paced_task(steps: int, step_s: float) -> Callable[[RunningTask], tuple[records_pb2.Content, Any]]:
     """Make a function that waits for some steps, reports each, and returns the model that it got."""
 
     def execute(running: RunningTask) -> tuple[records_pb2.Content, Any]:
@@ -31,8 +31,10 @@ def paced(steps: int, step_s: float) -> Callable[[RunningTask], tuple[records_pb
 
 async def _serve(address: str, count: int, steps: int, step_s: float) -> None:
     asyncio.get_running_loop().set_default_executor(_threads(count))
-    names = [f"worker-{number:03d}" for number in range(count)]
-    clients = [FleetClient(address, WorkerIdentity(name, "none", 1, ()), paced(steps, step_s)) for name in names]
+    names = [f"worker-{index:03d}" for index in range(count)]
+    clients = [
+        FleetClient(address, WorkerIdentity(name, "none", 1, ()), make_paced_task(steps, step_s)) for name in names
+    ]
     await asyncio.gather(*(client.serve() for client in clients))
 
 

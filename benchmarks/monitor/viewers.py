@@ -74,8 +74,8 @@ class Viewer:
 async def _watch(address: str, run_id: str, count: int, seconds: float) -> dict[str, Any]:
     viewers = [Viewer(address, run_id) for _ in range(count)]
     tasks = [
-        asyncio.create_task(viewer.watch(reads=bool(number), restless=bool(number % 2)))
-        for number, viewer in enumerate(viewers)
+        asyncio.create_task(viewer.watch(reads=bool(index), restless=bool(index % 2)))
+        for index, viewer in enumerate(viewers)
     ]
     await asyncio.sleep(seconds)
     for task in tasks:

@@ -14,7 +14,7 @@ import torch
 
 from benchmarks.paper_parts import captioning, classification, pictures
 from benchmarks.support.common import finish, must
-from benchmarks.support.ledger import Ledger, parser, summary
+from benchmarks.support.ledger import Ledger, make_parser, summarise
 
 SEEDS = (10, 11, 12)
 """The cases were built with the seed 0."""
@@ -31,14 +31,14 @@ PARTS = {
 
 def main() -> None:
     """Run the benchmark."""
-    given = parser(__doc__).parse_args()
+    given = make_parser(__doc__).parse_args()
     torch.set_num_threads(1)
     ledger, seeds = Ledger.open(given.keep), SEEDS[:1] if given.quick else SEEDS
     for name, (case, _) in PARTS.items():
         for seed in seeds:
             ledger.once({"variant": name, "seed": seed}, partial(case, seed, given.quick))
     rows = ledger.everything()
-    table = summary(rows)
+    table = summarise(rows)
     for line in table:
         gains = [row["with"] - row["without"] for row in rows if row["variant"] == line["variant"]]
         line |= {"gains": gains, "shown": min(gains) > 0 and statistics.mean(gains) >= PARTS[line["variant"]][1]}

@@ -12,8 +12,8 @@ from workloads.base import FederatedTask
 def train(task: FederatedTask, model: nn.Module, rounds: Iterable[int]) -> None:
     """Make one pass over the data for each of these rounds."""
     optimizer = task.optimizer(model.train())
-    for number in rounds:
-        for batch in task.train_batches(0, 1, number, 0):
+    for round_number in rounds:
+        for batch in task.train_batches(0, 1, round_number, 0):
             optimizer.zero_grad()
             task.loss(model(batch.inputs), batch.targets).backward()
             optimizer.step()

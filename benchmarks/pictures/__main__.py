@@ -20,21 +20,21 @@ from PIL import Image, ImageOps
 
 from benchmarks.pictures import interpolating, upscaling
 from benchmarks.support.common import data_folder, finish, must
-from benchmarks.support.ledger import Ledger, Row, gap, mean_of, parser, summary
+from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.training.patch_dataset import PatchDataset
 
 
-def promises(rows: Sequence[Row]) -> list[Row]:
+def check_targets(rows: Sequence[Row]) -> list[Row]:
     """The targets."""
-    teacher, one_step, spiking = (mean_of(rows, name, "Set5 psnr-db") for name in upscaling.PROMISED)
+    teacher, one_step, spiking = (mean_of(rows, name, "Set5 psnr-db") for name in upscaling.TARGET_NETWORKS)
     ours = partial(mean_of, rows, "x2, ours")
-    lost_db = gap(mean_of(rows, "x2, thorough, without the blend", "mean_gain_db"), ours("mean_gain_db"))
+    lost_db = subtract(mean_of(rows, "x2, thorough, without the blend", "mean_gain_db"), ours("mean_gain_db"))
     return [
         must("teacher, Set5 x4, dB", teacher, ">=", 30.9),
         must("training of the teacher, CPU min", mean_of(rows, "training", "teacher_cpu_min"), "<=", 240),
-        must("teacher minus one-step student, dB", gap(teacher, one_step), "<=", 0.2),
-        must("teacher minus spiking student, dB", gap(teacher, spiking), "<=", 0.5),
+        must("teacher minus one-step student, dB", subtract(teacher, one_step), "<=", 0.2),
+        must("teacher minus spiking student, dB", subtract(teacher, spiking), "<=", 0.5),
         must("interpolation x2, mean gain over bicubic, dB", ours("mean_gain_db"), ">=", 1.0),
         must("interpolation x2, worst picture, dB", ours("least_gain_db"), ">=", -0.05),
         must("interpolation to 512x512, slowest picture, CPU s", ours("most_cpu_s"), "<=", 8),
@@ -44,7 +44,7 @@ def promises(rows: Sequence[Row]) -> list[Row]:
 
 def main() -> None:
     """Run the benchmark."""
-    options = parser(__doc__)
+    options = make_parser(__doc__)
     options.add_argument("--photos", type=Path, required=True, help="folder of the photos for the test")
     options.add_argument("--train", type=Path, required=True, help="folder of the pictures for training")
     given = options.parse_args()
@@ -59,14 +59,14 @@ def main() -> None:
     if set5.is_dir() and not given.quick:
         sets["Set5"] = list(images.iter_folder_recursively(set5))
     for name, method in interpolating.METHODS.items():
-        ledger.once({"variant": f"x2, {name}", "seed": 0}, partial(interpolating.gains, method, sets["photos"]))
+        ledger.once({"variant": f"x2, {name}", "seed": 0}, partial(interpolating.measure_gains, method, sets["photos"]))
     with tempfile.TemporaryDirectory() as folder:
         album = PatchDataset(images.iter_folder_recursively(given.train), 32 if given.quick else 96, Path(folder))
         upscaling.measure(ledger, sets, album, given.quick)
-    large = partial(interpolating.large, sets["photos"], 2 if given.quick else 8)
+    large = partial(interpolating.time_large_image, sets["photos"], 2 if given.quick else 8)
     ledger.once({"variant": "x2 of a large picture", "seed": 0}, large, alone=True)
     rows = ledger.everything()
-    finish("pictures", given, upscaling.SEEDS, summary(rows), promises(rows))
+    finish("pictures", given, upscaling.SEEDS, summarise(rows), check_targets(rows))
 
 
 if __name__ == "__main__":

@@ -30,9 +30,9 @@ _LOSS_COUNTS = 8.0
 def _crops(folder: Path) -> Iterator[Tensor]:
     """Of each photo and every tenth drawing: six crops at several scales, and one with stripes."""
     rng = np.random.default_rng(0)
-    for number, (name, picture) in enumerate(images.iter_folder(folder)):
+    for index, (name, picture) in enumerate(images.iter_folder(folder)):
         grey = Image.fromarray(picture).convert("L")
-        if min(grey.size) < _SIDE or (name.startswith("openclipart") and number % 10):
+        if min(grey.size) < _SIDE or (name.startswith("openclipart") and index % 10):
             continue
         for scale in (1.0, 1.0, *(_SIDE / min(grey.size)) ** rng.random(4)):
             size = round(grey.width * scale), round(grey.height * scale)
@@ -40,10 +40,10 @@ def _crops(folder: Path) -> Iterator[Tensor]:
             top, left = (rng.integers(side - _SIDE + 1) for side in level.shape)
             crop = torch.tensor(level[top : top + _SIDE, left : left + _SIDE])
             yield crop
-        yield _striped(crop, rng)
+        yield _add_stripes(crop, rng)
 
 
-def _striped(crop: Tensor, rng: np.random.Generator) -> Tensor:
+def _add_stripes(crop: Tensor, rng: np.random.Generator) -> Tensor:
     """A crop that is partly covered by a striped cloth with folds. Most such stripes are too fine for the grid."""
     fields = torch.from_numpy(rng.normal(size=(1, 2, 5, 5)))
     folds, cloth = F.interpolate(fields, (_SIDE, _SIDE), mode="bicubic")[0]

@@ -11,7 +11,7 @@ import numpy as np
 import torch
 from PIL import Image as Pillow
 
-from benchmarks.interpolation import BORDER, decimated, spline
+from benchmarks.interpolation import BORDER, decimate, spline
 from benchmarks.pictures.nedi import nedi
 from benchmarks.support.ledger import Row
 from workloads.data.image_metrics import psnr
@@ -29,11 +29,11 @@ METHODS: Mapping[str, Callable[[Image], Image]] = {
 }
 
 
-def gains(method: Callable[[Image], Image], photos: Sequence[Image]) -> Row:
+def measure_gains(method: Callable[[Image], Image], photos: Sequence[Image]) -> Row:
     """Gains over bicubic interpolation, and CPU time."""
     found, spent = [], []
     for photo in photos:
-        original, known = decimated(np.asarray(Pillow.fromarray(photo).convert("L")), 2)
+        original, known = decimate(np.asarray(Pillow.fromarray(photo).convert("L")), 2)
         began_s = time.process_time()
         result = method(known)
         spent.append(time.process_time() - began_s)
@@ -49,7 +49,7 @@ def gains(method: Callable[[Image], Image], photos: Sequence[Image]) -> Row:
     }
 
 
-def large(photos: Sequence[Image], across: int) -> Row:
+def time_large_image(photos: Sequence[Image], across: int) -> Row:
     """Time on all cores for a mosaic of the photos, in colour, twice as wide as high."""
     each, cores = itertools.cycle(photos), os.cpu_count() or 1
     known = np.vstack([np.hstack([next(each) for _ in range(across)]) for _ in range(across // 2)])

@@ -13,7 +13,7 @@ import numpy as np
 import torch
 from safetensors import safe_open
 
-from benchmarks.super_resolution import layers
+from benchmarks.super_resolution import measure_layers
 from benchmarks.support.ledger import Ledger, Row
 from workloads.super_resolution.__main__ import score_method
 from workloads.super_resolution.inference import Enlarge
@@ -35,7 +35,7 @@ from workloads.super_resolution.training.patch_dataset import PatchDataset
 from workloads.super_resolution.training.recipe import PhotoRecipe
 
 SEEDS = (0, 1, 2)
-PROMISED = TEACHER, ONE_STEP, SPIKING = "x4, teacher", "x4, one-step student", "x4, spiking student"
+TARGET_NETWORKS = TEACHER, ONE_STEP, SPIKING = "x4, teacher", "x4, one-step student", "x4, spiking student"
 DESIGNS = {
     "5 blocks of 48": PhotoRecipe(steps=500),
     "5 blocks of 48, Adam": PhotoRecipe(steps=550, muon=False, lr=1e-3),
@@ -75,7 +75,7 @@ def measure(ledger: Ledger, sets: Mapping[str, list[images.Image]], album: Patch
     ledger.once({"variant": SPIKING, "seed": 0}, partial(scored, student.enlarge))
     ledger.once({"variant": "training", "seed": 0}, _training)
     ledger.once(
-        {"variant": "energy of the spiking student", "seed": 0}, lambda: layers(student, student.shape["steps"])
+        {"variant": "energy of the spiking student", "seed": 0}, lambda: measure_layers(student, student.shape["steps"])
     )
 
 

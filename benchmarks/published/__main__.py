@@ -26,8 +26,8 @@ from benchmarks.published import training
 from benchmarks.published.figure import CODECS, PARTITIONS, RULES, variant_of
 from benchmarks.published.training import FEDSNN, QUICK, Training
 from benchmarks.support.common import finish, must
-from benchmarks.support.datasets import digits, nmnist
-from benchmarks.support.ledger import Row, gap, in_parallel, mean_of, parser, summary
+from benchmarks.support.datasets import nmnist_folds, write_digits
+from benchmarks.support.ledger import Row, in_parallel, make_parser, mean_of, subtract, summarise
 
 SEEDS = (0, 1, 2)
 _PROTOCOL = {"steps": 4, "rounds": 5, "lr_drops": "2,3,4"}
@@ -47,7 +47,7 @@ def _of_seed(images: Images, seed: int, folds: Sequence[Path]) -> Iterator[Job]:
         yield f"norm, {norm}", training.accuracy, Training("small", settings, seed, "--workers 1")
     for name in ("iid", "dirichlet"):
         settings = {**images(1600, 1000), **_PROTOCOL, "partition": name}
-        yield f"protocol, {name}", training.beside_peer, Training(FEDSNN, settings, seed)
+        yield f"protocol, {name}", training.compare_with_peer, Training(FEDSNN, settings, seed)
     if folds:
         settings = {"folder": folds[seed], "width": 0.25}
         yield "N-MNIST", training.accuracy, Training("fed-nmnist", settings, seed, workload="tclsta")
@@ -59,46 +59,48 @@ def _of_seed(images: Images, seed: int, folds: Sequence[Path]) -> Iterator[Job]:
 
 def _once(images: Images) -> Iterator[Job]:
     passes = {"steps": 20, "local_epochs": 5}
-    yield _WORKER, training.worker, Training("small", {**images(5000, 10), **passes})
-    yield _SMALL_WORKER, training.worker, Training("small", {**images(1000, 10), **passes})
+    yield _WORKER, training.measure_worker, Training("small", {**images(5000, 10), **passes})
+    yield _SMALL_WORKER, training.measure_worker, Training("small", {**images(1000, 10), **passes})
     whole = Training(FEDSNN, images(5000, 10))
     in_parts = Training(FEDSNN, {**whole.settings, "micro_batch": 4})
-    yield _PARTS_WORKER, partial(training.worker, local_steps=8), in_parts
-    yield "worker, VGG-9, 3 steps", partial(training.worker, local_steps=3), whole
-    yield "full step", training.steps_beside_peer, whole
+    yield _PARTS_WORKER, partial(training.measure_worker, local_steps=8), in_parts
+    yield "worker, VGG-9, 3 steps", partial(training.measure_worker, local_steps=3), whole
+    yield "full step", training.time_steps_with_peer, whole
 
 
-def _quick(folder: Path) -> list[Job]:
+def _quick_jobs(folder: Path) -> list[Job]:
     """One job of each kind, with a tiny network."""
-    images: dict[str, object] = {"data": "folder", "folder": digits(folder, 3)}
+    images: dict[str, object] = {"data": "folder", "folder": write_digits(folder, 3)}
     jobs = [*_of_seed(lambda *_: images, 0, ()), *_once(lambda *_: images)]
     kinds = {job[0].partition(",")[0]: job for job in reversed(jobs)}
     return [(name, measure, replace(run, settings={**run.settings, **QUICK})) for name, measure, run in kinds.values()]
 
 
-def _full(folder: Path, folds: Sequence[Path]) -> list[Job]:
+def _full_jobs(folder: Path, folds: Sequence[Path]) -> list[Job]:
     images = partial(training.cifar10, folder)
     return [*_once(images), *(job for seed in SEEDS for job in _of_seed(images, seed, folds))]
 
 
-def table(rows: Sequence[Row]) -> list[Row]:
+def make_table(rows: Sequence[Row]) -> list[Row]:
     """Means over the seeds, also of the curves."""
-    lines = summary([{name: value for name, value in row.items() if name != "curve"} for row in rows])
+    lines = summarise([{name: value for name, value in row.items() if name != "curve"} for row in rows])
     for line in lines:
         if curves := [row["curve"] for row in rows if row["variant"] == line["variant"] and "curve" in row]:
             line["curve"] = dict(zip(training.CURVES, np.mean(curves, 0).T.round(4).tolist(), strict=True))
     return lines
 
 
-def musts(rows: Sequence[Row]) -> Iterator[Row]:
+def check_targets(rows: Sequence[Row]) -> Iterator[Row]:
     """The aims."""
     mean = partial(mean_of, rows)
     for name in ("protocol, iid", "protocol, dirichlet"):
-        yield must(f"{name}: accuracy minus SpikingJelly's", gap(mean(name), mean(name, "peer_accuracy")), ">=", -0.005)
+        yield must(
+            f"{name}: accuracy minus SpikingJelly's", subtract(mean(name), mean(name, "peer_accuracy")), ">=", -0.005
+        )
     ratio = statistics.median(row["time_over_peer"] for row in rows if "round_s" in row)
     yield must("protocol: CPU time of a round over SpikingJelly's", ratio, "<=", 0.5)
     yield must("full step: CPU time over SpikingJelly's", mean("full step", "time_over_peer"), "<=", 0.5)
-    yield must("accuracy of weight minus batch norm", gap(mean("norm, weight"), mean("norm, batch")), ">=", -0.01)
+    yield must("accuracy of weight minus batch norm", subtract(mean("norm, weight"), mean("norm, batch")), ">=", -0.01)
     for name in (_WORKER, _PARTS_WORKER, "worker, VGG-9, 3 steps"):
         yield must(f"{name}: peak memory, MiB", mean(name, "peak_mib"), "<=", 800)
     many_s, few_s = mean(_WORKER, "worker_s"), mean(_SMALL_WORKER, "worker_s")
@@ -108,13 +110,18 @@ def musts(rows: Sequence[Row]) -> Iterator[Row]:
 
 def main() -> None:
     """Run the benchmark."""
-    options = parser(__doc__).parse_args()
-    with tempfile.TemporaryDirectory() as folder, nmnist() as folds:
-        jobs = _quick(Path(folder)) if options.quick else _full(Path(folder), folds)
+    options = make_parser(__doc__).parse_args()
+    with tempfile.TemporaryDirectory() as folder, nmnist_folds() as folds:
+        jobs = _quick_jobs(Path(folder)) if options.quick else _full_jobs(Path(folder), folds)
         work = [({"variant": name, "seed": run.seed}, partial(measure, run)) for name, measure, run in jobs]
         rows = in_parallel(options.keep, work)
     finish(
-        "published", options, SEEDS[:1] if options.quick else SEEDS, table(rows), list(musts(rows)), ["spikingjelly"]
+        "published",
+        options,
+        SEEDS[:1] if options.quick else SEEDS,
+        make_table(rows),
+        list(check_targets(rows)),
+        ["spikingjelly"],
     )
 
 

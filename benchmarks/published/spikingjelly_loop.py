@@ -15,7 +15,7 @@ from neuro_engine import layers
 from workloads.base import Batch, FederatedTask
 
 
-class Twin(nn.Module):
+class PeerNetwork(nn.Module):
     """A chain of our layers with batch norms, in SpikingJelly's multi-step mode."""
 
     def __init__(self, ours: layers.Chain) -> None:
@@ -53,21 +53,23 @@ def _twins(ours: nn.Module) -> list[nn.Module]:
     return made
 
 
-def initial_model(task: FederatedTask) -> Twin:
+def initial_model(task: FederatedTask) -> PeerNetwork:
     """The twin of a task's calibrated model."""
     ours = task.build_model()
     task.calibrate(ours)
-    return Twin(ours.layers)
+    return PeerNetwork(ours.layers)
 
 
-def train_step(model: Twin, task: FederatedTask, batch: Batch, optimizer: torch.optim.Optimizer) -> None:
+def train_step(model: PeerNetwork, task: FederatedTask, batch: Batch, optimizer: torch.optim.Optimizer) -> None:
     """Train on one batch."""
     optimizer.zero_grad()
     task.loss(model(batch.inputs), batch.targets).backward()
     optimizer.step()
 
 
-def train_round(model: Twin, task: FederatedTask, chosen: Sequence[int], clients: int, number: int) -> None:
+def train_round(
+    model: PeerNetwork, task: FederatedTask, chosen: Sequence[int], clients: int, round_number: int
+) -> None:
     """Let the chosen clients train the model, and replace it by the mean of theirs, weighted by their images."""
     start, sizes = copy.deepcopy(model.state_dict()), task.partition_sizes(clients)
     mean = {name: torch.zeros(value.shape) for name, value in start.items()}
@@ -75,7 +77,7 @@ def train_round(model: Twin, task: FederatedTask, chosen: Sequence[int], clients
         model.load_state_dict(start)
         optimizer = task.optimizer(model)
         for epoch in range(task.epochs):
-            for batch in task.train_batches(client, clients, number, epoch):
+            for batch in task.train_batches(client, clients, round_number, epoch):
                 train_step(model, task, batch, optimizer)
         for name, value in model.state_dict().items():
             mean[name] += value * (sizes[client] / sum(sizes[other] for other in chosen))

@@ -17,7 +17,7 @@ from typing import Any
 
 from benchmarks.own_data import worker_usage
 from benchmarks.published import spikingjelly_loop
-from benchmarks.support.datasets import cifar10_archive, photos
+from benchmarks.support.datasets import cifar10_archive, write_cifar10
 from benchmarks.support.ledger import Row
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
@@ -67,8 +67,8 @@ def cifar10(folder: Path, train: int, test: int) -> dict[str, object]:
     """Write so many images for training and for the test below a folder. Returns the settings that name them."""
     archive = cifar10_archive()
     if not archive.is_file():
-        sys.exit(f"expected CIFAR-10 in {archive}, got no such file: set NEUROFED_DATA, or use --quick")
-    return {"data": "folder", "folder": photos(archive, folder / f"{train}-{test}", train // 10, test // 10)}
+        sys.exit(f"CIFAR-10 is missing: there is no {archive}; set NEUROFED_DATA, or use --quick")
+    return {"data": "folder", "folder": write_cifar10(archive, folder / f"{train}-{test}", train // 10, test // 10)}
 
 
 def accuracy(training: Training) -> Row:
@@ -92,18 +92,18 @@ def curves(training: Training) -> Row:
     return {**dict(zip(CURVES, points[-1], strict=True)), "curve": points}
 
 
-def peer_model(task: FederatedTask, report: Mapping[str, Any]) -> spikingjelly_loop.Twin:
+def peer_model(task: FederatedTask, report: Mapping[str, Any]) -> spikingjelly_loop.PeerNetwork:
     """Repeat a run in SpikingJelly, with the clients that its report names for each round."""
     model = spikingjelly_loop.initial_model(task)
     # Partitions go to the workers in the order of their names: worker-10 comes before worker-2
-    names = sorted(f"worker-{number}" for number in range(report["workers"]))
+    names = sorted(f"worker-{index}" for index in range(report["workers"]))
     for one in report["rounds"]:
         chosen = [names.index(worker["name"]) for worker in one["workers"]]
         spikingjelly_loop.train_round(model, task, chosen, report["workers"], one["round"])
     return model
 
 
-def beside_peer(training: Training) -> Row:
+def compare_with_peer(training: Training) -> Row:
     """Our run, then the same in SpikingJelly. Both read the images and calibrate.
 
     Ours evaluates the model of each round. The loop evaluates only the last, which shortens its time.
@@ -121,13 +121,13 @@ def beside_peer(training: Training) -> Row:
     }
 
 
-def steps_beside_peer(training: Training) -> Row:
+def time_steps_with_peer(training: Training) -> Row:
     """Median CPU time of three training steps, in turn with SpikingJelly's, after one that warms up."""
     task = training.task()
     ours = task.build_model()
     task.calibrate(ours)
     peer, group = (
-        spikingjelly_loop.Twin(ours.layers),
+        spikingjelly_loop.PeerNetwork(ours.layers),
         CoreGroup(ours, Chip.load("core20_28nm"), precision=task.precision),
     )
     optimizer, peer_optimizer = task.optimizer(ours), task.optimizer(peer)
@@ -141,7 +141,7 @@ def steps_beside_peer(training: Training) -> Row:
     return {"step_s": statistics.median(ours_s[1:]), "time_over_peer": statistics.median(ratios[1:])}
 
 
-def worker(training: Training, local_steps: int = 0, scores: Sequence[str] = ()) -> Row:
+def measure_worker(training: Training, local_steps: int = 0, scores: Sequence[str] = ()) -> Row:
     """Peak memory and CPU time of a real worker's process that has all images, in one round, and the named scores."""
     run = default_spec()
     run.workload, run.preset, run.workers, run.rounds = training.workload, training.preset, 1, 1

@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.round_overhead.bare import BareFleet
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from benchmarks.support.fleet import crowd, flower_stock, plugin, probe
-from benchmarks.support.fleet.kills import undisturbed
+from benchmarks.support.fleet.kills import train_reference
 from benchmarks.support.fleet.processes import Fleet, stub_run
 
 _MIB = 1 << 20
@@ -29,7 +29,7 @@ Row = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Scale:
+class BenchmarkSize:
     """Amount of work in the benchmark.
 
     Attributes:
@@ -51,11 +51,11 @@ class Scale:
     connections: tuple[int, ...]
 
 
-FULL = Scale(24_000_000, 5, 5, 5, 5, 4, (5, 20, 50))
-QUICK = Scale(4_000_000, 2, 2, 3, 1, 1, (3, 6))
+FULL = BenchmarkSize(24_000_000, 5, 5, 5, 5, 4, (5, 20, 50))
+QUICK = BenchmarkSize(4_000_000, 2, 2, 3, 1, 1, (3, 6))
 
 
-def side_by_side(folder: Path, scale: Scale) -> tuple[list[Row], list[float]]:
+def compare_with_bare_stream(folder: Path, scale: BenchmarkSize) -> tuple[list[Row], list[float]]:
     """Run blocks of our rounds and of the bare stream's in turn. Makes one row for each pair of blocks.
 
     Returns:
@@ -88,7 +88,7 @@ def side_by_side(folder: Path, scale: Scale) -> tuple[list[Row], list[float]]:
     return rows, ours
 
 
-def _our_rounds(fleet: Fleet, run_id: str, scale: Scale) -> tuple[list[float], float]:
+def _our_rounds(fleet: Fleet, run_id: str, scale: BenchmarkSize) -> tuple[list[float], float]:
     """Durations of the rounds of a run except the first, and the CPU time of one round, for all processes together."""
     run = stub_run(scale.workers, scale.rounds + 1, model_bytes=scale.model_bytes)
     pids = [fleet.aggregator.pid, *(worker.pid for worker in fleet.workers)]
@@ -101,7 +101,7 @@ def _our_rounds(fleet: Fleet, run_id: str, scale: Scale) -> tuple[list[float], f
     return [after - before for before, after in itertools.pairwise(ends)], cpu_s / scale.rounds
 
 
-def flower(folder: Path, scale: Scale) -> list[float]:
+def time_flower_rounds(folder: Path, scale: BenchmarkSize) -> list[float]:
     """Durations of the rounds of unmodified Flower. Empty if it failed."""
     folder.mkdir()
     try:
@@ -113,17 +113,17 @@ def flower(folder: Path, scale: Scale) -> list[float]:
         return []
 
 
-def memory(folder: Path, connections: int, model_bytes: int) -> Row:
+def measure_memory(folder: Path, connections: int, model_bytes: int) -> Row:
     """Increase of the aggregator's memory with this number of workers at the same time, compared with an idle one."""
     with (
         Fleet(folder, 0) as fleet,
         fleet.guest(crowd.__name__, fleet.address, str(connections)),
     ):
-        undisturbed(fleet, "warm", stub_run(connections, 1))
+        train_reference(fleet, "warm", stub_run(connections, 1))
         pid = fleet.aggregator.pid
         idle = probe.rss_bytes(pid)
         probe.reset_peak(pid)
-        undisturbed(fleet, "full", stub_run(connections, 3, model_bytes=model_bytes))
+        train_reference(fleet, "full", stub_run(connections, 3, model_bytes=model_bytes))
         return {
             "connections": connections,
             "model_bytes": model_bytes,
@@ -132,8 +132,8 @@ def memory(folder: Path, connections: int, model_bytes: int) -> Row:
         }
 
 
-def promised(
-    scale: Scale, blocks: Sequence[Row], ours: Sequence[float], theirs: Sequence[float], memories: Sequence[Row]
+def check_targets(
+    scale: BenchmarkSize, blocks: Sequence[Row], ours: Sequence[float], theirs: Sequence[float], memories: Sequence[Row]
 ) -> list[Row]:
     """The targets."""
     share = statistics.median(ours) / statistics.median(theirs) if theirs else None
@@ -153,16 +153,20 @@ def promised(
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     scale = QUICK if options.quick else FULL
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        blocks, ours = side_by_side(folder / "rounds", scale)
-        theirs = flower(folder / "flower", scale)
+        blocks, ours = compare_with_bare_stream(folder / "rounds", scale)
+        theirs = time_flower_rounds(folder / "flower", scale)
         flowers = {"stock_flower_nodes": scale.flower_nodes, "round_s": theirs}
-        memories = [memory(folder / f"memory-{n}", n, scale.model_bytes) for n in scale.connections]
+        memories = [measure_memory(folder / f"memory-{n}", n, scale.model_bytes) for n in scale.connections]
     finish(
-        "round_overhead", options, [0], [*blocks, flowers, *memories], promised(scale, blocks, ours, theirs, memories)
+        "round_overhead",
+        options,
+        [0],
+        [*blocks, flowers, *memories],
+        check_targets(scale, blocks, ours, theirs, memories),
     )
 
 

@@ -15,7 +15,7 @@ from typing import Any
 import grpc
 
 from benchmarks.support.fleet import probe
-from benchmarks.support.fleet.processes import Child, free_port
+from benchmarks.support.fleet.processes import ChildProcess, free_port
 from neurofed.link import channels
 
 _METHOD = "/bare/Work"
@@ -41,18 +41,18 @@ class BareFleet:
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="bare", daemon=True)
         self._streams: list[Any] = []
-        self._children: list[Child] = []
+        self._children: list[ChildProcess] = []
 
     def __enter__(self) -> BareFleet:
         self._thread.start()
         address = f"127.0.0.1:{free_port()}"
         self._call(self._start(address))
         log = self._folder / "bare.log"
-        self._children = [Child((__spec__.name, address), log, self._environment) for _ in range(self._count)]
+        self._children = [ChildProcess((__spec__.name, address), log, self._environment) for _ in range(self._count)]
         deadline = time.monotonic() + _PATIENCE_S
         while len(self._streams) < self._count:
             if time.monotonic() > deadline:
-                raise TimeoutError(f"expected {self._count} workers, but only {len(self._streams)} have connected")
+                raise TimeoutError(f"only {len(self._streams)} of {self._count} workers have connected")
             time.sleep(0.05)
         return self
 

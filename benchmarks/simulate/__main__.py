@@ -22,9 +22,9 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.simulate import peers, workload
-from benchmarks.simulate.flower_engines import stock
+from benchmarks.simulate.flower_engines import start_flower
 from benchmarks.simulate.hand import HandLoop
-from benchmarks.support.common import arguments, finish, must
+from benchmarks.support.common import finish, must, parse_arguments
 from neurofed import spec
 from neurofed.simulation import run as simulation
 from server.aggregation import rule
@@ -37,7 +37,7 @@ _SAME = {"preset": "tiny", "workers": 2, "seed": 5, "num-server-rounds": 2}
 _SAME_OPTIONS = ("--preset", "tiny", "--workers", "2", "--seed", "5", "--rounds", "2", "--json")
 
 
-def simulator_rounds_s(folder: Path, net: str, clients: int, rounds: int, *, bill: bool) -> list[float]:
+def simulator_rounds_s(folder: Path, net: str, clients: int, rounds: int, *, tracing: bool) -> list[float]:
     """CPU time of the simulator's rounds except the first, in this process.
 
     Args:
@@ -45,12 +45,18 @@ def simulator_rounds_s(folder: Path, net: str, clients: int, rounds: int, *, bil
         net: name of the network.
         clients: number of clients. All of them train in each round.
         rounds: number of rounds.
-        bill: whether to count operations and write the chip's cost.
+        tracing: whether to count operations and write the chip's cost.
     """
-    wish = spec.default_spec()
-    wish.workload, wish.preset, wish.workers, wish.rounds, wish.trace = workload.NAME, net, clients, rounds, bill
+    run_spec = spec.default_spec()
+    run_spec.workload, run_spec.preset, run_spec.workers, run_spec.rounds, run_spec.trace = (
+        workload.NAME,
+        net,
+        clients,
+        rounds,
+        tracing,
+    )
     plan = simulation.Plan(clients, [CHIP])
-    run = simulation.begin(folder, wish, plan)
+    run = simulation.begin(folder, run_spec, plan)
     stamps: list[float] = []
 
     def stamp(event: Any) -> None:
@@ -81,8 +87,8 @@ def compare(folder: Path, net: str, clients: int, rounds: int, repeats: int) -> 
     for repeat in range(repeats):
         one = folder / f"{net}-{repeat}"
         times.setdefault("hand-written loop", []).extend(hand_rounds_s(net, clients, rounds))
-        for name, bill in (("simulator, metrics", False), ("simulator, metrics and bill", True)):
-            times.setdefault(name, []).extend(simulator_rounds_s(one / name, net, clients, rounds, bill=bill))
+        for name, tracing in (("simulator, metrics", False), ("simulator, metrics and bill", True)):
+            times.setdefault(name, []).extend(simulator_rounds_s(one / name, net, clients, rounds, tracing=tracing))
         for name, counted in (("pfl, no metrics", False), ("pfl, metrics", True)) if has_pfl else ():
             found = peers.pfl_rounds_s(net, clients, clients, rounds - 1, with_metrics=counted)
             times.setdefault(name, []).extend(found)
@@ -101,7 +107,7 @@ def compare(folder: Path, net: str, clients: int, rounds: int, repeats: int) -> 
 
 def ray_row(folder: Path, clients: int, rounds: int) -> dict[str, Any]:
     """Flower's Ray engine and the simulator on the small network."""
-    ours = statistics.median(simulator_rounds_s(folder / "ours", "small", clients, rounds + 2, bill=False))
+    ours = statistics.median(simulator_rounds_s(folder / "ours", "small", clients, rounds + 2, tracing=False))
     row = {"row": f"small net, {clients} clients a round", "way": "Flower's Ray engine, same apps", "ours_cpu_s": ours}
     if not _installed("ray"):
         return {**row, "round_cpu_s": None, "times_ours": None, "why": "ray is not installed"}
@@ -157,12 +163,12 @@ def same_bits_row(folder: Path) -> dict[str, Any]:
         command = [sys.executable, "-m", "neurofed", name, *_SAME_OPTIONS, *more, "--out", str(folder / name)]
         done = subprocess.run(command, capture_output=True, text=True, check=True)
         digests[name] = json.loads(done.stdout)["final"]["model_sha256"]
-    with stock(_new(folder / "stock"), 2, _PATIENCE_S) as deployment:
+    with start_flower(_new_folder(folder / "stock"), 2, _PATIENCE_S) as deployment:
         deployment.submit(" ".join(f"{key}={json.dumps(value)}" for key, value in _SAME.items()))
         digests["stock deployment"] = deployment.report()["final"]["model_sha256"]
     digests["Ray simulation"] = None
     if _installed("ray"):
-        digests["Ray simulation"] = peers.ray_digest(_new(folder / "ray"), _SAME)
+        digests["Ray simulation"] = peers.ray_digest(_new_folder(folder / "ray"), _SAME)
     return {"row": "one seed, two workers", **{name: (digest or "absent")[:16] for name, digest in digests.items()}}
 
 
@@ -199,7 +205,7 @@ def tree_row() -> dict[str, Any]:
     }
 
 
-def _new(folder: Path) -> Path:
+def _new_folder(folder: Path) -> Path:
     folder.mkdir(parents=True)
     return folder
 
@@ -211,7 +217,7 @@ def _ratio(rows: Sequence[dict[str, Any]], way: str, to: str) -> float | None:
 
 def main() -> None:
     """Run the benchmark."""
-    options = arguments(__doc__)
+    options = parse_arguments(__doc__)
     os.environ.setdefault("OMP_NUM_THREADS", "1")
     quick = options.quick
     with tempfile.TemporaryDirectory() as name:
@@ -220,9 +226,13 @@ def main() -> None:
         sys.path.insert(0, str(folder / "package"))
         small = compare(folder, "small", 50, 3 if quick else 11, 1 if quick else 3)
         large = compare(folder, "large", 2 if quick else 10, 3 if quick else 6, 1 if quick else 3)
-        memory = memory_row(_new(folder / "memory"), *((40, 4, 6) if quick else (1000, 50, 200)))
+        memory = memory_row(_new_folder(folder / "memory"), *((40, 4, 6) if quick else (1000, 50, 200)))
         tree = tree_row()
-        rest = [] if quick else [ray_row(_new(folder / "ray-time"), 10, 6), same_bits_row(_new(folder / "bits"))]
+        rest = (
+            []
+            if quick
+            else [ray_row(_new_folder(folder / "ray-time"), 10, 6), same_bits_row(_new_folder(folder / "bits"))]
+        )
     rows = [*small, *large, *rest, memory, tree]
     metrics = "simulator, metrics"
     musts = [

@@ -16,7 +16,7 @@ from typing import Any
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
-from benchmarks.support.fleet.flower_stock import answers, flower_processes, wait_until
+from benchmarks.support.fleet.flower_stock import flower_processes, is_answering, wait_until
 from benchmarks.support.fleet.processes import free_port
 from neurofed.security.identity import Role
 from neurofed.security.pki import Pki
@@ -27,7 +27,7 @@ CONNECTION = "neurofed"
 
 
 @dataclass(frozen=True, slots=True)
-class Stock:
+class FlowerDeployment:
     """A running deployment of unmodified Flower.
 
     Attributes:
@@ -79,7 +79,7 @@ class Stock:
 
 
 @contextlib.contextmanager
-def stock(
+def start_flower(
     folder: Path,
     nodes: int,
     patience_s: float,
@@ -87,7 +87,7 @@ def stock(
     secure: bool = False,
     listen: str = "",
     node_configs: Sequence[str] = (),
-) -> Iterator[Stock]:
+) -> Iterator[FlowerDeployment]:
     """Run a SuperLink and SuperNodes on the loopback interface, offline. They stop when the context manager exits.
 
     Args:
@@ -112,20 +112,20 @@ def stock(
     }
     tls = _Tls.make(folder / "tls", nodes) if secure else None
     _write_link(folder / "cli", port, tls)
-    cli = Stock(folder, {**environment, "FLWR_HOME": str(folder / "cli")}, patience_s)
+    cli = FlowerDeployment(folder, {**environment, "FLWR_HOME": str(folder / "cli")}, patience_s)
     with flower_processes(folder, environment) as start:
         link = tls.link if tls else ("--insecure",)
         start("superlink", "flower-superlink", *link, "--disable-runtime-dependency-installation",
               "--host", "127.0.0.1", "--port", str(port))  # fmt: skip
-        wait_until(lambda: _listens(port) if tls else answers(port), patience_s, "the SuperLink")
-        for number in range(nodes):
+        wait_until(lambda: _listens(port) if tls else is_answering(port), patience_s, "the SuperLink")
+        for index in range(nodes):
             if tls:
-                cli.flwr("supernode", "register", str(tls.keys[number].with_suffix(".pub")), CONNECTION)
-            trust = tls.node(number) if tls else ("--insecure",)
-            its = [option for config in node_configs[number : number + 1] for option in ("--node-config", config)]
-            start(f"node-{number}", "flower-supernode", *trust, *its, "--superlink", f"127.0.0.1:{port}",
+                cli.flwr("supernode", "register", str(tls.keys[index].with_suffix(".pub")), CONNECTION)
+            trust = tls.node(index) if tls else ("--insecure",)
+            its = [option for config in node_configs[index : index + 1] for option in ("--node-config", config)]
+            start(f"node-{index}", "flower-supernode", *trust, *its, "--superlink", f"127.0.0.1:{port}",
                   "--host", "127.0.0.1", "--port", str(free_port()))  # fmt: skip
-        logs = [folder / f"node-{number}.log" for number in range(nodes)]
+        logs = [folder / f"node-{index}.log" for index in range(nodes)]
         wait_until(lambda: all("SuperNode ID" in log.read_text() for log in logs), patience_s, "the SuperNodes")
         yield cli
 
@@ -150,7 +150,7 @@ class _Tls:
         shown = Pki.create(folder, ["127.0.0.1"], []).folder_of(Role.SERVER, "server")
         ca, certificate, key = (shown / name for name in ("ca.crt", "tls.crt", "tls.key"))
         link = ("--ssl-ca-certfile", str(ca), "--ssl-certfile", str(certificate), "--ssl-keyfile", str(key))
-        keys = [folder / f"node-{number}" for number in range(nodes)]
+        keys = [folder / f"node-{index}" for index in range(nodes)]
         for path in keys:
             private = ec.generate_private_key(ec.SECP384R1())
             path.write_bytes(private.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption()))
@@ -158,9 +158,9 @@ class _Tls:
             path.with_suffix(".pub").write_bytes(public)
         return cls(ca, (*link, "--enable-supernode-auth"), keys)
 
-    def node(self, number: int) -> Sequence[str]:
+    def node(self, index: int) -> Sequence[str]:
         """The options of a SuperNode."""
-        return ("--root-certificates", str(self.ca), "--auth-supernode-private-key", str(self.keys[number]))
+        return ("--root-certificates", str(self.ca), "--auth-supernode-private-key", str(self.keys[index]))
 
 
 def _write_link(home: Path, port: int, tls: _Tls | None) -> None:

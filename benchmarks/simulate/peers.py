@@ -58,7 +58,7 @@ def pfl_rounds_s(net: str, clients: int, cohort: int, rounds: int, *, with_metri
             stamps.append(time.process_time())
             return False, Metrics()
 
-    module = _as_pfl_wants_it(workload.build(net))
+    module = _adapt_to_pfl(workload.build(net))
     model = PyTorchModel(
         model=module,
         local_optimizer_create=torch.optim.SGD,
@@ -88,7 +88,7 @@ def pfl_rounds_s(net: str, clients: int, cohort: int, rounds: int, *, with_metri
     return _differences(stamps)
 
 
-def _as_pfl_wants_it(network: Any) -> Any:
+def _adapt_to_pfl(network: Any) -> Any:
     """Add the methods that pfl calls to a network."""
     network.set_precision("fp32")
 

@@ -43,12 +43,12 @@ PRESETS: Mapping[str, Settings] = MappingProxyType({"small": Settings(net="small
 
 
 @cache
-def block(number: int) -> tuple[torch.Tensor, torch.Tensor]:
+def block(index: int) -> tuple[torch.Tensor, torch.Tensor]:
     """The data of a client: (T, N, C, H, W) inputs, the same in each time step, and (N,) classes."""
     import numpy as np
     import torch
 
-    rng = np.random.default_rng([7, number % _BLOCKS])
+    rng = np.random.default_rng([7, index % _BLOCKS])
     frames = torch.from_numpy(rng.random((1, EXAMPLES, 3, SIDE, SIDE), np.float32))
     return frames.expand(STEPS, -1, -1, -1, -1), torch.from_numpy(rng.integers(0, CLASSES, EXAMPLES))
 
@@ -77,7 +77,7 @@ def build(net: str) -> SpikingNetwork:
         )
 
 
-class Simulated:
+class SimulatedTask:
     """The task of the simulator's benchmark. Has the methods of `workloads.base.FederatedTask`."""
 
     epochs, precision = 1, "fp32"
@@ -142,7 +142,7 @@ class SimulatedWorkload:
 
     def prepare(self, settings: Settings, seed: int) -> FederatedTask:
         """Make the task. The seed has no effect."""
-        return Simulated(settings)
+        return SimulatedTask(settings)
 
 
 WORKLOAD: Workload[Settings] = SimulatedWorkload()

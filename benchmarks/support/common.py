@@ -19,7 +19,7 @@ _OPERATORS: Mapping[str, Callable[[float, float], bool]] = {">=": operator.ge, "
 _PACKAGES = ("torch", "flwr", "grpcio", "numpy", "protobuf")
 
 
-def parser(doc: str | None) -> argparse.ArgumentParser:
+def make_parser(doc: str | None) -> argparse.ArgumentParser:
     """A parser with `--quick` and `--json FILE`, for a benchmark that adds its own options."""
     options = argparse.ArgumentParser(description=doc)
     options.add_argument(
@@ -29,9 +29,9 @@ def parser(doc: str | None) -> argparse.ArgumentParser:
     return options
 
 
-def arguments(doc: str | None) -> argparse.Namespace:
+def parse_arguments(doc: str | None) -> argparse.Namespace:
     """Parse `--quick` and `--json FILE`."""
-    return parser(doc).parse_args()
+    return make_parser(doc).parse_args()
 
 
 def must(name: str, value: float | None, op: str, limit: float) -> dict[str, Any]:
@@ -55,10 +55,11 @@ def finish(
 ) -> None:
     """Print the rows and write the results with their origin. `packages` are other packages whose versions matter."""
     for row in rows:
-        print("  ".join(f"{key}={short(value)}" for key, value in row.items()))
+        print("  ".join(f"{key}={format_value(value)}" for key, value in row.items()))
     for entry in musts:
         verdict = "met" if entry["met"] else "MISSED"
-        print(f"{verdict}: {entry['name']} = {short(entry['value'])} ({entry['op']} {short(entry['limit'])})")
+        value, limit = format_value(entry["value"]), format_value(entry["limit"])
+        print(f"{verdict}: {entry['name']} = {value} ({entry['op']} {limit})")
     if options.json:
         result = {
             "name": name,
@@ -76,7 +77,7 @@ def finish(
         write_atomically(options.json, (json.dumps(result, indent=1) + "\n").encode())
 
 
-def short(value: object) -> str:
+def format_value(value: object) -> str:
     """A value with four digits."""
     return f"{value:.4g}" if isinstance(value, float) else str(value)
 

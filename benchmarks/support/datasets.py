@@ -25,7 +25,7 @@ def cifar10_archive() -> Path:
     return data_folder() / "cifar10/cifar10.tar.gz"
 
 
-class Images(NamedTuple):
+class LabelledImages(NamedTuple):
     """Pictures (N, 3, 32, 32) uint8 and their classes, in a fixed random order."""
 
     pixels: Tensor
@@ -36,13 +36,13 @@ class Images(NamedTuple):
         return (self.pixels[chosen] - 120.0) / 64.0, self.labels[chosen]
 
 
-def load_cifar10(quick: bool) -> tuple[str, Images, Images]:
+def load_cifar10(quick: bool) -> tuple[str, LabelledImages, LabelledImages]:
     """The data's name, the training images and the test images. With `quick`, enlarged digits stand in."""
     if quick:
         digits = load_digits()
         pixels = torch.tensor(np.kron(digits.images[:, None] * 15, np.ones((1, 3, 4, 4)))).byte()
         labels = torch.tensor(digits.target)
-        return "digits", Images(pixels[:640], labels[:640]), Images(pixels[-100:], labels[-100:])
+        return "digits", LabelledImages(pixels[:640], labels[:640]), LabelledImages(pixels[-100:], labels[-100:])
     archive = cifar10_archive()
     if not archive.is_file():
         raise SystemExit(f"there is no {archive}: set NEUROFED_DATA, or use --quick")
@@ -53,11 +53,11 @@ def load_cifar10(quick: bool) -> tuple[str, Images, Images]:
                 found[Path(member.name).parts[-3:]] = np.asarray(Image.open(file).convert("RGB"))
     classes = sorted({name for _, name, _ in found})
 
-    def part(split: str) -> Images:
+    def part(split: str) -> LabelledImages:
         keys = sorted(key for key in found if key[0] == split)
         keys = [keys[n] for n in np.random.default_rng(0).permutation(len(keys))]
         pixels = torch.from_numpy(np.stack([found[key] for key in keys])).permute(0, 3, 1, 2)
-        return Images(pixels, torch.tensor([classes.index(name) for _, name, _ in keys]))
+        return LabelledImages(pixels, torch.tensor([classes.index(name) for _, name, _ in keys]))
 
     return "CIFAR-10 (JPEG)", part("train"), part("test")
 
@@ -66,7 +66,7 @@ FOLDS = 5
 
 
 @contextmanager
-def nmnist() -> Iterator[list[Path]]:
+def nmnist_folds() -> Iterator[list[Path]]:
     """Folders of the folds. Each has another fifth in `Test`. Empty if NEUROFED_DATA does not have the recordings."""
     archive = data_folder() / "video/nmnist_small/train.tar.gz"
     if not archive.is_file():
@@ -81,25 +81,25 @@ def nmnist() -> Iterator[list[Path]]:
         listed = [tuple(map(int, line.split())) for line in lines if not line.startswith("#")]
         roots = [base / f"fold{fold}" for fold in range(FOLDS)]
         for fold, root in enumerate(roots):
-            for n, (number, digit) in enumerate(listed):
-                place = root / ("Test" if n % FOLDS == fold else "Train") / str(digit) / f"{number:05}.bs2"
+            for n, (index, digit) in enumerate(listed):
+                place = root / ("Test" if n % FOLDS == fold else "Train") / str(digit) / f"{index:05}.bs2"
                 place.parent.mkdir(parents=True, exist_ok=True)
-                place.hardlink_to(base / "all" / f"{number}.bs2")
+                place.hardlink_to(base / "all" / f"{index}.bs2")
         yield roots
 
 
-def digits(folder: Path, classes: int = 10) -> Path:
+def write_digits(folder: Path, classes: int = 10) -> Path:
     """Write scikit-learn's scans of digits as files. The last fifth goes to `test`. Returns the folder."""
     images, labels = load_digits(return_X_y=True)
-    for number, (pixels, label) in enumerate(zip(images, labels, strict=True)):
+    for index, (pixels, label) in enumerate(zip(images, labels, strict=True)):
         if label < classes:
-            path = folder / ("train" if number < len(labels) * 4 // 5 else "test") / str(label) / f"{number:04}.png"
+            path = folder / ("train" if index < len(labels) * 4 // 5 else "test") / str(label) / f"{index:04}.png"
             path.parent.mkdir(parents=True, exist_ok=True)
             Image.fromarray((pixels.reshape(8, 8) * 15.9375).astype(np.uint8)).save(path)
     return folder
 
 
-def photos(archive: Path, folder: Path, each: int, tests: int = 100) -> Path:
+def write_cifar10(archive: Path, folder: Path, each: int, tests: int = 100) -> Path:
     """Write the first images of each class of CIFAR-10: `each` for training, `tests` for test. Returns the folder."""
     limits = {"train": each, "test": tests}
     taken: dict[Path, int] = {}
@@ -117,7 +117,7 @@ def photos(archive: Path, folder: Path, each: int, tests: int = 100) -> Path:
     return folder
 
 
-def split(folder: Path, target: Path, *options: str) -> Path:
+def split_folder(folder: Path, target: Path, *options: str) -> Path:
     """Run `neurofed data split`. Returns the target."""
     command = [sys.executable, "-m", "neurofed", "data", "split", str(folder), str(target), *options]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)

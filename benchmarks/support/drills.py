@@ -19,7 +19,7 @@ _SLOW_KBIT = 2000
 Events = list[dict[str, Any]]
 
 
-def drill(client: Any, federation: ContainerFederation, plan: ClusterLayout) -> dict[str, float]:
+def run_drills(client: Any, federation: ContainerFederation, plan: ClusterLayout) -> dict[str, float]:
     """Cause each fault in a federation of five workers, and count the effects.
 
     Args:
@@ -32,21 +32,21 @@ def drill(client: Any, federation: ContainerFederation, plan: ClusterLayout) -> 
         result.
     """
     numbers = {}
-    begin(federation, plan, "killed", *_LONG)
+    start_long_run(federation, plan, "killed", *_LONG)
     faults.kill(federation.worker("worker-2"))
-    numbers["worker killed: updates of the last round"] = updates(end(federation, plan, "killed"))[-1]
+    numbers["worker killed: updates of the last round"] = count_updates(await_end(federation, plan, "killed"))[-1]
 
-    begin(federation, plan, "stalled", *_LONG, "--min-workers", "4", "--round-timeout-s", "60")
+    start_long_run(federation, plan, "stalled", *_LONG, "--min-workers", "4", "--round-timeout-s", "60")
     with faults.pause_processes(federation.worker("worker-4")):
-        numbers["worker paused: updates of the last round"] = updates(end(federation, plan, "stalled"))[-1]
+        numbers["worker paused: updates of the last round"] = count_updates(await_end(federation, plan, "stalled"))[-1]
     wait_for_all(federation, plan)
 
-    begin(federation, plan, "whole", *_LONG)
-    whole = models(end(federation, plan, "whole"))
-    begin(federation, plan, "resumed", *_LONG)
+    start_long_run(federation, plan, "whole", *_LONG)
+    whole = model_digests(await_end(federation, plan, "whole"))
+    start_long_run(federation, plan, "resumed", *_LONG)
     with engine_errors("killing the aggregator"):
         faults.kill(client.containers.get(f"{plan.name}-aggregator-1"))
-    resumed = models(end(federation, plan, "resumed"))
+    resumed = model_digests(await_end(federation, plan, "resumed"))
     numbers["aggregator killed: rounds with the models of a whole run"] = sum(
         a == b for a, b in zip(whole, resumed, strict=True)
     )
@@ -54,12 +54,14 @@ def drill(client: Any, federation: ContainerFederation, plan: ClusterLayout) -> 
 
     with faults.limit_bandwidth(client, federation.worker("worker-5"), _SLOW_KBIT):
         submit(federation, plan, "slow", "--preset", "tiny", "--seed", "3", "--rounds", "2")
-        numbers["a link of 2 Mbit/s: updates of the last round"] = updates(end(federation, plan, "slow"))[-1]
-    numbers["out of memory: told"] = float(_starved(client, federation, plan))
+        numbers["a link of 2 Mbit/s: updates of the last round"] = count_updates(await_end(federation, plan, "slow"))[
+            -1
+        ]
+    numbers["out of memory: told"] = float(_limit_worker_memory(client, federation, plan))
     return numbers
 
 
-def begin(federation: ContainerFederation, plan: ClusterLayout, run_id: str, *options: str) -> None:
+def start_long_run(federation: ContainerFederation, plan: ClusterLayout, run_id: str, *options: str) -> None:
     """Submit a long run, and wait until it trains."""
     submit(federation, plan, run_id, *options)
     _wait(lambda: any(row.seen == "training" for row in federation.status()), "training")
@@ -73,7 +75,9 @@ def submit(federation: ContainerFederation, plan: ClusterLayout, run_id: str, *o
         raise RuntimeError(f"submit ended with {code}: {b''.join(output)[-500:]!r}")
 
 
-def end(federation: ContainerFederation, plan: ClusterLayout, run_id: str, patience_s: float = _PATIENCE_S) -> Events:
+def await_end(
+    federation: ContainerFederation, plan: ClusterLayout, run_id: str, patience_s: float = _PATIENCE_S
+) -> Events:
     """Wait until a run has ended, and return all its events. Asks again if the aggregator was not reachable."""
     deadline_s = time.monotonic() + patience_s
     while time.monotonic() < deadline_s:
@@ -86,18 +90,18 @@ def end(federation: ContainerFederation, plan: ClusterLayout, run_id: str, patie
     raise TimeoutError(f"waited {patience_s:g} s for the end of {run_id}, but it did not end")
 
 
-def updates(events: Sequence[dict[str, Any]]) -> list[float]:
+def count_updates(events: Sequence[dict[str, Any]]) -> list[float]:
     """Number of updates in each round's model."""
     return [float(event["round_aggregated"]["updates"]) for event in events if "round_aggregated" in event]
 
 
-def models(events: Sequence[dict[str, Any]]) -> list[str]:
+def model_digests(events: Sequence[dict[str, Any]]) -> list[str]:
     """Digest of each round's model. If a round was repeated, the last model counts."""
     rounds = [event["round_aggregated"] for event in events if "round_aggregated" in event]
     return list({view["round"]: str(view["model_sha256"]) for view in rounds}.values())
 
 
-def _starved(client: Any, federation: ContainerFederation, plan: ClusterLayout) -> bool:
+def _limit_worker_memory(client: Any, federation: ContainerFederation, plan: ClusterLayout) -> bool:
     """Give a worker a tenth of the memory that it needs. Returns whether the status says what happened."""
     made = plan.worker(99)
     made |= {"mem_limit": "48m", "memswap_limit": "48m", "restart_policy": {"Name": "no"}, "network": plan.network}

@@ -24,13 +24,13 @@ from neurofed.revision import commit
 from neurofed.storage.files import write_atomically
 
 Row = dict[str, Any]
-_ABOUT = ("variant", "seed", "cpu_s", "commit")
+_METADATA_KEYS = ("variant", "seed", "cpu_s", "commit")
 """Keys of a row that say what was measured, when and with which commit. All other keys are its numbers."""
 
 
-def parser(doc: str | None) -> argparse.ArgumentParser:
+def make_parser(doc: str | None) -> argparse.ArgumentParser:
     """A parser with the options of every benchmark, and `--keep FILE`."""
-    options = common.parser(doc)
+    options = common.make_parser(doc)
     options.add_argument("--keep", type=Path, help="file for finished rows, so that a stopped benchmark can continue")
     return options
 
@@ -138,18 +138,18 @@ def mean_of(rows: Sequence[Row], variant: str, name: str = "accuracy") -> float 
     return statistics.mean(values) if values else None
 
 
-def gap(a: float | None, b: float | None) -> float | None:
+def subtract(a: float | None, b: float | None) -> float | None:
     """The difference a - b; None if one of them was not measured."""
     return None if a is None or b is None else a - b
 
 
-def summary(rows: Sequence[Row]) -> list[Row]:
+def summarise(rows: Sequence[Row]) -> list[Row]:
     """Mean and spread over the seeds for each variant, the total CPU time, and the commits of the measurements."""
     table = []
     for variant in dict.fromkeys(row["variant"] for row in rows):
         mine = [row for row in rows if row["variant"] == variant]
         line: Row = {"variant": variant, "seeds": len(mine)}
-        for name in (key for key in mine[0] if key not in _ABOUT):
+        for name in (key for key in mine[0] if key not in _METADATA_KEYS):
             values = [row[name] for row in mine if name in row]
             line[name] = statistics.mean(values)
             if len(values) > 1:

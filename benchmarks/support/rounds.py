@@ -26,8 +26,8 @@ from worker.trainer import Trainer
 from workloads.base import FederatedTask
 from workloads.parameters import state_arrays
 
-ROUND = "one round of neurofed run"
-"""Name of the row of `round_wall`."""
+ROUND_ROW = "one round of neurofed run"
+"""Name of the row of `measure_round_wall`."""
 
 
 TaskT = TypeVar("TaskT", bound=FederatedTask)
@@ -95,7 +95,7 @@ def _correct_gradients(correction: Controlled | None, mu: float, network: Spikin
     add_proximal_term(optimizer, mu)
 
 
-def round_wall(workload: str, preset: str, workers: int = 5) -> Row:
+def measure_round_wall(workload: str, preset: str, workers: int = 5) -> Row:
     """Duration of a round of `neurofed run` on this machine, with evaluation: the median of the first three."""
     with tempfile.TemporaryDirectory() as folder:
         options = ("--workload", workload, "--preset", preset, "--workers", str(workers), "--rounds", "3")

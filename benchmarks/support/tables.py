@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from benchmarks.support.common import short
+from benchmarks.support.common import format_value
 from neurofed import units
 
 
@@ -33,7 +33,7 @@ class Table:
     across: str = ""
     spread: tuple[str, str] | None = None
     only: Mapping[str, Any] = field(default_factory=dict)
-    show: Callable[[float], str] = short
+    show: Callable[[float], str] = format_value
     drawn: bool = False
 
     def cells(self, rows: Sequence[Mapping[str, Any]]) -> dict[str, dict[str, tuple[Any, str]]]:
@@ -52,7 +52,7 @@ class Table:
                     continue
                 column = _name(self.across, row[self.across]) if self.across else heading
                 if column in found.setdefault(line, {}):
-                    raise ValueError(f"{self.title}: expected one figure for {line!r}, {column!r}, got two")
+                    raise ValueError(f"{self.title}: two rows have a figure for {line!r}, {column!r}")
                 found[line][column] = row[key], self._text(row, key)
         return {line: cells for line, cells in found.items() if cells}
 

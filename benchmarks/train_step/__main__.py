@@ -19,11 +19,11 @@ os.environ.setdefault("OMP_WAIT_POLICY", "passive")  # must be set before torch 
 
 import torch
 
-from benchmarks.support.common import finish, must, parser
+from benchmarks.support.common import finish, make_parser, must
 from benchmarks.support.snn import timing
 from benchmarks.support.snn.nets import NETS, Net, batch
 from benchmarks.support.snn.ours import UNCOUNTED, VARIANTS, Variant
-from benchmarks.support.snn.peers import LIBRARIES, PLAIN, present
+from benchmarks.support.snn.peers import LIBRARIES, PLAIN, installed_libraries
 from benchmarks.support.snn.trainers import Activity
 from benchmarks.train_step import accuracy, contestants, gradients, memory, shipped
 
@@ -34,7 +34,7 @@ Row = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Scale:
+class BenchmarkSize:
     """Amount of work in the benchmark.
 
     Attributes:
@@ -64,7 +64,7 @@ class Scale:
     shipped: tuple[str, int]
 
 
-FULL = Scale(
+FULL = BenchmarkSize(
     nets=NETS,
     variants=(*VARIANTS, UNCOUNTED),
     probed=3,
@@ -77,7 +77,7 @@ FULL = Scale(
     video=("small", 3),
     shipped=("small", 15),
 )
-QUICK = Scale(
+QUICK = BenchmarkSize(
     nets=tuple(replace(net, batch=2, steps=2, side=8 if net.constant else 32) for net in NETS),
     variants=(WEIGHT, BATCH, UNCOUNTED),
     probed=1,
@@ -94,19 +94,19 @@ _GRADIENT_BATCH = 4
 _SHIPPED_PASSES = 3
 
 
-def measure_steps(net: Net, scale: Scale) -> list[Row]:
+def measure_steps(net: Net, scale: BenchmarkSize) -> list[Row]:
     """Time and activity of each contestant's step, one row each."""
     inputs, targets = batch(net)
     trainers = {name: contestants.trainer(name, net) for name in contestants.names(scale.variants)}
-    timings = timing.interleaved(trainers, inputs, targets, rounds=scale.rounds, passes=scale.passes)
-    load = timing.load()
+    timings = timing.time_in_turns(trainers, inputs, targets, rounds=scale.rounds, passes=scale.passes)
+    load = timing.load_average()
     return [
         {
             "net": net.name,
             "contestant": name,
             **timings[name].row(),
             "times_faster_than": {
-                o: round(timing.ratio(timings[o], timings[name]), 3) for o in (*present(), str(UNCOUNTED))
+                o: round(timing.ratio(timings[o], timings[name]), 3) for o in (*installed_libraries(), str(UNCOUNTED))
             },
             **_activity(trainer.observe(inputs, targets)),
             "load_average": load,
@@ -141,13 +141,13 @@ def step_musts(rows: Iterable[Row]) -> list[Row]:
     return found
 
 
-def measure_shipped(workload: str, scale: Scale) -> list[Row]:
+def measure_shipped(workload: str, scale: BenchmarkSize) -> list[Row]:
     """Time of the steps of a workload's network on one thread, as a worker has it, one row for each contestant."""
     preset, rounds = scale.shipped
     task = shipped.task(workload, preset)
     batch, trainers = shipped.first_batch(task), shipped.contestants(workload, task)
     torch.set_num_threads(1)
-    timings = timing.interleaved(trainers, batch.inputs, batch.targets, rounds=rounds, passes=_SHIPPED_PASSES)
+    timings = timing.time_in_turns(trainers, batch.inputs, batch.targets, rounds=rounds, passes=_SHIPPED_PASSES)
     torch.set_num_threads(THREADS)
     ours = timings[shipped.OURS]
     return [
@@ -160,15 +160,18 @@ def shipped_musts(rows: Iterable[Row]) -> list[Row]:
     """The targets for the network of the first workload, from its rows."""
     times = {row["contestant"]: row["times_ours"][1] for row in rows}
     limits = {PLAIN: 2.0, "SpikingJelly": 2.0, "snnTorch": 3.0}
-    return [must(f"{shipped.FIRST}: {name} over NeuroFed", times.get(name), ">=", n) for name, n in limits.items()]
+    return [
+        must(f"{shipped.DEFAULT_WORKLOAD}: {name} over NeuroFed", times.get(name), ">=", n)
+        for name, n in limits.items()
+    ]
 
 
-def measure_memory(net: Net, scale: Scale) -> list[Row]:
+def measure_memory(net: Net, scale: BenchmarkSize) -> list[Row]:
     """Peak memory of each contestant's step, one row each."""
     rows = []
     for name in contestants.names(v for v in scale.variants if v.counting):
         if scale.measured is None or name in scale.measured:
-            with contestants.saved(contestants.trainer(name, net)) as parameters:
+            with contestants.save_parameters(contestants.trainer(name, net)) as parameters:
                 rows.append({"net": net.name, "contestant": name, "peak_mb": memory.peak_mb(name, net, parameters)})
     return rows
 
@@ -201,14 +204,14 @@ def gradient_musts(rows: Iterable[Row]) -> list[Row]:
     return [must(f"gradients against float64, {p}", worst[p], "<=", limit) for p, limit in limits.items()]
 
 
-def measure_accuracy(scale: Scale) -> tuple[list[Row], list[Row]]:
+def measure_accuracy(scale: BenchmarkSize) -> tuple[list[Row], list[Row]]:
     """Rows and targets of the two comparisons after training."""
     train, test = scale.digits
     preset, rounds = scale.video
     digits: dict[str, list[float]] = {}
     rates: dict[str, float] = {}
     if accuracy.digits_folder().exists():
-        names = (accuracy.OURS, *(["SpikingJelly"] if "SpikingJelly" in present() else []))
+        names = (accuracy.OURS, *(["SpikingJelly"] if "SpikingJelly" in installed_libraries() else []))
         rates = {name: accuracy.choose_rate(name, train=train, rates=scale.learning_rates) for name in names}
         digits = {
             n: [accuracy.train_digits(n, seed, lr, train=train, test=test) for seed in scale.seeds]
@@ -237,22 +240,22 @@ def _difference(found: Mapping[str, list[float]], name: str, other: str) -> floa
 
 def main() -> None:
     """Run the benchmark."""
-    reader = parser(__doc__)
+    reader = make_parser(__doc__)
     reader.add_argument("--shipped", action="store_true", help="measure only the networks of our workloads")
     options = reader.parse_args()
     scale = QUICK if options.quick else FULL
     torch.set_num_threads(THREADS)
-    absent = [library for library in LIBRARIES if library not in present()]
+    absent = [library for library in LIBRARIES if library not in installed_libraries()]
     if absent:
         print(f'not installed: {", ".join(absent)}. To compare them, run pip install -c constraints.txt -e ".[bench]"')
     rows: list[Row] = []
     musts: list[Row] = []
-    for workload in (shipped.FIRST, *shipped.OTHERS):
+    for workload in (shipped.DEFAULT_WORKLOAD, *shipped.OTHER_WORKLOADS):
         print(f"{workload}: time", flush=True)
         rows += measure_shipped(workload, scale)
-    musts += shipped_musts(row for row in rows if row["net"] == shipped.FIRST)
+    musts += shipped_musts(row for row in rows if row["net"] == shipped.DEFAULT_WORKLOAD)
     if options.shipped:
-        finish("train_step", options, scale.seeds, rows, musts, list(present().values()))
+        finish("train_step", options, scale.seeds, rows, musts, list(installed_libraries().values()))
         return
     for net in scale.nets:
         print(f"{net.name}: time", flush=True)
@@ -269,7 +272,7 @@ def main() -> None:
     print("accuracy", flush=True)
     trained, promised = measure_accuracy(scale)
     musts += [*gradient_musts(checked), *promised]
-    finish("train_step", options, scale.seeds, [*rows, *checked, *trained], musts, list(present().values()))
+    finish("train_step", options, scale.seeds, [*rows, *checked, *trained], musts, list(installed_libraries().values()))
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ import torch
 
 from benchmarks.support.snn.nets import Net, batch
 from benchmarks.support.snn.ours import UNCOUNTED, VARIANTS, OurTrainer, Variant
-from benchmarks.support.snn.peers import ANN, PeerTrainer, present
+from benchmarks.support.snn.peers import ANN, PeerTrainer, installed_libraries
 from benchmarks.support.snn.trainers import Trainer
 
 _SEED = 0
@@ -19,7 +19,7 @@ _SEED = 0
 
 def names(variants: Iterable[Variant]) -> list[str]:
     """The installed libraries, the non-spiking network for comparison, and variants of ours."""
-    return [*present(), ANN, *map(str, variants)]
+    return [*installed_libraries(), ANN, *map(str, variants)]
 
 
 def trainer(name: str, net: Net, parameters: Path | None = None) -> Trainer:
@@ -28,7 +28,7 @@ def trainer(name: str, net: Net, parameters: Path | None = None) -> Trainer:
     Args:
         name: one of `names()`.
         net: the topology.
-        parameters: file in which `saved` stored the parameters of ours; None to calibrate again.
+        parameters: file in which `save_parameters` stored the parameters of ours; None to calibrate again.
     """
     torch.manual_seed(_SEED)
     for variant in (*VARIANTS, UNCOUNTED):
@@ -39,7 +39,7 @@ def trainer(name: str, net: Net, parameters: Path | None = None) -> Trainer:
 
 
 @contextmanager
-def saved(made: Trainer) -> Iterator[Path | None]:
+def save_parameters(made: Trainer) -> Iterator[Path | None]:
     """Save the parameters in a file while the block runs. Gives None for other libraries, which start from the seed."""
     if not isinstance(made, OurTrainer):
         yield None

@@ -38,7 +38,7 @@ class _Spike(torch.autograd.Function):
         return grad * (ctx.width - distance.abs()).clamp_min(0) / ctx.width**2, None, None
 
 
-def _standardised(weight: Tensor, gain: Tensor) -> Tensor:
+def _standardise(weight: Tensor, gain: Tensor) -> Tensor:
     rows = weight.flatten(1)
     centred = rows - rows.mean(1, keepdim=True)
     scale = torch.rsqrt(centred.square().sum(1, keepdim=True) + _EPSILON)
@@ -46,7 +46,7 @@ def _standardised(weight: Tensor, gain: Tensor) -> Tensor:
 
 
 def _current(layer: EngineLayer, p: Mapping[str, Tensor], x: Tensor) -> Tensor:
-    weight = _standardised(p["weight"], p["gain"]) if "gain" in p else p["weight"]
+    weight = _standardise(p["weight"], p["gain"]) if "gain" in p else p["weight"]
     if isinstance(layer.synapse, ConvSynapse):
         current = F.conv2d(x, weight, p.get("bias"), layer.synapse.stride, layer.synapse.padding)
     else:

@@ -13,7 +13,7 @@ from torch.optim import Optimizer
 
 from benchmarks.support.snn.nets import Net
 from benchmarks.support.snn.ours import OurTrainer
-from benchmarks.support.snn.peers import PLAIN, PeerTrainer, present
+from benchmarks.support.snn.peers import PLAIN, PeerTrainer, installed_libraries
 from benchmarks.support.snn.trainers import Trainer
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
@@ -21,15 +21,15 @@ from neuro_engine.models import topology
 from workloads import registry
 from workloads.base import Batch, FederatedTask
 
-FIRST = "video-classification"
+DEFAULT_WORKLOAD = "video-classification"
 """The workload that `neurofed run` trains if none is named."""
-OTHERS = ("tclsta", "video-captioning", "super-resolution")
+OTHER_WORKLOADS = ("tclsta", "video-captioning", "super-resolution")
 OURS, UNCOUNTED = "NeuroFed", "NeuroFed, not counting"
 _SEED, _WORKERS = 0, 2
 
 
 def adam(parameters: Iterable[nn.Parameter]) -> Optimizer:
-    """The optimizer of `FIRST`."""
+    """The optimizer of `DEFAULT_WORKLOAD`."""
     return torch.optim.Adam(parameters, lr=5e-3)
 
 
@@ -44,13 +44,15 @@ def first_batch(task: FederatedTask) -> Batch:
     return next(iter(task.train_batches(0, _WORKERS, 1, 0)))
 
 
-def twin(task: FederatedTask) -> Net:
-    """The topology of `FIRST` for other libraries."""
+def describe_topology(task: FederatedTask) -> Net:
+    """The topology of `DEFAULT_WORKLOAD` for other libraries."""
     model = task.build_model()
     *widths, classes = (len(model.get_parameter(f"layers.{name}.weight")) for name, _ in model.engine_layers())
     steps, batch, channels, side, _ = first_batch(task).inputs.shape
     hidden = [part for width in widths for part in (topology.Conv(width), topology.Pool())]
-    return Net(FIRST, channels, side, steps, batch, False, (*hidden, topology.Flatten(), topology.Readout(classes)))
+    return Net(
+        DEFAULT_WORKLOAD, channels, side, steps, batch, False, (*hidden, topology.Flatten(), topology.Readout(classes))
+    )
 
 
 class ShippedTrainer(OurTrainer):
@@ -64,11 +66,11 @@ class ShippedTrainer(OurTrainer):
 
 
 def contestants(workload: str, task: FederatedTask) -> dict[str, Trainer]:
-    """Our trainers of a workload's network. For `FIRST` also plain torch and the installed libraries."""
+    """Our trainers of a workload's network. For `DEFAULT_WORKLOAD` also plain torch and the installed libraries."""
     found: dict[str, Trainer] = {
         OURS: ShippedTrainer(task, counting=True),
         UNCOUNTED: ShippedTrainer(task, counting=False),
     }
-    if workload == FIRST:
-        found |= {name: PeerTrainer(name, twin(task), adam) for name in (PLAIN, *present())}
+    if workload == DEFAULT_WORKLOAD:
+        found |= {name: PeerTrainer(name, describe_topology(task), adam) for name in (PLAIN, *installed_libraries())}
     return found

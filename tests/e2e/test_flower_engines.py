@@ -15,7 +15,7 @@ import pytest
 from support import need
 from support_pictures import pictures
 
-from benchmarks.simulate.flower_engines import APP, stock
+from benchmarks.simulate.flower_engines import APP, start_flower
 from benchmarks.support.fleet.processes import free_port
 from neurofed import spec
 from neurofed.client import AggregatorClient
@@ -55,7 +55,7 @@ def test_a_stock_deployment_with_tls_and_known_nodes_trains_the_same_bits_and_ca
     tmp_path: Path, digests: list[str]
 ) -> None:
     address = f"127.0.0.1:{free_port()}"
-    with stock(tmp_path, 2, PATIENCE_S, secure=True, listen=address) as deployment:
+    with start_flower(tmp_path, 2, PATIENCE_S, secure=True, listen=address) as deployment:
         deployment.submit(" ".join(f"{key}={json.dumps(value)}" for key, value in CONFIG.items()))
         seen = [event.WhichOneof("payload") for event in _watched(address)]
         report = deployment.report()
@@ -73,7 +73,7 @@ def test_a_node_brings_a_folder_of_its_own_and_one_without_ends_no_run(tmp_path:
         'workload="image-classification" preset="tiny" workers=2 min-workers=1 num-server-rounds=1 '
         """data="camera" local-steps=4 settings='{"classes": "blue,green,red"}'"""
     )
-    with stock(tmp_path, 2, PATIENCE_S, node_configs=[brought]) as deployment:
+    with start_flower(tmp_path, 2, PATIENCE_S, node_configs=[brought]) as deployment:
         deployment.submit(config)
         report = deployment.report()
     assert (report["state"], report["reason"]) == ("completed", "")

@@ -11,7 +11,7 @@ import sys
 import atheris
 
 with atheris.instrument_imports(include=["neurofed", "server.fleet.uploads"]):
-    from benchmarks.decoder_fuzz import Mutator, one_input
+    from benchmarks.decoder_fuzz import Mutator, decode_input
 
 _STARTS = [Mutator(seed).input() for seed in range(32)]
 
@@ -24,5 +24,5 @@ def _mutate(data: bytes, max_size: int, seed: int) -> bytes:
 
 
 if __name__ == "__main__":
-    atheris.Setup(sys.argv, one_input, custom_mutator=_mutate)
+    atheris.Setup(sys.argv, decode_input, custom_mutator=_mutate)
     atheris.Fuzz()

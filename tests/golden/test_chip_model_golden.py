@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.chip_model.golden import REGENERATE, bill, digest
+from benchmarks.chip_model.golden import REGENERATE, compute_step_cost, hash_chip
 from neuro_engine.chip import Chip, available
 from neuro_engine.cost.networks import available as networks
 
@@ -21,13 +21,13 @@ def test_every_network_and_chip_is_there():
 
 @pytest.mark.parametrize("chip", available())
 def test_the_chips_are_those_of_the_bills(chip):
-    assert digest(Chip.load(chip)) == GOLDEN["chips"].get(chip), f"{chip} has changed; {HOW}"
+    assert hash_chip(Chip.load(chip)) == GOLDEN["chips"].get(chip), f"{chip} has changed; {HOW}"
 
 
 @pytest.mark.parametrize("chip", available())
 @pytest.mark.parametrize("network", networks())
 def test_a_bill_is_as_it_was(network, chip):
-    now, then = bill(network, Chip.load(chip)), GOLDEN["bills"][network][chip]
+    now, then = compute_step_cost(network, Chip.load(chip)), GOLDEN["bills"][network][chip]
     assert now.keys() == then.keys(), HOW
     for key in ("batch", "cycles", "dram_bytes"):
         assert now[key] == then[key], f"{network} on {chip}: {key}; {HOW}"

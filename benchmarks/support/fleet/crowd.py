@@ -25,7 +25,7 @@ def echo(running: RunningTask) -> tuple[records_pb2.Content, Any]:
 
 
 async def _serve(address: str, count: int) -> None:
-    names = [f"worker-{number:03d}" for number in range(count)]
+    names = [f"worker-{index:03d}" for index in range(count)]
     clients = [FleetClient(address, WorkerIdentity(name, "none", 1, ()), echo) for name in names]
     await asyncio.gather(*(client.serve() for client in clients))
 

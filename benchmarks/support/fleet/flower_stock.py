@@ -73,11 +73,11 @@ def round_times_s(folder: Path, nodes: int, model_bytes: int, rounds: int, patie
     with flower_processes(folder, environment) as start:
         start("superlink", "flower-superlink", "--insecure", "--disable-runtime-dependency-installation",
               "--host", "127.0.0.1", "--port", str(port))  # fmt: skip
-        wait_until(lambda: answers(port), patience_s, "the SuperLink")
-        for number in range(nodes):
-            start(f"node-{number}", "flower-supernode", "--insecure", "--superlink", f"127.0.0.1:{port}",
+        wait_until(lambda: is_answering(port), patience_s, "the SuperLink")
+        for index in range(nodes):
+            start(f"node-{index}", "flower-supernode", "--insecure", "--superlink", f"127.0.0.1:{port}",
                   "--host", "127.0.0.1", "--port", str(free_port()))  # fmt: skip
-        logs = [folder / f"node-{number}.log" for number in range(nodes)]
+        logs = [folder / f"node-{index}.log" for index in range(nodes)]
         wait_until(lambda: all("SuperNode ID" in log.read_text() for log in logs), patience_s, "the SuperNodes")
         config = f'out="{out}" nodes={nodes} rounds={rounds} model-bytes={model_bytes}'
         command = [str(_BIN / "flwr"), "run", str(app), "bench", "--run-config", config]
@@ -86,18 +86,18 @@ def round_times_s(folder: Path, nodes: int, model_bytes: int, rounds: int, patie
         )
         if done.returncode:
             raise FlowerError(f"flwr run failed: {done.stdout[-500:]}{done.stderr[-500:]}")
-        wait_until(lambda: len(_ends(out)) > rounds, patience_s * (rounds + 1), f"{rounds} rounds")
-    ends = _ends(out)
+        wait_until(lambda: len(_round_end_times(out)) > rounds, patience_s * (rounds + 1), f"{rounds} rounds")
+    ends = _round_end_times(out)
     times = [after - before for before, after in itertools.pairwise(ends)]
     return times[1:] or times
 
 
-def _ends(out: Path) -> list[float]:
+def _round_end_times(out: Path) -> list[float]:
     """Times at which the initial model was evaluated and each round ended."""
     return [float(line.split()[1]) for line in out.read_text().splitlines()] if out.exists() else []
 
 
-def answers(port: int) -> bool:
+def is_answering(port: int) -> bool:
     """Whether a SuperLink without TLS answers on a port."""
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/health", timeout=1):

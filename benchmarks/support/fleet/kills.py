@@ -20,14 +20,14 @@ _START_S, _ROUND_S = 2.5, 0.2
 
 
 @dataclass(frozen=True, slots=True)
-class Undisturbed:
+class ReferenceRun:
     """A run without faults, for comparison: its settings, and the digests of its models."""
 
     run: RunSpec
     digests: list[str]
 
 
-def undisturbed(fleet: Fleet, run_id: str, run: RunSpec) -> Undisturbed:
+def train_reference(fleet: Fleet, run_id: str, run: RunSpec) -> ReferenceRun:
     """Train a run without faults.
 
     Raises:
@@ -37,7 +37,7 @@ def undisturbed(fleet: Fleet, run_id: str, run: RunSpec) -> Undisturbed:
     digests = fleet.finish(run_id)
     if not digests:
         raise RunFailedError(f"the run {run_id} without faults failed: see its log")
-    return Undisturbed(run, digests)
+    return ReferenceRun(run, digests)
 
 
 def short_rounds(fleet: Fleet, rounds: int) -> RunSpec:
@@ -45,7 +45,7 @@ def short_rounds(fleet: Fleet, rounds: int) -> RunSpec:
     return stub_run(len(fleet.workers), rounds, steps=3, step_s=0.01)
 
 
-def aggregator_kills(fleet: Fleet, kills: int, rng: random.Random, known: Undisturbed) -> dict[str, Any]:
+def aggregator_kills(fleet: Fleet, kills: int, rng: random.Random, known: ReferenceRun) -> dict[str, Any]:
     """Kill the aggregator with SIGKILL at random points and start it again, several times in a run.
 
     Returns:
@@ -58,7 +58,7 @@ def aggregator_kills(fleet: Fleet, kills: int, rng: random.Random, known: Undist
         run_id, strikes = f"aggregator-killed-{runs}", 0
         fleet.submit(run_id, known.run)
         while strikes < min(_KILLS_PER_RUN, kills - done) and not fleet.is_finished(run_id):
-            hit[_strike(fleet, run_id, rng)] += 1
+            hit[_kill_aggregator_once(fleet, run_id, rng)] += 1
             strikes += 1
         done += strikes
         survived += strikes * (fleet.finish(run_id) == known.digests)
@@ -70,7 +70,7 @@ def aggregator_kills(fleet: Fleet, kills: int, rng: random.Random, known: Undist
     }
 
 
-def _strike(fleet: Fleet, run_id: str, rng: random.Random) -> str:
+def _kill_aggregator_once(fleet: Fleet, run_id: str, rng: random.Random) -> str:
     """Kill the aggregator once and start it again. Returns the kind of the last event before."""
     if rng.random() < _EARLY:
         time.sleep(rng.uniform(0.0, _START_S))
@@ -83,7 +83,7 @@ def _strike(fleet: Fleet, run_id: str, rng: random.Random) -> str:
     return kind
 
 
-def worker_kills(fleet: Fleet, kills: int, rng: random.Random, known: Undisturbed) -> dict[str, Any]:
+def worker_kills(fleet: Fleet, kills: int, rng: random.Random, known: ReferenceRun) -> dict[str, Any]:
     """Kill workers with SIGKILL at random points and start them again, several times in a run."""
     done = runs = finished = same = 0
     while done < kills:
@@ -102,7 +102,7 @@ def worker_kills(fleet: Fleet, kills: int, rng: random.Random, known: Undisturbe
     return {"count": done, "runs": runs, "finished": finished, "equal": same}
 
 
-def freezes(fleet: Fleet, seconds: float, known: Undisturbed) -> dict[str, Any]:
+def freeze_processes(fleet: Fleet, seconds: float, known: ReferenceRun) -> dict[str, Any]:
     """Freeze the aggregator, then a worker, in the middle of a run (SIGSTOP), and let them continue after some time."""
     run_id = f"frozen-{seconds:g}-s"
     fleet.submit(run_id, known.run)

@@ -33,7 +33,7 @@ _LEASH = ("setpriv", "--pdeathsig", "KILL") if shutil.which("setpriv") else ()
 """`--parent-pid` would do the same, but an aggregator with a parent does not continue unfinished runs."""
 
 
-class Child:
+class ChildProcess:
     """A child process. It ends with `kill`, or when this process ends.
 
     Args:
@@ -108,8 +108,8 @@ class Fleet:
         self.address = f"127.0.0.1:{free_port()}"
         self.links = [Link(self.address) for _ in range(workers if linked else 0)]
         self._count, self._grace_s = workers, grace_s
-        self.workers: list[Child] = []
-        self._aggregator: Child | None = None
+        self.workers: list[ChildProcess] = []
+        self._aggregator: ChildProcess | None = None
         self._journals: dict[str, Journal] = {}
 
     def __enter__(self) -> Fleet:
@@ -131,7 +131,7 @@ class Fleet:
     # -- processes
 
     @property
-    def aggregator(self) -> Child:
+    def aggregator(self) -> ChildProcess:
         """The aggregator."""
         if self._aggregator is None:
             raise LinkError("the aggregator is not running: call start_aggregator first")
@@ -147,7 +147,7 @@ class Fleet:
         self._address_file.unlink(missing_ok=True)
         options = ["--listen", self.address, "--out", str(self.runs), "--address-file", str(self._address_file)]
         options += ["--grace-s", f"{self._grace_s:g}", "--threads", "1"]
-        self._aggregator = child = Child(
+        self._aggregator = child = ChildProcess(
             [*module, "server", *options], self.folder / "aggregator.log", self._environment
         )
         if wait:
@@ -172,19 +172,19 @@ class Fleet:
         self.workers[number] = self._worker(number)
 
     @contextlib.contextmanager
-    def guest(self, *arguments: str) -> Iterator[Child]:
+    def guest(self, *arguments: str) -> Iterator[ChildProcess]:
         """Run another process besides the workers until the context manager exits."""
-        child = Child(arguments, self.folder / "guests.log", self._environment)
+        child = ChildProcess(arguments, self.folder / "guests.log", self._environment)
         try:
             yield child
         finally:
             child.kill()
 
-    def _worker(self, number: int) -> Child:
+    def _worker(self, number: int) -> ChildProcess:
         name = f"worker-{number}"
         address = self.links[number].address if self.links else self.address
         command = ["neurofed", "worker", "join", address, "--name", name]
-        return Child(command, self.folder / f"{name}.log", self._environment)
+        return ChildProcess(command, self.folder / f"{name}.log", self._environment)
 
     def _end(self) -> None:
         for child in (*self.workers, *filter(None, [self._aggregator])):

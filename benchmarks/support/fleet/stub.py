@@ -42,7 +42,7 @@ class Settings:
 PRESETS: Mapping[str, Settings] = MappingProxyType({"small": Settings()})
 
 
-class Stub:
+class StubTask:
     """The task of the stub workload. Has the methods of `workloads.base.FederatedTask`."""
 
     epochs, precision = 1, "fp32"
@@ -115,7 +115,7 @@ class StubWorkload:
 
     def prepare(self, settings: Settings, seed: int) -> FederatedTask:
         """Make the task."""
-        return Stub(settings, seed)
+        return StubTask(settings, seed)
 
 
 WORKLOAD: Workload[Settings] = StubWorkload()

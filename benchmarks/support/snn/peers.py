@@ -27,7 +27,7 @@ Run = Callable[[nn.Sequential, Tensor], Tensor]
 
 
 @dataclass(frozen=True, slots=True)
-class Kit:
+class LibraryAdapter:
     """The differences between libraries.
 
     Attributes:
@@ -53,37 +53,37 @@ class ResidualBlock(nn.Module):
         return self.body(x) + self.shortcut(x)  # type: ignore[no-any-return]
 
 
-def _conv(kit: Kit, inputs: int, outputs: int, kernel: int = 3, stride: int = 1) -> list[nn.Module]:
-    conv = kit.layers.Conv2d(inputs, outputs, kernel, stride, kernel // 2, bias=False)
-    return [conv, kit.layers.BatchNorm2d(outputs), kit.neuron()]
+def _conv(adapter: LibraryAdapter, inputs: int, outputs: int, kernel: int = 3, stride: int = 1) -> list[nn.Module]:
+    conv = adapter.layers.Conv2d(inputs, outputs, kernel, stride, kernel // 2, bias=False)
+    return [conv, adapter.layers.BatchNorm2d(outputs), adapter.neuron()]
 
 
-def _block(kit: Kit, inputs: int, outputs: int, stride: int) -> nn.Module:
-    body = [*_conv(kit, inputs, outputs, stride=stride), *_conv(kit, outputs, outputs)]
+def _block(adapter: LibraryAdapter, inputs: int, outputs: int, stride: int) -> nn.Module:
+    body = [*_conv(adapter, inputs, outputs, stride=stride), *_conv(adapter, outputs, outputs)]
     same = inputs == outputs and stride == 1
-    shortcut = nn.Identity() if same else nn.Sequential(*_conv(kit, inputs, outputs, 1, stride))
+    shortcut = nn.Identity() if same else nn.Sequential(*_conv(adapter, inputs, outputs, 1, stride))
     return ResidualBlock(nn.Sequential(*body), shortcut)
 
 
-def build(net: Net, kit: Kit) -> nn.Sequential:
+def build(net: Net, adapter: LibraryAdapter) -> nn.Sequential:
     """Build the network from a library's layers."""
     modules: list[nn.Module] = []
     for layer, inputs in net.walk():
         match layer:
             case topology.Conv(channels):
-                modules += _conv(kit, inputs, channels)
+                modules += _conv(adapter, inputs, channels)
             case topology.Block(channels, stride):
-                modules.append(_block(kit, inputs, channels, stride))
+                modules.append(_block(adapter, inputs, channels, stride))
             case topology.Pool():
-                modules.append(kit.layers.MaxPool2d(2))
+                modules.append(adapter.layers.MaxPool2d(2))
             case topology.GlobalPool():
-                modules.append(kit.layers.AdaptiveAvgPool2d(1))
+                modules.append(adapter.layers.AdaptiveAvgPool2d(1))
             case topology.Flatten():
-                modules.append(kit.layers.Flatten())
+                modules.append(adapter.layers.Flatten())
             case topology.Linear(features):
-                modules += [kit.layers.Linear(inputs, features), kit.neuron()]
+                modules += [adapter.layers.Linear(inputs, features), adapter.neuron()]
             case topology.Readout(classes):
-                modules.append(kit.layers.Linear(inputs, classes))
+                modules.append(adapter.layers.Linear(inputs, classes))
     return nn.Sequential(*modules)
 
 
@@ -92,7 +92,7 @@ def _stepwise(model: nn.Sequential, x: Tensor) -> Tensor:
     return torch.stack([model(frame) for frame in x]).mean(0)
 
 
-def _spikingjelly() -> Kit:
+def _spikingjelly() -> LibraryAdapter:
     """SpikingJelly in multi-step mode with torch backend. Layers get (T, B, ...)."""
     from spikingjelly.activation_based import functional, layer, neuron, surrogate
 
@@ -109,10 +109,10 @@ def _spikingjelly() -> Kit:
     def lif() -> nn.Module:
         return neuron.LIFNode(2.0, surrogate_function=surrogate.ATan(), detach_reset=True, step_mode="m")  # type: ignore[no-any-return]
 
-    return Kit(MultiStep(), lif, run)
+    return LibraryAdapter(MultiStep(), lif, run)
 
 
-def _snntorch() -> Kit:
+def _snntorch() -> LibraryAdapter:
     import snntorch
     from snntorch import surrogate, utils
 
@@ -123,7 +123,7 @@ def _snntorch() -> Kit:
     def lif() -> nn.Module:
         return snntorch.Leaky(0.5, spike_grad=surrogate.atan(), init_hidden=True, reset_mechanism="zero")  # type: ignore[no-any-return]
 
-    return Kit(nn, lif, run)
+    return LibraryAdapter(nn, lif, run)
 
 
 class _Stateful(nn.Module):
@@ -139,7 +139,7 @@ class _Stateful(nn.Module):
         return spikes  # type: ignore[no-any-return]
 
 
-def _norse() -> Kit:
+def _norse() -> LibraryAdapter:
     """Norse with its box neuron, which is a LIF without a synaptic current."""
     import norse.torch as norse
 
@@ -151,10 +151,10 @@ def _norse() -> Kit:
                 module.state = None
         return _stepwise(model, x)
 
-    return Kit(nn, lambda: _Stateful(norse.LIFBoxCell(parameters)), run)
+    return LibraryAdapter(nn, lambda: _Stateful(norse.LIFBoxCell(parameters)), run)
 
 
-def _sinabs() -> Kit:
+def _sinabs() -> LibraryAdapter:
     """Sinabs with its layers that put batch and time on one axis, batch first."""
     from sinabs import activation, layers
 
@@ -175,7 +175,7 @@ def _sinabs() -> Kit:
         logits = model(x.transpose(0, 1).flatten(0, 1))
         return logits.unflatten(0, (-1, len(x))).mean(1)  # type: ignore[no-any-return]
 
-    return Kit(nn, lif, run)
+    return LibraryAdapter(nn, lif, run)
 
 
 class _PlainSpike(torch.autograd.Function):
@@ -207,7 +207,7 @@ class _PlainNeurons(nn.Module):
         return torch.cat(spikes)
 
 
-def _plain() -> Kit:
+def _plain() -> LibraryAdapter:
     """No library: torch's layers see all time steps at once, and only the neurons loop over time."""
 
     def run(model: nn.Sequential, x: Tensor) -> Tensor:
@@ -216,40 +216,40 @@ def _plain() -> Kit:
                 module.steps = len(x)
         return model(x.flatten(0, 1)).unflatten(0, (len(x), -1)).mean(0)  # type: ignore[no-any-return]
 
-    return Kit(nn, _PlainNeurons, run)
+    return LibraryAdapter(nn, _PlainNeurons, run)
 
 
-def _ann() -> Kit:
+def _ann() -> LibraryAdapter:
     """A network without spikes, for comparison: ReLU instead of neurons, and time as part of the batch."""
 
     def run(model: nn.Sequential, x: Tensor) -> Tensor:
         return model(x.flatten(0, 1)).unflatten(0, (len(x), -1)).mean(0)  # type: ignore[no-any-return]
 
-    return Kit(nn, nn.ReLU, run)
+    return LibraryAdapter(nn, nn.ReLU, run)
 
 
-_KITS: Mapping[str, tuple[str, Callable[[], Kit]]] = {
+_ADAPTERS: Mapping[str, tuple[str, Callable[[], LibraryAdapter]]] = {
     "SpikingJelly": ("spikingjelly", _spikingjelly),
     "snnTorch": ("snntorch", _snntorch),
     "Norse": ("norse", _norse),
     "Sinabs": ("sinabs", _sinabs),
 }
-LIBRARIES = tuple(_KITS)
+LIBRARIES = tuple(_ADAPTERS)
 ANN, PLAIN = "ANN twin", "plain torch"
-_OWN: Mapping[str, Callable[[], Kit]] = {ANN: _ann, PLAIN: _plain}
+_OWN: Mapping[str, Callable[[], LibraryAdapter]] = {ANN: _ann, PLAIN: _plain}
 """Contestants without a library."""
 
 
-def present() -> dict[str, str]:
+def installed_libraries() -> dict[str, str]:
     """The package of each installed library, by the library's name."""
-    return {name: package for name, (package, _) in _KITS.items() if find_spec(package)}
+    return {name: package for name, (package, _) in _ADAPTERS.items() if find_spec(package)}
 
 
 class PeerTrainer:
     """Trains a network in another library. Has the methods of `trainers.Trainer`."""
 
     def __init__(self, library: str, net: Net, make_optimizer: MakeOptimizer = sgd) -> None:
-        self._kit = (_OWN[library] if library in _OWN else _KITS[library][1])()
+        self._kit = (_OWN[library] if library in _OWN else _ADAPTERS[library][1])()
         self.model = build(net, self._kit)
         self._optimizer = make_optimizer(self.model.parameters())
 
@@ -265,14 +265,14 @@ class PeerTrainer:
 
     def observe(self, inputs: Tensor, targets: Tensor) -> Activity:
         """See `Trainer`. Uses hooks, which the timed steps do not have."""
-        spikes, gradients = _Share(), _Share()
+        spikes, gradients = _NonzeroCounter(), _NonzeroCounter()
         neuron = type(self._kit.neuron())
         with ExitStack() as hooks:
             for name, module in self.model.named_modules():
                 if isinstance(module, neuron):
-                    hook = module.register_forward_hook(partial(_see_output, spikes, name))
+                    hook = module.register_forward_hook(partial(_record_output, spikes, name))
                 elif isinstance(module, nn.Conv2d | nn.Linear):
-                    hook = module.register_forward_hook(partial(_see_gradient, gradients, name))
+                    hook = module.register_forward_hook(partial(_record_gradient, gradients, name))
                 else:
                     continue
                 hooks.callback(hook.remove)
@@ -280,7 +280,7 @@ class PeerTrainer:
         return Activity(spikes.by_layer(), gradients.by_layer())
 
 
-class _Share:
+class _NonzeroCounter:
     """Fraction of values that are not zero, by layer."""
 
     def __init__(self) -> None:
@@ -296,9 +296,9 @@ class _Share:
         return {name: nonzero / total for name, (nonzero, total) in self._seen.items()}
 
 
-def _see_output(share: _Share, name: str, _module: nn.Module, _inputs: object, output: Tensor) -> None:
+def _record_output(share: _NonzeroCounter, name: str, _module: nn.Module, _inputs: object, output: Tensor) -> None:
     share.add(name, output)
 
 
-def _see_gradient(share: _Share, name: str, _module: nn.Module, _inputs: object, output: Tensor) -> None:
+def _record_gradient(share: _NonzeroCounter, name: str, _module: nn.Module, _inputs: object, output: Tensor) -> None:
     output.register_hook(lambda gradient: share.add(name, gradient))

@@ -54,7 +54,7 @@ def ratio_quartiles(slower: Timing, faster: Timing) -> list[float]:
     return [round(q, 3) for q in quartiles([s / f for s, f in zip(slower.cpu_s, faster.cpu_s, strict=True)])]
 
 
-def interleaved(
+def time_in_turns(
     trainers: Mapping[str, Trainer], inputs: Tensor, targets: Tensor, *, rounds: int, passes: int
 ) -> dict[str, Timing]:
     """Measure the steps of all trainers in turn.
@@ -86,6 +86,6 @@ def interleaved(
     return timings
 
 
-def load() -> float:
+def load_average() -> float:
     """Mean number of running processes in the last minute."""
     return os.getloadavg()[0]

@@ -32,5 +32,5 @@ def test_verdicts_take_the_worst_of_all_counts():
     orders = [
         {"rule": rule, "orders": 120, "bit_patterns": many} for rule, many in (("median", 1), ("flwr FedAvg", 60))
     ]
-    verdicts = {row["name"]: row["value"] for row in aggregation.musts(fedavg, rules, orders)}
+    verdicts = {row["name"]: row["value"] for row in aggregation.check_targets(fedavg, rules, orders)}
     assert list(verdicts.values()) == [6.0, 2.0, 0.6, 1.5, 2.0, 1]

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from benchmarks import byzantine
-from benchmarks.byzantine import ATTACKS, Federation, Sight, alie_z, min_max
+from benchmarks.byzantine import ATTACKS, AttackerView, Federation, alie_z, min_max
 from server.aggregation import BUILT_IN, rule
 
 HONEST = np.random.default_rng(0).normal(0.3, 1.0, (16, 50))
@@ -12,7 +12,7 @@ HONEST = np.random.default_rng(0).normal(0.3, 1.0, (16, 50))
 
 def _sight():
     own = np.random.default_rng(1).normal(0, 1, (4, 50))
-    return Sight(HONEST, own, own + 1.0, np.random.default_rng(2))
+    return AttackerView(HONEST, own, own + 1.0, np.random.default_rng(2))
 
 
 @pytest.mark.parametrize("attack", ATTACKS)
@@ -62,7 +62,7 @@ def test_the_verdict_is_a_share_of_the_unattacked_accuracy():
         {"workers": 10, "rule": "fedavg", "none": 0.8, "ipm": 0.2},
         {"workers": 10, "rule": "norm-clipping", "none": 0.7, "ipm": 0.4},
     ]
-    (verdict,) = byzantine.musts(rows, ["none", "ipm"])
+    (verdict,) = byzantine.check_targets(rows, ["none", "ipm"])
     assert verdict["value"] == pytest.approx(0.5)
     assert not verdict["met"]
     assert [row["best_rule"] for row in byzantine.best_rules(rows, ["none", "ipm"])] == ["fedavg", "norm-clipping"]

@@ -1,7 +1,7 @@
 from math import prod
 
 from benchmarks.chip_model.counts import TRAINED_ON, scale_sim, weights_sha256
-from benchmarks.chip_model.figures import AXES, SCALED, dram_rows, scaling_rows
+from benchmarks.chip_model.figures import AXES, SCALED_NETWORKS, dram_rows, scaling_rows
 from neuro_engine.chip import Chip
 
 
@@ -24,7 +24,7 @@ def test_the_sweep_is_of_a_thousand_chips():
 def test_without_waiting_for_dram_twenty_cores_reach_the_aim_and_beat_greedy():
     found, greedy = (row for row in scaling_rows("sew_resnet18") if not row["waits_for_dram"])
     assert (found["mapping"], greedy["mapping"]) == ("search", "greedy")
-    assert found["speedup"] >= SCALED["sew_resnet18"]
+    assert found["speedup"] >= SCALED_NETWORKS["sew_resnet18"]
     assert found["speedup"] > greedy["speedup"]
 
 

@@ -1,12 +1,12 @@
 """The short form of the fuzz benchmark."""
 
 from benchmarks import decoder_fuzz
-from benchmarks.decoder_fuzz import MODEL, TASK, drive, join, one_input, split
+from benchmarks.decoder_fuzz import MODEL, TASK, decode_input, fuzz, join, split
 from neurofed.v1 import fleet_pb2
 
 
 def test_hostile_inputs_are_refused_or_understood_within_the_budget():
-    ends, crashes, beyond, most = drive(3000, seed=1)
+    ends, crashes, beyond, most = fuzz(3000, seed=1)
     assert crashes == []
     assert beyond == 0
     assert most < decoder_fuzz.BUDGET_BYTES
@@ -24,17 +24,17 @@ def test_an_honest_upload_is_understood():
     for offset in range(0, len(blob), decoder_fuzz._CHUNK_BYTES):
         frames.append(fleet_pb2.WorkRequest(chunk=decoder_fuzz.chunk_at(blob, offset)))
     data = join(frame.SerializeToString() for frame in frames)
-    assert one_input(data) == "understood"
-    assert one_input(data[:-1]) in ("malformed", "incomplete")
-    assert one_input(b"") == "incomplete"
+    assert decode_input(data) == "understood"
+    assert decode_input(data[:-1]) in ("malformed", "incomplete")
+    assert decode_input(b"") == "incomplete"
 
 
 def test_a_crash_is_counted_and_kept(monkeypatch):
     def crash(_):
         raise RuntimeError("broken")
 
-    monkeypatch.setattr(decoder_fuzz, "one_input", crash)
-    ends, crashes, _, _ = drive(2, seed=1)
+    monkeypatch.setattr(decoder_fuzz, "decode_input", crash)
+    ends, crashes, _, _ = fuzz(2, seed=1)
     assert ends["crash"] == 2
     assert [error for _, error in crashes] == ["RuntimeError: broken"] * 2
 

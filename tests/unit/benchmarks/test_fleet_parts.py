@@ -12,7 +12,7 @@ import pytest
 import torch
 
 from benchmarks.chaos.liar import KINDS
-from benchmarks.soak import slope
+from benchmarks.soak import fit_slope
 from benchmarks.support.fleet import probe, stub
 from benchmarks.support.fleet.journal import Journal
 from workloads.parameters import state_arrays
@@ -21,19 +21,19 @@ from workloads.parameters import state_arrays
 def test_a_line_is_found_and_the_truth_is_within_the_interval() -> None:
     rng = random.Random(0)
     xs = [float(x) for x in range(500)]
-    fit = slope(xs, [3.0 + 0.5 * x + rng.gauss(0.0, 5.0) for x in xs])
+    fit = fit_slope(xs, [3.0 + 0.5 * x + rng.gauss(0.0, 5.0) for x in xs])
     assert fit.low <= 0.5 <= fit.high
     assert fit.high - fit.low < 0.05
 
 
 def test_noise_does_not_grow() -> None:
     rng = random.Random(1)
-    fit = slope(range(200), [rng.gauss(100.0, 1.0) for _ in range(200)])
+    fit = fit_slope(range(200), [rng.gauss(100.0, 1.0) for _ in range(200)])
     assert fit.low <= 0.0 <= fit.high
 
 
 def test_a_few_spikes_are_no_trend() -> None:
-    assert slope(range(100), [1000.0 if x % 17 == 0 else 10.0 for x in range(100)]).value == 0.0
+    assert fit_slope(range(100), [1000.0 if x % 17 == 0 else 10.0 for x in range(100)]).value == 0.0
 
 
 def test_a_journal_follows_a_log_line_by_line(tmp_path: Path) -> None:

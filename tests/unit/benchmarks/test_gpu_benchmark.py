@@ -12,7 +12,7 @@ import torch
 
 from benchmarks.gpu import __main__ as main
 from benchmarks.gpu import checks, speed, steps
-from benchmarks.gpu.parts import Part
+from benchmarks.gpu.parts import PartResult
 from benchmarks.support.snn.nets import DIGITS
 from neuro_engine.kernels import choice
 from neurofed.revision import commit
@@ -38,7 +38,7 @@ def test_a_second_call_measures_only_what_is_missing(monkeypatch, tmp_path):
     def measure(name, options, file, limit_s):
         asked.append(name)
         if len(asked) != 2:  # the second part fails at first
-            file.write_text(json.dumps({"origin": origin, "part": Part([{"of": name}], [])._asdict()}))
+            file.write_text(json.dumps({"origin": origin, "part": PartResult([{"of": name}], [])._asdict()}))
 
     monkeypatch.setattr(main, "_measure", measure)
     monkeypatch.setattr(torch.cuda, "get_device_name", lambda device: "H200")

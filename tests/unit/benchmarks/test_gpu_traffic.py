@@ -5,7 +5,7 @@ import torch
 from support import need
 
 from benchmarks import gpu_traffic
-from benchmarks.gpu_traffic import ShapeNet, count, measured, plain, read_counters
+from benchmarks.gpu_traffic import ShapeNet, count, measure_all, plain_neurons, read_counters
 from neuro_engine.cost.gpu_kernels import EAGER_BACKWARD, EAGER_FORWARD
 from neuro_engine.cost.networks import NetworkShape, network
 from neuro_engine.geometry import Geometry
@@ -23,15 +23,15 @@ def test_counters_are_summed_over_kernels():
 
 
 def test_a_page_without_counters_says_why():
-    with pytest.raises(ValueError, match="got: ==ERROR== ERR_NVGPUCTRPERM"):
+    with pytest.raises(ValueError, match="missing in the output: ==ERROR== ERR_NVGPUCTRPERM"):
         read_counters("==PROF== Connected\n==ERROR== ERR_NVGPUCTRPERM: no permission\n")
     with pytest.raises(ValueError, match="got: no kernels"):
         read_counters("")
 
 
 def test_what_is_missing_is_one_row_and_one_line(monkeypatch, capsys):
-    monkeypatch.setattr(gpu_traffic, "missing", lambda: "no GPU")
-    assert list(measured({"vgg11": 1})) == [{"part": "measured", "skipped": "no GPU"}]
+    monkeypatch.setattr(gpu_traffic, "find_missing_tool", lambda: "no GPU")
+    assert list(measure_all({"vgg11": 1})) == [{"part": "measured", "skipped": "no GPU"}]
     assert capsys.readouterr().out == "skipped: DRAM bytes were not measured: no GPU\n"
 
 
@@ -65,7 +65,7 @@ def _outputs(net, x):
 
 def test_a_measured_network_has_the_shapes_of_its_model():
     shape = network("resnet18")
-    seen = _outputs(ShapeNet(shape, plain), torch.rand(4, 1, 3, 32, 32))
+    seen = _outputs(ShapeNet(shape, plain_neurons), torch.rand(4, 1, 3, 32, 32))
     for name, g in shape.layers.items():
         steps = 1 if g.static else 4
         assert seen[name.replace(".", "_")] == (steps, g.out_channels, *g.out_size)
@@ -74,5 +74,5 @@ def test_a_measured_network_has_the_shapes_of_its_model():
 def test_a_pool_before_a_linear_layer():
     layers = {"conv": Geometry(2, 4, (8, 8), (8, 8), (3, 3), steps=2), "fc": Geometry(64, 3, steps=2)}
     shape = NetworkShape("n", layers, "batch", readouts=frozenset({"fc"}))
-    seen = _outputs(ShapeNet(shape, plain), torch.rand(2, 5, 2, 8, 8))
+    seen = _outputs(ShapeNet(shape, plain_neurons), torch.rand(2, 5, 2, 8, 8))
     assert seen == {"conv": (10, 4, 8, 8), "fc": (10, 3, 1, 1)}

@@ -3,7 +3,7 @@ import time
 
 import pytest
 
-from benchmarks.support.ledger import Ledger, summary
+from benchmarks.support.ledger import Ledger, summarise
 from neurofed.revision import commit
 
 
@@ -65,7 +65,7 @@ def test_the_table_has_means_and_spreads_over_seeds():
         {"variant": "a", "seed": n, "accuracy": value, "cpu_s": 2.0, "commit": "f00"}
         for n, value in enumerate((0.5, 0.7))
     ]
-    (line,) = summary(rows)
+    (line,) = summarise(rows)
     assert line["accuracy"] == pytest.approx(0.6)
     assert line["accuracy_spread"] == pytest.approx(0.02**0.5)
     assert (line["seeds"], line["cpu_s"], line["commits"]) == (2, 4.0, ["f00"])

@@ -4,11 +4,22 @@ import numpy as np
 import pytest
 
 from benchmarks import non_iid
-from benchmarks.non_iid import CENTRALISED, LOCAL, PARTITIONS, RULES, Federation, Scale, table, variants
+from benchmarks.non_iid import (
+    CENTRALISED,
+    LOCAL,
+    PARTITIONS,
+    RULES,
+    BenchmarkSize,
+    Federation,
+    list_variants,
+    make_table,
+)
 from neurofed.spec import STRATEGIES
 from server.aggregation import rule
 
-TINY = Scale("tiny", 2, 1, ("two-classes",), (0,), {"train_clips": "24", "test_clips": "24", "local_epochs": "1"})
+TINY = BenchmarkSize(
+    "tiny", 2, 1, ("two-classes",), (0,), {"train_clips": "24", "test_clips": "24", "local_epochs": "1"}
+)
 
 
 @pytest.fixture(scope="module")
@@ -50,9 +61,9 @@ def test_scaffolds_first_round_is_that_of_fedavg_and_its_second_is_not(federatio
 
 
 def test_there_is_a_row_for_each_variant():
-    wanted = variants(non_iid.FULL)
+    wanted = list_variants(non_iid.FULL)
     assert len(wanted) == 1 + len(PARTITIONS) * (len(RULES) + 1)
-    rows = table("video", wanted[:2], [[0.5, 0.25, 0.75], [0.1, 0.1, 0.1]])
+    rows = make_table("video", wanted[:2], [[0.5, 0.25, 0.75], [0.1, 0.1, 0.1]])
     assert [row["variant"] for row in rows] == [CENTRALISED, "fedavg"]
     assert (rows[0]["partition"], rows[0]["accuracy_measured"], rows[0]["least"], rows[0]["most"]) == (
         "none",

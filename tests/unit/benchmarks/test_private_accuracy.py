@@ -8,16 +8,16 @@ from dataclasses import replace
 import pytest
 
 from benchmarks import non_iid, private_accuracy
-from benchmarks.private_accuracy import CLIPPED, FULL, QUICK, Scale, row
+from benchmarks.private_accuracy import CLIPPED, FULL, QUICK, BenchmarkSize, make_row
 
 TINY = replace(
     QUICK.training, workers=2, rounds=1, settings={"train_clips": "24", "test_clips": "24", "local_epochs": "1"}
 )
-SCALE = Scale((2,), (None, 1.0), 1.0, (0,), TINY)
+SCALE = BenchmarkSize((2,), (None, 1.0), 1.0, (0,), TINY)
 
 
 def test_a_row_names_noise_epsilon_and_the_spread_of_seeds() -> None:
-    plain, clipped, noisy = (row(FULL, 5, noise, [0.5, 0.25, 0.75]) for noise in (None, CLIPPED, 1.0))
+    plain, clipped, noisy = (make_row(FULL, 5, noise, [0.5, 0.25, 0.75]) for noise in (None, CLIPPED, 1.0))
     assert (plain["variant"], plain["epsilon"]) == ("fedavg", None)
     assert clipped["variant"] == "clipped"
     assert noisy["variant"] == "dp"

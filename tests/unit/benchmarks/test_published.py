@@ -24,7 +24,7 @@ def test_the_twin_has_our_outputs_and_gradients():
     task = Training("fedsnn-cifar10", {"data": "digits", "width": 0.1, "size": 8, "steps": 3}).task()
     ours, batch = task.build_model(), next(task.train_batches(0, 10, 1, 0))
     task.calibrate(ours)
-    twin = spikingjelly_loop.Twin(ours.layers)
+    twin = spikingjelly_loop.PeerNetwork(ours.layers)
     outputs = [model.double()(batch.inputs.double()) for model in (ours, twin)]
     torch.testing.assert_close(*outputs)
     sum(task.loss(output, batch.targets) for output in outputs).backward()
@@ -44,7 +44,10 @@ def test_a_short_federation_in_fp32_ends_with_the_weights_of_the_loop(tmp_path):
     ours.load_state_dict(
         {name: torch.tensor(value) for name, value in load_latest_checkpoint(checkpoints.parent).model.items()}
     )
-    first, mine = spikingjelly_loop.initial_model(task).state_dict(), spikingjelly_loop.Twin(ours.layers).state_dict()
+    first, mine = (
+        spikingjelly_loop.initial_model(task).state_dict(),
+        spikingjelly_loop.PeerNetwork(ours.layers).state_dict(),
+    )
     for name, theirs in peer_model(task, report).state_dict().items():
         if theirs.is_floating_point():
             assert not torch.allclose(theirs, first[name], atol=1e-4), f"{name} was not trained"

@@ -26,24 +26,24 @@ TIMES = Table("Time", "measured", ("who",), {"cpu_ms": ""}, "size", spread=("low
 
 
 def test_the_committed_report_is_that_of_the_committed_results() -> None:
-    found = report.results()
-    assert report.markdown(found) == (report.HERE / "report.md").read_text(), "run `make bench`"
-    assert f"<!-- measured -->\n{report.highlights(found)}\n<!-- end -->" in report.README.read_text(), (
+    found = report.load_results()
+    assert report.render_markdown(found) == (report.HERE / "report.md").read_text(), "run `make bench`"
+    assert f"<!-- measured -->\n{report.render_highlights(found)}\n<!-- end -->" in report.README.read_text(), (
         "run `make bench`"
     )
 
 
 def test_every_missed_aim_is_in_the_report_and_on_the_page() -> None:
-    found = report.results()
+    found = report.load_results()
     missed = sum(not entry["met"] for result in found for entry in result["must"])
     assert missed > 0
-    assert len(re.findall(r"\| MISSED \|$", report.markdown(found), re.MULTILINE)) == missed
-    assert report.web_page(found).count(">MISSED</span>") == missed
+    assert len(re.findall(r"\| MISSED \|$", report.render_markdown(found), re.MULTILINE)) == missed
+    assert report.render_page(found).count(">MISSED</span>") == missed
 
 
 def test_every_table_has_rows_and_every_highlight_is_an_aim() -> None:
-    by_name = {result["name"]: result["rows"] for result in report.results()}
-    assert {entry["name"] for result in report.results() for entry in result["must"]} >= set(HIGHLIGHTS)
+    by_name = {result["name"]: result["rows"] for result in report.load_results()}
+    assert {entry["name"] for result in report.load_results() for entry in result["must"]} >= set(HIGHLIGHTS)
     assert set(TABLES) <= set(by_name)
     for name, tables in TABLES.items():
         for table in tables:
@@ -58,7 +58,7 @@ def test_contestants_stand_side_by_side_with_their_spread() -> None:
 
 
 def test_a_figure_that_would_hide_another_is_refused() -> None:
-    with pytest.raises(ValueError, match=r"expected one figure for 'we', 'size: 1', got two"):
+    with pytest.raises(ValueError, match=r"two rows have a figure for 'we', 'size: 1'"):
         TIMES.cells([*ROWS, ROWS[0]])
 
 
@@ -85,7 +85,7 @@ def test_an_installed_package_says_where_the_benchmarks_are(tmp_path: Path, monk
 
 def test_bench_knows_every_benchmark_with_results_and_no_shared_part(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: {"name": name})
-    names = [result["name"] for result in report.results()]
+    names = [result["name"] for result in report.load_results()]
     result = CliRunner().invoke(cli, ["bench", "--json", *names])
     assert json.loads(result.output) == [{"name": name} for name in names]
     assert isinstance(CliRunner().invoke(cli, ["bench", "support"]).exception, UnknownNameError)

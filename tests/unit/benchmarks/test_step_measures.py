@@ -24,7 +24,7 @@ class _Recorder:
 def test_contestants_take_turns_after_a_warm_up():
     calls = []
     trainers = {name: _Recorder(name, calls) for name in "ab"}
-    timings = timing.interleaved(trainers, torch.zeros(1), torch.zeros(1), rounds=3, passes=2)
+    timings = timing.time_in_turns(trainers, torch.zeros(1), torch.zeros(1), rounds=3, passes=2)
     assert "".join(calls) == "aabb" + "ab" * 6
     assert [len(t.cpu_s) for t in timings.values()] == [3, 3]
 
@@ -66,8 +66,8 @@ def test_the_first_workload_is_compared_with_each_contestant():
 
 
 def test_plain_torch_has_the_network_of_the_first_workload():
-    task = shipped.task(shipped.FIRST, "tiny")
-    batch, found = shipped.first_batch(task), shipped.contestants(shipped.FIRST, task)
+    task = shipped.task(shipped.DEFAULT_WORKLOAD, "tiny")
+    batch, found = shipped.first_batch(task), shipped.contestants(shipped.DEFAULT_WORKLOAD, task)
     ours, plain = (found[name].model for name in (shipped.OURS, PLAIN))
     assert [p.shape for p in plain.parameters() if p.dim() > 1] == [p.shape for p in ours.parameters() if p.dim() > 1]
     before = [p.detach().clone() for p in plain.parameters()]

@@ -8,7 +8,7 @@ import torch
 from benchmarks.support.snn import ours, peers
 from benchmarks.support.snn.nets import DIGITS, NETS, Linear, Readout, batch
 from benchmarks.support.snn.ours import VARIANTS, OurTrainer
-from benchmarks.support.snn.peers import ANN, LIBRARIES, PeerTrainer, present
+from benchmarks.support.snn.peers import ANN, LIBRARIES, PeerTrainer, installed_libraries
 
 SMALL = [replace(net, batch=2, steps=2, side=net.side // 2) for net in NETS]
 IDS = [net.name for net in NETS]
@@ -30,7 +30,7 @@ def test_constant_inputs_are_expanded_and_others_are_events(net):
 
 @pytest.mark.parametrize("net", SMALL, ids=IDS)
 def test_our_nets_have_the_weights_of_the_others(net):
-    twin = peers.build(net, peers.Kit(torch.nn, torch.nn.ReLU, lambda model, x: x))
+    twin = peers.build(net, peers.LibraryAdapter(torch.nn, torch.nn.ReLU, lambda model, x: x))
     synapses = [m.weight.shape for m in twin.modules() if isinstance(m, torch.nn.Conv2d | torch.nn.Linear)]
     assert [layer.weight.shape for _, layer in ours.build(net, "batch").engine_layers()] == synapses
 
@@ -39,7 +39,7 @@ def test_our_nets_have_the_weights_of_the_others(net):
 @pytest.mark.parametrize("library", [*LIBRARIES, ANN])
 @pytest.mark.parametrize("net", SMALL, ids=IDS)
 def test_each_library_trains_each_net(net, library):
-    if library not in (*present(), ANN):
+    if library not in (*installed_libraries(), ANN):
         pytest.skip(f"{library} is not installed")
     trainer = PeerTrainer(library, net)
     inputs, targets = batch(net)
@@ -53,7 +53,7 @@ def test_each_library_trains_each_net(net, library):
 
 
 def test_neurons_of_a_library_start_afresh_in_each_pass():
-    for library in present():
+    for library in installed_libraries():
         trainer = PeerTrainer(library, SMALL[0])
         trainer.model.eval()
         inputs, _ = batch(SMALL[0])

@@ -1,12 +1,13 @@
 import pytest
 
-from benchmarks.video_classification import Federation, promises
+from benchmarks.video_classification import Federation, check_targets
 
 
 def test_the_gain_is_over_the_better_stream_and_what_was_not_measured_is_missed():
     row = {"variant": "fixed 0.5 / 0.5", "seed": 0, "accuracy": 0.5, "static": 0.6, "motion": 0.8, "cpu_s": 0.0}
     musts = {
-        m["name"]: m for m in promises([row, {"variant": "fusion: both", "seed": 0, "accuracy": 0.9, "cpu_s": 60.0}])
+        m["name"]: m
+        for m in check_targets([row, {"variant": "fusion: both", "seed": 0, "accuracy": 0.9, "cpu_s": 60.0}])
     }
     gain = musts["the same minus the better stream of as many rounds"]
     assert gain["value"] == pytest.approx(0.1)

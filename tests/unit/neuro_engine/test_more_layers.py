@@ -5,7 +5,7 @@ import torch
 import torch.nn.functional as F
 from support_device import pretend
 
-from benchmarks.interoperability.gradients import BATCH, BLOCKS, CASES, LIMITS, errors, prepared
+from benchmarks.interoperability.gradients import BATCH, BLOCKS, CASES, LIMITS, build_network, measure_errors
 from neuro_engine import layers
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
@@ -25,7 +25,7 @@ def traced(network: SpikingNetwork, x: torch.Tensor) -> tuple[torch.Tensor, Trac
 @pytest.mark.parametrize("precision", LIMITS)
 @pytest.mark.parametrize("name", CASES)
 def test_outputs_and_gradients_are_those_of_autograd(name: str, precision: str) -> None:
-    found = errors(name, precision, rounded=name in BLOCKS)
+    found = measure_errors(name, precision, rounded=name in BLOCKS)
     assert found["samples"] >= BATCH / 16
     assert found["output_error"] <= (LIMITS[precision] if name in ("MatMul", "Membranes") else 0)
     assert found["gradient_error"] <= LIMITS[precision]
@@ -33,7 +33,7 @@ def test_outputs_and_gradients_are_those_of_autograd(name: str, precision: str) 
 
 @pytest.mark.parametrize("name", CASES)
 def test_each_layer_has_a_cost(name: str) -> None:
-    network, x = prepared(name, batch=4)
+    network, x = build_network(name, batch=4)
     group, optimizer = CoreGroup(network, Chip.load("core20_28nm")), torch.optim.SGD([x, *network.parameters()])
     cost = group.compute_cost(group.train_step(x.requires_grad_(), x, lambda y, _: y.float().mean(), optimizer).trace)
     for layer, _ in network.engine_layers():
@@ -44,8 +44,8 @@ def test_each_layer_has_a_cost(name: str) -> None:
 
 @pytest.mark.parametrize("name", ["SpikingSelfAttention", "SpikingGRU", "ParallelNeurons, sliding", "Loop"])
 def test_another_device_counts_the_same(name: str) -> None:
-    expected = traced(*prepared(name, batch=2))[1]
-    network, x = prepared(name, batch=2)
+    expected = traced(*build_network(name, batch=2))[1]
+    network, x = build_network(name, batch=2)
     with pretend() as device:
         assert list(traced(network.to(device), x.to(device))[1]) == list(expected)
 
@@ -69,7 +69,7 @@ def test_conv1d_counts_no_padding_and_no_zeros(window, crossover: str, monkeypat
 
 @pytest.mark.parametrize(("name", "gates"), [("SpikingLSTM", 24), ("SpikingGRU", 18)])
 def test_gates_are_counted_as_neurons(name: str, gates: int) -> None:
-    network, x = prepared(name, batch=5)
+    network, x = build_network(name, batch=5)
     y, trace = traced(network, x)
     fed, back = (trace.count(layer, Engine.FP) for layer in ("layer", "layer.recurrent"))
     assert (fed.executed_ops, fed.neuron_updates) == (gates * x.count_nonzero(), 4 * 5 * gates)
@@ -79,7 +79,7 @@ def test_gates_are_counted_as_neurons(name: str, gates: int) -> None:
 
 @pytest.mark.parametrize(("name", "uses"), [("ParallelNeurons", [4] * 4), ("ParallelNeurons, sliding", [3, 3, 2, 1])])
 def test_parallel_neurons_count_their_sum_over_time(name: str, uses: list[int]) -> None:
-    network, x = prepared(name, batch=5)
+    network, x = build_network(name, batch=5)
     y, trace = traced(network, x)
     assert trace.count("layer", Engine.FP).executed_ops == x.count_nonzero((1, 2)) @ torch.tensor(uses)
     assert trace.spike_rate("layer") == pytest.approx(float(y.mean()))

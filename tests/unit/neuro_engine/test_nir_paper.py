@@ -61,7 +61,7 @@ def wired(edges: str) -> object:
     ],
 )
 def test_loops_and_ports(edges: str) -> None:
-    row = graphs.compared(wired(edges), 1.0)
+    row = graphs.compare_graph(wired(edges), 1.0)
     assert row["nonzero_outputs"]
     assert row["difference"] < 1e-6
 

@@ -5,7 +5,7 @@ import copy
 import pytest
 import torch
 
-from benchmarks.interoperability.gradients import CASES, prepared
+from benchmarks.interoperability.gradients import CASES, build_network
 from neuro_engine import layers
 from neuro_engine.layers import Masked, keep_state, pad_sequences, record_membranes
 from neuro_engine.network import SpikingNetwork
@@ -33,7 +33,7 @@ def mixed(norm: str = "weight", *, mean: bool = False) -> dict[str, torch.nn.Mod
 @pytest.mark.parametrize("precision", ["fp32", "fp16"])
 @pytest.mark.parametrize("name", [name for name in CASES if name != "ParallelNeurons"])
 def test_one_step_at_a_time_gives_the_spikes_of_all_at_once(name: str, precision: str) -> None:
-    network, x = prepared(name, precision, 8)
+    network, x = build_network(name, precision, 8)
     with keep_state(network):
         steps = [network(frame) for frame in x.split(1)]
     assert torch.equal(torch.cat(steps), network(x))
@@ -70,7 +70,7 @@ def test_a_state_can_be_detached_continued_and_reset() -> None:
 
 
 def test_neurons_that_see_later_steps_keep_no_state() -> None:
-    network, x = prepared("ParallelNeurons")
+    network, x = build_network("ParallelNeurons")
     with keep_state(network), pytest.raises(ValueError, match="use sliding=True"):
         network(x)
 
@@ -116,7 +116,7 @@ def test_membranes_are_recorded_and_differentiable() -> None:
 
 @pytest.mark.parametrize("name", ["SpikingConv1d", "ParallelNeurons", "AlphaNeurons", "Loop"])
 def test_neurons_fire_where_their_recorded_membrane_reaches_the_threshold(name: str) -> None:
-    network, x = prepared(name, batch=4)
+    network, x = build_network(name, batch=4)
     ((key, layer),) = network.engine_layers()
     with record_membranes(network) as membranes:
         assert torch.equal(network(x).bool(), membranes[key] >= layer.neuron.threshold)

@@ -48,19 +48,19 @@ def label(kind) -> str:
 
 @pytest.mark.parametrize("kind", KINDS, ids=label)
 def test_outputs_are_those_of_the_library(kind) -> None:
-    assert cases.compared(kind)["difference"] <= 1e-6
+    assert cases.compare_outputs(kind)["difference"] <= 1e-6
 
 
 @pytest.mark.parametrize("kind", CONVERTS, ids=label)
 def test_gradients_are_those_of_the_library(kind) -> None:
     dtype = torch.float32 if kind.library == "snnTorch" else torch.float64  # snnTorch's spikes are always float32
-    assert max(cases.compared(kind, dtype).values()) < (1e-5 if dtype == torch.float32 else 1e-12)
+    assert max(cases.compare_outputs(kind, dtype).values()) < (1e-5 if dtype == torch.float32 else 1e-12)
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=label)
 def test_each_kind_trains_on_a_chip_and_has_a_cost(kind) -> None:
-    module, example, frames = cases.case(kind)
-    network = cases.converted(kind, module, example)
+    module, example, frames = cases.build_case(kind)
+    network = cases.convert_network(kind, module, example)
     group = CoreGroup(network, Chip.load("core20_28nm"), precision="fp16")
     before = {name: p.detach().clone() for name, p in network.named_parameters() if p.requires_grad}
     step = group.train_step(
@@ -80,7 +80,7 @@ def test_each_kind_trains_on_a_chip_and_has_a_cost(kind) -> None:
 
 @pytest.mark.parametrize("kind", [kind for kind in REAL if kind.name in REFUSED], ids=label)
 def test_what_cannot_be_converted_is_named(kind) -> None:
-    module, example, _ = cases.case(kind)
+    module, example, _ = cases.build_case(kind)
     with pytest.raises(ValueError, match=REFUSED[kind.name]):
         convert(kind)(module, example=example)
 
@@ -91,7 +91,7 @@ def kind_of(name: str):
 
 def test_the_network_does_not_change() -> None:
     for name in ("loop over a picture", "autoencoder", "SEW ResNet, ADD", "PLIF, dropout, voting"):
-        module, example, _ = cases.case(kind_of(name))
+        module, example, _ = cases.build_case(kind_of(name))
         before = {key: value.clone() for key, value in module.state_dict().items()}
         convert(kind_of(name))(module, example=example)
         assert module.training
@@ -100,7 +100,7 @@ def test_the_network_does_not_change() -> None:
 
 
 def test_layers_are_fused_and_keep_their_names() -> None:
-    module, example, _ = cases.case(kind_of("convolutions with functional pools"))
+    module, example, _ = cases.build_case(kind_of("convolutions with functional pools"))
     layers = from_snntorch(module, example=example, analog_input=True).layers
     assert {name: type(layer).__name__ for name, layer in layers.items()} == {
         "conv1": "SpikingConv2d", "conv2": "SpikingConv2d", "flatten": "Flatten", "fc": "SpikingLinear",
@@ -113,7 +113,7 @@ def test_layers_are_fused_and_keep_their_names() -> None:
 def test_a_residual_network_trains_and_is_costed() -> None:
     """Each kind of block: sums of spikes, sums of currents, and currents that pass the neurons."""
     for name in ("SEW ResNet, ADD", "spiking ResNet", "membrane-shortcut ResNet"):
-        module, example, frames = cases.case(kind_of(name))
+        module, example, frames = cases.build_case(kind_of(name))
         network = from_spikingjelly(module, example=example, analog_input=True)
         assert isinstance(network.layers["graph"], Graph)
         group = CoreGroup(network, Chip.load("core20_28nm"))
@@ -294,11 +294,11 @@ def test_two_synapses_may_follow_each_other() -> None:
 
 
 def test_recurrent_weights_and_leaks_of_each_neuron_learn() -> None:
-    module, example, frames = cases.case(kind_of("regression by membranes"))
+    module, example, frames = cases.build_case(kind_of("regression by membranes"))
     network = from_snntorch(module, example=example)
     network(frames).sum().backward()
     assert network.layers["fc1"].leak_logit.grad.shape == (40,)
-    module, example, frames = cases.case(kind_of("recurrent layer"))
+    module, example, frames = cases.build_case(kind_of("recurrent layer"))
     network = from_snntorch(module, example=example)
     network(frames).sum().backward()
     module(frames).sum().backward()
@@ -307,7 +307,7 @@ def test_recurrent_weights_and_leaks_of_each_neuron_learn() -> None:
 
 
 def test_learned_thresholds_have_the_gradient_of_the_library() -> None:
-    module, example, frames = cases.case(kind_of("learned threshold"))
+    module, example, frames = cases.build_case(kind_of("learned threshold"))
     network = from_snntorch(module, example=example)
     network(frames).sum().backward()
     module(example)[0].sum().backward()
@@ -383,7 +383,7 @@ def test_a_synapse_and_its_norm_may_stand_twice() -> None:
 
 
 def test_a_recurrent_container_keeps_its_synapse_without_an_example() -> None:
-    module, _, frames = cases.case(next(kind for kind in REAL if kind.name.endswith("FeedBackNet")))
+    module, _, frames = cases.build_case(next(kind for kind in REAL if kind.name.endswith("FeedBackNet")))
     assert torch.equal(from_spikingjelly(module.fc)(frames), module.fc(frames))
 
 
@@ -397,6 +397,6 @@ def test_an_lstm_forgets_if_that_of_snntorch_does() -> None:
 
 
 def test_counters_of_the_network_do_not_change() -> None:
-    module, example, _ = cases.case(kind_of("Optuna"))
+    module, example, _ = cases.build_case(kind_of("Optuna"))
     from_snntorch(module, example=example)
     assert module.count == 0

@@ -31,13 +31,13 @@ def test_a_run_of_any_length_is_read_over_the_link(tmp_path: Path) -> None:
         whole = stage.runs.get("r").snapshot
         with grpc.insecure_channel(stage.address, options=channels.OPTIONS) as channel:
             ask = MonitorServiceStub(channel).GetSnapshot
-            limit_runs = ask(m.GetSnapshotRequest(run_id="r"), timeout=60)
-            rest = ask(m.GetSnapshotRequest(run_id="r", before_round=limit_runs.snapshot.rounds[0].round), timeout=60)
+            newest = ask(m.GetSnapshotRequest(run_id="r"), timeout=60)
+            rest = ask(m.GetSnapshotRequest(run_id="r", before_round=newest.snapshot.rounds[0].round), timeout=60)
     assert whole.ByteSize() > channels.MAX_MESSAGE_BYTES
-    assert limit_runs.earlier_rounds == len(rest.snapshot.rounds) > 0
+    assert newest.earlier_rounds == len(rest.snapshot.rounds) > 0
     assert rest.earlier_rounds == 0
-    assert [*rest.snapshot.rounds, *limit_runs.snapshot.rounds] == list(whole.rounds)
-    assert limit_runs.snapshot.seq == whole.seq
+    assert [*rest.snapshot.rounds, *newest.snapshot.rounds] == list(whole.rounds)
+    assert newest.snapshot.seq == whole.seq
 
 
 def test_as_many_rounds_come_as_fit_and_no_more_than_are_asked_for() -> None:

@@ -5,7 +5,7 @@ from importlib.metadata import EntryPoint
 
 import pytest
 
-from benchmarks.support.fleet.stub import Stub, StubWorkload
+from benchmarks.support.fleet.stub import StubTask, StubWorkload
 from neurofed import plugins, spec
 from neurofed.errors import ConfigError, RunNotFoundError
 from neurofed.report import report_data
@@ -103,7 +103,7 @@ def test_only_a_simulated_run_can_be_gone_on_with(tmp_path):
         simulation.resume(tmp_path)
 
 
-class Uneven(Stub):
+class Uneven(StubTask):
     """Part 0 has no examples; with seed 0 no part has any."""
 
     def partition_sizes(self, partitions):
