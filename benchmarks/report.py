@@ -73,7 +73,7 @@ def render_highlights(found: Sequence[Result]) -> str:
     )
 
 
-def render_page(found: Sequence[Result]) -> str:
+def render_html(found: Sequence[Result]) -> str:
     """The report as one page that loads no other files, in the style of a run's report."""
     head = f'<header><div class="top"><h1>Benchmarks</h1></div><p class="what">{escape(_ABOUT)}</p></header>'
     return render_page("Benchmarks", [head, *(_section(result) for result in found)])
@@ -161,7 +161,7 @@ def main() -> None:
     _, end, after = rest.partition("<!-- end -->")
     write_atomically(README, f"{before}{mark}{render_highlights(found)}\n{end}{after}".encode())
     PAGE.parent.mkdir(exist_ok=True)
-    write_atomically(PAGE, render_page(found).encode())
+    write_atomically(PAGE, render_html(found).encode())
     print(f"{HERE / 'report.md'}\n{PAGE}")
 
 

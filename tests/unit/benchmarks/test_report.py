@@ -38,7 +38,7 @@ def test_every_missed_aim_is_in_the_report_and_on_the_page() -> None:
     missed = sum(not entry["met"] for result in found for entry in result["must"])
     assert missed > 0
     assert len(re.findall(r"\| MISSED \|$", report.render_markdown(found), re.MULTILINE)) == missed
-    assert report.render_page(found).count(">MISSED</span>") == missed
+    assert report.render_html(found).count(">MISSED</span>") == missed
 
 
 def test_every_table_has_rows_and_every_highlight_is_an_aim() -> None:
