@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
 from typing import Any
 
 import grpc
 
-from neurofed.errors import NeuroFedError, VersionMismatchError
+from neurofed.errors import VersionMismatchError
 from neurofed.health import require_serving
 from neurofed.link import channels
 from neurofed.link.addresses import split_address
@@ -97,77 +98,59 @@ class AggregatorClient:
                 f"{__version__}"
             )
         request = control_pb2.SubmitRunRequest(spec=run_spec, run_id=run_id)
-        try:
+        with self._convert_errors():
             response: control_pb2.SubmitRunResponse = self._control.SubmitRun(request, timeout=_CALL_TIMEOUT_S)
-        except grpc.RpcError as error:
-            raise self._as_error(error) from None
         return response.run_id
 
     def runs(self) -> list[control_pb2.RunEntry]:
         """The aggregator's runs, newest first."""
-        try:
+        with self._convert_errors():
             response = self._control.ListRuns(control_pb2.ListRunsRequest(), timeout=_CALL_TIMEOUT_S)
-        except grpc.RpcError as error:
-            raise self._as_error(error) from None
         return list(response.runs)
 
     def stop(self, run_id: str) -> None:
         """Stop a run."""
-        try:
+        with self._convert_errors():
             self._control.StopRun(control_pb2.StopRunRequest(run_id=run_id), timeout=_CALL_TIMEOUT_S)
-        except grpc.RpcError as error:
-            raise self._as_error(error) from None
 
     def pause(self, run_id: str) -> None:
         """Pause a run at the end of its current round."""
-        try:
+        with self._convert_errors():
             self._control.PauseRun(control_pb2.PauseRunRequest(run_id=run_id), timeout=_CALL_TIMEOUT_S)
-        except grpc.RpcError as error:
-            raise self._as_error(error) from None
 
     def resume(self, run_id: str) -> None:
         """Continue a paused, stopped or failed run."""
-        try:
+        with self._convert_errors():
             self._control.ResumeRun(control_pb2.ResumeRunRequest(run_id=run_id), timeout=_CALL_TIMEOUT_S)
-        except grpc.RpcError as error:
-            raise self._as_error(error) from None
 
     def models(self, run_id: str) -> list[control_pb2.ModelEntry]:
         """The stored models of a run, newest first."""
-        try:
+        with self._convert_errors():
             response = self._control.ListModels(control_pb2.ListModelsRequest(run_id=run_id), timeout=_CALL_TIMEOUT_S)
-        except grpc.RpcError as error:
-            raise self._as_error(error) from None
         return list(response.models)
 
     def use_model(self, run_id: str, model_round: int) -> None:
         """Go back to the stored model of a round. The run must not be in a round."""
-        try:
+        with self._convert_errors():
             self._control.UseModel(
                 control_pb2.UseModelRequest(run_id=run_id, round=model_round), timeout=_CALL_TIMEOUT_S
             )
-        except grpc.RpcError as error:
-            raise self._as_error(error) from None
 
     def drain(self, name: str, reason: str = "") -> None:
         """Ask a worker to leave after its task. It gets no more tasks until it joins again."""
-        try:
+        with self._convert_errors():
             request = control_pb2.DrainWorkerRequest(name=name, reason=reason)
             self._control.DrainWorker(request, timeout=_CALL_TIMEOUT_S)
-        except grpc.RpcError as error:
-            raise self._as_error(error) from None
 
     def workers(self) -> list[monitor_pb2.WorkerEntry]:
         """The workers that have joined the aggregator, by name."""
         return list(self._workers().workers)
 
     def _workers(self) -> monitor_pb2.ListWorkersResponse:
-        try:
+        with self._convert_errors():
             response: monitor_pb2.ListWorkersResponse = self._monitor.ListWorkers(
                 monitor_pb2.ListWorkersRequest(), timeout=_CALL_TIMEOUT_S
             )
-        except grpc.RpcError as error:
-            raise self._as_error(error) from None
         return response
 
     def report(self, run_id: str = "") -> dict[str, Any]:
@@ -187,20 +170,20 @@ class AggregatorClient:
         return report_data(run)
 
     def _snapshot(self, request: monitor_pb2.GetSnapshotRequest) -> monitor_pb2.GetSnapshotResponse:
-        try:
+        with self._convert_errors():
             response: monitor_pb2.GetSnapshotResponse = self._monitor.GetSnapshot(request, timeout=_CALL_TIMEOUT_S)
-        except grpc.RpcError as error:
-            raise self._as_error(error) from None
         return response
 
     def watch(self, run_id: str = "", after_seq: int = 0) -> Iterator[monitor_pb2.Event]:
         """Iterate over a run's events until it ends, beginning with the past ones."""
         request = monitor_pb2.WatchEventsRequest(run_id=run_id, after_seq=after_seq)
-        try:
+        with self._convert_errors():
             for response in self._monitor.WatchEvents(request):
                 yield response.event
-        except grpc.RpcError as error:
-            raise self._as_error(error) from None
 
-    def _as_error(self, error: grpc.RpcError) -> NeuroFedError:
-        return channels.as_error(error, self._address, self._credentials)
+    @contextmanager
+    def _convert_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except grpc.RpcError as error:
+            raise channels.as_error(error, self._address, self._credentials) from None

@@ -1,7 +1,8 @@
-"""Plug-ins of other packages, found through entry points and imported on demand."""
+"""Code that is imported on demand: plug-ins, which are found through entry points, and optional dependencies."""
 
 from __future__ import annotations
 
+import importlib
 from collections.abc import Iterable, Mapping
 from importlib.metadata import EntryPoint, entry_points
 from typing import Any
@@ -44,3 +45,15 @@ def load(group: str, kind: str, name: str, wanted: type[Any], others: Iterable[s
             f"{kind} {name!r}: expected {point.value} to be an instance of {expected}, got {type(found).__name__}"
         )
     return found
+
+
+def import_extra(module: str, extra: str) -> Any:
+    """Import a module of an optional dependency.
+
+    Raises:
+        ConfigError: if the extra is missing; the message has the command to install it.
+    """
+    try:
+        return importlib.import_module(module)
+    except ImportError as error:
+        raise ConfigError(f"the extra `{extra}` is not installed ({error}): pip install 'neurofed[{extra}]'") from None

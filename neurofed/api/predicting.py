@@ -24,7 +24,7 @@ def predict(
     out: StrPath = "runs",
     chip: str = "",
 ) -> list[Prediction]:
-    """Classify, caption or enlarge files with a trained model.
+    """Classify, caption or upscale files with a trained model.
 
     Args:
         files: a file, a folder, or several of them. Of a folder, all files are used that the model can read.

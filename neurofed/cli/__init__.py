@@ -31,9 +31,9 @@ _COMMAND_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
             "neurofed.cli.predict.command",
             "Classify images, videos or event recordings with a trained model.",
         ),
-        "caption": ("neurofed.cli.apply", "Caption a video with the model of a run."),
+        "caption": ("neurofed.cli.predict.caption", "Caption a video with the model of a run."),
         "upscale": ("neurofed.cli.predict.upscale", "Upscale images with a spiking network."),
-        "interpolate": ("neurofed.cli.apply", "Upscale an image without a trained model."),
+        "interpolate": ("neurofed.cli.predict.upscale", "Upscale an image without a trained model."),
         "models": ("neurofed.cli.predict.models", "List the models of a run, or roll back to an older one."),
     },
     "Results": {

@@ -17,6 +17,7 @@ from neurofed.cli.live.reconnect import ReconnectingEvents
 from neurofed.cli.options import (
     RunCommand,
     address_option,
+    give_up_option,
     json_option,
     run_id_option,
     run_option,
@@ -111,12 +112,7 @@ def resume(run_id: str, address: str, security: Security) -> None:
 @click.argument("target", nargs=-1, metavar="[HOST:PORT] [RUN]")
 @address_option
 @security_options
-@click.option(
-    "--give-up-after-s",
-    type=float,
-    default=None,
-    help="End after this many seconds without a connection. Default: never.",
-)
+@give_up_option
 @click.option("--plain", is_flag=True, help="Print lines instead of the full screen.")
 @json_option
 def monitor(

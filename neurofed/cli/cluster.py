@@ -122,9 +122,10 @@ def fault(kind: str, worker: str, name: str, for_s: float, rate_kbit: int) -> No
     """Cause a fault of WORKER, then undo it: kill or pause its process, cut or slow its network."""
     from neurofed.cluster import faults
     from neurofed.cluster.containers import connect
+    from neurofed.cluster.federation import ContainerFederation
 
     client = connect()
-    container = _federation(client, name).worker(worker)
+    container = ContainerFederation(client, name).worker(worker)
     if kind == "kill":
         faults.kill(container)
         click.echo(f"{worker}: killed; the container restarts it")
@@ -141,16 +142,11 @@ def fault(kind: str, worker: str, name: str, for_s: float, rate_kbit: int) -> No
 
 def _open_federation(**options: Any) -> tuple[ContainerFederation, ClusterLayout]:
     from neurofed.cluster.containers import connect
+    from neurofed.cluster.federation import ContainerFederation
     from neurofed.cluster.layout import ClusterLayout
 
     plan = ClusterLayout(**options)
-    return _federation(connect(), plan.name), plan
-
-
-def _federation(client: Any, name: str) -> ContainerFederation:
-    from neurofed.cluster.federation import ContainerFederation
-
-    return ContainerFederation(client, name)
+    return ContainerFederation(connect(), plan.name), plan
 
 
 def _print_status(federation: ContainerFederation, as_json: bool) -> None:

@@ -26,6 +26,25 @@ _OTHER_OPTION_SECTIONS = {
 }
 """The section of options that are not in `spec.OPTIONS`. All others are common options."""
 
+json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+run_id_option = click.option("--run-id", default="", help="Name of the run. Default: date and time.")
+out_option = click.option(
+    "--out",
+    type=click.Path(file_okay=False, path_type=Path),
+    default=Path("runs"),
+    show_default=True,
+    help="Folder that holds the runs.",
+)
+address_option = click.option(
+    "--address", default=f"127.0.0.1:{spec.DEFAULT_PORT}", show_default=True, help="HOST:PORT of the aggregator."
+)
+address_file_option = click.option(
+    "--address-file", type=click.Path(path_type=Path), help="File for the listening address, written when it is ready."
+)
+give_up_option = click.option(
+    "--give-up-after-s", type=float, help="End after this many seconds without a connection. Default: never."
+)
+
 
 class RunCommand(click.Command):
     """A command with the options of a run, whose help has sections."""
@@ -89,11 +108,6 @@ def local_run_options(function: F) -> F:
     return function
 
 
-def run_id_option(function: F) -> F:
-    """The name of a new run."""
-    return click.option("--run-id", default="", help="Name of the run. Default: date and time.")(function)
-
-
 def device_option(what: str, *, several: bool = False) -> Callable[[F], F]:
     """`--device`: the CPU or GPU that does the real computation. Torch looks for it later.
 
@@ -116,22 +130,6 @@ def device_option(what: str, *, several: bool = False) -> Callable[[F], F]:
     )
 
 
-def out_option(function: F) -> F:
-    """The folder of the runs."""
-    return click.option(
-        "--out",
-        type=click.Path(file_okay=False, path_type=Path),
-        default=Path("runs"),
-        show_default=True,
-        help="Folder that holds the runs.",
-    )(function)
-
-
-def json_option(function: F) -> F:
-    """Machine-readable output."""
-    return click.option("--json", "as_json", is_flag=True, help="Print JSON.")(function)
-
-
 def log_options(function: F) -> F:
     """Level and format of the log. Both take effect at once, so the command does not get them."""
 
@@ -151,12 +149,6 @@ def log_options(function: F) -> F:
         help="Format of the log: lines of text, or a JSON object per line.",
     )
     return cast("F", level(kind(logging)))
-
-
-def address_option(function: F) -> F:
-    """Address of a running aggregator."""
-    default = f"127.0.0.1:{spec.DEFAULT_PORT}"
-    return click.option("--address", default=default, show_default=True, help="HOST:PORT of the aggregator.")(function)
 
 
 _SECURITY_OPTIONS = (

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from neurofed.cli.options import log_options, security_options
+from neurofed.cli.options import address_file_option, log_options, run_option, security_options
 from neurofed.security.options import Security
 
 
@@ -21,15 +21,8 @@ from neurofed.security.options import Security
     help="HOST:PORT for this relay's workers; port 0 picks a free port.",
 )
 @click.option("--workers", type=click.IntRange(min=1), required=True, help="Number of workers to wait for.")
-@click.option(
-    "--min-workers",
-    type=int,
-    default=0,
-    help="Fewest updates that a round needs. Default: more than half of the workers.",
-)
-@click.option(
-    "--address-file", type=click.Path(path_type=Path), help="Write the relay's address to this file when it is ready."
-)
+@run_option("min_workers")
+@address_file_option
 @security_options
 @click.option(
     "--listen-tls-dir",

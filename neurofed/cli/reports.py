@@ -89,14 +89,7 @@ def render_comparison_table(data: JsonObject) -> RenderableType:
     from rich.text import Text
 
     from neurofed.events.summary import one_line
-    from neurofed.report.comparison_html import (
-        TOTAL_FORMATS,
-        build_range_rows,
-        build_target_rows,
-        format_setting,
-        format_target,
-    )
-    from neurofed.report.tables import get_metric_formatter
+    from neurofed.report.comparison_html import build_target_rows, build_total_rows, format_setting, format_target
 
     runs = data["runs"]
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0))
@@ -110,16 +103,8 @@ def render_comparison_table(data: JsonObject) -> RenderableType:
 
     for name, values in data["different"].items():
         row(name, "differs", [format_setting(value) for value in values], "bold yellow")
-    row("state", "", [run["state"] for run in runs])
-    row("rounds", "", [str(run["rounds"]) for run in runs])
     row(f"{data['headline']} by round", "measured", [_render_trend(run) for run in runs], "cyan")
-    if data["headline"] not in ("accuracy", "loss"):
-        row(data["headline"], "measured", [get_metric_formatter(data["headline"])(run["value"]) for run in runs])
-    for key, (words, show) in TOTAL_FORMATS.items():
-        figures = [run["final"][key] for run in runs]
-        if any(figure is not None for figure in figures):
-            row(words, data["provenance"][key], [show(figure) for figure in figures])
-    for words, kind, cells in build_range_rows(data):
+    for words, kind, cells in build_total_rows(data):
         row(words, kind, cells)
     if data["target"]:
         row(f"all reached {format_target(data)}", "", ["" for _ in runs], "bold")

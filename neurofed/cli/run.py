@@ -11,14 +11,7 @@ import click
 from neurofed.api.local_run import prepare_local_run
 from neurofed.cli.data.options import split_data_option
 from neurofed.cli.live.follow import follow_own_run, stop_on_interrupt
-from neurofed.cli.options import (
-    RunCommand,
-    json_option,
-    local_run_options,
-    require_only_resume,
-    split_chips,
-    to_spec,
-)
+from neurofed.cli.options import RunCommand, json_option, local_run_options, require_only_resume, split_chips, to_spec
 from neurofed.cli.run_file import merge_settings, run_file_argument
 from neurofed.errors import StorageError
 from neurofed.local_fleet import find_devices
@@ -57,11 +50,12 @@ def run(
     chips = split_chips(options.pop("chip"))
     run_spec = to_spec({**options, "chip": chips[0] if len(chips) == 1 else ""})
     local_run = prepare_local_run(run_spec, chips, out, run_id=run_id, resume=resume, data_folder=folder_of_data)
-    with local_run.processes(listen, http, device) as (client, page), stop_on_interrupt(client, local_run.run_id):
+    name = local_run.run_id
+    with local_run.processes(listen, http, device) as (client, page), stop_on_interrupt(lambda: client.stop(name)):
         if page and not as_json:
             click.echo(f"page: {page}")
         local_run.begin(client)
-        snapshot = follow_own_run(client, local_run.run_id, quiet=as_json)
+        snapshot = follow_own_run(client, name, quiet=as_json)
     folder = local_run.folder
     if snapshot.exit_code == StorageError.exit_code:
         pass  # the run ended because of the disk, so it has no report

@@ -11,7 +11,14 @@ import click
 
 from neurofed import spec
 from neurofed.cli.data.options import data_folders_option
-from neurofed.cli.options import device_option, log_options, out_option, security_options
+from neurofed.cli.options import (
+    address_file_option,
+    device_option,
+    give_up_option,
+    log_options,
+    out_option,
+    security_options,
+)
 from neurofed.errors import ConfigError
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.options import Security
@@ -33,11 +40,7 @@ from neurofed.security.options import Security
     metavar="[RUN]",
     help="Also continue RUN, which was stopped or has failed. Unfinished runs always continue.",
 )
-@click.option(
-    "--address-file",
-    type=click.Path(path_type=Path),
-    help="Write the aggregator's address to this file when it is ready.",
-)
+@address_file_option
 @click.option("--threads", type=int, default=2, show_default=True, help="CPU threads for evaluation.")
 @device_option("evaluation")
 @security_options
@@ -161,12 +164,7 @@ def worker() -> None:
     help="What the aggregator learns about private data. name: only NAME; size: also the number of examples; classes: "
     "also the names of the classes.",
 )
-@click.option(
-    "--give-up-after-s",
-    type=float,
-    default=None,
-    help="End after this many seconds without a connection. Default: never.",
-)
+@give_up_option
 @click.option("--device-sharers", type=int, default=1, hidden=True)
 @click.option("--parent-pid", type=int, default=0, hidden=True)
 @log_options

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import json
-import signal
 import sys
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from pathlib import Path
-from types import FrameType
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from neurofed import metrics, spec
 from neurofed.cli.data.options import split_data_option
+from neurofed.cli.live.follow import stop_on_interrupt
 from neurofed.cli.options import (
     RunCommand,
     is_default,
@@ -94,7 +92,7 @@ def simulate(
         run = simulation.begin(_choose_run_folder(out, run_id), run_spec, plan, data)
     if not as_json:
         run.log.subscribe(_print_event)
-    with _stop_on_interrupt(run):
+    with stop_on_interrupt(run.stop):
         processes = processes or simulation.most_processes(plan.per_round, device)
         outcome = simulation.train(run, plan, processes, data, device)
     _print_result_and_exit(run, outcome, as_json)
@@ -174,20 +172,3 @@ def _print_result_and_exit(run: Run, outcome: Mapping[str, Any], as_json: bool) 
     if snapshot.reason:
         click.echo(f"neurofed: {snapshot.reason}", err=True)
     sys.exit(snapshot.exit_code)
-
-
-@contextmanager
-def _stop_on_interrupt(run: Run) -> Iterator[None]:
-    """The first Ctrl-C stops the run after the current step; a second one ends this process."""
-
-    def on_interrupt(_number: int, _frame: FrameType | None) -> None:
-        if run.stopping:
-            raise KeyboardInterrupt
-        run.stop()
-
-    previous = {number: signal.signal(number, on_interrupt) for number in (signal.SIGINT, signal.SIGTERM)}
-    try:
-        yield
-    finally:
-        for number, handler in previous.items():
-            signal.signal(number, handler)

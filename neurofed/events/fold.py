@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from neurofed.events import model_in_use
 from neurofed.events.summary import is_over, one_line
 from neurofed.standing import format_wait_condition
+from neurofed.transport.record_names import IN_USE
 from neurofed.v1 import control_pb2, monitor_pb2
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerRound, WorkerView
 
@@ -221,7 +221,13 @@ def _scores_received(snapshot: Snapshot, event: monitor_pb2.ScoresReceived) -> N
             worker_round.held_out = event.examples
             _set_metrics(worker_round.scores, event.metrics)
     if snapshot.HasField("burst"):
-        model_in_use.update_drift(snapshot, _get_or_add_worker(snapshot, event.worker), event)
+        worker = _get_or_add_worker(snapshot, event.worker)
+        # At the start of a burst, the change in the scores of the model in use is the drift.
+        if event.purpose == IN_USE and event.round == snapshot.burst.round:
+            worker.drift.clear()
+            worker.drift.update(
+                {name: n - worker.scores[name] for name, n in event.metrics.items() if name in worker.scores}
+            )
 
 
 def _burst_started(snapshot: Snapshot, event: monitor_pb2.BurstStarted) -> None:
@@ -229,7 +235,10 @@ def _burst_started(snapshot: Snapshot, event: monitor_pb2.BurstStarted) -> None:
 
 
 def _model_chosen(snapshot: Snapshot, event: monitor_pb2.ModelChosen) -> None:
-    model_in_use.apply_rollback(snapshot, event)
+    snapshot.model_round, snapshot.model_since_unix_s = event.model_round, snapshot.updated_unix_s
+    for worker in snapshot.workers:  # their scores are of another model
+        worker.scores.clear()
+        worker.drift.clear()
     _add_note(snapshot, f"the model of round {event.model_round} is in use again")
 
 
@@ -250,7 +259,15 @@ def _checkpoint_written(snapshot: Snapshot, event: monitor_pb2.CheckpointWritten
     view = _find_round(snapshot, event.round)
     if view is not None:
         view.checkpointed = True
-    model_in_use.apply_checkpoint(snapshot, event)
+    if event.HasField("model_round"):  # the new model was refused, and an older one stays in use
+        snapshot.models_refused += 1
+        return
+    snapshot.model_round, snapshot.model_since_unix_s = event.round, snapshot.updated_unix_s
+    if snapshot.HasField("burst") and snapshot.rounds:
+        scores = {part.name: part.scores for part in snapshot.rounds[-1].workers}
+        for worker in snapshot.workers:
+            worker.scores.clear()
+            worker.scores.update(scores.get(worker.name, {}))
 
 
 def _checkpoint_skipped(snapshot: Snapshot, event: monitor_pb2.CheckpointSkipped) -> None:

@@ -66,7 +66,7 @@ def line_chart(
     """
     xs = [x for line in lines for x, _ in line.points]
     ys = [y for line in lines for _, y in line.points] + [y for _, *ends in band for y in ends]
-    low, high, step = _nice_range(min(ys), max(ys))
+    low, high, step = _round_axis_range(min(ys), max(ys))
     places, x_scale = _make_round_axis(xs) if format_x is None else _make_value_axis(xs)
     name_x = format_x or (lambda x: f"{x:.0f}")
     y_scale = _AxisScale(low, high, _HEIGHT - _MARGIN_BOTTOM, _MARGIN_TOP)
@@ -179,7 +179,7 @@ def _truncate_label(name: str) -> str:
     return escape(name if len(name) <= 20 else name[:19] + "…")
 
 
-def _nice_range(low: float, high: float) -> tuple[float, float, float]:
+def _round_axis_range(low: float, high: float) -> tuple[float, float, float]:
     """Bounds that are multiples of a round step, about four steps apart."""
     span = high - low
     if span < 1e-9 * max(abs(high), 1e-3):  # a horizontal line
@@ -203,5 +203,5 @@ def _make_round_axis(xs: Sequence[float]) -> tuple[list[float], _AxisScale]:
 
 
 def _make_value_axis(xs: Sequence[float]) -> tuple[list[float], _AxisScale]:
-    low, high, step = _nice_range(min(xs), max(xs))
+    low, high, step = _round_axis_range(min(xs), max(xs))
     return _ticks(low, high, step), _AxisScale(low, high, _MARGIN_LEFT, _WIDTH - _MARGIN_RIGHT - _LAST_LABEL_MARGIN)

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from neurofed import metrics
 from neurofed.report.data import PROVENANCE, JsonObject
-from neurofed.report.own_data import WORKERS, score_range
+from neurofed.report.own_data import EVALUATED_BY_WORKERS, score_range
 
 _COMPARED_FACTS: Final = ("chips", "parameters", "model_bytes", "version", "commit")
 """Values that can differ between runs, besides their settings."""
@@ -49,7 +49,7 @@ def compare_runs(reports: Sequence[JsonObject]) -> JsonObject:
     options |= _collect_by_key([report["settings"] for report in reports], "settings.")
     options |= _collect_by_key([{name: report[name] for name in _COMPARED_FACTS} for report in reports])
     evaluated_by = [report["final"]["evaluated_by"] for report in reports]
-    if WORKERS in evaluated_by:
+    if EVALUATED_BY_WORKERS in evaluated_by:
         options["evaluated_by"] = evaluated_by
     runs = [_summarize_run(name, report, headline) for name, report in zip(names, reports, strict=True)]
     return {

@@ -50,7 +50,7 @@ def render_comparison(data: JsonObject) -> str:
         head,
         render_section("Different settings", about, [], _render_settings(data["different"], names)),
         render_section("Quality and cost", "", _render_charts(data)),
-        render_section("Totals", "All rounds of each run.", [], _render_totals(data)),
+        render_section("Totals", "All rounds of each run.", [], _render_run_columns(build_total_rows(data), data)),
         render_section("Cost of the same quality", _describe_target(data), [], _render_target_costs(data)),
         render_section(
             "Same settings", "", [], _render_settings({k: [v] for k, v in data["same"].items()}, ["all runs"])
@@ -82,7 +82,20 @@ def build_target_rows(data: JsonObject) -> list[tuple[str, str, list[str]]]:
     return [(name, kind, [show(run[key]) for run in target["reached"]]) for name, kind, key, show in rows]
 
 
-def build_range_rows(data: JsonObject) -> list[tuple[str, str, list[str]]]:
+def build_total_rows(data: JsonObject) -> list[tuple[str, str, list[str]]]:
+    """Rows of state, rounds, scores and costs, as for `build_target_rows`. Figures that no run has are left out."""
+    headline, runs = data["headline"], data["runs"]
+    rows = [(name, "", [str(run[name]) for run in runs]) for name in ("state", "rounds")]
+    if headline not in (metrics.ACCURACY, metrics.LOSS):
+        rows.append((headline, "measured", [units.number(run["value"]) for run in runs]))
+    for name, (words, show) in TOTAL_FORMATS.items():
+        values = [run["final"][name] for run in runs]
+        if any(value is not None for value in values):
+            rows.append((words, data["provenance"][name], [show(value) for value in values]))
+    return rows + _build_range_rows(data)
+
+
+def _build_range_rows(data: JsonObject) -> list[tuple[str, str, list[str]]]:
     """The range of the workers' scores in each run; empty if no run has such scores."""
     ranges = [run.get("range") for run in data["runs"]]
     if not any(ranges):
@@ -125,20 +138,6 @@ def _get_curve_points(run: JsonObject, key: str) -> list[tuple[float, float]]:
     known = [point for point in run["curve"] if point[key] is not None and point[key] < 1e30]
     points = filter_drawable((point[key], point["value"]) for point in known)
     return points if key == "round" or len(points) > 1 else []
-
-
-def _render_totals(data: JsonObject) -> str:
-    headline = data["headline"]
-    rows = [("state", "", [run["state"] for run in data["runs"]])]
-    rows.append(("rounds", "", [str(run["rounds"]) for run in data["runs"]]))
-    if headline not in (metrics.ACCURACY, metrics.LOSS):
-        rows.append((headline, "measured", [units.number(run["value"]) for run in data["runs"]]))
-    for name, (words, show) in TOTAL_FORMATS.items():
-        values = [run["final"][name] for run in data["runs"]]
-        if any(value is not None for value in values):
-            rows.append((words, data["provenance"][name], [show(value) for value in values]))
-    rows += build_range_rows(data)
-    return _render_run_columns(rows, data)
 
 
 def _render_target_costs(data: JsonObject) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import importlib
 import json
 import os
 import re
@@ -11,7 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from neurofed.errors import ConfigError, DataError
+from neurofed.errors import DataError
+from neurofed.plugins import import_extra
 from neurofed.report.data import JsonObject
 from neurofed.report.html import render_html
 from neurofed.report.scalars import RecordedRun, iterate_scalars
@@ -65,8 +65,8 @@ def to_tensorboard(run: RecordedRun, folder: Path) -> Path:
         DataError: if the run was exported before, because TensorBoard would show both.
         StorageError: if the file cannot be written.
     """
-    writers = _load("tensorboard.summary.writer.event_file_writer", "tensorboard")
-    protos = [_load(f"tensorboard.compat.proto.{name}_pb2", "tensorboard") for name in ("event", "summary")]
+    writers = import_extra("tensorboard.summary.writer.event_file_writer", "tensorboard")
+    protos = [import_extra(f"tensorboard.compat.proto.{name}_pb2", "tensorboard") for name in ("event", "summary")]
     event_pb2, summary_pb2 = protos
     target: Path = folder / require_run_id(run.report["run_id"])
     if any(target.glob("events.out.tfevents.*")):
@@ -105,7 +105,7 @@ def to_mlflow(run: RecordedRun, target: str) -> str:
     if "://" not in target:
         os.environ.setdefault("MLFLOW_ALLOW_FILE_STORE", "true")  # the user has chosen a folder
         target = Path(target).absolute().as_uri()
-    mlflow, entities = _load("mlflow", "mlflow"), _load("mlflow.entities", "mlflow")
+    mlflow, entities = import_extra("mlflow", "mlflow"), import_extra("mlflow.entities", "mlflow")
     try:
         names = _make_mlflow_names((scalar.tag for scalar in iterate_scalars(run)), as_files=target.startswith("file:"))
         return _create_mlflow_run(run, mlflow.MlflowClient(tracking_uri=target), entities, names)
@@ -178,17 +178,3 @@ def _make_mlflow_names(tags: Iterable[str], *, as_files: bool) -> dict[str, str]
 
 def _sanitize_mlflow_name(name: str) -> str:
     return _INVALID_IN_MLFLOW_NAME.sub("_", name)
-
-
-def _load(module: str, extra: str) -> Any:
-    """Import a module of an extra.
-
-    Raises:
-        ConfigError: if the extra is missing; the message has the command to install it.
-    """
-    try:
-        return importlib.import_module(module)
-    except ImportError as error:
-        raise ConfigError(
-            f"expected the extra `{extra}` to be installed, got an error: {error}: pip install 'neurofed[{extra}]'"
-        ) from None

@@ -16,7 +16,7 @@ from neurofed import metrics, units
 from neurofed.report import tables
 from neurofed.report.charts import ChartLine, bar_chart, filter_drawable, legend, line_chart, list_segments
 from neurofed.report.data import JsonObject
-from neurofed.report.own_data import WORKERS, score_range
+from neurofed.report.own_data import EVALUATED_BY_WORKERS, score_range
 from neurofed.report.page import PROVENANCE_LEGEND, render_figure, render_page, render_section
 from neurofed.report.tables import render_tag
 
@@ -89,7 +89,7 @@ def _format_version(report: JsonObject) -> str:
 def _render_summary_cards(report: JsonObject) -> str:
     final, headline = report["final"], report["headline"]
     done = f"after {final['rounds']} of {report['rounds_planned']} rounds"
-    by_workers = final.get("evaluated_by") == WORKERS
+    by_workers = final.get("evaluated_by") == EVALUATED_BY_WORKERS
     if spread := score_range(final["metrics"], headline):
         done = f"workers: {' to '.join(map(tables.get_metric_formatter(headline), spread))}, {done}"
     executed, dense = (sum(final["ops"][kind].values()) for kind in ("executed", "dense"))
@@ -132,7 +132,7 @@ def _render_curves(report: JsonObject) -> str:
     quality = filter_drawable((row["round"], row["metrics"].get(headline)) for row in tested)
     test_loss = filter_drawable((row["round"], row["metrics"].get(metrics.LOSS)) for row in tested)
     train_loss = filter_drawable((row["round"], row["train_loss"]) for row in report["rounds"])
-    by_workers = report["final"].get("evaluated_by") == WORKERS
+    by_workers = report["final"].get("evaluated_by") == EVALUATED_BY_WORKERS
     tested_on = "held-out examples" if by_workers else "test"
     losses = [ChartLine(name, line) for name, line in ((tested_on, test_loss), ("training", train_loss)) if line]
     figures = []

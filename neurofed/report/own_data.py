@@ -12,7 +12,7 @@ from neurofed.spec import has_equal_weights
 from neurofed.standing import is_standing
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound, WorkerState
 
-WORKERS, AGGREGATOR = "workers", "aggregator"
+EVALUATED_BY_WORKERS, EVALUATED_BY_AGGREGATOR = "workers", "aggregator"
 """Where the global model is evaluated: on the workers, with their held-out examples, or on the aggregator."""
 
 
@@ -25,7 +25,11 @@ def evaluated_by(scores: Mapping[str, float]) -> str | None:
     if not scores:
         return None
     means = {name: value for name, value in metrics.parts(scores, metrics.WORKERS).items() if name in scores}
-    return WORKERS if means and all(scores[name] == value for name, value in means.items()) else AGGREGATOR
+    return (
+        EVALUATED_BY_WORKERS
+        if means and all(scores[name] == value for name, value in means.items())
+        else EVALUATED_BY_AGGREGATOR
+    )
 
 
 def score_range(scores: Mapping[str, float], name: str) -> tuple[float, float] | None:

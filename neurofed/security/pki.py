@@ -150,8 +150,7 @@ class Pki:
         Raises:
             ConfigError: if a name or host is not valid, or if there is a certificate without `renew`, or none with it.
         """
-        if not NAME_PATTERN.fullmatch(name):
-            raise ConfigError(f"invalid name {name!r}: use up to 64 letters, digits, '.', '_' or '-', such as board-1")
+        _require_valid_name(name)
         folder = self.folder_of(role, name)
         if renew and not (folder / CERT_FILE).exists():
             hint = "; a worker that joined with a token needs a new token" if role is Role.WORKER else ""
@@ -175,8 +174,7 @@ class Pki:
         Raises:
             ConfigError: if the name is not valid, or the file exists already.
         """
-        if not NAME_PATTERN.fullmatch(name):
-            raise ConfigError(f"invalid name {name!r}: use up to 64 letters, digits, '.', '_' or '-', such as board-1")
+        _require_valid_name(name)
         if path.exists():
             raise ConfigError(f"{path} already exists: choose another file")
         self.ca.tokens.new(name, lifetime, self.ca.pem.decode()).write(path)
@@ -214,6 +212,11 @@ class Pki:
         """The serial numbers on the server's list."""
         path = self._root / "server" / REVOKED_FILE
         return read_serials(path) if path.exists() else frozenset()
+
+
+def _require_valid_name(name: str) -> None:
+    if not NAME_PATTERN.fullmatch(name):
+        raise ConfigError(f"invalid name {name!r}: use up to 64 letters, digits, '.', '_' or '-', such as board-1")
 
 
 def _choose_server_hosts(hosts: Sequence[str], certificate: Path) -> list[str]:

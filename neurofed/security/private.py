@@ -30,32 +30,24 @@ def write_private(path: Path, data: bytes) -> None:
     write_atomically(path, data, mode=0o600)
 
 
-def read_file(path: Path, what: str) -> bytes:
+def read_file(path: Path, what: str, *, secret: bool = False) -> bytes:
     """Read a small file.
 
     Raises:
-        CredentialsError: if it cannot be read.
-    """
-    try:
-        with path.open("rb") as file:
-            return file.read(_MAX_BYTES)
-    except OSError as error:
-        raise CredentialsError(f"cannot read {what} from {path}: {error.strerror or error}") from None
-
-
-def read_secret(path: Path, what: str) -> bytes:
-    """Read a file that holds a secret.
-
-    Raises:
-        CredentialsError: if it cannot be read, or if other users can read it, too.
+        CredentialsError: if it cannot be read, or if it is `secret` and other users can access it.
     """
     try:
         with path.open("rb") as file:
             mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
-            if mode & 0o077:
+            if secret and mode & 0o077:
                 raise CredentialsError(
                     f"{path} holds {what}, but other users can access it with mode {mode:04o}: chmod 600 {path}"
                 )
             return file.read(_MAX_BYTES)
     except OSError as error:
         raise CredentialsError(f"cannot read {what} from {path}: {error.strerror or error}") from None
+
+
+def read_secret(path: Path, what: str) -> bytes:
+    """Read a file that only its owner may access; see `read_file`."""
+    return read_file(path, what, secret=True)

@@ -5,16 +5,17 @@ The spans already have their times and numbers. The library traces nothing by it
 
 from __future__ import annotations
 
-import importlib
 from collections.abc import Sequence
-from types import TracebackType
+from functools import partial
 from typing import Any, Final
 
-from neurofed.errors import ConfigError, LinkError
+from neurofed.errors import LinkError
+from neurofed.plugins import import_extra
 from neurofed.telemetry.spans import Span
 from neurofed.version import __version__
 
 _EXPORT_BATCH_SIZE: Final = 500
+_import_otel = partial(import_extra, extra="otel")
 
 
 class SpanSender:
@@ -30,14 +31,12 @@ class SpanSender:
 
     def __init__(self, service: str, endpoint: str | None = None) -> None:
         self._translate = _SpanConverter(service)
-        self._batches = _load("opentelemetry.sdk.trace.export").BatchSpanProcessor(_create_exporter(endpoint))
+        self._batches = _import_otel("opentelemetry.sdk.trace.export").BatchSpanProcessor(_create_exporter(endpoint))
 
     def __enter__(self) -> SpanSender:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_exception: object) -> None:
         self.close()
 
     def send(self, span: Span) -> None:
@@ -62,7 +61,7 @@ def send_spans(spans: Sequence[Span], service: str, endpoint: str | None = None)
         LinkError: if the collector does not accept them.
     """
     translate, exporter = _SpanConverter(service), _create_exporter(endpoint)
-    taken = _load("opentelemetry.sdk.trace.export").SpanExportResult.SUCCESS
+    taken = _import_otel("opentelemetry.sdk.trace.export").SpanExportResult.SUCCESS
     try:
         for start in range(0, len(spans), _EXPORT_BATCH_SIZE):
             if exporter.export([translate(span) for span in spans[start : start + _EXPORT_BATCH_SIZE]]) is not taken:
@@ -77,10 +76,12 @@ class _SpanConverter:
     """Converts spans to the library's spans."""
 
     def __init__(self, service: str) -> None:
-        self._api, self._sdk = _load("opentelemetry.trace"), _load("opentelemetry.sdk.trace")
+        self._api, self._sdk = _import_otel("opentelemetry.trace"), _import_otel("opentelemetry.sdk.trace")
         about = {"service.name": service, "service.version": __version__}
-        self._resource = _load("opentelemetry.sdk.resources").Resource.create(about)
-        self._scope = _load("opentelemetry.sdk.util.instrumentation").InstrumentationScope("neurofed", __version__)
+        self._resource = _import_otel("opentelemetry.sdk.resources").Resource.create(about)
+        self._scope = _import_otel("opentelemetry.sdk.util.instrumentation").InstrumentationScope(
+            "neurofed", __version__
+        )
 
     def __call__(self, span: Span) -> Any:
         status = self._api.Status(self._api.StatusCode.ERROR, span.error) if span.error else self._api.Status()
@@ -103,13 +104,4 @@ class _SpanConverter:
 
 
 def _create_exporter(endpoint: str | None) -> Any:
-    return _load("opentelemetry.exporter.otlp.proto.grpc.trace_exporter").OTLPSpanExporter(endpoint=endpoint)
-
-
-def _load(module: str) -> Any:
-    try:
-        return importlib.import_module(module)
-    except ImportError as error:
-        raise ConfigError(
-            f"expected the extra `otel` to be installed, got an error: {error}: pip install 'neurofed[otel]'"
-        ) from None
+    return _import_otel("opentelemetry.exporter.otlp.proto.grpc.trace_exporter").OTLPSpanExporter(endpoint=endpoint)

@@ -165,10 +165,12 @@ def require_same_tensors(manifest: pb.Manifest, expected: pb.Manifest, who: str)
         raise ManifestError(f"{who}: tensor {unknown!r} is not part of the model")
     for name, spec in want.items():
         if got[name] != spec:
-            raise ManifestError(f"{who}: tensor {name!r}: expected {_describe(spec)}, got {_describe(got[name])}")
+            raise ManifestError(
+                f"{who}: tensor {name!r}: expected {_format_tensor_spec(spec)}, got {_format_tensor_spec(got[name])}"
+            )
 
 
-def _describe(spec: pb.TensorSpec) -> str:
+def _format_tensor_spec(spec: pb.TensorSpec) -> str:
     dtype = _DTYPES.get(spec.dtype)
     return f"{dtype or spec.dtype} {list(spec.shape)}"
 

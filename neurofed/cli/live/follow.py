@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import itertools
 import signal
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from types import FrameType
 
 import click
 
@@ -87,22 +87,19 @@ def print_connection_state(why: str) -> None:
 
 
 @contextmanager
-def stop_on_interrupt(client: AggregatorClient, run_id: str) -> Iterator[None]:
-    """In this context, the first Ctrl-C stops the run; a second one ends this process."""
-    presses = 0
+def stop_on_interrupt(stop_run: Callable[[], object]) -> Iterator[None]:
+    """In this context, the first Ctrl-C or SIGTERM stops the run; a second one ends this process."""
+    presses = itertools.count()
 
-    def on_interrupt(signal_number: int, frame: FrameType | None) -> None:
-        nonlocal presses
-        presses += 1
-        if presses > 1:
+    def on_interrupt(*_signal: object) -> None:
+        if next(presses):
             raise KeyboardInterrupt
         with suppress(RunNotFoundError):  # the run is not submitted yet
-            client.stop(run_id)
+            stop_run()
 
-    previous = signal.signal(signal.SIGINT, on_interrupt)
-    terminate = signal.signal(signal.SIGTERM, on_interrupt)
+    previous = {kind: signal.signal(kind, on_interrupt) for kind in (signal.SIGINT, signal.SIGTERM)}
     try:
         yield
     finally:
-        signal.signal(signal.SIGINT, previous)
-        signal.signal(signal.SIGTERM, terminate)
+        for kind, handler in previous.items():
+            signal.signal(kind, handler)

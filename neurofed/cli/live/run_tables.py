@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from types import TracebackType
 from typing import Final
 
 from rich import box
@@ -18,7 +17,7 @@ from neurofed import metrics, units
 from neurofed.events.summary import is_finished, one_line, run_state_name
 from neurofed.report.data import headline, report_data, worker_data
 from neurofed.report.lines import SnapshotChanges, format_round, format_score_range, format_standing_run
-from neurofed.report.own_data import WORKERS, get_worker_scores
+from neurofed.report.own_data import EVALUATED_BY_WORKERS, get_worker_scores
 from neurofed.report.tables import get_metric_formatter
 from neurofed.standing import format_wait_condition
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerRound, WorkerView
@@ -65,9 +64,7 @@ class LiveView:
             self._live.start()
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_exception: object) -> None:
         if self._live:
             self._live.stop()
 
@@ -127,7 +124,7 @@ def render_final_table(snapshot: Snapshot) -> RenderableType:
     name, final = report["headline"], report["final"]
     show = get_metric_formatter(name)
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=0, show_footer=True, footer_style="bold")
-    if final["evaluated_by"] == WORKERS:
+    if final["evaluated_by"] == EVALUATED_BY_WORKERS:
         table.caption = Text(f"{one_line(name, 12)} and loss: means over the workers' held-out examples")
     columns = [
         ("round", "all"),

@@ -1,1 +1,1 @@
-"""`neurofed predict`: apply a trained model to files."""
+"""The commands that use a trained model."""

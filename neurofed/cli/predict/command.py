@@ -71,9 +71,9 @@ def predict(
     out: Path,
     as_json: bool,
 ) -> None:
-    """Classify, caption or enlarge files with a trained model.
+    """Classify, caption or upscale files with a trained model.
 
-    Prints a line for each file: the best classes and their confidence, the caption, or the enlarged picture. Of
+    Prints a line for each file: the best classes and their confidence, the caption, or the upscaled image. Of
     a folder, it takes all files that the model can read. With --json, each line is a JSON object.
     """
     if not files and not watch:

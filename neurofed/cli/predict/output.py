@@ -1,4 +1,4 @@
-"""Prints predictions, and saves enlarged pictures."""
+"""Prints predictions, and saves upscaled images."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class PredictionPrinter:
 
     Args:
         top: number of classes in a line.
-        folder: folder for pictures.
+        folder: folder for images.
         as_json: whether each line is a JSON object.
 
     Attributes:
@@ -67,7 +67,7 @@ class PredictionPrinter:
         return path.resolve() in self._written
 
     def _save(self, prediction: Prediction) -> Path:
-        """Save a picture under a name that is still free."""
+        """Save an image under a name that is still free."""
         names = (f"{prediction.file.stem}{f'-{n}' if n > 1 else ''}.png" for n in itertools.count(1))
         path = next(self._folder / name for name in names if not (self._folder / name).exists())
         write_atomically(path, prediction.png)

@@ -1,9 +1,11 @@
-"""`neurofed upscale`: enlarge pictures with the shipped student, or with one of your own."""
+"""Commands that upscale images: `upscale` with a trained network, `interpolate` without one."""
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -12,7 +14,7 @@ import click
 
 from neurofed.api.run_folder import find_event_log, load_latest_checkpoint
 from neurofed.cli.imports import pause_garbage_collection
-from neurofed.cli.options import out_option
+from neurofed.cli.options import json_option, out_option
 from neurofed.errors import ConfigError, DataError
 
 if TYPE_CHECKING:
@@ -45,7 +47,7 @@ class _Upscaler(NamedTuple):
 def upscale(
     images: tuple[Path, ...], run_id: str, student: Path | None, out: Path, output: Path | None, onnx: Path | None
 ) -> None:
-    """Enlarge images to 4 times their width and height. Keeps grey and alpha channels.
+    """Upscale images to 4 times their width and height. Keeps grey and alpha channels.
 
     Uses the spiking network that comes with NeuroFed, unless you name another. A file that exists is only replaced if
     -o names it.
@@ -70,6 +72,39 @@ def upscale(
         _upscale_one(model, images[0], output)
     else:
         _upscale_all(model, list(_pair_with_output_paths(images, output)))
+
+
+@click.command()
+@click.argument("image", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option(
+    "--scale", type=click.Choice(["2", "3", "4"]), default="2", show_default=True, help="Factor for width and height."
+)
+@click.option("--passes", type=click.IntRange(0, 20), default=3, show_default=True, help="Number of iterations.")
+@click.option(
+    "-o", "--output", type=click.Path(dir_okay=False, path_type=Path), required=True, help="File for the result."
+)
+@json_option
+def interpolate(image: Path, scale: str, passes: int, output: Path, as_json: bool) -> None:
+    """Upscale IMAGE to 2, 3 or 4 times its width and height. The original pixels stay unchanged; no model is needed."""
+    from workloads.interpolation.inference import interpolate_file
+    from workloads.interpolation.options import Options
+
+    with _show_progress(image) as progress:
+        sizes = interpolate_file(image, output, int(scale), Options(passes=passes), progress)
+    if as_json:
+        click.echo(json.dumps({"output": str(output), "scale": int(scale), "passes": passes, **sizes._asdict()}))
+    else:
+        click.echo(f"{output}: {sizes.width}x{sizes.height}")
+
+
+@contextmanager
+def _show_progress(image: Path) -> Iterator[Progress]:
+    """Yield a function that takes the work done and the total. On a terminal it moves a progress bar."""
+    if not sys.stderr.isatty():
+        yield lambda _done, _total: None
+        return
+    with click.progressbar(length=100, label=image.name, file=sys.stderr) as bar:
+        yield lambda done, total: bar.update(100 * done // total - bar.pos)
 
 
 def _pair_with_output_paths(images: Sequence[Path], output: Path | None) -> Iterator[tuple[Path, Path]]:
@@ -113,11 +148,8 @@ def _upscale_all(model: _Upscaler, pairs: Sequence[tuple[Path, Path]]) -> None:
 
 
 def _upscale_one(model: _Upscaler, source: Path, target: Path) -> None:
-    if sys.stderr.isatty():
-        with click.progressbar(length=100, label=source.name, file=sys.stderr) as bar:
-            rows, columns = model.enlarge(source, target, lambda done, whole: bar.update(100 * done // whole - bar.pos))
-    else:
-        rows, columns = model.enlarge(source, target, lambda _done, _whole: None)
+    with _show_progress(source) as progress:
+        rows, columns = model.enlarge(source, target, progress)
     click.echo(f"{target}: {columns}x{rows}")
 
 

@@ -89,7 +89,7 @@ class MonitorApp(App[None]):
     def compose(self) -> ComposeResult:
         """The layout, from top to bottom."""
         yield Static(id="title", classes="line")
-        yield Static(id="bill", classes="line")
+        yield Static(id="cost", classes="line")
         with Horizontal(id="round"):
             yield Static(id="progress", classes="line")
             yield ProgressBar(id="bar", show_eta=False, show_percentage=False)
@@ -181,7 +181,7 @@ class MonitorApp(App[None]):
         quality, loss = panels.get_curve_metrics(snapshot)
         texts = {
             "title": panels.render_title(watched),
-            "bill": panels.render_cost(watched, time.time()),
+            "cost": panels.render_cost(watched, time.time()),
             "progress": panels.render_progress(watched),
             "quality": render_curve(snapshot, quality),
             "loss": render_curve(snapshot, loss),

@@ -26,7 +26,7 @@ from textual.widgets import DataTable, Static  # noqa: E402
 
 from neurofed.cli.tui.app import MonitorApp  # noqa: E402
 from neurofed.cli.tui.run_state import MonitoredRun  # noqa: E402
-from neurofed.cli.tui.threads import MonitorThreads  # noqa: E402
+from neurofed.cli.tui.session import MonitorThreads  # noqa: E402
 
 SCORES = {"accuracy": 0.875}
 WORKERS = ["board-1", "board-2", "[bold]"]

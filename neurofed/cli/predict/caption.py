@@ -1,9 +1,8 @@
-"""`caption`, which applies a run's model, and `interpolate`, which needs no model."""
+"""`neurofed caption`: describe a video with the model of a run."""
 
 from __future__ import annotations
 
 import json
-import sys
 from pathlib import Path
 
 import click
@@ -34,7 +33,7 @@ _CAPTION_WORKLOAD = "video-captioning"
 def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Path | None, as_json: bool) -> None:
     """Caption VIDEO with the newest model of RUN, and draw the trajectories of its objects.
 
-    VIDEO is a video file (extra `video`), or test:N for clip N of the run's test set.
+    VIDEO is a video file (extra `video`), or test:N for video N of the run's test set.
     """
     from neurofed.events.log import fold_log
     from neurofed.storage.files import write_atomically
@@ -54,21 +53,13 @@ def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Pat
     result = task.caption(checkpoint.model, dict(scores), video, boxes)  # type: ignore[attr-defined]
     target = picture or folder / "captions" / f"{_get_output_stem(video)}.png"
     write_atomically(target, result.png)
-    if result.warning and not as_json:
-        click.echo(f"warning: {result.warning}", err=True)
     if as_json:
-        click.echo(
-            json.dumps(
-                {
-                    "caption": result.words,
-                    "references": result.references,
-                    "round": checkpoint.round_number,
-                    "picture": str(target),
-                    **({"warning": result.warning} if result.warning else {}),
-                }
-            )
-        )
+        answer = {"caption": result.words, "references": result.references, "round": checkpoint.round_number}
+        warning = {"warning": result.warning} if result.warning else {}
+        click.echo(json.dumps({**answer, "picture": str(target), **warning}))
         return
+    if result.warning:
+        click.echo(f"warning: {result.warning}", err=True)
     click.echo(result.words)
     for reference in result.references:
         click.echo(f"reference: {reference}")
@@ -77,32 +68,3 @@ def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Pat
 
 def _get_output_stem(video: str) -> str:
     return Path(video).stem.replace(":", "-") or "clip"
-
-
-@click.command()
-@click.argument("image", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option(
-    "--scale", type=click.Choice(["2", "3", "4"]), default="2", show_default=True, help="Factor for width and height."
-)
-@click.option("--passes", type=click.IntRange(0, 20), default=3, show_default=True, help="Number of iterations.")
-@click.option(
-    "-o", "--output", type=click.Path(dir_okay=False, path_type=Path), required=True, help="File for the result."
-)
-@json_option
-def interpolate(image: Path, scale: str, passes: int, output: Path, as_json: bool) -> None:
-    """Enlarge IMAGE to 2, 3 or 4 times its width and height. The original pixels stay unchanged; no model is needed."""
-    from workloads.interpolation.inference import interpolate_file
-    from workloads.interpolation.options import Options
-
-    with click.progressbar(length=100, label=image.name, file=sys.stderr) as bar:
-        sizes = interpolate_file(
-            image,
-            output,
-            int(scale),
-            Options(passes=passes),
-            lambda done, whole: bar.update(100 * done // whole - bar.pos),
-        )
-    if as_json:
-        click.echo(json.dumps({"output": str(output), "scale": int(scale), "passes": passes, **sizes._asdict()}))
-    else:
-        click.echo(f"{output}: {sizes.width}x{sizes.height}")
