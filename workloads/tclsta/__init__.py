@@ -7,11 +7,11 @@ compares each component with the paper and its released code.
 
 from __future__ import annotations
 
+from workloads.backbones import BackbonePlugin
 from workloads.base import Workload
-from workloads.plugin import Plugin
 from workloads.tclsta.settings import PRESETS, Settings
 
-WORKLOAD: Workload[Settings] = Plugin(
+WORKLOAD: Workload[Settings] = BackbonePlugin(
     "tclsta",
     "video classification by a static and a motion stream that collaborate; clips or event recordings",
     PRESETS,

@@ -14,8 +14,10 @@ import click
 import numpy as np
 from numpy.typing import NDArray
 
+from neuro_engine.models import find_backbone
 from neurofed.errors import DataError
 from neurofed.storage.folders import expand_home
+from workloads.backbones import choose_channels
 from workloads.data.dataset import Dataset, Indices, Labelled, Splits, file_splits
 from workloads.data.events import Sensor, read_recording
 from workloads.data.events.frames import Floats, clips_to_inputs, events_to_input, recording_to_input
@@ -41,13 +43,13 @@ _MAX_SHIFT_PIXELS = 2
 def load_splits(settings: Settings, seed: int, own: OwnData | None = None) -> Splits[Labelled]:
     """A worker's private files, CLASS/[SESSION/]FILE, or else the data that the setting `data` names.
 
-    An example is (T, 3, S, S): the frames, and two channels of motion.
+    An example is (T, F + 2, S, S): the frames, and two channels of motion. F is 3 if files are read in colour, else 1.
 
     Raises:
         ConfigError: if a setting does not fit these data.
     """
     s, private = settings, own is not None or settings.data == "own"
-    if private or s.data in videos.FORMATS:
+    if (private or s.data in videos.FORMATS) and not find_backbone(s.model).input.fixed:
         require(s.size <= SIDE, f"setting 'size': expected at most {SIDE} pixels for clips, got {s.size}")
     folder = data_folder(s.folder, s.data, used=not private and s.data in {*videos.FORMATS, *FORMATS})
     if private:
@@ -64,6 +66,11 @@ def load_splits(settings: Settings, seed: int, own: OwnData | None = None) -> Sp
         train = GeneratedClips(s, seed, "train")
         return Splits(train, GeneratedClips(s, seed, "test"), train.classes)
     return replace(splits, train=RandomShift(splits.train))
+
+
+def needs_colour(settings: Settings) -> bool:
+    """Whether the static stream's backbone asks for RGB."""
+    return settings.streams == "both" and choose_channels(settings.model, usual=1) == 3
 
 
 class GeneratedClips(Dataset[Labelled]):
@@ -175,13 +182,13 @@ class Videos(PublishedSplit):
 
     def _decode_all(self) -> Iterator[tuple[Floats, int, str]]:
         s = self._settings
-        cache = expand_home(s.cache) if s.cache else None
+        cache, colour = expand_home(s.cache) if s.cache else None, needs_colour(s)
         clips = videos.list_clips(s.data, self._folder, self._split, s.split)[1]
         hidden = not sys.stderr.isatty()
         with click.progressbar(clips, label=f"{self._split} clips", file=sys.stderr, hidden=hidden) as bar:
             for clip in bar:
                 try:
-                    example = read_input(clip.path, cache, s.frames, s.size, s.motion, s.event_threshold)
+                    example = read_input(clip.path, cache, s.frames, s.size, s.motion, s.event_threshold, colour=colour)
                 except (DataError, OSError) as error:
                     self._skip(clip.path, describe_read_error(clip.path, error))
                 else:
@@ -234,6 +241,7 @@ class FileDecoder:
         motion: input of the motion stream.
         threshold: change of log-intensity that makes an event, in nats, for clips.
         sensor: size of the sensor, for recordings that do not contain it.
+        colour: whether frames have three channels.
     """
 
     frames: int
@@ -241,19 +249,22 @@ class FileDecoder:
     motion: Motion
     threshold: float
     sensor: Sensor | None
+    colour: bool = False
 
     @classmethod
     def from_settings(cls, settings: Settings) -> FileDecoder:
         """The decoder of a task."""
         s = settings
-        return cls(s.frames, s.size, s.motion, s.event_threshold, Sensor.parse(s.sensor) if s.sensor else None)
+        sensor = Sensor.parse(s.sensor) if s.sensor else None
+        return cls(s.frames, s.size, s.motion, s.event_threshold, sensor, needs_colour(s))
 
     def __call__(self, path: Path) -> NDArray[np.float16]:
-        """(T, 3, S, S). Errors are as in `read_pairs` and `read_recording`."""
+        """(T, F + 2, S, S). Errors are as in `read_pairs` and `read_recording`."""
         if path.suffix.lower() in KINDS["clips"]:
-            pairs = read_pairs(path, self.frames)
+            pairs = read_pairs(path, self.frames, self.size, colour=self.colour)
             return pairs_to_input(pairs, self.size, self.motion, self.threshold).astype(np.float16)
         if self.motion != "events":
             raise DataError(f"{path}: workload.motion={self.motion} needs videos, but this is an event recording")
         events, sensor = read_recording(path, self.sensor)
-        return recording_to_input(events, self.frames, sensor.rows, sensor.columns, self.size).astype(np.float16)
+        example = recording_to_input(events, self.frames, sensor.rows, sensor.columns, self.size).astype(np.float16)
+        return example[:, [0, 0, 0, 1, 2]] if self.colour else example  # a batch may have videos too

@@ -1,8 +1,8 @@
 """Turns video files into frames and motion. OpenCV computes the optical flow, and results are cached on disk.
 
-The flow is that between a sampled frame and the next frame of the file, in a grey picture with a side of `SIDE` pixels.
-It is divided by `_REACH` pixels and clipped to -1..1. This needs the extra `video`. TV-L1 also needs scikit-image
-(extra `images`).
+The flow is that between a sampled frame and the next frame of the file, in a grey image with a side of `SIDE` pixels
+or more. It is divided by a twelfth of that side, and clipped to -1..1. This needs the extra `video`. TV-L1 also
+needs scikit-image (extra `images`).
 """
 
 from __future__ import annotations
@@ -24,25 +24,27 @@ from workloads.data.videos import Bytes, read_video
 Motion: TypeAlias = Literal["events", "dis", "farneback", "tvl1"]
 """ON and OFF events, or optical flow: dense inverse search (Kroeger et al. 2016), Farneback (2003), TV-L1 (2007)."""
 SIDE = 96
-"""Rows and columns to which clips are decoded, in pixels. No example can be larger."""
+"""Rows and columns to which clips are decoded, in pixels. Larger examples are decoded at their own size."""
 _REACH = 8.0
 
 
-def read_pairs(path: Path, frames: int) -> Bytes:
-    """Read frames at evenly spaced times, each with the next frame, in grey and scaled to a square: (T, 2, SIDE, SIDE).
+def read_pairs(path: Path, frames: int, size: int = SIDE, *, colour: bool = False) -> Bytes:
+    """Read frames at evenly spaced times, each with the next frame, scaled to a square: (T, 2, S, S).
 
     Args:
         path: the file. Damaged frames are left out.
         frames: number of frames, T. A shorter clip repeats some.
+        size: rows and columns of the examples. S is at least `SIDE`.
+        colour: whether to read RGB, (T, 2, S, S, 3).
 
     Raises:
         ConfigError: if PyAV is not installed.
         DataError: if fewer than two frames can be decoded.
     """
-    film = read_video(path, SIDE)
-    if len(film.frames) < 2:
+    video = read_video(path, max(size, SIDE), colour=colour)
+    if len(video.frames) < 2:
         raise DataError(f"{path.name}: expected at least two frames, got one")
-    return film.sample_frames(frames, following=1)
+    return video.sample_frames(frames, following=1)
 
 
 def flow(before: Bytes, after: Bytes, method: Motion) -> Floats:
@@ -64,38 +66,45 @@ def flow(before: Bytes, after: Bytes, method: Motion) -> Floats:
 
 
 def pairs_to_input(pairs: Bytes, size: int, motion: Motion, threshold: float) -> Floats:
-    """The input of both streams for a clip: (T, 3, S, S), the frame, then ON and OFF events, or the flow."""
+    """The input (T, F + 2, S, S) of both streams: the grey or RGB frame, then ON and OFF events, or the flow."""
     cv2 = _package("cv2")
 
     def small(image: NDArray[Any]) -> Floats:
         resized: Floats = cv2.resize(image, (size, size), interpolation=cv2.INTER_AREA)
         return resized
 
-    seen = np.stack([[small(frame) for frame in pair] for pair in pairs]).astype(np.float32) / 255
+    colour = pairs.ndim == 5
+    grey = np.stack([[cv2.cvtColor(rgb, cv2.COLOR_RGB2GRAY) for rgb in pair] for pair in pairs]) if colour else pairs
+    seen = np.stack([[small(frame) for frame in pair] for pair in grey]).astype(np.float32) / 255
     if motion == "events":
         moved = emulate_events(np.ascontiguousarray(seen.swapaxes(0, 1)), threshold)[1]
     else:
-        fields = (flow(before, after, motion) for before, after in pairs)
-        moved = np.stack([[np.clip(small(part) / _REACH, -1, 1) for part in field] for field in fields])
-    return np.concatenate((seen[:, :1], moved), axis=1, dtype=np.float32)
+        fields = (flow(before, after, motion) for before, after in grey)
+        reach = _REACH * grey.shape[-1] / SIDE
+        moved = np.stack([[np.clip(small(part) / reach, -1, 1) for part in field] for field in fields])
+    frames = np.stack([small(rgb).transpose(2, 0, 1) for rgb in pairs[:, 0]]) / 255 if colour else seen[:, :1]
+    return np.concatenate((frames, moved), axis=1, dtype=np.float32)
 
 
-def read_input(path: Path, cache: Path | None, frames: int, size: int, motion: Motion, threshold: float) -> Floats:
+def read_input(
+    path: Path, cache: Path | None, frames: int, size: int, motion: Motion, threshold: float, *, colour: bool = False
+) -> Floats:
     """`pairs_to_input` of a file, from the cache if possible. Errors of the cache are ignored."""
     if cache is None:
-        return pairs_to_input(read_pairs(path, frames), size, motion, threshold)
+        return pairs_to_input(read_pairs(path, frames, size, colour=colour), size, motion, threshold)
     status = path.stat()
     what = (str(path.resolve()), status.st_size, status.st_mtime_ns, frames, size, motion, threshold, SIDE, _REACH)
     # AVI files have no rotation and a constant rate, so that cached results of earlier versions are still right.
     reading = "" if path.suffix.lower() == ".avi" else "upright, by time"
+    reading += ", colour" if colour else ""
     place = cache / f"{hashlib.sha256((repr(what) + reading).encode()).hexdigest()}.npy"
     try:
         kept: NDArray[np.float16] = np.load(place, allow_pickle=False)
-        if kept.shape == (frames, 3, size, size) and np.isfinite(kept).all():
+        if kept.shape == (frames, 5 if colour else 3, size, size) and np.isfinite(kept).all():
             return kept.astype(np.float32)
     except (OSError, ValueError, EOFError):
         pass
-    made = pairs_to_input(read_pairs(path, frames), size, motion, threshold).astype(np.float16)
+    made = pairs_to_input(read_pairs(path, frames, size, colour=colour), size, motion, threshold).astype(np.float16)
     stream = io.BytesIO()
     np.save(stream, made, allow_pickle=False)
     try:

@@ -2,123 +2,63 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
-from collections.abc import Callable
 from contextlib import nullcontext
-from dataclasses import dataclass
-from itertools import takewhile
-from typing import Literal
+from dataclasses import dataclass, replace
+from typing import Literal, cast
 
 import torch
-import torch.nn.functional as F
 from torch import Tensor, nn
 
+from neuro_engine.calibration import calibrate
 from neuro_engine.engines.storage import widen
-from neuro_engine.layers import Chain, MaxPool2d, SpikingConv2d, follow
-from neuro_engine.models import MODELS, assemble
-from neuro_engine.models.topology import Block, Conv, Pool, scale_width
+from neuro_engine.layers import follow
+from neuro_engine.models import BuildOptions, Norm, build_backbone, prepare_input
 from neuro_engine.network import SpikingNetwork
-from neuro_engine.neuron import LIF
-from neuro_engine.surrogate import triangle
+from workloads.backbones import DEFAULT_MODEL, choose_channels, choose_width
 from workloads.tclsta.collaboration import CollaborationHead, Verdict
 from workloads.tclsta.heads import StreamHeads, StreamView
-from workloads.tclsta.settings import Collaboration, Neuron, Settings
+from workloads.tclsta.settings import Collaboration, Neuron
 from workloads.tclsta.stages import Clock, Stage
 
-FRAME_CHANNELS, EVENT_CHANNELS = 1, 2
-"""Channels of an input: first the frame, then its ON and OFF events."""
-Published = Callable[[int, bool], Chain]
+MOTION_CHANNELS = 2
+"""An input has F + 2 channels: a grey or RGB frame, then its ON and OFF events or its optical flow."""
 
 
-class RectifiedConv2d(SpikingConv2d):
-    """A spiking convolution without neurons: the same parameters and current, followed by a ReLU."""
-
-    def forward(self, x: Tensor) -> Tensor:
-        """Map the input (T, B, C, H, W) to values (T, B, C', H', W'), frame by frame."""
-        return F.relu(self.current(x))
-
-    def follow(self, values: bool) -> bool:
-        """See `PropagatesInputKind`. The output is values."""
-        super().follow(values)
-        return True
-
-
-def backbone(inputs: int, channels: int, leak: float, *, analog: bool, neuron: Neuron = "lif") -> Chain:
-    """Build three convolutions with pools: (T, B, I, S, S) to spikes or values (T, B, 3 C, S // 8, S // 8).
-
-    Args:
-        inputs: channels I of a frame.
-        channels: channels C of the first convolution.
-        leak: fraction of a membrane's potential that is left after one frame.
-        analog: True if the input is values. Events are spikes and need no multiplications.
-        neuron: "lif" for spiking neurons, "relu" for the same network with values.
-    """
-    convolution = SpikingConv2d if neuron == "lif" else RectifiedConv2d
-    layers: OrderedDict[str, nn.Module] = OrderedDict()
-    for n in (1, 2, 3):
-        layers[f"conv{n}"] = convolution(
-            inputs,
-            n * channels,
-            3,
-            padding=1,
-            neuron=LIF(leak=leak),
-            surrogate=triangle(),
-            analog_input=analog and n == 1,
-        )
-        layers[f"pool{n}"] = MaxPool2d(2)
-        inputs = n * channels
-    return Chain(layers)
-
-
-def published_backbone(settings: Settings, leak: float, inputs: int, analog: bool) -> Chain:
-    """The layers of `settings.model` whose output is a map."""
-    maps = takewhile(lambda layer: isinstance(layer, Conv | Block | Pool), MODELS[settings.model].layers)
-    layers = scale_width(list(maps), settings.width)
-    return assemble(
-        layers, channels=inputs, side=settings.size, norm=settings.norm, leak=leak, analog_input=analog
-    ).layers
+def split_streams(x: Tensor) -> tuple[Tensor, Tensor]:
+    """Split an input (..., F + 2, S, S) into frames and motion."""
+    return x[..., :-MOTION_CHANNELS, :, :].contiguous(), x[..., -MOTION_CHANNELS:, :, :].contiguous()
 
 
 class Backbones(nn.Module):
-    """Both backbones, each with its own channels of the input.
+    """Both backbones, each with its own channels of the input. Pretrained weights are for the static stream.
 
     Args:
-        channels: channels of a backbone's first convolution.
-        leak: fraction of a membrane's potential that is left after one frame.
-        flow: True if the motion stream gets optical flow, not events.
-        neuron: see `backbone`.
-        published: builds other backbones, from the channels of their input and whether it is values.
-
-    Attributes:
-        features: channels of the output.
+        model: name of the network whose backbone both streams have.
+        size: rows and columns of a frame; 0 for the network's usual ones.
+        options: width, norm and neurons.
+        flow: True if the motion stream gets optical flow. Events are spikes and need no multiplications.
     """
 
     replayable = True
 
-    def __init__(
-        self, channels: int, leak: float, *, flow: bool, neuron: Neuron, published: Published | None = None
-    ) -> None:
+    def __init__(self, model: str, size: int, options: BuildOptions, *, flow: bool) -> None:
         super().__init__()
         self.static, self.motion = (
-            published(inputs, analog) if published else backbone(inputs, channels, leak, analog=analog, neuron=neuron)
-            for inputs, analog in ((FRAME_CHANNELS, True), (EVENT_CHANNELS, flow))
+            build_backbone(model, in_channels=channels, size=size, options=replace(options, analog_input=analog))
+            for channels, analog in ((choose_channels(model, usual=1), True), (MOTION_CHANNELS, flow))
         )
-        self.features = [len(layer.weight) for layer in self.static.modules() if isinstance(layer, SpikingConv2d)][-1]
         self._flow = flow
 
-    def side(self, size: int) -> int:
-        """Rows and columns of the output, from those of a frame."""
-        for name, layer in self.static.named_modules():
-            if isinstance(layer, MaxPool2d):
-                size //= 2
-            elif isinstance(layer, SpikingConv2d) and "shortcut" not in name:
-                size = -(-size // layer.synapse.stride)
-        return size
-
     def forward(self, x: Tensor) -> Tensor:
-        """Map (T, B, 3, S, S) to spikes (2, T, B, C, H, W). Those of the static stream come first."""
-        frames, events = x.split((FRAME_CHANNELS, EVENT_CHANNELS), 2)
-        return torch.stack((self.static(frames.contiguous()), self.motion(events.contiguous())))
+        """Map (T, B, F + 2, S, S) to spikes (2, T, B, C, H, W). Those of the static stream come first."""
+        frames, motion = split_streams(x)
+        return torch.stack((self.static(prepare_input(frames, self.static.spec.input)), self.motion(motion)))
+
+    def initialize(self, x: Tensor) -> None:
+        """Load pretrained weights, and calibrate all other layers on an input."""
+        frames, motion = split_streams(x)
+        self.static.initialize(prepare_input(frames, self.static.spec.input))
+        calibrate(self.motion, motion)
 
     def follow(self, values: bool) -> bool:
         """See `PropagatesInputKind`. Frames and flow are values, events are spikes. The output counts as spikes."""
@@ -199,15 +139,20 @@ class TwoStreams(SpikingNetwork):
         super().__init__({"backbones": backbones})
         self.heads, self.clock = heads, clock
 
+    @property
+    def backbones(self) -> Backbones:
+        """The part that runs on the core group."""
+        return cast(Backbones, self.layers["backbones"])
+
     def forward(self, x: Tensor) -> Tensor:
-        """Run the model on the input (T, B, 3, S, S): a frame, its ON and its OFF events."""
+        """Run the model on the input (T, B, F + 2, S, S): frames and their motion."""
         if not self.training:
             return self.view(x).probability.clamp_min(torch.finfo(torch.float32).tiny).log()
         stage = self.clock.stage
         return self.view(x, stage).losses(stage)
 
     def view(self, x: Tensor, stage: Stage = Stage.TOGETHER) -> View:
-        """Compute all outputs for an input (T, B, 3, S, S). Only the parts that the stage trains get gradients."""
+        """Compute all outputs for an input (T, B, F + 2, S, S). Only the parts that the stage trains get gradients."""
         with nullcontext() if stage.trains_backbones else torch.no_grad():
             maps = self.layers(x)
         view: View = self.heads(maps, stage)
@@ -226,13 +171,16 @@ def build(
     clock: Clock,
     flow: bool = False,
     neuron: Neuron = "lif",
-    published: Published | None = None,
+    model: str = DEFAULT_MODEL,
+    size: int = 0,
+    width: float = 1.0,
+    norm: Norm = "weight",
 ) -> TwoStreams:
     """Build the network. It gets one frame per time step and keeps its membranes through the whole clip.
 
     Args:
         classes: classes K.
-        channels: channels of a backbone's first convolution.
+        channels: for `conv3`, channels of the first convolution.
         hidden: width of the heads.
         leak: fraction of a membrane's potential that is left after one frame. With 0 no state is kept.
         temporal: see `TemporalAttention`.
@@ -240,12 +188,16 @@ def build(
         collaboration: see `CollaborationHead`.
         clock: knows the current stage.
         flow: see `Backbones`.
-        neuron: see `backbone`.
-        published: see `Backbones`.
+        neuron: "lif" for spiking neurons, "relu" for the same network with values.
+        model: see `Backbones`.
+        size: see `Backbones`.
+        width: for other models than `conv3`, factor on the channels.
+        norm: norm of the convolutions.
     """
+    options = BuildOptions(width=choose_width(model, channels, width), norm=norm, leak=leak, neuron=neuron)
     # The collaboration is built last, so that all its variants start with the same streams.
-    backbones = Backbones(channels, leak, flow=flow, neuron=neuron, published=published)
-    features = backbones.features
+    backbones = Backbones(model, size, options, flow=flow)
+    features = backbones.static.out_channels
     static, motion = (
         StreamHeads(features, hidden, classes, temporal=temporal, weighted=weighted_pool) for _ in ("static", "motion")
     )

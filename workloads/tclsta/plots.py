@@ -13,7 +13,7 @@ from torch import Tensor
 
 from workloads.samples import Sample, describe_prediction, png
 from workloads.tclsta.heads import StreamView
-from workloads.tclsta.model import TwoStreams, View
+from workloads.tclsta.model import TwoStreams, View, split_streams
 
 Pixels = NDArray[np.uint8]
 
@@ -40,7 +40,7 @@ def plot_clips(inputs: Tensor, view: View, classes: Sequence[str], targets: NDAr
     yellow.
 
     Args:
-        inputs: (T, B, 3, S, S).
+        inputs: (T, B, F + 2, S, S).
         view: the model's output for them.
         classes: names of the classes.
         targets: (B,) class numbers.
@@ -87,11 +87,12 @@ def _names(classes: Sequence[str]) -> Pixels:
 
 
 def _film(clip: Tensor, view: View, n: int) -> Pixels:
-    frames = np.clip(clip[:, 0].numpy(), 0, 1)
+    pixels, motion = split_streams(clip)
+    frames = np.clip(pixels.mean(1).numpy(), 0, 1)
     seen = np.repeat(frames[..., None], 3, axis=3)
     # Blue is dimmed where the stream does not look: it is white where it looks and yellow elsewhere.
     seen[..., 2] *= _spread(view.static.spatial_attention[:, n].numpy(), frames.shape[-1])
-    events = np.abs(clip[:, 1:].numpy())  # for optical flow, the size of its columns and rows
+    events = np.abs(motion.numpy())  # for optical flow, the size of its columns and rows
     moved = np.stack((events[:, 1], events[:, 0], np.zeros_like(frames)), axis=3)
     both = np.concatenate((seen, moved), axis=2).repeat(_ZOOM, 1).repeat(_ZOOM, 2)
     strips = [_strip(stream, n, both.shape[2]) for stream in (view.static, view.motion)]
@@ -117,11 +118,10 @@ def _strip(stream: StreamView, n: int, width: int) -> NDArray[np.float32]:
 
 
 def plot_attention(model: TwoStreams, inputs: Tensor) -> bytes:
-    """A PNG file for an input (T, 1, 3, S, S): a row of frames for each stream, with its attention."""
-    view, clip = model.view(inputs), inputs[:, 0]
-    static = _row("static stream", clip[:, 0], view.static)
-    motion = _row("motion stream", clip[:, 1:].abs().sum(1), view.motion)
-    return png(np.vstack([np.asarray(static), np.asarray(motion)]))
+    """A PNG file for an input (T, 1, F + 2, S, S): a row of frames for each stream, with its attention."""
+    view, (frames, motion) = model.view(inputs), split_streams(inputs[:, 0])
+    rows = _row("static stream", frames.mean(1), view.static), _row("motion stream", motion.abs().sum(1), view.motion)
+    return png(np.vstack([np.asarray(row) for row in rows]))
 
 
 def _row(title: str, frames: Tensor, stream: StreamView) -> Image.Image:

@@ -65,8 +65,8 @@ class Settings(ClassificationSettings):
     """Number of frames in a clip, and of time steps of the network."""
     size: Annotated[int, Range(16)] = 24
     """Rows and columns of a frame, in pixels."""
-    model: Literal["conv3", "vgg9", "vgg11", "sew_resnet18", "dvs_gesture", "nmnist", "transformer"] = "conv3"
-    """The backbone of each stream: three convolutions, or the convolutions of a network of `neuro_engine.models`."""
+    model: str = "conv3"
+    """The network whose backbone each stream has, one of `neuro_engine.models.backbone_names()`."""
     streams: Literal["both", "motion"] = "both"
     """`motion`: the whole `model` classifies the motion stream alone, without the heads of TCLSTA."""
     width: Annotated[float, Range(0.01)] = 1.0

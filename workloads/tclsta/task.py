@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import replace
-from functools import partial
 
 import numpy as np
 import torch
 from torch import Tensor
 
-from neuro_engine.calibration import calibrate
 from neurofed import metrics
-from neurofed.errors import ConfigError
+from workloads.backbones import blame_setting
 from workloads.data.dataset import Labelled, Splits
 from workloads.dataset_task import ClassificationTask
 from workloads.optimizers import create_optimizer
@@ -24,7 +22,7 @@ from workloads.task import M, RoundContext, evaluation_mode
 from workloads.tclsta import videos
 from workloads.tclsta.datasets import GeneratedClips, load_splits
 from workloads.tclsta.inference import describe_file_input
-from workloads.tclsta.model import Backbones, TwoStreams, build, published_backbone
+from workloads.tclsta.model import TwoStreams, build
 from workloads.tclsta.plots import plot_attention, plot_clips, plot_confusion, plot_fusion
 from workloads.tclsta.settings import Settings
 from workloads.tclsta.stages import Clock, Stage, stage_in_round
@@ -43,7 +41,7 @@ HOST_MACS = "host-macs"
 
 
 class ClipClassifier(ClassificationTask[Settings, M]):
-    """The data and the loss of TCLSTA, for a model that maps (T, B, 3, S, S) to log-probabilities."""
+    """The data and the loss of TCLSTA, for a model that maps (T, B, F + 2, S, S) to log-probabilities."""
 
     def __init__(self, settings: Settings, seed: int) -> None:
         super().__init__(settings, seed)
@@ -61,17 +59,14 @@ class ClipClassifier(ClassificationTask[Settings, M]):
         return load_splits(self.settings, self.seed, own)
 
     def encode(self, arrays: Array, rng: np.random.Generator | None = None) -> Tensor:
-        """Put time first in examples (B, T, 3, S, S)."""
+        """Put time first in examples (B, T, F + 2, S, S)."""
         return torch.from_numpy(np.ascontiguousarray(arrays.swapaxes(0, 1), np.float32))
 
-    def calibrate(self, model: M) -> None:
-        """Set the gains of the backbones in place. Uses generated clips that neither training nor test uses.
-
-        It uses generated clips even if the task's examples are recordings, because recordings belong to a worker.
-        """
+    def calibration_inputs(self) -> Tensor:
+        """Generated clips that neither training nor test uses, even if the examples are a worker's recordings."""
         clips = GeneratedClips(replace(self.settings, data="actions12"), self.seed, "calibration")
         count = _CALIBRATION_CLIPS_PUBLISHED if self._published else _CALIBRATION_CLIPS
-        calibrate(model, self.collate(clips.read(range(count))).inputs)
+        return self.collate(clips.read(range(count))).inputs
 
     def loss(self, outputs: Tensor, targets: Tensor) -> Tensor:
         """Cross-entropy in nats: summed over the heads, mean over the clips.
@@ -95,7 +90,7 @@ class Tclsta(ClipClassifier[TwoStreams]):
     def create_model(self) -> TwoStreams:
         """Both backbones and all heads."""
         s = self.settings
-        try:
+        with blame_setting("size"):
             return build(
                 classes=len(self.classes),
                 channels=s.channels,
@@ -107,10 +102,16 @@ class Tclsta(ClipClassifier[TwoStreams]):
                 clock=Clock(),
                 flow=self._flow,
                 neuron=s.neuron,
-                published=partial(published_backbone, s, self._leak) if self._published else None,
+                model=s.model,
+                size=s.size,
+                width=s.width,
+                norm=s.norm if self._published else "weight",
             )
-        except ValueError as error:
-            raise ConfigError(f"setting 'size': {error}") from None
+
+    def calibrate(self, model: TwoStreams) -> None:
+        """Load pretrained weights, and set the gains of all other spiking layers."""
+        with blame_setting("model"):
+            model.backbones.initialize(self.calibration_inputs())
 
     def head_names(self, model: TwoStreams) -> list[str]:
         """The last layer of each head, and the fusion weights if each class has its own."""
@@ -196,9 +197,9 @@ def host_macs(model: TwoStreams, frames: int, size: int) -> dict[str, int]:
     Returns:
         The count for `inference`, and for each stage that of its forward and backward pass in training.
     """
-    backbones = model.layers["backbones"]
-    assert isinstance(backbones, Backbones)
-    maps = torch.zeros(2, frames, 1, backbones.features, backbones.side(size), backbones.side(size))
+    backbone = model.backbones.static
+    map_size = backbone.spec.map_size(size)
+    maps = torch.zeros(2, frames, 1, backbone.out_channels, map_size, map_size)
     macs = {"inference": _count_macs(model, maps, Stage.TOGETHER, backward=False)}
     for stage in Stage:
         if stage is Stage.COLLABORATION and not model.heads(maps, stage).verdict.losses:

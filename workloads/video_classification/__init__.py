@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from workloads.backbones import BackbonePlugin
 from workloads.base import Workload
-from workloads.plugin import Plugin
 from workloads.tclsta.settings import Settings as TclstaSettings
 from workloads.video_classification.settings import PRESETS, Settings
 
-WORKLOAD: Workload[Settings | TclstaSettings] = Plugin(
+WORKLOAD: Workload[Settings | TclstaSettings] = BackbonePlugin(
     "video-classification",
     "12 classes of moving handwritten digits, which differ in shape and direction of motion",
     PRESETS,

@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
-
-from torch import nn
-
-from neuro_engine.layers import Flatten, MaxPool2d, Readout, SpikingConv2d
+from neuro_engine.models import BuildOptions, build_classifier
 from neuro_engine.network import SpikingNetwork
-from neuro_engine.neuron import LIF
-from neuro_engine.surrogate import triangle
+from workloads.backbones import choose_width
 
 
 def build(*, classes: int, size: int, channels: int, leak: float) -> SpikingNetwork:
@@ -24,16 +19,5 @@ def build(*, classes: int, size: int, channels: int, leak: float) -> SpikingNetw
     Returns:
         A network from (T, B, 1, S, S) to (B, classes).
     """
-    neuron = LIF(leak=leak)
-    layers: OrderedDict[str, nn.Module] = OrderedDict()
-    inputs = 1
-    for n in (1, 2, 3):
-        outputs = n * channels
-        layers[f"conv{n}"] = SpikingConv2d(
-            inputs, outputs, 3, padding=1, neuron=neuron, surrogate=triangle(), analog_input=n == 1
-        )
-        layers[f"pool{n}"] = MaxPool2d(2)
-        inputs = outputs
-    layers["flatten"] = Flatten()
-    layers["readout"] = Readout(inputs * (size // 8) ** 2, classes, leak=leak)
-    return SpikingNetwork(layers)
+    options = BuildOptions(width=choose_width("conv3", channels), leak=leak)
+    return build_classifier("conv3", classes, in_channels=1, size=size, options=options)

@@ -443,7 +443,8 @@ def test_a_published_network_is_the_backbone_of_both_streams(name):
         optimizer.step()
     backbones = model.layers["backbones"]
     assert all(stream["conv1"].weight.grad.any() for stream in (backbones.static, backbones.motion))
-    assert backbones(batch.inputs).shape[3:] == (backbones.features, backbones.side(34), backbones.side(34))
+    side = backbones.static.spec.map_size(34)
+    assert backbones(batch.inputs).shape[3:] == (backbones.static.out_channels, side, side)
     assert task.evaluate(model)["host-macs/inference"] > 0
     assert task.samples(model)
 
@@ -451,7 +452,7 @@ def test_a_published_network_is_the_backbone_of_both_streams(name):
 @pytest.mark.parametrize(
     ("given", "text"),
     [
-        ({"model": "vgg11"}, "'size': expected an input of at least 32"),
+        ({"model": "vgg11"}, "'size': vgg11: expected an input of at least 32"),
         ({"model": "transformer"}, "needs workload.streams=motion"),
         ({"streams": "motion"}, "set workload.model"),
         ({"model": "vgg9", "neuron": "relu"}, "needs workload.model=conv3"),
