@@ -152,7 +152,7 @@ def _create_web_server(options: ServerOptions) -> WebServer | None:
 def _create_join_endpoint(options: ServerOptions, address: str) -> JoinEndpoint:
     from server.web.invitation import JoinEndpoint
 
-    return JoinEndpoint.of(
+    return JoinEndpoint.from_options(
         address, options.security, options.enrol_dir, options.enrol_listen, makes_tokens=options.http_enrol
     )
 

@@ -232,7 +232,7 @@ class FleetClient:
         stream = self._stream = _Stream(joined.node_id)
         stream.send(fleet_pb2.WorkRequest(hello=fleet_pb2.Hello(session=joined.session)))
         reports = self._report(call, stream, joined.heartbeat_s)
-        helpers = [asyncio.create_task(_write(call, stream)), asyncio.create_task(reports)]
+        background_tasks = [asyncio.create_task(_write(call, stream)), asyncio.create_task(reports)]
         try:
             async for frame in call:
                 self._handle(stream, frame)
@@ -244,9 +244,9 @@ class FleetClient:
             _LOG.warning("closing the stream to %s: %s", self._address, error)
         finally:
             self._stream = None
-            for helper in helpers:
-                helper.cancel()
-            await asyncio.gather(*helpers, return_exceptions=True)
+            for background_task in background_tasks:
+                background_task.cancel()
+            await asyncio.gather(*background_tasks, return_exceptions=True)
             call.cancel()
 
     async def _report(self, call: Any, stream: _Stream, interval_s: float) -> None:
@@ -295,7 +295,7 @@ class FleetClient:
             case "verdict":
                 stream.outbox.withdraw(response.verdict.task_id)
                 self._jobs.forget(response.verdict.task_id)
-                if not stream.incoming and not self._jobs.holds(stream.announced_task_id):
+                if not stream.incoming and not self._jobs.has_task_id(stream.announced_task_id):
                     self._blob = None
                 if not response.verdict.accepted:
                     _LOG.warning("the result of %s was refused: %s", response.verdict.task_id, response.verdict.reason)
@@ -303,13 +303,13 @@ class FleetClient:
                 self._withdraw(stream, response.cancel.task_id)
             case "drain":
                 self._leaving = LeftFederationError(response.drain.reason)
-        if self._leaving and not stream.incoming and not self._jobs.holds(stream.announced_task_id):
+        if self._leaving and not stream.incoming and not self._jobs.has_task_id(stream.announced_task_id):
             raise self._leaving
 
     def _accept_task(self, stream: _Stream, task: fleet_pb2.Task) -> None:
         """Accept a task. Ask only for the part of its blob that has not arrived yet."""
         stream.announced_task_id, stream.incoming = task.task_id, None
-        if self._jobs.has(task):
+        if self._jobs.has_same_work(task):
             stream.received(task.content.blob.size_bytes)
             if finished := self._jobs.finished(task):
                 stream.offer(finished)

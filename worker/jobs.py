@@ -95,11 +95,11 @@ class TaskRunner:
         self.busy = asyncio.Event()
         """Set while a task is running."""
 
-    def holds(self, task_id: str) -> bool:
+    def has_task_id(self, task_id: str) -> bool:
         """True if a task with this id is running, or its result is kept."""
         return any(job is not None and job.task.task_id == task_id for job in (self._running, self._finished))
 
-    def has(self, task: fleet_pb2.Task) -> bool:
+    def has_same_work(self, task: fleet_pb2.Task) -> bool:
         """True if a task with the same work is running, or its result is kept."""
         return any(job is not None and _is_same_work(job.task, task) for job in (self._running, self._finished))
 

@@ -34,16 +34,18 @@ class FolderWatch:
 
     Args:
         folders: the folders, by the name of their data.
-        tells: what the aggregator learns about the data.
+        disclosure: what the aggregator learns about the data.
         state: folder in which the number of deleted examples survives a restart.
 
     Attributes:
         offers: the current offers, sorted by name.
     """
 
-    def __init__(self, folders: Mapping[str, Path], tells: Disclosure = "classes", state: Path | None = None) -> None:
+    def __init__(
+        self, folders: Mapping[str, Path], disclosure: Disclosure = "classes", state: Path | None = None
+    ) -> None:
         self._turnover = {name: Turnover(state and state / f"files-{name}.safetensors") for name in folders}
-        self._folders, self._disclosure = folders, tells
+        self._folders, self._disclosure = folders, disclosure
         self._logged: dict[str, str] = {}
         self.offers: tuple[DataOffer, ...] = ()
 
@@ -55,10 +57,10 @@ class FolderWatch:
 
     def look(self) -> float:
         """Scan the folders and update `offers`. Returns the CPU time of the scan, in seconds."""
-        began_s = time.thread_time()
+        started_s = time.thread_time()
         found = {name: self._scan_folder(name, folder) for name, folder in self._folders.items()}
         self.offers = tuple(offer for _, offer in sorted(found.items()) if offer is not None)
-        return time.thread_time() - began_s
+        return time.thread_time() - started_s
 
     def _scan_forever(self, took_s: float) -> None:
         while True:

@@ -142,7 +142,7 @@ class _Handlers:
     async def log_in(self, request: Request) -> Response:
         """Exchange a token for a cookie."""
         body = await _read_body(request, _MAX_TOKEN_BYTES)
-        found = request.state.gate.cookie_for(body.decode(errors="replace").strip())
+        found = request.state.gate.make_cookie(body.decode(errors="replace").strip())
         if found is None:
             return JSONResponse({"error": "the token is not valid"}, 401)
         response = JSONResponse({"role": found[1], "version": version()})
@@ -182,7 +182,7 @@ class _Handlers:
     async def snapshot(self, request: Request) -> Response:
         """The current state of a run."""
         feed = await self._feeds.get(request.path_params["run_id"])
-        return JSONResponse(feed.whole())
+        return JSONResponse(feed.full_state())
 
     async def events(self, request: Request) -> Response:
         """Stream a run's events and changes."""

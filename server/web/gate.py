@@ -88,7 +88,7 @@ class AccessControl:
         if scope["type"] != "http":
             return
         headers = Headers(scope=scope)
-        role = self.role_of(headers)
+        role = self.find_role(headers)
         scope.setdefault("state", {}).update(role=role, gate=self)
         refusal = self._check_request(scope, headers, role)
 
@@ -101,13 +101,13 @@ class AccessControl:
 
         await (refusal or self._app)(scope, receive, send_with_headers)
 
-    def cookie_for(self, token: str) -> tuple[str, Role] | None:
+    def make_cookie(self, token: str) -> tuple[str, Role] | None:
         """The cookie for a token, valid until this process ends; None if the token is not valid."""
         digest = self._digest(token)
         role = self._roles.get(digest)
         return (digest, role) if role else None
 
-    def role_of(self, headers: Headers) -> Role | None:
+    def find_role(self, headers: Headers) -> Role | None:
         """The caller's role; None without a valid token."""
         if not self._roles:
             return Role.OPERATOR

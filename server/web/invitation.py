@@ -52,7 +52,7 @@ class JoinEndpoint:
     ca: CaFolder | None = None
 
     @classmethod
-    def of(
+    def from_options(
         cls, address: str, security: Security, ca_folder: Path | None, enrol_listen: str | None, *, makes_tokens: bool
     ) -> JoinEndpoint:
         """The entrance of an aggregator.

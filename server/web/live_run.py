@@ -93,7 +93,7 @@ class Feed:
         """Stop following the run."""
         self._task.cancel()
 
-    def whole(self) -> JsonObject:
+    def full_state(self) -> JsonObject:
         """The complete state."""
         self._publish()
         return {
@@ -116,11 +116,11 @@ class Feed:
         number = self._number_after(after)
         if number is None:
             number, seq = self._next_number, self._seq
-            whole = self._full_state_frame(has_events=after is not None)
+            full_state = self._full_state_frame(has_events=after is not None)
             if after is not None:
                 async for events in self._read_missed(after.seq if after.seq <= seq else 0, seq):
                     yield _encode_message("events", {"events": events}, str(events[-1]["seq"]))
-            yield whole
+            yield full_state
         while True:
             first = self._ring[0].number if self._ring else self._next_number
             if number < first:
@@ -142,8 +142,8 @@ class Feed:
         """
         key = (self._next_number, int(asyncio.get_running_loop().time()), has_events)
         if self._cached_frame[0] != key:
-            whole = self.whole() | ({"events": []} if has_events else {})
-            self._cached_frame = key, _encode_message("news", whole, f"{self._epoch}-{self._seq}")
+            full_state = self.full_state() | ({"events": []} if has_events else {})
+            self._cached_frame = key, _encode_message("news", full_state, f"{self._epoch}-{self._seq}")
         return self._cached_frame[1]
 
     def _number_after(self, position: StreamPosition | None) -> int | None:

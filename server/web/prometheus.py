@@ -66,17 +66,17 @@ class _RunCollector(Collector):
         yield gauge("viewers", "Viewers of the web page.", values=unlabelled_sample(self._feeds.viewers))
         yield from _board_metrics(self._feeds.boards())
         if self._feed:
-            whole = self._feed.whole()
-            rounds = [whole["rounds"][round_number] for round_number in sorted(whole["rounds"])]
+            state = self._feed.full_state()
+            rounds = [state["rounds"][round_number] for round_number in sorted(state["rounds"])]
             all_attempts = [*map(round_view, self._feed.snapshot.undone), *rounds]
-            yield from _run_metrics(whole["run"], rounds, all_attempts)
+            yield from _run_metrics(state["run"], rounds, all_attempts)
             missing = count_missing_workers(self._feed.snapshot)
             yield gauge("run_missing_workers", "Workers that a waiting run lacks.", values=unlabelled_sample(missing))
-            yield from _quality_metrics(whole["run"])
+            yield from _quality_metrics(state["run"])
             yield from _cost_metrics(all_attempts)
-            yield from _worker_metrics(whole["workers"], rounds, all_attempts)
-            yield from _private_data_metrics(whole["run"])
-            yield from _standing_metrics(whole["run"], whole["boards"])
+            yield from _worker_metrics(state["workers"], rounds, all_attempts)
+            yield from _private_data_metrics(state["run"])
+            yield from _standing_metrics(state["run"], state["boards"])
 
 
 def _board_metrics(boards: list[JsonObject]) -> Iterator[Metric]:

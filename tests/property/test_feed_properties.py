@@ -42,7 +42,7 @@ STEPS = st.lists(
 def test_each_event_once_and_the_state_at_the_end(steps: list[tuple[str, object]], ring: int) -> None:
     with (
         tempfile.TemporaryDirectory() as folder,
-        mock.patch.multiple(feed_module, PERIOD_S=0.001, RING=ring),
+        mock.patch.multiple(feed_module, PERIOD_S=0.001, RING_FRAMES=ring),
         contextlib.closing(new_run(Path(folder)).log) as log,
     ):
         log.close()
@@ -80,7 +80,7 @@ async def _follow(folder: Path, steps: list[tuple[str, object]]) -> None:
         frames = feed.frames(StreamPosition.parse(viewer.last) or StreamPosition(0))
     await frames.aclose()
     assert viewer.seen == list(range(1, run.log.seq + 1))
-    assert viewer.rounds == json.loads(json.dumps(feed.whole()["rounds"]))
+    assert viewer.rounds == json.loads(json.dumps(feed.full_state()["rounds"]))
     assert viewer.whole["run"]["state"] == "completed"
     run.log.close()
     feed.close()

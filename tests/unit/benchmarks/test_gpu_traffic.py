@@ -25,7 +25,7 @@ def test_counters_are_summed_over_kernels():
 def test_a_page_without_counters_says_why():
     with pytest.raises(ValueError, match="missing in the output: ==ERROR== ERR_NVGPUCTRPERM"):
         read_counters("==PROF== Connected\n==ERROR== ERR_NVGPUCTRPERM: no permission\n")
-    with pytest.raises(ValueError, match="got: no kernels"):
+    with pytest.raises(ValueError, match="in the output: no kernels"):
         read_counters("")
 
 

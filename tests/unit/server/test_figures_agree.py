@@ -57,7 +57,7 @@ def served(folder: Path) -> tuple[dict[str, Any], Any, dict[str, float]]:
         feeds = Feeds(runs, fleet)
         feed = await feeds.get("r")
         body, _ = exposition(feed, feeds, folder, "")
-        (entry,), page = runs.entries(), feed.whole()["run"]["figures"]
+        (entry,), page = runs.entries(), feed.full_state()["run"]["figures"]
         feeds.close()
         await asyncio.to_thread(runs.close, stop=False)
         sums: dict[str, float] = {}

@@ -26,7 +26,7 @@ def entrance(
     pki: Path, address: str = "0.0.0.0:9050", *, enrols: bool = True, makes_tokens: bool = False
 ) -> JoinEndpoint:
     ca = pki / "ca" if enrols else None
-    return JoinEndpoint.of(address, Security(pki / "server"), ca, None, makes_tokens=makes_tokens)
+    return JoinEndpoint.from_options(address, Security(pki / "server"), ca, None, makes_tokens=makes_tokens)
 
 
 @pytest.mark.parametrize(

@@ -95,7 +95,7 @@ def test_what_is_kept_does_not_grow_with_the_events(run: Run) -> None:
         assert len(feed._ring) <= feed_module.RING_FRAMES
         assert len(feed._recent) <= feed_module._RECENT_EVENTS
         assert not feed._pending
-        assert len(json.dumps(feed.whole())) < 20_000
+        assert len(json.dumps(feed.full_state())) < 20_000
 
     within_a_minute(scenario())
 
