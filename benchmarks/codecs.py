@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
-from flwr.app import ArrayRecord, ConfigRecord, Context, Message, MetricRecord, RecordDict
+from flwr.app import ConfigRecord, Context, Message, MetricRecord, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
 from flwr.serverapp import Grid
 from google.protobuf.message import Message as Payload
@@ -37,8 +37,12 @@ from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import rule
 from server.fleet.quarantine import Quarantine
+from server.rounds.background import BackgroundThread
+from server.rounds.checkpoint import Checkpoint
+from server.rounds.evaluation import Evaluator
+from server.rounds.loop import LoopHooks, RoundLoop
 from server.rounds.model_exchange import Wire
-from server.rounds.strategy import RuleStrategy
+from server.rounds.strategy import RoundPolicy, RuleStrategy
 from worker.client_app import build_app
 from workloads import registry
 from workloads.parameters import load_state, state_arrays
@@ -81,26 +85,22 @@ class Federation:
         self._task.calibrate(model)
         run = self._run
         events: list[Payload] = []
-        strategy = RuleStrategy(
-            rule(run.strategy),
-            partitions=WORKERS,
-            quorum=WORKERS,
-            wire=Wire(run.codec, spec.settings_of(run, "codec"), run.seed, WORKERS, lambda: initial),
-            quarantine=Quarantine(RUN_ID, events.append),
-            emit=events.append,
-            after_round=lambda *_: None,
-        )
+        wire = Wire(run.codec, spec.settings_of(run, "codec"), run.seed, WORKERS, lambda: initial)
+        policy, emit = RoundPolicy(partitions=WORKERS, quorum=WORKERS), events.append
+        strategy = RuleStrategy(rule(run.strategy), policy, Quarantine(RUN_ID, emit), emit, wire)
         config = ConfigRecord({**spec.to_task_config(run), "num-server-rounds": rounds, BEGUN: 1.0})
         flower.set_identity(1, flower.SERVER_NODE_ID)
         accuracies: dict[int, float] = {}
 
-        def evaluate(round_number: int, arrays: ArrayRecord) -> None:
-            if round_number % every == 0:
-                load_state(model, flower.to_numpy(arrays))
-                accuracies[round_number] = self._task.evaluate(model)["accuracy"]
+        def evaluate(saved: Checkpoint) -> None:
+            if saved.round_number % every == 0:
+                load_state(model, saved.model)
+                accuracies[saved.round_number] = self._task.evaluate(model)["accuracy"]
 
-        first, grid = flower.to_record(state_arrays(model)), cast(Grid, self._grid)
-        strategy.start(grid, first, rounds, train_config=config, evaluate_fn=evaluate)
+        no_test_data = Evaluator(None, emit, BackgroundThread())
+        loop = RoundLoop(run, config, strategy, cast(Grid, self._grid), no_test_data, LoopHooks(emit, evaluate))
+        loop.start_at(Checkpoint(0, state_arrays(model), {}))
+        loop.run(rounds)
         if bad := [event for event in events if isinstance(event, monitor_pb2.ResultRejected)]:
             raise RunFailedError(f"the updates cannot be aggregated: {bad[0].reason}")
         return TrainingResult(accuracies, self._grid.bytes_up, self._grid.bytes_down)

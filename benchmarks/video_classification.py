@@ -23,6 +23,7 @@ from neuro_engine.trace import Trace
 from neurofed import metrics
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import Model
+from worker.trainer import LocalOptions
 from workloads.parameters import load_state
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.model import TwoStreams
@@ -146,7 +147,10 @@ def measure_costs(preset: str) -> Row:
     for round_number in range(1, settings.rounds + 1):
         stage = stage_in_round(settings, round_number).value
         if f"chip_uj_a_clip_modelled/{stage}" not in row:
-            numbers = federation.trainer.train(dict(arrays), 0, WORKERS, round_number, ignore_progress, 0.05).numbers
+            few = LocalOptions(work=0.05)
+            numbers = federation.trainer.train(
+                dict(arrays), 0, WORKERS, round_number, ignore_progress, options=few
+            ).numbers
             clips = numbers[metrics.STEPS] * settings.batch_size
             row[f"chip_uj_a_clip_modelled/{stage}"] = 1e6 * numbers[metrics.ENERGY_J] / clips
             row[f"host_macs_a_clip_counted/{stage}"] = macs[f"{HOST_MACS}/{stage}"]

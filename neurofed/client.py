@@ -17,7 +17,8 @@ from neurofed.link import channels
 from neurofed.link.addresses import split_address
 from neurofed.report.data import report_data
 from neurofed.security.options import Security
-from neurofed.spec import DEFAULT_PORT, OPTIONS
+from neurofed.spec import DEFAULT_PORT, OPTIONS, read_initial_file
+from neurofed.transport.framing import CHUNK_BYTES
 from neurofed.v1 import control_pb2, monitor_pb2
 from neurofed.v1.control_pb2_grpc import ControlServiceStub
 from neurofed.v1.monitor_pb2_grpc import MonitorServiceStub
@@ -85,7 +86,7 @@ class AggregatorClient:
         self._channel.close()
 
     def submit(self, run_spec: control_pb2.RunSpec, run_id: str = "") -> str:
-        """Submit a run, and return its name.
+        """Submit a run, and return its name. If it starts from a model file of this machine, the file is sent.
 
         Raises:
             VersionMismatchError: if the run has an option for which the aggregator is too old.
@@ -98,9 +99,25 @@ class AggregatorClient:
                 f"{__version__}"
             )
         request = control_pb2.SubmitRunRequest(spec=run_spec, run_id=run_id)
+        if content := read_initial_file(run_spec):
+            request.spec.initial = self._upload_model(Path(run_spec.initial).name, content)
         with self._convert_errors():
             response: control_pb2.SubmitRunResponse = self._control.SubmitRun(request, timeout=_CALL_TIMEOUT_S)
         return response.run_id
+
+    def _upload_model(self, file_name: str, content: bytes) -> str:
+        chunks = (content[start : start + CHUNK_BYTES] for start in range(0, len(content), CHUNK_BYTES))
+        requests = (control_pb2.UploadModelRequest(file_name=file_name, chunk=chunk) for chunk in chunks)
+        with self._convert_errors():
+            try:
+                response: control_pb2.UploadModelResponse = self._control.UploadModel(requests)
+            except grpc.RpcError as error:
+                if error.code() != grpc.StatusCode.UNIMPLEMENTED:
+                    raise
+                raise VersionMismatchError(
+                    f"the aggregator at {self._address} is too old for model files: update it to neurofed {__version__}"
+                ) from None
+        return response.initial
 
     def runs(self) -> list[control_pb2.RunEntry]:
         """The aggregator's runs, newest first."""

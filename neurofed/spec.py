@@ -11,6 +11,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -45,6 +46,8 @@ STRATEGY_GROUP = "neurofed.strategies"
 """Entry-point group of aggregation rules from other packages."""
 SELECTIONS = ("all", "uniform", "data-size", "energy", "utility")
 PRIVACY = ("none", "dp", "dp-adaptive", "secure-aggregation")
+MODEL_FILE_SUFFIX = ".safetensors"
+MAX_MODEL_FILE_BYTES = 1 << 30
 MAX_WORKERS = 10_000
 MAX_ROUNDS = 1_000_000
 
@@ -166,8 +169,8 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
               "Train on the workers' private data set of this name. Default: the workload's public data.",
               feature=_PRIVATE_DATA_FEATURE, metavar="NAME"),
     RunOption("initial", "", HelpSection.COMMON,
-              "Fine-tune: start with the weights of RUN, a run in the same folder of runs.",
-              feature=_CONTINUAL_FEATURE, metavar="RUN"),
+              "Fine-tune: start with the weights of a run in the same folder of runs, or of a model file.",
+              feature=_CONTINUAL_FEATURE, metavar="RUN|FILE"),
 
     RunOption("strategy", STRATEGIES[0], HelpSection.ALGORITHM,
               f"Aggregation rule: {', '.join(STRATEGIES)}.", metavar="NAME"),
@@ -268,7 +271,7 @@ def validate(spec: RunSpec) -> None:
         value, limit = getattr(spec, option.name), option.limit
         if limit and not limit.allows(value, spec.workers):
             raise ConfigError(f"{option.key}: expected {limit.expected.format(workers=spec.workers)}, got {value!r}")
-    if spec.initial:
+    if spec.initial and not spec.initial.endswith(MODEL_FILE_SUFFIX):
         require_run_id(spec.initial, "initial")
     if spec.data:
         require_data_name(spec.data)
@@ -298,6 +301,23 @@ def require_run_id(run_id: str, option: str = "run id") -> str:
     if not _RUN_ID_PATTERN.fullmatch(run_id):
         raise ConfigError(f"{option}: invalid name {run_id!r}: use 1 to 100 letters, digits, '.', '_' or '-'")
     return run_id
+
+
+def read_initial_file(spec: RunSpec) -> bytes:
+    """Read the model file on this machine that `initial` names. Empty if it names something in the folder of runs.
+
+    Raises:
+        ConfigError: if the file cannot be read, is empty, or is too large.
+    """
+    path = Path(spec.initial).expanduser()
+    if not spec.initial.endswith(MODEL_FILE_SUFFIX) or (_RUN_ID_PATTERN.fullmatch(spec.initial) and not path.is_file()):
+        return b""
+    try:
+        if not 0 < (size_bytes := path.stat().st_size) <= MAX_MODEL_FILE_BYTES:
+            raise ConfigError(f"--initial: expected a file of 1 to {MAX_MODEL_FILE_BYTES} bytes, got {size_bytes}")
+        return path.read_bytes()
+    except OSError as error:
+        raise ConfigError(f"--initial: cannot read the model file {path}: {error.strerror}") from None
 
 
 def parse_settings(pairs: Iterable[str]) -> dict[str, str]:

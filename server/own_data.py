@@ -19,6 +19,8 @@ from workloads.own_data import Layout, OwnData, find_similar_names, format_class
 
 CLASSES = "classes"
 """The workload's setting for the classes."""
+NON_IID_ADVICE = "--set workload.optimizer=sgd --set workload.lr=0.02"
+"""It beats the default in every non-IID setting of `benchmarks.non_iid`. No aggregation rule does."""
 _FEW = 0.8
 """If workers have on average less than this fraction of the classes, their models drift apart."""
 
@@ -124,14 +126,20 @@ def _require_distinct(owners: Mapping[str, list[str]]) -> None:
         )
 
 
-def advice(run: RunSpec, workers: Iterable[Offering]) -> str:
-    """A hint for runs whose workers have different classes; empty for other runs."""
-    classes = [set(worker.data[run.data].classes) for worker in workers]
-    all_classes = set().union(*classes)
-    shares = [len(own) / len(all_classes) for own in classes if own]
-    if run.strategy not in ("", "fedavg") or not shares or sum(shares) / len(shares) >= _FEW:
-        return ""
-    return "the workers have different classes: --strategy scaffold usually gives a better model than fedavg"
+def advice(run: RunSpec, workers: Iterable[Offering]) -> list[str]:
+    """Notes for the user about the workers' data."""
+    offers = {worker.name: worker.data[run.data] for worker in workers}
+    all_classes = set().union(*(offer.classes for offer in offers.values()))
+    shares = [len(offer.classes) / len(all_classes) for offer in offers.values() if offer.classes]
+    notes = []
+    if shares and sum(shares) / len(shares) < _FEW and getattr(registry.settings_of(run), "optimizer", "") == "adam":
+        notes.append(f"the workers have different classes: in our measurements, {NON_IID_ADVICE} then learned more")
+    if run.privacy == "secure-aggregation" and (known := [name for name, offer in offers.items() if offer.examples]):
+        notes.append(
+            f"{', '.join(known[:5])} told their numbers of examples when they joined: "
+            "`neurofed worker join --data-tells name` hides them"
+        )
+    return notes
 
 
 def tests_in(folder: Path, run: RunSpec) -> OwnData:

@@ -7,6 +7,7 @@ has part p W + k of P W. So the run is the same, bit for bit, as with P W worker
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Callable, Container, Iterable, Mapping
 from typing import Any
@@ -25,11 +26,13 @@ from neurofed.v1.fleet_pb2 import DataOffer
 from server.aggregation import tree
 from server.fleet.service import FleetService
 from server.own_data import Participants, united
-from server.rounds import evaluation
+from server.rounds.evaluation import MIN_WAIT_S, combine_scores
 from server.rounds.grid import FleetGrid
-from server.rounds.strategy import RuleStrategy
+from server.rounds.strategy import RoundPolicy, RuleStrategy
 from server.runs.joining import await_workers
+from server.runs.outdated import describe_outdated
 
+_LOG = logging.getLogger(__name__)
 _RUN_NUMBER = 1
 _SUM = "sum"
 """The name of the record with the sum. It differs from the model's name, because a sum has other shapes than the model.
@@ -41,7 +44,15 @@ _SCORES_TIME = 0.8
 
 The upper aggregator waits as long as its round took. The relay's scores must arrive before that.
 """
-_SUMMED = (metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.OPS_DENSE, metrics.OPS_EXECUTED, metrics.STEPS, metrics.OWN)
+_SUMMED = (
+    metrics.ENERGY_J,
+    metrics.DRAM_BYTES,
+    metrics.OPS_DENSE,
+    metrics.OPS_EXECUTED,
+    metrics.STEPS,
+    metrics.OWN,
+    metrics.OUTDATED_WORKERS,
+)
 """A relay reports the sum of these metrics over its workers."""
 _LARGEST = (metrics.CHIP_S, metrics.CYCLES)
 """A relay reports the maximum of these times, because its workers train in parallel."""
@@ -55,8 +66,8 @@ class _GroupStrategy(RuleStrategy):
     _took_s = 0.0
     """Duration of the newest round."""
 
-    def _ask(self, number: int, config: ConfigRecord, grid: Grid, among: Container[int] | None = None) -> list[Message]:
-        messages = super()._ask(number, config, grid, among)
+    def _assign(self, grid: Grid, among: Container[int] | None = None) -> list[Message]:
+        messages = super()._assign(grid, among)
         group, groups = self.place
         for message in messages:
             task_config = flower.config_records(message.content)[CONFIG]
@@ -65,21 +76,21 @@ class _GroupStrategy(RuleStrategy):
         return messages
 
     def sum_of_round(
-        self, number: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid, timeout_s: float
+        self, number: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> tuple[ArrayRecord, MetricRecord]:
         """Let the workers train, and return the sum of their updates and the means of their metrics."""
         began_s = time.monotonic()
-        total, means = self.aggregate_train(number, self._exchange(number, arrays, config, grid, timeout_s))
-        if total is None or means is None:
-            raise DataError(f"round {number}: expected a sum, got none")
+        tasks = self.configure_train(number, arrays, config, grid)
+        total, means = self.aggregate_train(number, self.send(number, tasks, grid))
         self._took_s = time.monotonic() - began_s
         return total, means
 
     def scores_of_round(self, number: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid) -> MetricRecord:
         """The mean score of a round's model on the workers' held-out examples."""
-        limit_s = _SCORES_TIME * max(evaluation.LEAST_S, self._took_s)
-        found = list(self._scores_of_workers(number, arrays, config, grid, limit_s))
-        means = {k: v for k, v in evaluation.combined(found).items() if not k.startswith(f"{metrics.WORKERS}/")}
+        limit_s = _SCORES_TIME * max(MIN_WAIT_S, self._took_s)
+        tasks = self.configure_evaluate(number, arrays, config, grid)
+        found = self._read_scores(grid.send_and_receive(tasks, timeout=limit_s)).values()
+        means = {k: v for k, v in combine_scores(found).items() if not k.startswith(f"{metrics.WORKERS}/")}
         return MetricRecord({**means, metrics.NUM_EXAMPLES: sum(examples for examples, _ in found)})
 
 
@@ -158,24 +169,26 @@ class Relay:
         self._strategy.place = int(str(config["partition-id"])), int(str(config["num-partitions"]))
         self._reported = []
         number = int(str(config["server-round"]))
-        total, means = self._strategy.sum_of_round(number, arrays[ARRAYS], config, self._grid, run.round_timeout_s)
-        return RecordDict({_SUM: total, METRICS: MetricRecord({**dict(means), **_combined(self._reported)})})
+        total, means = self._strategy.sum_of_round(number, arrays[ARRAYS], config, self._grid)
+        numbers = {**dict(means), **_combined(self._reported)}
+        if outdated := [text for worker in self._fleet.workers() if (text := describe_outdated(run, worker))]:
+            _LOG.warning("%s", "; ".join(outdated))
+            numbers[metrics.OUTDATED_WORKERS] = numbers.get(metrics.OUTDATED_WORKERS, 0) + len(outdated)
+        return RecordDict({_SUM: total, METRICS: MetricRecord(numbers)})
 
     def _begin(self, run_id: str, run: RunSpec) -> None:
         flower.set_identity(_RUN_NUMBER, flower.SERVER_NODE_ID)
         participants = Participants.of(run)
         self._grid = FleetGrid(self._fleet, run_id, _RUN_NUMBER, takes_part=participants.include)
         members = sum(map(participants.include, self._fleet.workers())) if run.data else self._workers
-        self._strategy = _GroupStrategy(
-            tree.PARTIAL,
+        policy = RoundPolicy(
             partitions=self._workers,
-            own_data=bool(run.data),
-            equal_weights=run.equal_weights,
             quorum=self._least or members // 2 + 1,
-            quarantine=self._grid.quarantine,
-            emit=self._note,
-            after_round=lambda _number, _model, _state: None,
+            timeout_s=run.round_timeout_s,
+            private_data=bool(run.data),
+            equal_weights=run.equal_weights,
         )
+        self._strategy = _GroupStrategy(tree.PARTIAL, policy, self._grid.quarantine, self._note)
         self._run_id = run_id
 
     def _await_workers(self) -> None:

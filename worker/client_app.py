@@ -42,13 +42,14 @@ from neurofed.transport.record_names import (
 )
 from neurofed.v1 import records_pb2
 from neurofed.v1.control_pb2 import RunSpec
-from worker.continual.replay import Replay
+from worker.continual.replay import ReplayMemory
+from worker.disclosure import disclose_scores, disclose_training
 from worker.gradient_correction import Controlled, add_proximal_term
 from worker.jobs import RunningTask
 from worker.own_data import FOLDER, OwnFolder, own_numbers, private_errors
 from worker.secagg_app import Masking
 from worker.task import Asked, Kept
-from worker.trainer import Arrays, LocalResult, Received, Report, Trainer, run_key
+from worker.trainer import Arrays, LocalOptions, LocalResult, Received, Report, Trainer, run_key
 from worker.update_codec import Holder, Sender, activity
 from workloads.own_data import DecodeCache, OwnData
 
@@ -102,15 +103,13 @@ def _evaluate(message: Message, context: Context, trainers: _Trainers, take: Tak
         return _lacks_model(message, asked)
     personal = kept.load(_PERSONAL) if trainer.initial else {}
     if purpose != CANDIDATE:
-        take(_received(kept, config, trainer, {**arrays, **personal}))
+        _hand_over(take, kept, config, trainer, arrays, personal)
     if purpose == HAND_OUT:
         return Message(RecordDict({METRICS: MetricRecord({metrics.NUM_EXAMPLES: 0})}), reply_to=message)
     own = trainers.use_own_data(trainer, config, context, kept, int(config[EVALUATED]))
     scores = trainer.evaluate(arrays, personal) if own.test else {}
     numbers = {name: float(score) for name, score in scores.items() if math.isfinite(score)}
-    # Secure aggregation hides the number of examples, so all scores get the same weight
-    count = min(1, len(own.test)) if config.get("privacy") == "secure-aggregation" else len(own.test)
-    table = MetricRecord({**numbers, metrics.NUM_EXAMPLES: count})
+    table = MetricRecord(dict(disclose_scores(trainer.run, numbers, len(own.test))))
     return Message(RecordDict({METRICS: table}), reply_to=message)
 
 
@@ -120,7 +119,7 @@ def _train(
     received, control, config = _inputs(message)
     asked = Asked.of(config, context.node_config)
     trainer = trainers.of(config, context)
-    kept = Kept(context, message, asked)
+    run, kept = trainer.run, Kept(context, message, asked)
     controlled = None if control is None else Controlled(control, kept.load(CONTROL))
     personal = kept.load(_PERSONAL) if trainer.initial else {}
     exchange = _ModelExchange(config, kept, asked)
@@ -130,21 +129,29 @@ def _train(
     own = trainers.use_own_data(trainer, config, context, kept, asked.round) if config.get("data") else None
     if own is not None and not own.train:
         raise PrivateError("expected training examples in the run's classes, this worker has none")
-    take(_received(kept, config, trainer, {**personal, **arrays}))
+    _hand_over(take, kept, config, trainer, arrays, personal)
 
     def prepare(network: nn.Module, optimizer: Optimizer) -> None:
         if controlled:
             controlled.attach(network, optimizer)
         add_proximal_term(optimizer, asked.mu)
 
-    replay = _replay(trainer.run, kept, asked)
-    result = trainer.train(arrays, asked.part, asked.parts, asked.round, report, asked.work, prepare, personal, replay)
+    def report_progress(done: int, steps: int, numbers: Mapping[str, float]) -> None:
+        report(done, steps, disclose_training(run, numbers))
+
+    replay = _replay(run, kept, asked)
+    options = LocalOptions(asked.work, personal, replay)
+    result = trainer.train(arrays, asked.part, asked.parts, asked.round, report_progress, prepare, options)
     if replay:
         kept.save(_REPLAY, replay.arrays)
     if own is not None:
         result.numbers.update(own_numbers(own, kept.store.folder))
     records: dict[str, ArrayRecord | MetricRecord | ConfigRecord]
-    records = masking.records(config, result) if SESSION in config else exchange.records(result, arrays)
+    if SESSION in config:
+        weight = 1 if run.equal_weights else int(result.numbers[metrics.NUM_EXAMPLES])
+        records = masking.records(config, result.arrays, weight, disclose_training(run, result.numbers))
+    else:
+        records = exchange.records(result, arrays)
     if controlled:
         change, own_control = controlled.result()
         kept.save(CONTROL, own_control)
@@ -154,18 +161,20 @@ def _train(
     return Message(RecordDict(records), reply_to=message)
 
 
-def _replay(run: RunSpec, kept: Kept, asked: Asked) -> Replay | None:
+def _replay(run: RunSpec, kept: Kept, asked: Asked) -> ReplayMemory | None:
     if not run.replay:
         return None
     key = (run.seed, asked.part, asked.round)
-    return Replay(run.replay, kept.load(_REPLAY), key, replays=asked.round > run.warm_up)
+    return ReplayMemory(run.replay, kept.load(_REPLAY), key, replays=asked.round > run.warm_up)
 
 
-def _received(kept: Kept, config: Mapping[str, Any], trainer: Trainer, arrays: Arrays) -> Received:
-    """The model of a task. The round before the task's has made it, unless the task names another."""
-    return Received(
-        kept.run_id, int(config.get(MODEL_ROUND, kept.round - 1)), config, trainer, {**trainer.initial, **arrays}
-    )
+def _hand_over(
+    take: Take, kept: Kept, config: Mapping[str, Any], trainer: Trainer, arrays: Arrays, personal: Mapping[str, Any]
+) -> None:
+    """Pass the model of a task on for predictions, unless this worker has not trained its personal parts yet."""
+    if personal or not trainer.initial:
+        model_round = int(config.get(MODEL_ROUND, kept.round - 1))
+        take(Received(kept.run_id, model_round, config, trainer, {**arrays, **personal}))
 
 
 def _private_errors_hidden(message: Message) -> AbstractContextManager[None]:
@@ -240,7 +249,7 @@ class _ModelExchange:
         """The model to train. None if only a change was received, and the worker does not have its model."""
         if self._codecs.down is None:
             return received
-        holder = Holder(self._codecs.down, self._kept, initial)
+        holder = Holder(self._codecs.down, self._kept.with_all_rounds(), initial)
         if not isinstance(self._digest, bytes):
             holder.keep(received)
             return received

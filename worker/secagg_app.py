@@ -12,13 +12,13 @@ from typing import Any
 from flwr.app import ArrayRecord, ConfigRecord, Context, Message, MetricRecord, RecordDict
 from flwr.clientapp import ClientApp
 
-from neurofed import flower, metrics
+from neurofed import flower
 from neurofed.errors import UpdateError
 from neurofed.secagg import fixed, messages
 from neurofed.secagg.messages import Keys
 from neurofed.transport.record_names import CONFIG, METRICS
 from worker.secagg import MaskedWorker
-from worker.trainer import LocalResult
+from worker.trainer import Arrays
 
 _Config = Mapping[str, Any]
 
@@ -42,21 +42,25 @@ class Masking:
         for name, step in steps.items():
             app.query(name)(_handler(step, self._numbers))
 
-    def records(self, config: _Config, result: LocalResult) -> dict[str, ArrayRecord | MetricRecord | ConfigRecord]:
-        """The reply to a task: the masked model, and the metrics that do not reveal the number of examples.
+    def records(
+        self, config: _Config, model: Arrays, weight: int, numbers: Mapping[str, float]
+    ) -> dict[str, ArrayRecord | MetricRecord | ConfigRecord]:
+        """The reply to a task: the masked model, and its metrics.
 
         Args:
             config: the task's configuration.
-            result: the result of the training.
+            model: the trained model.
+            weight: its weight in the mean, which is masked too.
+            numbers: the metrics that the aggregator may see.
 
         Raises:
             UpdateError: if the model cannot be masked, or the letters belong to another round.
         """
         worker = self._current(config)
-        vector = fixed.encode_weighted(result.arrays, int(result.numbers[metrics.NUM_EXAMPLES]), worker.workers)
+        vector = fixed.encode_weighted(model, weight, worker.workers)
         letters = messages.unpack(_bytes(config, messages.LETTERS), messages.SEALED_BYTES)
         masked = worker.mask(letters, vector)
-        self._numbers.update({name: n for name, n in result.numbers.items() if not _reveals_data_size(name)})
+        self._numbers.update(numbers)
         array = flower.to_record({messages.MASKED: masked.view("<i8")})
         return {messages.MASKED: array, METRICS: MetricRecord(dict(self._numbers))}
 
@@ -84,11 +88,6 @@ class Masking:
         if self._worker is None or _bytes(config, messages.SESSION) != self._session:
             raise UpdateError("secure aggregation: this worker has no keys for the round, because it restarted")
         return self._worker
-
-
-def _reveals_data_size(name: str) -> bool:
-    """True if a metric reveals how many examples the worker has."""
-    return name == metrics.NUM_EXAMPLES or (name.startswith(f"{metrics.OWN}/") and name != metrics.OWN_LIST)
 
 
 def _handler(

@@ -7,7 +7,7 @@ STATE/RUN/begun                             when the run was submitted, in secon
 
 The aggregator or the worker may crash after the state was written, but before the round's checkpoint was. Then the task
 is repeated, and must give the same bits. So the store keeps the states of several rounds, and a task of round r always
-starts from the newest state before r.
+starts from the newest state before r. If the aggregator did not accept the last updates, it names an earlier round.
 """
 
 from __future__ import annotations
@@ -105,10 +105,17 @@ class StateStore:
                     _LOG.warning("state %r of run %s is skipped: %s", name, run_id, error)
         return None
 
-    def save(self, run_id: str, name: str, state: State) -> None:
+    def save(self, run_id: str, name: str, state: State, follows: int | None = None) -> None:
         """Write a state, and delete the states of later rounds.
 
         If there are later rounds, the aggregator has lost their models, and repeats them.
+
+        Args:
+            run_id: the run.
+            name: what the state is.
+            state: the state after a round.
+            follows: the round whose state this one started from. The states in between are deleted, because their
+                updates were not accepted. None means the round before.
 
         Raises:
             ConfigError: if `run_id` or `name` is not a valid folder name.
@@ -119,9 +126,10 @@ class StateStore:
             folder.mkdir(parents=True, exist_ok=True)
             os.utime(folder.parent)  # _forget_old_runs sorts the runs by this time
         state_file.write(folder / f"round-{state.round_number:06d}.safetensors", state.arrays, state.facts)
+        newest_valid = state.round_number if follows is None else follows
         files = _newest_first(folder)
-        later = [path for number, path in files if number > state.round_number]
-        for path in later + [path for _, path in files[len(later) + KEEP :]]:
+        valid = [path for number, path in files if number == state.round_number or number <= newest_valid]
+        for path in {path for _, path in files}.difference(valid[:KEEP]):
             path.unlink(missing_ok=True)
         self._forget_old_runs()
 

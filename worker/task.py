@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 import math
 from collections.abc import Mapping
@@ -12,7 +13,7 @@ from typing import Any
 from flwr.app import Context, Message
 
 from neurofed.errors import DataError
-from neurofed.transport.record_names import BEGUN, PROXIMAL_MU
+from neurofed.transport.record_names import BEGUN, PROXIMAL_MU, STATE_ROUND
 from worker.state import State, StateStore, default_folder
 
 
@@ -24,6 +25,7 @@ class Asked:
         part: number of the worker's part of the data, from 0.
         parts: number of parts.
         round: the round.
+        state_round: the task starts from the worker's state after this round.
         work: fraction of the round's training steps to do.
         mu: weight of FedProx's proximal term.
         data: name of the private data; empty if the worker trains on a numbered part.
@@ -34,6 +36,7 @@ class Asked:
     part: int
     parts: int
     round: int
+    state_round: int
     work: float
     mu: float
     data: str
@@ -59,7 +62,11 @@ class Asked:
         if not isinstance(mu, float) or not 0.0 <= mu < math.inf:
             raise DataError(f"{PROXIMAL_MU}: expected a finite number of at least 0, got {mu!r}")
         data, begun = str(config.get("data", "")), float(config.get(BEGUN, 0.0))
-        return cls(part, parts, int(config["server-round"]), work, mu, data, begun)
+        round_number = int(config["server-round"])
+        state_round = config.get(STATE_ROUND, round_number - 1)
+        if not isinstance(state_round, int) or not 0 <= state_round <= round_number:
+            raise DataError(f"{STATE_ROUND}: expected a round from 0 to {round_number}, got {state_round!r}")
+        return cls(part, parts, round_number, state_round, work, mu, data, begun)
 
 
 class Kept:
@@ -77,7 +84,7 @@ class Kept:
     def __init__(self, context: Context, message: Message, asked: Asked) -> None:
         self._folder, self._node_id = context.node_config.get("state-dir"), message.metadata.dst_node_id
         self.run_id = str(context.node_config.get("run-id", f"flower-{message.metadata.run_id}"))
-        self._begun = asked.begun
+        self._begun, self._state_round = asked.begun, asked.state_round
         self.round, self._of = asked.round, f"own-{asked.data}" if asked.data else f"part-{asked.part:05d}"
 
     @functools.cached_property
@@ -89,13 +96,19 @@ class Kept:
         return store
 
     def load(self, name: str) -> Mapping[str, Any]:
-        """Load the arrays that the newest earlier round saved under `name`; empty if there are none."""
-        state = self.store.load(self.run_id, self._named(name), self.round)
+        """Load the arrays under `name`, as they were after this worker's last accepted update; empty at first."""
+        state = self.store.load(self.run_id, self._named(name), self._state_round + 1)
         return state.arrays if state else {}
 
     def save(self, name: str, arrays: Mapping[str, Any]) -> None:
         """Save arrays under `name` as the state after this round."""
-        self.store.save(self.run_id, self._named(name), State(self.round, arrays))
+        self.store.save(self.run_id, self._named(name), State(self.round, arrays), follows=self._state_round)
+
+    def with_all_rounds(self) -> Kept:
+        """The same store for what does not depend on whether updates were accepted, such as the received model."""
+        other = copy.copy(self)
+        other._state_round = self.round - 1
+        return other
 
     def _named(self, name: str) -> str:
         return f"{name}-{self._of}"

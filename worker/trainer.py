@@ -23,11 +23,11 @@ from neuro_engine.network import SpikingNetwork
 from neuro_engine.trace import Engine, TensorClass, Trace
 from neurofed import metrics, spec
 from neurofed.errors import ConfigError, UnknownChipError
-from worker.continual.late_layers import only_late
-from worker.continual.replay import Replay
+from worker.continual.replay import ReplayMemory
 from worker.cores import core_busy
 from worker.memory import trim_heap
 from workloads import device, registry
+from workloads.late_layers import only_late
 from workloads.own_data import Layout, OwnData
 from workloads.parameters import load_state, state_arrays
 from workloads.personal import personal_names
@@ -57,6 +57,21 @@ class LocalResult:
     arrays: Arrays
     numbers: dict[str, float | int]
     personal: Arrays = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class LocalOptions:
+    """What one worker brings to a round.
+
+    Attributes:
+        work: fraction of the round's steps to do, in (0, 1]. The number of steps is rounded up.
+        personal: the personal parts of the model after this worker's last round.
+        replay: the memory of earlier examples, which the round changes.
+    """
+
+    work: float = 1.0
+    personal: Mapping[str, npt.NDArray[Any]] = field(default_factory=dict)
+    replay: ReplayMemory | None = None
 
 
 class Trainer:
@@ -123,10 +138,8 @@ class Trainer:
         parts: int,
         round_number: int,
         report: Report,
-        work: float = 1.0,
         prepare: Prepare = lambda _network, _optimizer: None,
-        personal: Mapping[str, npt.NDArray[Any]] = MappingProxyType({}),
-        replay: Replay | None = None,
+        options: LocalOptions = LocalOptions(),
     ) -> LocalResult:
         """Train the global model on one part of the data.
 
@@ -136,10 +149,8 @@ class Trainer:
             parts: number of parts.
             round_number: the round, from 1.
             report: called after each step.
-            work: fraction of the round's steps to do, in (0, 1]. The number of steps is rounded up.
             prepare: called once before the first step.
-            personal: the personal parts after this worker's last round.
-            replay: the memory of earlier examples, which this round changes.
+            options: what differs between workers.
 
         Returns:
             The trained model, its metrics, and its personal parts.
@@ -149,15 +160,17 @@ class Trainer:
         """
         began_s = time.perf_counter()
         network, task = self._group.network, self.task
-        load_state(network, {**self.initial, **personal, **arrays})
+        load_state(network, {**self.initial, **options.personal, **arrays})
         network.train()
         self._group.reset()
-        training = task.start_round(network, part, parts, round_number, local_steps=self.run.local_steps, work=work)
+        training = task.start_round(
+            network, part, parts, round_number, local_steps=self.run.local_steps, work=options.work
+        )
         prepare(network, training.optimizer)
         tally = _Tally()
         with only_late(network, self.run.late_layers if round_number > self.run.warm_up else 0) as frozen:
             for fresh in (batch for batch in training.batches if batch.size):
-                batch = replay.mixed(fresh) if replay else fresh
+                batch = options.replay.mix(fresh) if options.replay else fresh
                 step = self._group.train_step(batch.inputs, batch.targets, training.loss, training.optimizer)
                 tally.add(step.loss, fresh.size, step.trace)
                 report(tally.steps, training.steps, tally.current())

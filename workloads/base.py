@@ -49,6 +49,10 @@ class Batch:
         """Number of examples, B."""
         return self.targets.shape[0]
 
+    def without_augmentation(self) -> Batch:
+        """The same examples as they are stored. `--replay` tells examples apart by them."""
+        return self
+
 
 class FederatedTask(Protocol):
     """What a run trains: a workload with fixed settings and a fixed seed.

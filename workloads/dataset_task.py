@@ -5,7 +5,9 @@ from __future__ import annotations
 import itertools
 import math
 from abc import abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
 from typing import Generic, NamedTuple, TypeVar, cast
 
 import numpy as np
@@ -39,6 +41,18 @@ class RandomStreams(NamedTuple):
     partition: int = 101
     order: int = 102
     collate: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class AugmentedBatch(Batch):
+    """A training batch that can read its examples again."""
+
+    read_originals: Callable[[], Batch | None]
+
+    def without_augmentation(self) -> Batch:
+        """See `Batch`. If a file has just been deleted, it is this batch."""
+        originals = self.read_originals()
+        return originals if originals and originals.size == self.size else self
 
 
 class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
@@ -123,8 +137,16 @@ class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
             rng = context.rng(self.streams.collate, epoch)
         variation = context.round_number * s.local_epochs + epoch if s.augment else 0
         for start in range(0, len(order), s.batch_size):
-            if examples := self.data.train.read(order[start : start + s.batch_size], variation):
-                yield self.collate(examples, rng)
+            indices = order[start : start + s.batch_size]
+            if examples := self.data.train.read(indices, variation):
+                batch = self.collate(examples, rng)
+                yield AugmentedBatch(
+                    batch.inputs, batch.targets, partial(self._read_originals, self.data.train, indices)
+                )
+
+    def _read_originals(self, dataset: Dataset[E], indices: Sequence[int]) -> Batch | None:
+        examples = dataset.read(indices)
+        return self.collate(examples) if examples else None
 
     def test_batches(self, dataset: Dataset[E] | None = None) -> Iterator[Batch]:
         """The examples of the test set, or of another data set, in order."""

@@ -94,7 +94,7 @@ def prepare_local_run(
         ConfigError: naming what is wrong.
         RunNotFoundError: if there is no run to go on with.
     """
-    from server.rounds.pretrained import weights_of
+    from server.rounds.initial import check_initial, import_initial
     from server.runs import validation
 
     if resume:
@@ -102,9 +102,10 @@ def prepare_local_run(
         require_same_data(recorded.spec, run_spec.data)
         run_spec = recorded.spec
         chips = (run_spec.chip,) if run_spec.chip else _get_worker_chips(recorded) or chips
-    validation.check(run_spec, chips)
-    if run_spec.initial and not resume:
-        weights_of(out, run_spec.initial)
+    settings = validation.check(run_spec, chips)
+    if not resume:
+        import_initial(out, run_spec)
+        check_initial(out, run_spec, run_spec.rounds or settings.rounds)
     data = find_worker_folders(run_spec.data, data_folder, run_spec.workers) if data_folder else None
     if data and not resume:
         _require_examples(data, run_spec)

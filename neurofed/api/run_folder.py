@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import itertools
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from neurofed.errors import CheckpointError, RunNotFoundError
 
 if TYPE_CHECKING:
-    from neurofed.v1.monitor_pb2 import Event, Snapshot
     from server.rounds.checkpoint import Checkpoint
 
 EVENTS_FILE = "events.jsonl"
@@ -32,21 +30,6 @@ def find_event_log(out: Path, run: str) -> Path:
     raise RunNotFoundError(f"no run named {run!r} in {out} (known: {known})")
 
 
-def read_initial_snapshot(events: Path) -> Snapshot:
-    """A run at the start of its first round. It has the settings and the data, and does not read a long log.
-
-    Args:
-        events: the event log of the run.
-    """
-    from neurofed.events.fold import fold_all
-    from neurofed.events.log import read_events
-
-    def precedes_rounds(event: Event) -> bool:
-        return not event.HasField("round_started")
-
-    return fold_all(itertools.takewhile(precedes_rounds, read_events(events)))
-
-
 def load_latest_checkpoint(folder: Path) -> Checkpoint:
     """Load the newest undamaged checkpoint of a run.
 
@@ -57,8 +40,11 @@ def load_latest_checkpoint(folder: Path) -> Checkpoint:
         CheckpointError: if there is none.
     """
     from server.rounds.checkpoint import CheckpointStore
+    from server.rounds.lineage import Lineage
 
     checkpoint = CheckpointStore(folder / "checkpoints").newest()
     if checkpoint is None:
         raise CheckpointError(f"{folder} has no checkpoint yet: wait until the run has finished a round")
+    if Lineage.is_untrained(checkpoint):
+        raise CheckpointError(f"the last layer of the model in {folder} is untrained: wait until a round has finished")
     return checkpoint

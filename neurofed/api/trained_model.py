@@ -6,7 +6,8 @@ import json
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from neurofed.api.run_folder import find_event_log, load_latest_checkpoint, read_initial_snapshot
+from neurofed.api.run_folder import find_event_log, load_latest_checkpoint
+from neurofed.events.log import fold_beginning
 from neurofed.siblings import SIBLING_PACKAGES, import_siblings
 
 if TYPE_CHECKING:
@@ -25,11 +26,12 @@ def load_from_run(run: str, out: Path) -> TrainedModel:
         CheckpointError: if it has not finished a round.
     """
     import_siblings(*SIBLING_PACKAGES)
+    from server.rounds.lineage import Lineage
     from workloads import registry
     from workloads.prediction.model_file import TrainedModel
 
     events = find_event_log(out, run)
-    snapshot, checkpoint = read_initial_snapshot(events), load_latest_checkpoint(events.parent)
+    snapshot, checkpoint = fold_beginning(events), load_latest_checkpoint(events.parent)
     chips = [worker.chip for worker in snapshot.workers if worker.chip]
     chip = snapshot.spec.chip or next(iter(chips), "")
     settings = registry.settings_of(snapshot.spec)
@@ -44,6 +46,7 @@ def load_from_run(run: str, out: Path) -> TrainedModel:
         snapshot.run_id,
         checkpoint.model_round,
         scores=_read_scores(events, checkpoint.model_round),
+        privacy_spent=Lineage.read(snapshot.spec, checkpoint).privacy_spent(snapshot.spec, checkpoint),
     )
 
 

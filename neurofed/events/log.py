@@ -78,6 +78,11 @@ def read_tail(path: Path, size_bytes: int) -> list[Event]:
     ][::-1]
 
 
+def fold_beginning(path: Path) -> Snapshot:
+    """A run at the start of its first round. It has the settings and the data, and does not read a long log."""
+    return fold_all(itertools.takewhile(lambda event: not event.HasField("round_started"), read_events(path)))
+
+
 def fold_log(path: Path) -> Snapshot:
     """The snapshot of a log's events."""
     return fold_all(read_events(path))

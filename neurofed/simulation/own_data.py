@@ -36,8 +36,7 @@ def agreed_on(run: RunSpec, data: LocalData, clients: Iterable[Client]) -> list[
                 f"--data: expected {kinds} in {folder}, got none: each client needs a folder, which "
                 f"`neurofed data split FOLDER PARTS --workers {len(offerings)}` can create"
             )
-    text = advice(run, offerings)
-    return [agree(run, offerings), *([RunNoted(text=text)] if text else [])]
+    return [agree(run, offerings), *(RunNoted(text=text) for text in advice(run, offerings))]
 
 
 def _offering(data: LocalData, client: str) -> _Offering:

@@ -16,7 +16,9 @@ NUMERICS = "numerics/0.1"
 """Workers and aggregators with the same value compute the same bits. Change it if a new version computes other bits."""
 OWN_DATA = "own-data/1"
 """The aggregator supports runs on the workers' private data."""
-CAPABILITIES = frozenset({NUMERICS, OWN_DATA, *(f"codec/{name}" for name in spec.CODECS)})
+ROUND_STATE = "round-state/1"
+"""The worker continues from the state that a task names. `server.runs.outdated` lists what else came with this."""
+CAPABILITIES = frozenset({NUMERICS, OWN_DATA, ROUND_STATE, *(f"codec/{name}" for name in spec.CODECS)})
 REQUIRED = frozenset({NUMERICS})
 _MAX_SHOWN = 40
 

@@ -15,6 +15,9 @@ PURPOSE, IN_USE, CANDIDATE, HAND_OUT = "purpose", "in-use", "candidate", "hand-o
 """
 MODEL_ROUND = "model-round"
 """Entry: the round that made the task's model, if it is not the one before `server-round`."""
+STATE_ROUND = "state-round"
+"""Entry: the last round whose update of this worker is part of the model, if it is not the one before `server-round`.
+The worker continues from its state after that round, such as SCAFFOLD's control."""
 BEGUN = "run-begun"
 """Entry: when the run was submitted, in seconds since 1970. It distinguishes runs with the same name."""
 CONTROL = "control"

@@ -56,6 +56,15 @@ def is_statistic(name: str) -> bool:
     return name.endswith(("running_mean", "running_var"))
 
 
+def repair_variances(model: Mapping[str, Array], previous: Mapping[str, Array]) -> dict[str, Array]:
+    """The running variances of a model that have negative values, with the values of `previous` in their place.
+
+    Noise, lossy codecs and late updates can make a variance negative. The model's outputs would then be NaN.
+    """
+    variances = {name: array for name, array in model.items() if name.endswith("running_var")}
+    return {name: np.where(array < 0, previous[name], array) for name, array in variances.items() if (array < 0).any()}
+
+
 def value_limit(name: str) -> float:
     """Largest magnitude of a value of this tensor in an update."""
     return 2.0**24 if is_statistic(name) else MAX_ABS

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19neurofed/v1/control.proto\x12\x0bneurofed.v1\"\x8e\t\n\x07RunSpec\x12\x10\n\x08workload\x18\x01 \x01(\t\x12\x0e\n\x06preset\x18\x02 \x01(\t\x12\x0f\n\x07workers\x18\x03 \x01(\x05\x12\x13\n\x0bmin_workers\x18\x04 \x01(\x05\x12\x0e\n\x06rounds\x18\x05 \x01(\x05\x12\x0c\n\x04seed\x18\x06 \x01(\x03\x12\x0c\n\x04\x63hip\x18\x07 \x01(\t\x12\r\n\x05\x63odec\x18\x08 \x01(\t\x12\x10\n\x08strategy\x18\t \x01(\t\x12\r\n\x05trace\x18\n \x01(\x08\x12\x16\n\x0ejoin_timeout_s\x18\x0b \x01(\x01\x12\x17\n\x0fround_timeout_s\x18\x0c \x01(\x01\x12\x34\n\x08settings\x18\r \x03(\x0b\x32\".neurofed.v1.RunSpec.SettingsEntry\x12\x0f\n\x07updates\x18\x0e \x01(\x05\x12\x17\n\x0fstall_timeout_s\x18\x0f \x01(\x01\x12\x0e\n\x06\x62uffer\x18\x10 \x01(\x05\x12\x15\n\rmax_staleness\x18\x11 \x01(\x05\x12\x12\n\nscale_work\x18\x12 \x01(\x08\x12\x11\n\tselection\x18\x13 \x01(\t\x12\x0f\n\x07privacy\x18\x14 \x01(\t\x12\x45\n\x11strategy_settings\x18\x15 \x03(\x0b\x32*.neurofed.v1.RunSpec.StrategySettingsEntry\x12?\n\x0e\x63odec_settings\x18\x16 \x03(\x0b\x32\'.neurofed.v1.RunSpec.CodecSettingsEntry\x12G\n\x12selection_settings\x18\x17 \x03(\x0b\x32+.neurofed.v1.RunSpec.SelectionSettingsEntry\x12\x43\n\x10privacy_settings\x18\x18 \x03(\x0b\x32).neurofed.v1.RunSpec.PrivacySettingsEntry\x12\x0c\n\x04\x64\x61ta\x18\x19 \x01(\t\x12\x14\n\x0cnew_examples\x18\x1a \x01(\x05\x12\x13\n\x0blocal_steps\x18\x1b \x01(\x05\x12\x15\n\requal_weights\x18\x1c \x01(\x08\x12\x0f\n\x07initial\x18\x1d \x01(\t\x12\x10\n\x08max_drop\x18\x1e \x01(\x01\x12\x13\n\x0blate_layers\x18\x1f \x01(\x05\x12\x0e\n\x06replay\x18  \x01(\x05\x12\x0f\n\x07warm_up\x18! \x01(\x05\x12\x0f\n\x07\x65very_s\x18\" \x01(\x01\x12\r\n\x05\x62urst\x18# \x01(\x05\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x37\n\x15StrategySettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x34\n\x12\x43odecSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x38\n\x16SelectionSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x36\n\x14PrivacySettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"F\n\x10SubmitRunRequest\x12\"\n\x04spec\x18\x01 \x01(\x0b\x32\x14.neurofed.v1.RunSpec\x12\x0e\n\x06run_id\x18\x02 \x01(\t\"#\n\x11SubmitRunResponse\x12\x0e\n\x06run_id\x18\x01 \x01(\t\"\x11\n\x0fListRunsRequest\"\xed\x01\n\x08RunEntry\x12\x0e\n\x06run_id\x18\x01 \x01(\t\x12$\n\x05state\x18\x02 \x01(\x0e\x32\x15.neurofed.v1.RunState\x12\r\n\x05round\x18\x03 \x01(\x05\x12\x0e\n\x06rounds\x18\x04 \x01(\x05\x12\x10\n\x08workload\x18\x05 \x01(\t\x12\x0e\n\x06reason\x18\x06 \x01(\t\x12\x16\n\x0estarted_unix_s\x18\x07 \x01(\x01\x12\x10\n\x08headline\x18\x08 \x01(\t\x12\x12\n\x05score\x18\t \x01(\x01H\x00\x88\x01\x01\x12\x15\n\x08\x65nergy_j\x18\n \x01(\x01H\x01\x88\x01\x01\x42\x08\n\x06_scoreB\x0b\n\t_energy_j\"7\n\x10ListRunsResponse\x12#\n\x04runs\x18\x01 \x03(\x0b\x32\x15.neurofed.v1.RunEntry\" \n\x0eStopRunRequest\x12\x0e\n\x06run_id\x18\x01 \x01(\t\"\x11\n\x0fStopRunResponse\"!\n\x0fPauseRunRequest\x12\x0e\n\x06run_id\x18\x01 \x01(\t\"\x12\n\x10PauseRunResponse\"\"\n\x10ResumeRunRequest\x12\x0e\n\x06run_id\x18\x01 \x01(\t\"\x13\n\x11ResumeRunResponse\"2\n\x12\x44rainWorkerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\"\x15\n\x13\x44rainWorkerResponse\"#\n\x11ListModelsRequest\x12\x0e\n\x06run_id\x18\x01 \x01(\t\"=\n\x12ListModelsResponse\x12\'\n\x06models\x18\x01 \x03(\x0b\x32\x17.neurofed.v1.ModelEntry\"\x92\x01\n\nModelEntry\x12\r\n\x05round\x18\x01 \x01(\x05\x12\x0e\n\x06in_use\x18\x02 \x01(\x08\x12\x35\n\x07metrics\x18\x03 \x03(\x0b\x32$.neurofed.v1.ModelEntry.MetricsEntry\x1a.\n\x0cMetricsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\"0\n\x0fUseModelRequest\x12\x0e\n\x06run_id\x18\x01 \x01(\t\x12\r\n\x05round\x18\x02 \x01(\x05\"\x12\n\x10UseModelResponse*\xc6\x01\n\x08RunState\x12\x19\n\x15RUN_STATE_UNSPECIFIED\x10\x00\x12\x15\n\x11RUN_STATE_WAITING\x10\x01\x12\x15\n\x11RUN_STATE_RUNNING\x10\x02\x12\x17\n\x13RUN_STATE_COMPLETED\x10\x03\x12\x15\n\x11RUN_STATE_STOPPED\x10\x04\x12\x14\n\x10RUN_STATE_FAILED\x10\x05\x12\x15\n\x11RUN_STATE_PAUSING\x10\x06\x12\x14\n\x10RUN_STATE_PAUSED\x10\x07\x32\xea\x04\n\x0e\x43ontrolService\x12J\n\tSubmitRun\x12\x1d.neurofed.v1.SubmitRunRequest\x1a\x1e.neurofed.v1.SubmitRunResponse\x12G\n\x08ListRuns\x12\x1c.neurofed.v1.ListRunsRequest\x1a\x1d.neurofed.v1.ListRunsResponse\x12\x44\n\x07StopRun\x12\x1b.neurofed.v1.StopRunRequest\x1a\x1c.neurofed.v1.StopRunResponse\x12G\n\x08PauseRun\x12\x1c.neurofed.v1.PauseRunRequest\x1a\x1d.neurofed.v1.PauseRunResponse\x12J\n\tResumeRun\x12\x1d.neurofed.v1.ResumeRunRequest\x1a\x1e.neurofed.v1.ResumeRunResponse\x12P\n\x0b\x44rainWorker\x12\x1f.neurofed.v1.DrainWorkerRequest\x1a .neurofed.v1.DrainWorkerResponse\x12M\n\nListModels\x12\x1e.neurofed.v1.ListModelsRequest\x1a\x1f.neurofed.v1.ListModelsResponse\x12G\n\x08UseModel\x12\x1c.neurofed.v1.UseModelRequest\x1a\x1d.neurofed.v1.UseModelResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19neurofed/v1/control.proto\x12\x0bneurofed.v1\"\x8e\t\n\x07RunSpec\x12\x10\n\x08workload\x18\x01 \x01(\t\x12\x0e\n\x06preset\x18\x02 \x01(\t\x12\x0f\n\x07workers\x18\x03 \x01(\x05\x12\x13\n\x0bmin_workers\x18\x04 \x01(\x05\x12\x0e\n\x06rounds\x18\x05 \x01(\x05\x12\x0c\n\x04seed\x18\x06 \x01(\x03\x12\x0c\n\x04\x63hip\x18\x07 \x01(\t\x12\r\n\x05\x63odec\x18\x08 \x01(\t\x12\x10\n\x08strategy\x18\t \x01(\t\x12\r\n\x05trace\x18\n \x01(\x08\x12\x16\n\x0ejoin_timeout_s\x18\x0b \x01(\x01\x12\x17\n\x0fround_timeout_s\x18\x0c \x01(\x01\x12\x34\n\x08settings\x18\r \x03(\x0b\x32\".neurofed.v1.RunSpec.SettingsEntry\x12\x0f\n\x07updates\x18\x0e \x01(\x05\x12\x17\n\x0fstall_timeout_s\x18\x0f \x01(\x01\x12\x0e\n\x06\x62uffer\x18\x10 \x01(\x05\x12\x15\n\rmax_staleness\x18\x11 \x01(\x05\x12\x12\n\nscale_work\x18\x12 \x01(\x08\x12\x11\n\tselection\x18\x13 \x01(\t\x12\x0f\n\x07privacy\x18\x14 \x01(\t\x12\x45\n\x11strategy_settings\x18\x15 \x03(\x0b\x32*.neurofed.v1.RunSpec.StrategySettingsEntry\x12?\n\x0e\x63odec_settings\x18\x16 \x03(\x0b\x32\'.neurofed.v1.RunSpec.CodecSettingsEntry\x12G\n\x12selection_settings\x18\x17 \x03(\x0b\x32+.neurofed.v1.RunSpec.SelectionSettingsEntry\x12\x43\n\x10privacy_settings\x18\x18 \x03(\x0b\x32).neurofed.v1.RunSpec.PrivacySettingsEntry\x12\x0c\n\x04\x64\x61ta\x18\x19 \x01(\t\x12\x14\n\x0cnew_examples\x18\x1a \x01(\x05\x12\x13\n\x0blocal_steps\x18\x1b \x01(\x05\x12\x15\n\requal_weights\x18\x1c \x01(\x08\x12\x0f\n\x07initial\x18\x1d \x01(\t\x12\x10\n\x08max_drop\x18\x1e \x01(\x01\x12\x13\n\x0blate_layers\x18\x1f \x01(\x05\x12\x0e\n\x06replay\x18  \x01(\x05\x12\x0f\n\x07warm_up\x18! \x01(\x05\x12\x0f\n\x07\x65very_s\x18\" \x01(\x01\x12\r\n\x05\x62urst\x18# \x01(\x05\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x37\n\x15StrategySettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x34\n\x12\x43odecSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x38\n\x16SelectionSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x36\n\x14PrivacySettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"F\n\x10SubmitRunRequest\x12\"\n\x04spec\x18\x01 \x01(\x0b\x32\x14.neurofed.v1.RunSpec\x12\x0e\n\x06run_id\x18\x02 \x01(\t\"#\n\x11SubmitRunResponse\x12\x0e\n\x06run_id\x18\x01 \x01(\t\"6\n\x12UploadModelRequest\x12\x11\n\tfile_name\x18\x01 \x01(\t\x12\r\n\x05\x63hunk\x18\x02 \x01(\x0c\"&\n\x13UploadModelResponse\x12\x0f\n\x07initial\x18\x01 \x01(\t\"\x11\n\x0fListRunsRequest\"\xed\x01\n\x08RunEntry\x12\x0e\n\x06run_id\x18\x01 \x01(\t\x12$\n\x05state\x18\x02 \x01(\x0e\x32\x15.neurofed.v1.RunState\x12\r\n\x05round\x18\x03 \x01(\x05\x12\x0e\n\x06rounds\x18\x04 \x01(\x05\x12\x10\n\x08workload\x18\x05 \x01(\t\x12\x0e\n\x06reason\x18\x06 \x01(\t\x12\x16\n\x0estarted_unix_s\x18\x07 \x01(\x01\x12\x10\n\x08headline\x18\x08 \x01(\t\x12\x12\n\x05score\x18\t \x01(\x01H\x00\x88\x01\x01\x12\x15\n\x08\x65nergy_j\x18\n \x01(\x01H\x01\x88\x01\x01\x42\x08\n\x06_scoreB\x0b\n\t_energy_j\"7\n\x10ListRunsResponse\x12#\n\x04runs\x18\x01 \x03(\x0b\x32\x15.neurofed.v1.RunEntry\" \n\x0eStopRunRequest\x12\x0e\n\x06run_id\x18\x01 \x01(\t\"\x11\n\x0fStopRunResponse\"!\n\x0fPauseRunRequest\x12\x0e\n\x06run_id\x18\x01 \x01(\t\"\x12\n\x10PauseRunResponse\"\"\n\x10ResumeRunRequest\x12\x0e\n\x06run_id\x18\x01 \x01(\t\"\x13\n\x11ResumeRunResponse\"2\n\x12\x44rainWorkerRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\"\x15\n\x13\x44rainWorkerResponse\"#\n\x11ListModelsRequest\x12\x0e\n\x06run_id\x18\x01 \x01(\t\"=\n\x12ListModelsResponse\x12\'\n\x06models\x18\x01 \x03(\x0b\x32\x17.neurofed.v1.ModelEntry\"\x92\x01\n\nModelEntry\x12\r\n\x05round\x18\x01 \x01(\x05\x12\x0e\n\x06in_use\x18\x02 \x01(\x08\x12\x35\n\x07metrics\x18\x03 \x03(\x0b\x32$.neurofed.v1.ModelEntry.MetricsEntry\x1a.\n\x0cMetricsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\"0\n\x0fUseModelRequest\x12\x0e\n\x06run_id\x18\x01 \x01(\t\x12\r\n\x05round\x18\x02 \x01(\x05\"\x12\n\x10UseModelResponse*\xc6\x01\n\x08RunState\x12\x19\n\x15RUN_STATE_UNSPECIFIED\x10\x00\x12\x15\n\x11RUN_STATE_WAITING\x10\x01\x12\x15\n\x11RUN_STATE_RUNNING\x10\x02\x12\x17\n\x13RUN_STATE_COMPLETED\x10\x03\x12\x15\n\x11RUN_STATE_STOPPED\x10\x04\x12\x14\n\x10RUN_STATE_FAILED\x10\x05\x12\x15\n\x11RUN_STATE_PAUSING\x10\x06\x12\x14\n\x10RUN_STATE_PAUSED\x10\x07\x32\xbe\x05\n\x0e\x43ontrolService\x12J\n\tSubmitRun\x12\x1d.neurofed.v1.SubmitRunRequest\x1a\x1e.neurofed.v1.SubmitRunResponse\x12R\n\x0bUploadModel\x12\x1f.neurofed.v1.UploadModelRequest\x1a .neurofed.v1.UploadModelResponse(\x01\x12G\n\x08ListRuns\x12\x1c.neurofed.v1.ListRunsRequest\x1a\x1d.neurofed.v1.ListRunsResponse\x12\x44\n\x07StopRun\x12\x1b.neurofed.v1.StopRunRequest\x1a\x1c.neurofed.v1.StopRunResponse\x12G\n\x08PauseRun\x12\x1c.neurofed.v1.PauseRunRequest\x1a\x1d.neurofed.v1.PauseRunResponse\x12J\n\tResumeRun\x12\x1d.neurofed.v1.ResumeRunRequest\x1a\x1e.neurofed.v1.ResumeRunResponse\x12P\n\x0b\x44rainWorker\x12\x1f.neurofed.v1.DrainWorkerRequest\x1a .neurofed.v1.DrainWorkerResponse\x12M\n\nListModels\x12\x1e.neurofed.v1.ListModelsRequest\x1a\x1f.neurofed.v1.ListModelsResponse\x12G\n\x08UseModel\x12\x1c.neurofed.v1.UseModelRequest\x1a\x1d.neurofed.v1.UseModelResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -43,8 +43,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_RUNSPEC_PRIVACYSETTINGSENTRY']._serialized_options = b'8\001'
   _globals['_MODELENTRY_METRICSENTRY']._loaded_options = None
   _globals['_MODELENTRY_METRICSENTRY']._serialized_options = b'8\001'
-  _globals['_RUNSTATE']._serialized_start=2196
-  _globals['_RUNSTATE']._serialized_end=2394
+  _globals['_RUNSTATE']._serialized_start=2292
+  _globals['_RUNSTATE']._serialized_end=2490
   _globals['_RUNSPEC']._serialized_start=43
   _globals['_RUNSPEC']._serialized_end=1209
   _globals['_RUNSPEC_SETTINGSENTRY']._serialized_start=937
@@ -61,40 +61,44 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SUBMITRUNREQUEST']._serialized_end=1281
   _globals['_SUBMITRUNRESPONSE']._serialized_start=1283
   _globals['_SUBMITRUNRESPONSE']._serialized_end=1318
-  _globals['_LISTRUNSREQUEST']._serialized_start=1320
-  _globals['_LISTRUNSREQUEST']._serialized_end=1337
-  _globals['_RUNENTRY']._serialized_start=1340
-  _globals['_RUNENTRY']._serialized_end=1577
-  _globals['_LISTRUNSRESPONSE']._serialized_start=1579
-  _globals['_LISTRUNSRESPONSE']._serialized_end=1634
-  _globals['_STOPRUNREQUEST']._serialized_start=1636
-  _globals['_STOPRUNREQUEST']._serialized_end=1668
-  _globals['_STOPRUNRESPONSE']._serialized_start=1670
-  _globals['_STOPRUNRESPONSE']._serialized_end=1687
-  _globals['_PAUSERUNREQUEST']._serialized_start=1689
-  _globals['_PAUSERUNREQUEST']._serialized_end=1722
-  _globals['_PAUSERUNRESPONSE']._serialized_start=1724
-  _globals['_PAUSERUNRESPONSE']._serialized_end=1742
-  _globals['_RESUMERUNREQUEST']._serialized_start=1744
-  _globals['_RESUMERUNREQUEST']._serialized_end=1778
-  _globals['_RESUMERUNRESPONSE']._serialized_start=1780
-  _globals['_RESUMERUNRESPONSE']._serialized_end=1799
-  _globals['_DRAINWORKERREQUEST']._serialized_start=1801
-  _globals['_DRAINWORKERREQUEST']._serialized_end=1851
-  _globals['_DRAINWORKERRESPONSE']._serialized_start=1853
-  _globals['_DRAINWORKERRESPONSE']._serialized_end=1874
-  _globals['_LISTMODELSREQUEST']._serialized_start=1876
-  _globals['_LISTMODELSREQUEST']._serialized_end=1911
-  _globals['_LISTMODELSRESPONSE']._serialized_start=1913
-  _globals['_LISTMODELSRESPONSE']._serialized_end=1974
-  _globals['_MODELENTRY']._serialized_start=1977
-  _globals['_MODELENTRY']._serialized_end=2123
-  _globals['_MODELENTRY_METRICSENTRY']._serialized_start=2077
-  _globals['_MODELENTRY_METRICSENTRY']._serialized_end=2123
-  _globals['_USEMODELREQUEST']._serialized_start=2125
-  _globals['_USEMODELREQUEST']._serialized_end=2173
-  _globals['_USEMODELRESPONSE']._serialized_start=2175
-  _globals['_USEMODELRESPONSE']._serialized_end=2193
-  _globals['_CONTROLSERVICE']._serialized_start=2397
-  _globals['_CONTROLSERVICE']._serialized_end=3015
+  _globals['_UPLOADMODELREQUEST']._serialized_start=1320
+  _globals['_UPLOADMODELREQUEST']._serialized_end=1374
+  _globals['_UPLOADMODELRESPONSE']._serialized_start=1376
+  _globals['_UPLOADMODELRESPONSE']._serialized_end=1414
+  _globals['_LISTRUNSREQUEST']._serialized_start=1416
+  _globals['_LISTRUNSREQUEST']._serialized_end=1433
+  _globals['_RUNENTRY']._serialized_start=1436
+  _globals['_RUNENTRY']._serialized_end=1673
+  _globals['_LISTRUNSRESPONSE']._serialized_start=1675
+  _globals['_LISTRUNSRESPONSE']._serialized_end=1730
+  _globals['_STOPRUNREQUEST']._serialized_start=1732
+  _globals['_STOPRUNREQUEST']._serialized_end=1764
+  _globals['_STOPRUNRESPONSE']._serialized_start=1766
+  _globals['_STOPRUNRESPONSE']._serialized_end=1783
+  _globals['_PAUSERUNREQUEST']._serialized_start=1785
+  _globals['_PAUSERUNREQUEST']._serialized_end=1818
+  _globals['_PAUSERUNRESPONSE']._serialized_start=1820
+  _globals['_PAUSERUNRESPONSE']._serialized_end=1838
+  _globals['_RESUMERUNREQUEST']._serialized_start=1840
+  _globals['_RESUMERUNREQUEST']._serialized_end=1874
+  _globals['_RESUMERUNRESPONSE']._serialized_start=1876
+  _globals['_RESUMERUNRESPONSE']._serialized_end=1895
+  _globals['_DRAINWORKERREQUEST']._serialized_start=1897
+  _globals['_DRAINWORKERREQUEST']._serialized_end=1947
+  _globals['_DRAINWORKERRESPONSE']._serialized_start=1949
+  _globals['_DRAINWORKERRESPONSE']._serialized_end=1970
+  _globals['_LISTMODELSREQUEST']._serialized_start=1972
+  _globals['_LISTMODELSREQUEST']._serialized_end=2007
+  _globals['_LISTMODELSRESPONSE']._serialized_start=2009
+  _globals['_LISTMODELSRESPONSE']._serialized_end=2070
+  _globals['_MODELENTRY']._serialized_start=2073
+  _globals['_MODELENTRY']._serialized_end=2219
+  _globals['_MODELENTRY_METRICSENTRY']._serialized_start=2173
+  _globals['_MODELENTRY_METRICSENTRY']._serialized_end=2219
+  _globals['_USEMODELREQUEST']._serialized_start=2221
+  _globals['_USEMODELREQUEST']._serialized_end=2269
+  _globals['_USEMODELRESPONSE']._serialized_start=2271
+  _globals['_USEMODELRESPONSE']._serialized_end=2289
+  _globals['_CONTROLSERVICE']._serialized_start=2493
+  _globals['_CONTROLSERVICE']._serialized_end=3195
 # @@protoc_insertion_point(module_scope)

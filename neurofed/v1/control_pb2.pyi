@@ -261,7 +261,9 @@ class RunSpec(_message.Message):
     equal_weights: _builtins.bool
     """equal_weights is true if all updates have the same weight. Otherwise the weight is the number of examples."""
     initial: _builtins.str
-    """initial names a run of the same aggregator whose weights are the first model; empty means a new model."""
+    """initial names a run or a model file in the aggregator's folder of runs, whose weights are the first model; empty
+    means a new model.
+    """
     max_drop: _builtins.float
     """max_drop is how much accuracy, from 0 to 1, a new model may lose on held-out data. If it loses more, the run
     continues from the model before. 0 means that every model is used.
@@ -392,6 +394,54 @@ class SubmitRunResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SubmitRunResponse: _TypeAlias = SubmitRunResponse  # noqa: Y015
+
+@_typing.final
+class UploadModelRequest(_message.Message):
+    """UploadModelRequest is a piece of a model file."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FILE_NAME_FIELD_NUMBER: _builtins.int
+    CHUNK_FIELD_NUMBER: _builtins.int
+    file_name: _builtins.str
+    """file_name is the file's name on the client. The stored name resembles it."""
+    chunk: _builtins.bytes
+    """chunk is the next bytes of the file."""
+    def __init__(
+        self,
+        *,
+        file_name: _builtins.str = ...,
+        chunk: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chunk", b"chunk", "file_name", b"file_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UploadModelRequest: _TypeAlias = UploadModelRequest  # noqa: Y015
+
+@_typing.final
+class UploadModelResponse(_message.Message):
+    """UploadModelResponse names the stored file."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INITIAL_FIELD_NUMBER: _builtins.int
+    initial: _builtins.str
+    """initial is the value of `RunSpec.initial` for this model."""
+    def __init__(
+        self,
+        *,
+        initial: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["initial", b"initial"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UploadModelResponse: _TypeAlias = UploadModelResponse  # noqa: Y015
 
 @_typing.final
 class ListRunsRequest(_message.Message):

@@ -42,6 +42,11 @@ class ControlServiceStub:
                 request_serializer=neurofed_dot_v1_dot_control__pb2.SubmitRunRequest.SerializeToString,
                 response_deserializer=neurofed_dot_v1_dot_control__pb2.SubmitRunResponse.FromString,
                 _registered_method=True)
+        self.UploadModel = channel.stream_unary(
+                '/neurofed.v1.ControlService/UploadModel',
+                request_serializer=neurofed_dot_v1_dot_control__pb2.UploadModelRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_control__pb2.UploadModelResponse.FromString,
+                _registered_method=True)
         self.ListRuns = channel.unary_unary(
                 '/neurofed.v1.ControlService/ListRuns',
                 request_serializer=neurofed_dot_v1_dot_control__pb2.ListRunsRequest.SerializeToString,
@@ -88,6 +93,14 @@ class ControlServiceServicer:
     def SubmitRun(self, request, context):
         """SubmitRun adds a run to the queue. It starts when enough workers have joined. INVALID_ARGUMENT: the specification
         is wrong.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UploadModel(self, request_iterator, context):
+        """UploadModel stores a model file in the folder of runs, so that a run can start from it. INVALID_ARGUMENT: it is no
+        model file, or larger than 1 GiB.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -152,6 +165,11 @@ def add_ControlServiceServicer_to_server(servicer, server):
                     servicer.SubmitRun,
                     request_deserializer=neurofed_dot_v1_dot_control__pb2.SubmitRunRequest.FromString,
                     response_serializer=neurofed_dot_v1_dot_control__pb2.SubmitRunResponse.SerializeToString,
+            ),
+            'UploadModel': grpc.stream_unary_rpc_method_handler(
+                    servicer.UploadModel,
+                    request_deserializer=neurofed_dot_v1_dot_control__pb2.UploadModelRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_control__pb2.UploadModelResponse.SerializeToString,
             ),
             'ListRuns': grpc.unary_unary_rpc_method_handler(
                     servicer.ListRuns,
@@ -219,6 +237,33 @@ class ControlService:
             '/neurofed.v1.ControlService/SubmitRun',
             neurofed_dot_v1_dot_control__pb2.SubmitRunRequest.SerializeToString,
             neurofed_dot_v1_dot_control__pb2.SubmitRunResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UploadModel(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_unary(
+            request_iterator,
+            target,
+            '/neurofed.v1.ControlService/UploadModel',
+            neurofed_dot_v1_dot_control__pb2.UploadModelRequest.SerializeToString,
+            neurofed_dot_v1_dot_control__pb2.UploadModelResponse.FromString,
             options,
             channel_credentials,
             insecure,

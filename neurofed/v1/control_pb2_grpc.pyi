@@ -40,6 +40,10 @@ class ControlServiceStub:
     """SubmitRun adds a run to the queue. It starts when enough workers have joined. INVALID_ARGUMENT: the specification
     is wrong.
     """
+    UploadModel: _grpc.StreamUnaryMultiCallable[_control_pb2.UploadModelRequest, _control_pb2.UploadModelResponse]
+    """UploadModel stores a model file in the folder of runs, so that a run can start from it. INVALID_ARGUMENT: it is no
+    model file, or larger than 1 GiB.
+    """
     ListRuns: _grpc.UnaryUnaryMultiCallable[_control_pb2.ListRunsRequest, _control_pb2.ListRunsResponse]
     """ListRuns lists the runs in this aggregator's folder, newest first."""
     StopRun: _grpc.UnaryUnaryMultiCallable[_control_pb2.StopRunRequest, _control_pb2.StopRunResponse]
@@ -72,6 +76,10 @@ class ControlServiceAsyncStub(ControlServiceStub):
     SubmitRun: _aio.UnaryUnaryMultiCallable[_control_pb2.SubmitRunRequest, _control_pb2.SubmitRunResponse]  # type: ignore[assignment]
     """SubmitRun adds a run to the queue. It starts when enough workers have joined. INVALID_ARGUMENT: the specification
     is wrong.
+    """
+    UploadModel: _aio.StreamUnaryMultiCallable[_control_pb2.UploadModelRequest, _control_pb2.UploadModelResponse]  # type: ignore[assignment]
+    """UploadModel stores a model file in the folder of runs, so that a run can start from it. INVALID_ARGUMENT: it is no
+    model file, or larger than 1 GiB.
     """
     ListRuns: _aio.UnaryUnaryMultiCallable[_control_pb2.ListRunsRequest, _control_pb2.ListRunsResponse]  # type: ignore[assignment]
     """ListRuns lists the runs in this aggregator's folder, newest first."""
@@ -108,6 +116,16 @@ class ControlServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_control_pb2.SubmitRunResponse, _abc.Awaitable[_control_pb2.SubmitRunResponse]]:
         """SubmitRun adds a run to the queue. It starts when enough workers have joined. INVALID_ARGUMENT: the specification
         is wrong.
+        """
+
+    @_abc_1.abstractmethod
+    def UploadModel(
+        self,
+        request_iterator: _MaybeAsyncIterator[_control_pb2.UploadModelRequest],
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.UploadModelResponse, _abc.Awaitable[_control_pb2.UploadModelResponse]]:
+        """UploadModel stores a model file in the folder of runs, so that a run can start from it. INVALID_ARGUMENT: it is no
+        model file, or larger than 1 GiB.
         """
 
     @_abc_1.abstractmethod

@@ -162,7 +162,7 @@ class FleetService(FleetServiceServicer):
         except DataError as error:
             await context.abort(StatusCode.INVALID_ARGUMENT, str(error))
         worker = self._admit(request)
-        worker.data = offers
+        worker.data, worker.capabilities = offers, agreement.capabilities
         return fleet_pb2.JoinResponse(
             session=worker.session,
             node_id=worker.node_id,

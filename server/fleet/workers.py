@@ -104,6 +104,7 @@ class Worker:
 
     Attributes:
         uploads: receives its results.
+        capabilities: those that it shares with this aggregator.
         device: the CPU or GPU that does its computation; empty if it does not report this.
         data: its data offers, by name.
         stream: its open stream, or None.
@@ -126,6 +127,7 @@ class Worker:
     chip: str = ""
     cores: int = 0
     version: str = ""
+    capabilities: tuple[str, ...] = ()
     device: str = ""
     data: Mapping[str, fleet_pb2.DataOffer] = field(default_factory=dict)
     stream: WorkStream | None = None

@@ -28,7 +28,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from server.flower_runtime.grid import ObservedGrid
 from server.flower_runtime.monitor import serve_monitor
 from server.own_data import agree, lacks_classes
-from server.rounds.pretrained import weights_of
+from server.rounds.initial import check_initial, import_initial
 from server.rounds.server_app import Services, build_app, run_app
 from server.runs import validation
 from server.runs.joining import await_run
@@ -55,9 +55,9 @@ def new_run(folder: Path, run_spec: RunSpec, tests: Mapping[str, Path] = Mapping
         StorageError: if the folder cannot be written.
     """
     settings = validation.check(run_spec)
-    if run_spec.initial:
-        weights_of(folder.parent, run_spec.initial)
     run_spec.rounds = run_spec.rounds or settings.rounds
+    import_initial(folder.parent, run_spec)
+    check_initial(folder.parent, run_spec, run_spec.rounds)
     run = Run(folder, tests)
     run.log.emit(monitor_pb2.RunSubmitted(run_id=run.run_id, spec=run_spec, version=version(), commit=commit()))
     return run

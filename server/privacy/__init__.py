@@ -62,12 +62,13 @@ def protection(name: str, settings: Mapping[str, object]) -> Protection:
     return override(DEFAULTS[name], settings)
 
 
-def protection_of(run: RunSpec, rounds: int) -> Protection:
+def protection_of(run: RunSpec, rounds: int, spent: float = 0.0) -> Protection:
     """The protection of a run, with its noise or its threshold computed.
 
     Args:
         run: the run.
         rounds: number of rounds of the whole run.
+        spent: the privacy that the initial model has spent on the same data, see `accountant`.
 
     Raises:
         ConfigError: if its settings do not fit the number of workers or rounds.
@@ -75,16 +76,17 @@ def protection_of(run: RunSpec, rounds: int) -> Protection:
     chosen = protection(run.privacy or "none", spec.settings_of(run, "privacy"))
     if isinstance(chosen, Masked):
         return Masked(secagg.threshold_for(run.workers, chosen.threshold))
-    return calibrated(chosen, rounds, run.workers) if chosen else None
+    return calibrated(chosen, rounds, run.workers, spent) if chosen else None
 
 
-def protected(rule: Rule[Any], chosen: Protection, checkpoints: Path) -> Rule[Any]:
+def protected(rule: Rule[Any], chosen: Protection, checkpoints: Path, spent: float = 0.0) -> Rule[Any]:
     """Add differential privacy to an aggregation rule, if chosen.
 
     Args:
         rule: the aggregation rule.
         chosen: the result of `protection_of`.
         checkpoints: the folder of the run's checkpoints. The key of the noise is next to it.
+        spent: as for `protection_of`.
 
     Raises:
         ConfigError: if the rule does not use only the mean.
@@ -94,4 +96,4 @@ def protected(rule: Rule[Any], chosen: Protection, checkpoints: Path) -> Rule[An
     if not isinstance(chosen, Fixed):
         return rule
     key = noise.run_key(checkpoints.parent, resumed=any(checkpoints.glob("round-*")))
-    return private(rule, chosen, key)
+    return private(rule, chosen, key, spent)

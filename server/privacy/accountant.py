@@ -5,6 +5,8 @@ deviation z C. R such rounds, which may depend on earlier ones, reveal as much a
 (Dong, Roth and Su 2022, corollary 3.3). For that, epsilon is known exactly (Balle and Wang 2018), so the result is not
 just an upper limit.
 
+A model can come from earlier runs on the same data. They have *spent* the sum of their R / z^2, which adds up.
+
 The selection of workers does not improve epsilon (no amplification by sampling), because it is not secret.
 """
 
@@ -21,27 +23,35 @@ MIN_NOISE = 1e-3
 """Smallest noise multiplier. With less noise, epsilon is above 10^5 and protects nothing."""
 
 
-def epsilon(noise: float, rounds: int, delta: float) -> float:
+def epsilon(noise: float, rounds: int, delta: float, spent: float = 0.0) -> float:
     """Epsilon after a number of rounds; infinite without noise.
 
     Args:
         noise: the noise multiplier z: standard deviation divided by clipping norm.
         rounds: number of rounds.
         delta: probability that epsilon does not hold.
+        spent: what earlier runs have spent.
 
     Raises:
         ConfigError: if the package is not installed.
     """
-    return float(_library().get_epsilon_gaussian(noise / math.sqrt(rounds), delta)) if rounds else 0.0
+    all_rounds = rounds + spent * noise**2
+    return float(_library().get_epsilon_gaussian(noise / math.sqrt(all_rounds), delta)) if all_rounds else 0.0
 
 
-def noise_for(target: float, rounds: int, delta: float) -> float:
+def noise_for(target: float, rounds: int, delta: float, spent: float = 0.0) -> float:
     """The smallest noise multiplier that keeps epsilon at most at the target.
 
     Raises:
         ConfigError: if the target needs too much noise, or the package is not installed.
     """
-    noise = float(_library().get_sigma_gaussian(target, delta)) * math.sqrt(rounds)
+    one_round = float(_library().get_sigma_gaussian(target, delta))
+    if (left := 1 - spent * one_round**2) <= (one_round / MAX_NOISE) ** 2 and spent:
+        raise ConfigError(
+            f"privacy.epsilon: the initial model has already spent {epsilon(1.0, 0, delta, spent):.3g} of {target:g} "
+            "on these data: raise privacy.epsilon, or leave out --initial"
+        )
+    noise = one_round * math.sqrt(rounds / left)
     noise *= 1 + 1e-9  # the result of the bisection can be slightly too small
     if noise > MAX_NOISE:
         raise ConfigError(
@@ -51,9 +61,9 @@ def noise_for(target: float, rounds: int, delta: float) -> float:
     return noise
 
 
-def most_rounds(noise: float, target: float, delta: float) -> int:
+def most_rounds(noise: float, target: float, delta: float, spent: float = 0.0) -> int:
     """The largest number of rounds that keep epsilon at most at the target."""
-    return int((noise / float(_library().get_sigma_gaussian(target, delta))) ** 2)
+    return max(0, int((noise / float(_library().get_sigma_gaussian(target, delta))) ** 2 - spent * noise**2))
 
 
 def _library() -> Any:

@@ -92,13 +92,14 @@ class Adaptive(Fixed):
     count_noise: Annotated[float, Range(0.0)] = 0.0
 
 
-def calibrated(settings: Fixed, rounds: int, workers: int) -> Fixed:
+def calibrated(settings: Fixed, rounds: int, workers: int, spent: float = 0.0) -> Fixed:
     """Compute the noise of a run before it starts.
 
     Args:
         settings: the user's settings.
         rounds: number of rounds of the whole run.
         workers: number of workers.
+        spent: what earlier runs have spent, see `accountant`.
 
     Raises:
         ConfigError: if noise and epsilon are missing, if the rounds exceed epsilon, if delta is too large, or if the
@@ -116,12 +117,12 @@ def calibrated(settings: Fixed, rounds: int, workers: int) -> Fixed:
     if 0 < settings.noise < accountant.MIN_NOISE:
         raise ConfigError(f"privacy.noise: expected 0, or at least {accountant.MIN_NOISE:g}, got {settings.noise:g}")
     if not settings.noise:
-        noise = accountant.noise_for(settings.epsilon, rounds, settings.delta)
+        noise = accountant.noise_for(settings.epsilon, rounds, settings.delta, spent)
         settings = replace(settings, noise=noise)
-    cost = accountant.epsilon(settings.noise, rounds, settings.delta)  # also checks that the package is installed
+    cost = accountant.epsilon(settings.noise, rounds, settings.delta, spent)  # also needs the package
     if settings.epsilon and cost > settings.epsilon:
-        most = accountant.most_rounds(settings.noise, settings.epsilon, settings.delta)
-        least = accountant.noise_for(settings.epsilon, rounds, settings.delta)
+        most = accountant.most_rounds(settings.noise, settings.epsilon, settings.delta, spent)
+        least = accountant.noise_for(settings.epsilon, rounds, settings.delta, spent)
         fewer = f"use at most {most} rounds, or " if most else ""
         raise ConfigError(
             f"privacy.epsilon: expected at most {settings.epsilon:g} at delta {settings.delta:g}, got {cost:.3g} after "
@@ -173,13 +174,14 @@ class Private:
     within: int = 0
 
 
-def private(rule: Rule[Any], settings: Fixed, key: bytes) -> Rule[Private]:
+def private(rule: Rule[Any], settings: Fixed, key: bytes, spent: float = 0.0) -> Rule[Private]:
     """Add differential privacy to an aggregation rule.
 
     Args:
         rule: one of `MEAN_RULES`.
         settings: the result of `calibrated`.
         key: key of the noise, see `noise.run_key`.
+        spent: what earlier runs have spent, see `accountant`.
 
     Raises:
         ConfigError: if the rule does not use only the mean.
@@ -196,7 +198,7 @@ def private(rule: Rule[Any], settings: Fixed, key: bytes) -> Rule[Private]:
         partial(_finish, rule, settings, key),
         _memory,
         client=rule.client,
-        numbers=partial(_numbers, settings),
+        numbers=partial(_numbers, settings, spent),
         bounded=True,
     )
 
@@ -294,6 +296,6 @@ def _memory(state: Private) -> Memory:
     return {**state.memory, **own}
 
 
-def _numbers(settings: Fixed, state: Private) -> dict[str, float]:
-    spent = accountant.epsilon(settings.noise, state.rounds, settings.delta)
-    return {metrics.EPSILON: spent, metrics.DELTA: settings.delta, metrics.CLIP: state.clip}
+def _numbers(settings: Fixed, spent: float, state: Private) -> dict[str, float]:
+    epsilon = accountant.epsilon(settings.noise, state.rounds, settings.delta, spent)
+    return {metrics.EPSILON: epsilon, metrics.DELTA: settings.delta, metrics.CLIP: state.clip}

@@ -12,7 +12,7 @@ from typing import Any, Protocol, cast, runtime_checkable
 from flwr.app import DEFAULT_TTL, ArrayRecord, ConfigRecord, Message, MessageType, RecordDict
 from flwr.serverapp import Grid
 
-from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATED
+from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATED, STATE_ROUND
 from server.fleet.quarantine import Quarantine
 from server.rounds.grid import FleetGrid
 from server.rounds.model_exchange import Wire
@@ -75,6 +75,8 @@ class Orders:
     Attributes:
         parts: assigns parts of the data to workers.
         asked: the nodes that have got a task in this round.
+        state_rounds: for each worker, the last round whose update is part of the model. Its next task starts from its
+            state after that round. So an update that was lost, withdrawn or refused leaves no trace on the worker.
         ttl_s: the time to live of a message. After it, a reply is too late.
     """
 
@@ -82,6 +84,7 @@ class Orders:
         self, parts: Parts | Members, quarantine: Quarantine, wire: Wire, selector: Selector | None, *, scale_work: bool
     ) -> None:
         self.parts, self.asked = parts, set[int]()
+        self.state_rounds: dict[str, int] = {}
         self.ttl_s = float(DEFAULT_TTL)
         self._quarantine, self._wire, self._selector = quarantine, wire, selector
         self._scale_work, self._speeds = scale_work, PassTimes() if isinstance(parts, Members) else Speeds()
@@ -93,13 +96,15 @@ class Orders:
         """The state for the checkpoint: the workers' parts and speeds, and the state of the selector."""
         return {
             "parts": self.parts.holders,
+            "state-rounds": dict(self.state_rounds),
             "speeds": self._speeds.step_s,
             "selection": self._selector.state if self._selector else {},
         }
 
     def restore(self, state: Mapping[str, Any]) -> None:
         """Load the state from a checkpoint."""
-        self.parts.holders = {str(name): int(part) for name, part in state["parts"].items()}
+        self.parts.holders = {str(name): int(part) for name, part in state.get("parts", {}).items()}
+        self.state_rounds = {str(name): int(last) for name, last in state.get("state-rounds", {}).items()}
         self._speeds.step_s = {str(name): float(step_s) for name, step_s in state.get("speeds", {}).items()}
         if self._selector:
             self._selector.restore(state.get("selection", {}))
@@ -161,6 +166,8 @@ class Orders:
             if among is not None and node_id not in among:
                 continue
             own: dict[str, Any] = {"partition-id": part} | ({"work": work[name]} if name in work else {})
+            before = order.round_number - 1  # a relay has no checkpoint, and may be asked to repeat a round
+            self.state_rounds[name] = min(self.state_rounds.get(name, before), before)
             messages.append(self._message(order, name, node_id, own))
             self._flights[node_id] = _Flight(order.round_number)
             self.asked.add(node_id)
@@ -177,6 +184,9 @@ class Orders:
     ) -> Message:
         sent, facts = self._wire.sent_to(name) if order.model is None else ({ARRAYS: order.model}, {})
         entries = {**order.config, **facts, "server-round": order.round_number, "num-partitions": self.parts.count}
+        if self.state_rounds.get(name, order.round_number - 1) != order.round_number - 1 or STATE_ROUND in entries:
+            known = self.state_rounds.get(name, order.round_number)
+            entries[STATE_ROUND] = min(known, entries.get(STATE_ROUND, known))  # a relay gets one with its own task
         records = RecordDict({**sent, **order.beside, CONFIG: ConfigRecord({**entries, **own})})
         group_id = str(order.round_number if group is None else group)
         return Message(records, node_id, kind, group_id=group_id, ttl=self.ttl_s)
@@ -230,8 +240,9 @@ class Orders:
         """Withdraw all open tasks, because the run ends."""
         grid.withdraw([flight.task_id for flight in self._flights.values()], "not needed any more: the rounds end")
 
-    def learn(self, number: int, name: str, numbers: Mapping[str, Any]) -> None:
-        """Record the numbers that a worker has reported with its update."""
+    def learn(self, number: int, name: str, numbers: Mapping[str, Any], start_round: int) -> None:
+        """Record an accepted update: the metrics that came with it, and the round of its task."""
+        self.state_rounds[name] = start_round
         if self._scale_work:
             self._speeds.learn(name, numbers)
         if self._selector:

@@ -31,8 +31,6 @@ KEEP_BURSTS = 10
 _KEPT = re.compile(r"kept-(\d{6,})\.safetensors")
 MODEL_OF: Final = "model-of"
 """In the state of a checkpoint: the round whose model it has, if that is an earlier one."""
-TESTED: Final = "tested"
-"""In the state of a checkpoint: the state of `server.rounds.evaluation.Gate`, which belongs to the model."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,6 @@ from google.protobuf.message import Message as Payload
 from neurofed import flower, metrics
 from neurofed.errors import NotEnoughWorkersError, UpdateError
 from neurofed.events.summary import one_line
-from neurofed.transport import tensors
 from neurofed.v1 import monitor_pb2
 from server.aggregation.base import Memory, Model, Rule
 from server.aggregation.tree import is_sum
@@ -50,12 +49,22 @@ class Round:
     memory: Memory
 
 
-class Collected(NamedTuple):
-    """The new global model, the means of the reported numbers, and the rule's state for the next round."""
+class Aggregate(NamedTuple):
+    """The result of a round.
+
+    Attributes:
+        model: the new global model.
+        memory: the rule's state for the next round.
+        means: the means of the workers' metrics, and the rule's own metrics.
+        updates: the number of updates in the model.
+        examples: their total number of examples.
+    """
 
     model: Model
-    means: dict[str, float]
     memory: Memory
+    means: dict[str, float]
+    updates: int
+    examples: int
 
 
 class Collector:
@@ -89,7 +98,7 @@ class Collector:
         self._equal_weights, self._amounts = equal_weights, Amounts()
         self.screen = NormScreen()
 
-    def collect(self, current: Round, replies: Iterable[Message]) -> Collected:
+    def collect(self, current: Round, replies: Iterable[Message]) -> Aggregate:
         """Add updates in the order of their arrival until there are enough.
 
         Raises:
@@ -137,14 +146,14 @@ class Collector:
         total.learn(numbers, distance, staleness)
         self._wire.learn(worker, start_round)
         self._amounts.learn(worker, update.examples, numbers)
-        self._orders.learn(current.number, worker, numbers)
+        self._orders.learn(current.number, worker, numbers, start_round)
 
     def _refuse(self, total: _Total, number: int, worker: str, reason: str) -> None:
         total.fail(worker, reason)
         self._emit(monitor_pb2.ResultRejected(worker=worker, round=number, reason=reason))
         self._quarantine.add(worker, number, reason)
 
-    def _finish(self, total: _Total, current: Round) -> Collected:
+    def _finish(self, total: _Total, current: Round) -> Aggregate:
         quorum = self._orders.needed(current.quorum)
         if total.count < quorum:
             missing = f"round {current.number}: expected updates of at least {quorum} workers, got {total.count}"
@@ -154,18 +163,10 @@ class Collector:
         means = {**weighted_means(total.reported), **self._rule.numbers(total.state)}
         if any(total.staleness):
             means[metrics.STALENESS] = sum(total.staleness) / total.count
-        self._emit(
-            monitor_pb2.RoundAggregated(
-                round=current.number,
-                updates=total.count,
-                examples=sum(int(n[metrics.NUM_EXAMPLES]) for n in total.reported),
-                model_sha256=tensors.model_digest(model),
-                train_metrics=means,
-            )
-        )
         for text in self._amounts.notes():
             self._emit(monitor_pb2.RunNoted(text=text))
-        return Collected(model, means, self._rule.memory(total.state))
+        examples = sum(int(numbers[metrics.NUM_EXAMPLES]) for numbers in total.reported)
+        return Aggregate(model, self._rule.memory(total.state), means, total.count, examples)
 
 
 @dataclass(slots=True)

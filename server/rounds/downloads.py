@@ -24,7 +24,7 @@ import numpy as np
 
 from neurofed import codecs
 from neurofed.codecs.base import Bytes, Codec, Context, Model, apply_change, digest, subtract_models
-from neurofed.transport.tensors import Array
+from neurofed.transport.tensors import Array, repair_variances
 
 PREFIX = "sent/"
 """The prefix of the sent model's names in a checkpoint."""
@@ -72,8 +72,10 @@ class Downloads:
         context = Context((self._seed, round_number, _KEY, 0), memory=self._memory)
         encoded = codecs.write(self._codec, subtract_models(model, self.model), round_number, context)
         self.change, self._memory = encoded.body, encoded.memory
-        self.model = apply_change(self.model, codecs.read(self._codec, self.change, self.model, round_number))
-        self.base_round, self.round_number = self.round_number, round_number
+        sent = apply_change(self.model, codecs.read(self._codec, self.change, self.model, round_number))
+        repaired = repair_variances(sent, model)  # no worker can compute this, so all then get the whole model
+        self.model = {**sent, **repaired}
+        self.base_round, self.round_number = _NOBODYS if repaired else self.round_number, round_number
         self.digest = digest(self.model)
 
     def may_change(self, worker: str) -> bool:

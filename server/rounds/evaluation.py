@@ -1,86 +1,115 @@
-"""Combines the scores that workers give the global model. Each worker evaluates it on its own held-out examples."""
+"""Scores of a global model: on the aggregator's test data, and on the workers' held-out examples."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+import time
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from flwr.app import ArrayRecord
+from google.protobuf.message import Message as Payload
 
 from neurofed import metrics
+from neurofed.v1 import monitor_pb2
+from server.rounds.background import BackgroundThread
 
-LEAST_S = 30.0
-"""The aggregator waits for scores as long as the round's training took, but at least this long."""
-_MOST_NUMBERS, _MOST_CHARS = 64, 100
-Table = tuple[int, Mapping[str, float]]
-"""A worker's number of held-out examples, and its scores by name."""
+MIN_WAIT_S = 30.0
+"""The aggregator waits for the workers' scores as long as the round's training took, but at least this long."""
+_MAX_SCORES, _MAX_NAME_CHARS = 64, 100
+Scores = Mapping[str, float]
 
 
-class Gate:
-    """Refuses a global model that is worse than the last accepted one, on the same held-out examples.
+@dataclass(frozen=True, slots=True)
+class GlobalModel:
+    """A global model, and the round that made it. Round 0 is the initial model."""
+
+    round_number: int
+    arrays: ArrayRecord
+
+
+class Evaluator:
+    """Scores models on the aggregator's test data.
+
+    `test` loads each model into the same network. So only the evaluator has this function, and calls it only in its
+    one thread: two evaluations cannot overlap.
 
     Args:
-        max_drop: how much accuracy a model may lose, from 0 to 1. For workloads without accuracy, it is for the loss.
+        test: computes the scores of a model. None if the aggregator has no test data.
+        emit: writes an event to the run's log.
+        thread: does the evaluations.
     """
 
-    def __init__(self, max_drop: float) -> None:
-        self._max_drop = max_drop
-        self.round, self._score = 0, -math.inf
+    def __init__(
+        self, test: Callable[[GlobalModel], Scores] | None, emit: Callable[[Payload], object], thread: BackgroundThread
+    ) -> None:
+        self._test, self._emit, self.thread = test, emit, thread
+        self._scores: dict[int, Scores] = {}
 
     @property
-    def state(self) -> tuple[int, float]:
-        """The round of the last accepted model, and its score. JSON-serialisable."""
-        return self.round, self._score
+    def has_test_data(self) -> bool:
+        """Whether models can be scored here."""
+        return self._test is not None
 
-    def restore(self, state: tuple[int, float]) -> None:
-        """Load `state` from a checkpoint."""
-        self.round, self._score = state
+    def score(self, model: GlobalModel) -> Scores:
+        """Wait for the scores of a model. They are empty without test data."""
+        return self.thread.submit(lambda: self._score_once(model)).result()
 
-    def accepts(self, number: int, scores: Mapping[str, Any]) -> bool:
-        """Whether the model of a round can be used. A model without a score always can."""
-        score = _merit(scores)
-        if score < self._score - self._max_drop:
-            return False
-        if math.isfinite(score):
-            self.round, self._score = number, float(score)
-        return True
+    def publish(self, model: GlobalModel, round_s: float) -> None:
+        """Score a model and write the scores to the log, without waiting. `round_s` is the duration of its round."""
 
-    def tolerates(self, in_use: Mapping[int, Table], candidate: Mapping[int, Table]) -> bool:
-        """Whether a model can be used, by the workers' scores of it and of the model in use, by node.
+        def work() -> None:
+            began_s = time.monotonic()
+            scores, evaluation_s = self._score_once(model), time.monotonic() - began_s
+            wall_s = round_s if model.round_number else evaluation_s
+            self._emit(evaluated_event(model.round_number, scores, wall_s, evaluation_s))
 
-        Their examples change, so earlier scores do not count. Neither do workers that have scored only one model.
-        """
-        nodes = in_use.keys() & candidate.keys()
-        old, new = (_merit(combined(found[node] for node in nodes)) for found in (in_use, candidate))
-        return not new < old - self._max_drop  # also without scores
+        if self.has_test_data:
+            self.thread.submit(work)
 
-
-def _merit(scores: Mapping[str, Any]) -> float:
-    return float(scores[metrics.ACCURACY] if metrics.ACCURACY in scores else -scores.get(metrics.LOSS, math.nan))
+    def _score_once(self, model: GlobalModel) -> Scores:
+        """The scores of the two models that were asked for last are kept: the one in use, and a candidate."""
+        scores = self._scores.pop(model.round_number, None)
+        if scores is None:
+            scores = self._test(model) if self._test else {}
+        self._scores = dict([*self._scores.items(), (model.round_number, scores)][-2:])
+        return scores
 
 
-def tables(reported: Iterable[Mapping[str, Any]]) -> Iterator[Table]:
-    """Read the scores from the numbers that workers have sent.
-
-    Workers without held-out examples are left out, and so are scores that are not finite numbers.
-    """
-    for numbers in reported:
-        examples = numbers.get(metrics.NUM_EXAMPLES, 0)
-        if isinstance(examples, int) and examples > 0 and len(numbers) <= _MOST_NUMBERS:
-            scores = {name: float(v) for name, v in numbers.items() if isinstance(v, int | float) and math.isfinite(v)}
-            scores.pop(metrics.NUM_EXAMPLES)
-            yield examples, {name: value for name, value in scores.items() if len(name) <= _MOST_CHARS}
+def evaluated_event(round_number: int, scores: Scores, wall_s: float, evaluation_s: float) -> Payload:
+    """The event with the scores of a model."""
+    numbers = {name: float(score) for name, score in scores.items() if isinstance(score, int | float)}
+    return monitor_pb2.ModelEvaluated(round=round_number, metrics=numbers, wall_s=wall_s, evaluation_s=evaluation_s)
 
 
-def combined(found: Iterable[Table]) -> dict[str, float]:
+class WorkerScores(NamedTuple):
+    """A worker's number of held-out examples, and its scores by name."""
+
+    examples: int
+    scores: Scores
+
+
+def read_scores(reported: Mapping[str, Any]) -> WorkerScores | None:
+    """Read the finite scores from a worker's metrics. None if it has no held-out examples."""
+    examples = reported.get(metrics.NUM_EXAMPLES, 0)
+    if not isinstance(examples, int) or examples <= 0 or len(reported) > _MAX_SCORES:
+        return None
+    scores = {name: float(v) for name, v in reported.items() if isinstance(v, int | float) and math.isfinite(v)}
+    del scores[metrics.NUM_EXAMPLES]
+    return WorkerScores(examples, {name: value for name, value in scores.items() if len(name) <= _MAX_NAME_CHARS})
+
+
+def combine_scores(workers: Iterable[WorkerScores]) -> dict[str, float]:
     """The mean of each score, weighted by the number of held-out examples.
 
     For each score, there are also `workers/SCORE`, `workers/SCORE/least` and `workers/SCORE/most`: its mean, lowest and
-    highest value. The result does not depend on the order of the tables.
+    highest value. The result does not depend on the order of the workers.
     """
-    found = sorted(found, key=lambda table: (table[0], sorted(table[1].items())))
+    workers = sorted(workers, key=lambda worker: (worker.examples, sorted(worker.scores.items())))
     means, ranges = {}, {}
-    for name in sorted({name for _, scores in found for name in scores}):
-        known = [(examples, scores[name]) for examples, scores in found if name in scores]
+    for name in sorted({name for _, scores in workers for name in scores}):
+        known = [(examples, scores[name]) for examples, scores in workers if name in scores]
         means[name] = math.fsum(n * score for n, score in known) / sum(n for n, _ in known)
         if "/" in name:  # a part of another score: its mean is enough
             continue

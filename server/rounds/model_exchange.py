@@ -51,11 +51,6 @@ class Wire:
 
     # -- models to workers
 
-    @property
-    def fixed(self) -> bool:
-        """Whether the codec of updates depends on the number of workers."""
-        return self._codecs.up.turns > 1
-
     def start_from(self, model: Model) -> None:
         """Begin with a model that is not the network's initial one."""
         if self._downloads:
@@ -80,10 +75,9 @@ class Wire:
             record: the same model as a Flower record.
         """
         prepared, self._prepared_round, self._state_before = self._prepared_round, 0, None
-        if prepared == number:
-            return
-        self._whole, self._change = {ARRAYS: record}, {}
-        if self._downloads:
+        if self._downloads is None:
+            self._whole = {ARRAYS: record}
+        elif prepared != number:
             self._downloads.advance(model, number)
             self._whole = {ARRAYS: flower.to_record(self._downloads.model)}
             self._change = {CHANGE: flower.to_record({CHANGE: self._downloads.change})}

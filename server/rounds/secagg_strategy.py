@@ -7,11 +7,10 @@ shares, so that the aggregator can remove the masks from the sum. `server.privac
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from functools import partial
+from collections.abc import Callable, Generator, Iterable, Mapping
 from typing import Any
 
-from flwr.app import ArrayRecord, ConfigRecord, Message, MessageType, MetricRecord, RecordDict
+from flwr.app import ConfigRecord, Message, MessageType, RecordDict
 from flwr.serverapp import Grid
 
 from neurofed import flower, metrics
@@ -20,98 +19,56 @@ from neurofed.events.summary import one_line
 from neurofed.secagg import fixed, messages
 from neurofed.secagg.messages import Keys, Shares
 from neurofed.secagg.shamir import SHARE_BYTES
-from neurofed.transport import tensors
 from neurofed.transport.record_names import CONFIG
 from neurofed.v1 import monitor_pb2
-from server.aggregation.base import Model, Rule, Update
-from server.privacy import Masked, Protection
-from server.privacy.secagg import MaskedSum, mean_of, threshold_for
+from server.aggregation.base import Model, Update
+from server.privacy.secagg import MaskedSum, mean_of
 from server.rounds.assignments import lifetime_s
-from server.rounds.collection import too_few, weighted_means
+from server.rounds.collection import Aggregate, too_few, weighted_means
 from server.rounds.strategy import RuleStrategy
 
 _EXACT = ("fedavg", "fedprox")
 """The rules whose result is the mean."""
 _EXCHANGES = 3
 """Keys, letters and updates. The training tasks are made before the first exchange and sent with the last."""
-
-
-def strategy_for(chosen: Protection, workers: int) -> Callable[..., RuleStrategy]:
-    """The class of a run's strategy, or a function with the same arguments.
-
-    Args:
-        chosen: the run's privacy.
-        workers: the number of workers of the run.
-
-    Raises:
-        ConfigError: if secure aggregation is not possible with this number of workers or this threshold.
-    """
-    if isinstance(chosen, Masked):
-        return partial(MaskedStrategy, threshold=threshold_for(workers, chosen.threshold))
-    return RuleStrategy
+_ReplyHandler = Callable[[int, RecordDict], None]
 
 
 class MaskedStrategy(RuleStrategy):
     """Runs rounds in which the aggregator sees only the sum of the updates.
 
     Args:
-        rule: an aggregation rule that needs only the mean. It gets the mean as the update of a single worker.
         threshold: the result of `server.privacy.secagg.threshold_for`.
-        rest: as for `RuleStrategy`. Rounds cannot overlap.
+        arguments: as for `RuleStrategy`. The rule must need only the mean, which it gets as a single update.
     """
 
-    def __init__(self, rule: Rule[Any], *, threshold: int, **rest: Any) -> None:
-        super().__init__(rule, **rest)
+    def __init__(self, threshold: int, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._orders.ttl_s = lifetime_s(self._policy.timeout_s, _EXCHANGES)
         self._threshold = threshold
         self._sum = MaskedSum(threshold, b"", 1)
         self._failures: list[str] = []
-        self._ask_all: Callable[[str, Mapping[int, Mapping[str, Any]]], Iterator[tuple[int, RecordDict]]]
+        self._session = b""
+        self._grid: Grid
 
-    def _exchange(
-        self, number: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid, timeout_s: float
-    ) -> Iterable[Message]:
+    def send(self, round_number: int, tasks: Iterable[Message], grid: Grid) -> Iterable[Message]:
         """Exchange keys and letters, then request masked updates. Returns an iterator over the replies."""
-        self._orders.ttl_s = ttl_s = lifetime_s(timeout_s, _EXCHANGES)
-        tasks = {task.metadata.dst_node_id: task for task in self.configure_train(number, arrays, config, grid)}
-        session = number.to_bytes(8) + secrets.token_bytes(16)
-        self._failures = []
+        by_node = {task.metadata.dst_node_id: task for task in tasks}
+        self._grid, self._session, self._failures = grid, round_number.to_bytes(8) + secrets.token_bytes(16), []
         self._sum = MaskedSum(
-            self._threshold, session, fixed.count_vector_elements(self._models[number]), self._failures
+            self._threshold, self._session, fixed.count_vector_elements(self._models[round_number]), self._failures
         )
-
-        def ask_all(what: str, entries: Mapping[int, Mapping[str, Any]]) -> Iterator[tuple[int, RecordDict]]:
-            kind = f"{MessageType.QUERY}.{what}"
-            common: dict[str, Any] = {"server-round": number, messages.SESSION: session}
-            queries = [
-                Message(
-                    RecordDict({CONFIG: ConfigRecord({**common, **own})}),
-                    node_id,
-                    kind,
-                    group_id=str(number),
-                    ttl=ttl_s,
-                )
-                for node_id, own in entries.items()
-            ]
-            for reply in grid.send_and_receive(queries, timeout=timeout_s):
-                if not self._has_failed(reply):
-                    yield reply.metadata.src_node_id, reply.content
-
-        self._ask_all = ask_all
-        for node_id, records in ask_all(messages.KEYS, {n: {messages.THRESHOLD: self._threshold} for n in tasks}):
-            self._accept(number, node_id, self._admit, records)
+        self._query(round_number, messages.KEYS, by_node, {messages.THRESHOLD: self._threshold}, self._admit)
         roster = self._sum.roster()
         table = messages.pack({node_id: keys.to_bytes() for node_id, keys in roster.items()})
-        for node_id, records in ask_all(messages.LETTERS, {n: {messages.ROSTER: table} for n in roster}):
-            self._accept(number, node_id, self._relay, records)
+        self._query(round_number, messages.LETTERS, roster, {messages.ROSTER: table}, self._relay)
         letters = self._sum.letters()
         for node_id, own in letters.items():
-            task_config = flower.config_records(tasks[node_id].content)[CONFIG]
-            task_config[messages.SESSION], task_config[messages.LETTERS] = session, messages.pack(own)
-        return grid.send_and_receive([tasks[node_id] for node_id in letters], timeout=timeout_s)
+            task_config = flower.config_records(by_node[node_id].content)[CONFIG]
+            task_config[messages.SESSION], task_config[messages.LETTERS] = self._session, messages.pack(own)
+        return grid.send_and_receive([by_node[node_id] for node_id in letters], timeout=self._policy.timeout_s)
 
-    def aggregate_train(
-        self, server_round: int, replies: Iterable[Message]
-    ) -> tuple[ArrayRecord | None, MetricRecord | None]:
+    def _combine(self, round_number: int, replies: Iterable[Message]) -> Aggregate:
         """Add masked updates until there are enough, then remove the masks from the sum.
 
         Raises:
@@ -120,45 +77,45 @@ class MaskedStrategy(RuleStrategy):
         """
         reported: list[Mapping[str, Any]] = []
         for reply in replies:
-            self._orders.landed(reply.metadata.src_node_id)
-            if not self._has_failed(reply):
-                node_id, records = reply.metadata.src_node_id, reply.content
-                if self._accept(server_round, node_id, self._add_masked, records):
-                    reported.append(_numbers_of(records))
-                    self._orders.learn(server_round, self._orders.name(node_id), reported[-1])
-            if self._enough and len(reported) >= self._enough:
+            node_id = reply.metadata.src_node_id
+            self._orders.landed(node_id)
+            if not self._has_failed(reply) and self._accept(round_number, node_id, self._add_masked, reply.content):
+                reported.append(_numbers_of(reply.content))
+                self._orders.learn(round_number, self._orders.name(node_id), reported[-1], round_number)
+            if 0 < self._policy.enough <= len(reported):
                 break
         if isinstance(replies, Generator):
             replies.close()  # the other replies are not needed
-        model, examples = self._unmasked(server_round, len(reported))
+        model, examples = self._unmask(round_number, len(reported))
+        memory = self.memory
+        if self._rule.name not in _EXACT:
+            state = self._rule.add(self._rule.init(self._models[round_number], 1, memory), Update(model, 1))
+            model, memory = self._rule.finish(state), self._rule.memory(state)
         means = weighted_means([{**numbers, metrics.NUM_EXAMPLES: 1} for numbers in reported])
-        self._emit(
-            monitor_pb2.RoundAggregated(
-                round=server_round,
-                updates=len(reported),
-                examples=examples,
-                model_sha256=tensors.model_digest(model),
-                train_metrics=means,
-            )
-        )
-        return flower.to_record(model), MetricRecord(dict(means))
+        return Aggregate(model, memory, means, len(reported), examples)
 
-    def _unmasked(self, number: int, count: int) -> tuple[Model, int]:
-        """Remove the masks from the sum. Returns the new global model and the number of examples."""
+    def _unmask(self, round_number: int, count: int) -> tuple[Model, int]:
+        """Remove the masks from the sum. Returns the mean and the number of examples."""
         arrived = self._sum.arrived()
-        if count < self._quorum:
-            missing = f"round {number}: expected updates of at least {self._quorum} workers, got {count}"
+        if count < self._policy.quorum:
+            missing = f"round {round_number}: expected updates of at least {self._policy.quorum} workers, got {count}"
             raise too_few(missing, self._failures)
         table = messages.pack(dict.fromkeys(arrived, b""))
-        for node_id, records in self._ask_all(messages.SHARES, {n: {messages.ARRIVED: table} for n in arrived}):
-            self._accept(number, node_id, self._open, records)
-        mean, examples = mean_of(self._sum.total(), self._models[number], count)
-        if self._rule.name in _EXACT:
-            return mean, examples
-        state = self._rule.add(self._rule.init(self._models[number], 1, self.memory), Update(mean, 1))
-        model = self._rule.finish(state)
-        self.memory = self._rule.memory(state)
-        return model, examples
+        self._query(round_number, messages.SHARES, arrived, {messages.ARRIVED: table}, self._open)
+        return mean_of(self._sum.total(), self._models[round_number], count)
+
+    def _query(
+        self, round_number: int, step: str, nodes: Iterable[int], entries: Mapping[str, Any], handle: _ReplyHandler
+    ) -> None:
+        """Send a step of the protocol to workers, and pass each reply to `handle`."""
+        config = {"server-round": round_number, messages.SESSION: self._session, **entries}
+        kind, group, ttl_s = f"{MessageType.QUERY}.{step}", str(round_number), self._orders.ttl_s
+        queries = [
+            Message(RecordDict({CONFIG: ConfigRecord(config)}), node, kind, group_id=group, ttl=ttl_s) for node in nodes
+        ]
+        for reply in self._grid.send_and_receive(queries, timeout=self._policy.timeout_s):
+            if not self._has_failed(reply):
+                self._accept(round_number, reply.metadata.src_node_id, handle, reply.content)
 
     # -- replies of workers
 
@@ -184,14 +141,14 @@ class MaskedStrategy(RuleStrategy):
         seeds, keys = _bytes(records, messages.SHARES), _bytes(records, messages.KEY_SHARES)
         self._sum.open(node_id, Shares(messages.unpack(seeds, SHARE_BYTES), messages.unpack(keys, SHARE_BYTES)))
 
-    def _accept(self, number: int, node_id: int, step: Callable[[int, RecordDict], None], records: RecordDict) -> bool:
-        """Pass a reply to `step`. If the reply is invalid, the worker goes into quarantine.
+    def _accept(self, number: int, node_id: int, handle: _ReplyHandler, records: RecordDict) -> bool:
+        """Pass a reply to `handle`. If the reply is invalid, the worker goes into quarantine.
 
         Returns:
             True if the reply is valid.
         """
         try:
-            step(node_id, records)
+            handle(node_id, records)
         except UpdateError as error:
             name, reason = self._orders.name(node_id), one_line(str(error))
             self._emit(monitor_pb2.ResultRejected(worker=name, round=number, reason=reason))

@@ -5,45 +5,47 @@ The same app runs on the fleet service and on Flower's own engines (`server.flow
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from flwr.app import ArrayRecord, ConfigRecord, Context, MetricRecord, RecordDict
+from flwr.app import Context, RecordDict
 from flwr.serverapp import Grid, ServerApp
 from google.protobuf.message import Message as Payload
 
 from neurofed import flower, spec
+from neurofed.codecs import choose
 from neurofed.compatibility import RunSetup, find_conflicts
 from neurofed.standing import ends_burst
-from neurofed.transport.record_names import BEGUN
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import rule
 from server.aggregation.base import Model
 from server.fleet.quarantine import Quarantine
 from server.own_data import tests_in
-from server.privacy import protected, protection_of
-from server.rounds.beside import Beside
+from server.privacy import Masked, protected, protection_of
+from server.privacy.central import Fixed
+from server.rounds.background import BackgroundThread
 from server.rounds.checkpoint import MODEL_OF, Checkpoint, CheckpointStore
-from server.rounds.evaluation import Gate
+from server.rounds.evaluation import Evaluator, GlobalModel, Scores
 from server.rounds.grid import FleetGrid
+from server.rounds.initial import load_initial, transfer_weights
+from server.rounds.lineage import Lineage
+from server.rounds.loop import LoopHooks, RoundLoop
 from server.rounds.model_exchange import Wire
-from server.rounds.pretrained import started_from, weights_of
 from server.rounds.samples import publish_samples
-from server.rounds.secagg_strategy import strategy_for
+from server.rounds.secagg_strategy import MaskedStrategy
 from server.rounds.selection import Selector, selection
-from server.rounds.strategy import AfterRound, RuleStrategy
-from server.standing.trials import Trials
+from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
 from workloads import device, registry
+from workloads.late_layers import frozen_names
 from workloads.parameters import on_loan, release, state_arrays
 from workloads.personal import personal_names
-from workloads.task import as_task
+from workloads.task import AnyTask, as_task
 
 if TYPE_CHECKING:
     from neuro_engine.network import SpikingNetwork
-    from workloads.base import FederatedTask
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +59,7 @@ class Services:
         tests: the aggregator's folder of test data in a run on private data. With None, only the workers evaluate.
         offered: the number of examples of each worker in a run on private data, by worker name.
         evaluated: the newest round whose model was evaluated before a restart; -1 if there is none.
-        beside: does the evaluation beside the next round. Wait for it before the run pauses.
+        evaluation_thread: evaluates during the next round. Wait for it before the run pauses.
         begun_unix_s: when the run was submitted. It distinguishes the run from an earlier one with the same name.
     """
 
@@ -68,7 +70,7 @@ class Services:
     offered: Mapping[str, int] = field(default_factory=dict)
     begun_unix_s: float = 0.0
     evaluated: int = -1
-    beside: Beside = field(default_factory=Beside)
+    evaluation_thread: BackgroundThread = field(default_factory=BackgroundThread)
 
 
 def build_app(services: Services) -> ServerApp:
@@ -100,124 +102,118 @@ def _run(grid: Grid, run: RunSpec, services: Services) -> None:
     task = as_task(registry.load(run.workload).prepare(settings, run.seed))
     if run.data and services.tests and task.takes_own_data:
         task.use_own_data(tests_in(services.tests, run))
-    tests_here = not run.data or services.tests is not None
     rounds = run.rounds or settings.rounds
-    strategy = _strategy(
-        grid,
-        run,
-        task,
-        rounds,
-        services,
-        lambda number, model, state: _save(
-            services, Checkpoint(number, {**model, **personal}, state, strategy.kept), run, rounds
-        ),
-    )
-    model = task.build_model()
-    whole, first_round = _first_model(run, task, model, strategy, services)
-    personal: Model = {name: whole[name] for name in sorted(personal_names(task, model))}
-    arrays = flower.to_record({name: array for name, array in whole.items() if name not in personal})
-    services.emit(_started_event(grid, arrays, first_round))
-
-    def evaluate(number: int, current: ArrayRecord) -> MetricRecord:
-        with on_loan(model, {**flower.to_numpy(current), **personal}):
-            scores = MetricRecord(dict(task.evaluate(model)))
-            if number:
-                publish_samples(task, model, number, services.checkpoints.folder.parent, services.emit)
-        return scores
-
-    release(model)
-    device.place(model)
-    initial = [arrays]
-    del arrays, whole  # else the first model stays in memory until the run ends
-    config = ConfigRecord({**spec.to_task_config(run), "num-server-rounds": rounds, BEGUN: services.begun_unix_s})
-    strategy.start(
-        grid,
-        initial.pop(),
-        num_rounds=rounds,
-        timeout=run.round_timeout_s,
-        train_config=config,
-        evaluate_fn=evaluate if tests_here else None,
-        first_round=first_round,
-        evaluated=services.evaluated,
-        beside=services.beside,
-    )
+    _create_loop(grid, run, task, rounds, services).run(rounds)
 
 
-def _first_model(
-    run: RunSpec, task: FederatedTask, model: SpikingNetwork, strategy: RuleStrategy, services: Services
-) -> tuple[Model, int]:
-    """The first model and the number of the first round.
-
-    They come from the newest valid checkpoint. Without a checkpoint, the first model is calibrated, or it has the
-    weights of another run.
-    """
-    checkpoint = services.checkpoints.newest(
+def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, rounds: int, services: Services) -> RoundLoop:
+    """Prepare the rounds after the newest checkpoint. The first model's arrays are freed on return."""
+    network = task.build_model()
+    start = services.checkpoints.newest(
         lambda path, reason: services.emit(monitor_pb2.CheckpointSkipped(file=_within_run(path), reason=reason))
     )
-    if checkpoint:
-        strategy.restore(checkpoint.state, checkpoint.memory)
-        return checkpoint.model, checkpoint.round_number + 1
-    for text in find_conflicts(run, RunSetup(), refused=False):
+    is_new = start is None
+    start = start or _first_checkpoint(run, task, network, rounds, services)
+    lineage = Lineage.read(run, start)
+    personal = {name: start.model[name] for name in sorted(personal_names(task, network))}
+    shared = {name: array for name, array in start.model.items() if name not in personal}
+    frozen = frozen_names(network, run.late_layers).intersection(shared)
+    strategy = _create_strategy(grid, run, task, _policy_of(run, task, services, frozen), rounds, lineage, services)
+
+    def save(checkpoint: Checkpoint) -> None:
+        whole = replace(checkpoint, model={**checkpoint.model, **personal}, state={**checkpoint.state, **lineage.state})
+        _save(whole, run, services)
+
+    def test(model: GlobalModel) -> Scores:
+        with on_loan(network, {**flower.to_numpy(model.arrays), **personal}):
+            scores = task.evaluate(network)
+            if model.round_number:
+                publish_samples(task, network, model.round_number, services.checkpoints.folder.parent, services.emit)
+        return scores
+
+    if is_new and run.initial:  # stored, so that a restart does not need the other run
+        strategy.start_from(shared)
+        start = replace(start, state={**strategy.state, **start.state}, memory=strategy.arrays)
+        services.checkpoints.save(start)
+    release(network)
+    device.place(network)
+    evaluator = Evaluator(test if services.tests or not run.data else None, services.emit, services.evaluation_thread)
+    config = {**lineage.task_config(run, services.begun_unix_s), "num-server-rounds": rounds}
+    loop = RoundLoop(run, config, strategy, grid, evaluator, LoopHooks(services.emit, save, services.between_rounds))
+    loop.start_at(replace(start, model=shared), services.evaluated)
+    services.emit(_started_event(grid, shared, start.round_number + 1))
+    return loop
+
+
+def _first_checkpoint(
+    run: RunSpec, task: AnyTask, network: SpikingNetwork, rounds: int, services: Services
+) -> Checkpoint:
+    """Round 0: the calibrated network, or the weights of `--initial`. The user gets the notes about the options."""
+    notes = find_conflicts(run, RunSetup(), refused=False)
+    task.calibrate(network)
+    model: Model = state_arrays(network)
+    lineage, state = Lineage(task.classes), {}
+    if run.initial:
+        initial = load_initial(services.checkpoints.folder.parents[1], run.initial)
+        model, note, random_head = transfer_weights(model, task.classes, task.head_names(network), initial)
+        lineage = Lineage(task.classes, random_head, initial.privacy_spent)
+        state = {"inherited": initial.typical_distance}
+        notes.append(note)
+    if isinstance(chosen := protection_of(run, rounds, lineage.inherited_cost(run)), Fixed):
+        lineage = replace(lineage, noise=chosen.noise)
+        notes.extend(lineage.describe_privacy(run))
+    for text in notes:
         services.emit(monitor_pb2.RunNoted(text=text))
-    task.calibrate(model)
-    own = state_arrays(model)
-    return (_pretrained(run, own, personal_names(task, model), strategy, services) if run.initial else own), 1
+    return Checkpoint(0, model, {**state, **lineage.state})
 
 
-def _pretrained(
-    run: RunSpec, own: Model, personal: Container[str], strategy: RuleStrategy, services: Services
-) -> Model:
-    """The first model with the weights of another run. It is stored, so that a restart does not need that run."""
-    source = weights_of(services.checkpoints.folder.parents[1], run.initial)
-    model, new_layer = started_from(own, source.model)
-    strategy.start_from({name: array for name, array in model.items() if name not in personal}, source.state)
-    services.checkpoints.save(Checkpoint(0, model, strategy.state, strategy.kept))
-    text = f"starts with the weights of {run.initial} after round {source.model_round}"
-    services.emit(monitor_pb2.RunNoted(text=f"{text}; {new_layer} is new, as its shape differs" if new_layer else text))
-    return model
-
-
-def _strategy(
-    grid: Grid, run: RunSpec, task: FederatedTask, rounds: int, services: Services, after_round: AfterRound
-) -> RuleStrategy:
-    """Create the strategy with the run's aggregation rule, privacy, selection and codec."""
-    chosen = protection_of(run, rounds)
-    wire = Wire(run.codec, spec.settings_of(run, "codec"), run.seed, run.workers, lambda: _initial_parameters(task))
-    return strategy_for(chosen, run.workers)(
-        protected(rule(run.strategy, spec.settings_of(run, "strategy")), chosen, services.checkpoints.folder),
+def _policy_of(run: RunSpec, task: AnyTask, services: Services, frozen: frozenset[str]) -> RoundPolicy:
+    takes_turns = choose(run.codec, spec.settings_of(run, "codec"), run.workers).up.turns > 1
+    return RoundPolicy(
         partitions=run.workers,
-        own_data=bool(run.data),
-        fixed=wire.fixed or chosen is not None,
-        equal_weights=run.equal_weights,
         quorum=spec.quorum(run),
         enough=run.updates or run.buffer,
-        max_staleness=run.max_staleness if run.buffer else None,
+        max_staleness=run.max_staleness,
+        timeout_s=run.round_timeout_s,
+        private_data=bool(run.data),
+        fixed_workers=takes_turns or run.privacy not in ("", "none"),
+        equal_weights=run.equal_weights,
         scale_work=run.scale_work,
         selector=_selector(run, task, services.offered),
-        wire=wire,
-        gate=Gate(run.max_drop) if run.max_drop else None,
-        trials=Trials(run, gated=bool(run.max_drop) and not services.tests) if run.data and not run.buffer else None,
-        quarantine=grid.quarantine if isinstance(grid, FleetGrid) else Quarantine("", services.emit),
-        emit=services.emit,
-        after_round=after_round,
+        frozen=frozen,
+        warm_up=run.warm_up,
     )
 
 
-def _selector(run: RunSpec, task: FederatedTask, offered: Mapping[str, int]) -> Selector | None:
+def _create_strategy(
+    grid: Grid, run: RunSpec, task: AnyTask, policy: RoundPolicy, rounds: int, lineage: Lineage, services: Services
+) -> RuleStrategy:
+    """Create the strategy with the run's aggregation rule, privacy and codec."""
+    spent = lineage.inherited_cost(run)
+    chosen = protection_of(run, rounds, spent)
+    made = protected(rule(run.strategy, spec.settings_of(run, "strategy")), chosen, services.checkpoints.folder, spent)
+    quarantine = grid.quarantine if isinstance(grid, FleetGrid) else Quarantine("", services.emit)
+    if isinstance(chosen, Masked):
+        return MaskedStrategy(chosen.threshold, made, policy, quarantine, services.emit)
+    wire = Wire(run.codec, spec.settings_of(run, "codec"), run.seed, run.workers, lambda: _initial_parameters(task))
+    return (BufferedStrategy if run.buffer else RuleStrategy)(made, policy, quarantine, services.emit, wire)
+
+
+def _selector(run: RunSpec, task: AnyTask, offered: Mapping[str, int]) -> Selector | None:
     chosen = selection(run.selection, spec.settings_of(run, "selection"))
     if chosen is None:
         return None
     return Selector(chosen, run.seed, offered if run.data else task.partition_sizes(run.workers), run.min_workers)
 
 
-def _initial_parameters(task: FederatedTask) -> Model:
+def _initial_parameters(task: AnyTask) -> Model:
     """The network's initial parameters, before calibration and without personal parts."""
     model = task.build_model()
     personal = personal_names(task, model)
     return {name: array for name, array in state_arrays(model).items() if name not in personal}
 
 
-def _save(services: Services, checkpoint: Checkpoint, run: RunSpec, rounds: int) -> None:
+def _save(checkpoint: Checkpoint, run: RunSpec, services: Services) -> None:
     path = services.checkpoints.save(checkpoint)
     if ends_burst(run, checkpoint.round_number):
         services.checkpoints.keep(checkpoint)
@@ -225,8 +221,6 @@ def _save(services: Services, checkpoint: Checkpoint, run: RunSpec, rounds: int)
     services.emit(
         monitor_pb2.CheckpointWritten(round=checkpoint.round_number, file=_within_run(path), model_round=older)
     )
-    if checkpoint.round_number < rounds:
-        services.between_rounds()
 
 
 def _within_run(path: Path) -> str:
@@ -234,8 +228,7 @@ def _within_run(path: Path) -> str:
     return f"{path.parent.name}/{path.name}"
 
 
-def _started_event(grid: Grid, arrays: ArrayRecord, first_round: int) -> monitor_pb2.RunStarted:
-    model: Model = flower.to_numpy(arrays)
+def _started_event(grid: Grid, model: Model, first_round: int) -> monitor_pb2.RunStarted:
     return monitor_pb2.RunStarted(
         first_round=first_round,
         model_bytes=sum(array.nbytes for array in model.values()),

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from neurofed import spec
 from neurofed.errors import CheckpointError
 from neurofed.events.log import EventLog
 from neurofed.v1.control_pb2 import ModelEntry
 from neurofed.v1.monitor_pb2 import ModelChosen, Snapshot
+from server.aggregation import rule
 from server.privacy.central import rolled_back
-from server.rounds.checkpoint import MODEL_OF, TESTED, Checkpoint, CheckpointStore
+from server.rounds.checkpoint import MODEL_OF, Checkpoint, CheckpointStore
 from server.rounds.downloads import PREFIX
 
 
@@ -28,14 +30,22 @@ def entries(store: CheckpointStore, snapshot: Snapshot) -> list[ModelEntry]:
 
 def choose(store: CheckpointStore, log: EventLog, model_round: int) -> None:
     """Do `go_back`, and record it in the run's log."""
-    go_back(store, model_round)
+    run = log.summary()[0].spec
+    shared = rule(run.strategy, spec.settings_of(run, "strategy")).sends_memory
+    go_back(store, model_round, keep_memory=shared)
     log.emit(ModelChosen(model_round=model_round))
 
 
-def go_back(store: CheckpointStore, model_round: int) -> None:
+def go_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = False) -> None:
     """Let a run continue from the model of another round. No other process may train the run.
 
-    The run repeats no round: its next one starts from this model, and uses the examples that are new.
+    The run repeats no round: its next one starts from this model, and uses the examples that are new. The workers
+    keep their state, because they no longer have that of old rounds.
+
+    Args:
+        store: the checkpoints of the run.
+        model_round: the round that made the model.
+        keep_memory: whether the rule's memory stays the newest. SCAFFOLD's must, as it is the mean of the workers'.
 
     Raises:
         CheckpointError: if this model is not stored.
@@ -50,8 +60,7 @@ def go_back(store: CheckpointStore, model_round: int) -> None:
         return
     # The workers still have the newest model, and the parts of the data that belong to the newest round
     sent = {name: array for name, array in newest.memory.items() if name.startswith(PREFIX)}
-    rule = {name: array for name, array in chosen.memory.items() if not name.startswith(PREFIX)}
+    older = {name: array for name, array in chosen.memory.items() if not name.startswith(PREFIX)}
+    memory = newest.memory if keep_memory else {**rolled_back(older, newest.memory), **sent}
     state = {**newest.state, MODEL_OF: model_round}
-    if TESTED in chosen.state:
-        state[TESTED] = chosen.state[TESTED]
-    store.replace(Checkpoint(newest.round_number, chosen.model, state, {**rolled_back(rule, newest.memory), **sent}))
+    store.replace(Checkpoint(newest.round_number, chosen.model, state, memory))

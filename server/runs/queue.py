@@ -24,7 +24,7 @@ from neurofed.storage.run_name import reserve_run_id
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunEntry, RunSpec, RunState
 from server.fleet.service import FleetService
-from server.rounds.pretrained import weights_of
+from server.rounds.initial import check_initial, store_model_file
 from server.rounds.versions import choose
 from server.runs import validation
 from server.runs.index import EVENTS_FILE, RunStore, make_entry
@@ -89,9 +89,8 @@ class RunManager:
         """
         spec.validate(run_spec)
         settings = validation.check(run_spec, setup=RunSetup(test_data=run_spec.data in self._test_folders))
-        if run_spec.initial:
-            weights_of(self._folder, run_spec.initial)
         run_spec.rounds = run_spec.rounds or settings.rounds
+        check_initial(self._folder, run_spec, run_spec.rounds)
         with self._changed:
             run_id = spec.require_run_id(run_id) if run_id else reserve_run_id(self._folder)
             if _has_events(self._folder / run_id / EVENTS_FILE):
@@ -106,6 +105,10 @@ class RunManager:
                 raise
             self._changed.notify_all()
         return run
+
+    def store_model(self, file_name: str, content: bytes) -> str:
+        """Keep a model file for runs that start from it, see `store_model_file`."""
+        return store_model_file(self._folder, file_name, content)
 
     def resume(self, run_id: str = "") -> None:
         """Queue a run again, whatever its state; without a name, all unfinished runs.

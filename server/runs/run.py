@@ -31,7 +31,7 @@ from neurofed.v1.monitor_pb2 import RunFinished, Snapshot
 from server.fleet.service import FleetService
 from server.fleet.workers import joined_event
 from server.own_data import Participants
-from server.rounds.beside import Beside
+from server.rounds.background import BackgroundThread
 from server.rounds.checkpoint import CheckpointStore
 from server.rounds.grid import FleetGrid
 from server.rounds.server_app import Services, run_app
@@ -74,7 +74,7 @@ class Run:
         self._grid: FleetGrid | None = None
         self._tests = tests
         self._data: RunData | None = None
-        self._beside = Beside()
+        self._evaluation_thread = BackgroundThread()
         self._waiting: Waiting | None = None
         self.checkpoints = CheckpointStore(folder / "checkpoints")
 
@@ -110,7 +110,7 @@ class Run:
     @property
     def services(self) -> Services:
         """The services of this run for the ServerApp."""
-        snapshot, self._beside = self.recent, Beside()
+        snapshot, self._evaluation_thread = self.recent, BackgroundThread()
         return Services(
             self.log.emit,
             self.checkpoints,
@@ -119,7 +119,7 @@ class Run:
             dict(snapshot.data.offers),
             snapshot.started_unix_s,
             _newest_evaluated(snapshot),
-            self._beside,
+            self._evaluation_thread,
         )
 
     @property
@@ -269,7 +269,7 @@ class Run:
             raise StoppedError("the run was stopped")
         if self.log.state != RunState.RUN_STATE_PAUSING:
             return
-        self._beside.wait()  # the scores of the last round come before the pause
+        self._evaluation_thread.wait()  # the scores of the last round come before the pause
         with self._lock:
             if self.log.state == RunState.RUN_STATE_PAUSING:
                 self.log.emit(monitor_pb2.RunPaused())
@@ -291,7 +291,7 @@ class Run:
     def _wait(self, wait: monitor_pb2.RunPaused | None) -> None:
         """Leave the rounds, if there is something to wait for. A pause that the user has asked for comes first."""
         if wait is not None:
-            self._beside.wait()
+            self._evaluation_thread.wait()
             with self._lock:
                 self._between_rounds()
                 self.log.emit(wait)

@@ -1,4 +1,4 @@
-"""The private data of a run: the events about it."""
+"""Events about the workers of a run: their private data, and versions that are too old for it."""
 
 from __future__ import annotations
 
@@ -6,14 +6,16 @@ from google.protobuf.message import Message as Payload
 
 from neurofed import metrics
 from neurofed.events.log import EventLog
+from neurofed.events.summary import one_line
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.fleet.service import FleetService
 from server.own_data import Participants, advice, agree
+from server.runs.outdated import describe_outdated
 
 
 class RunData:
-    """Follows the private data of a run during training. For a run without private data it does nothing.
+    """Follows the workers of a run and their private data during training.
 
     Args:
         log: event log of the run.
@@ -27,6 +29,7 @@ class RunData:
         snapshot, _ = log.summary()
         self._log, self._fleet = log, fleet
         self.participants = Participants.of(snapshot.spec)
+        self._run, self._notes = snapshot.spec, set(snapshot.notes)
         self._lists = _lists(snapshot)
 
     def agree(self) -> None:
@@ -40,7 +43,7 @@ class RunData:
             return
         members = [worker for worker in self._fleet.workers() if self.participants.include(worker)]
         self._log.emit(agree(snapshot.spec, members))
-        if text := advice(snapshot.spec, members):
+        for text in advice(snapshot.spec, members):
             self._log.emit(monitor_pb2.RunNoted(text=text))
 
     def complete(self, payload: Payload) -> None:
@@ -48,11 +51,20 @@ class RunData:
         if isinstance(payload, monitor_pb2.WorkerJoined):
             worker = next((worker for worker in self._fleet.roster() if worker.name == payload.name), None)
             payload.lacks_data = worker is not None and not self.participants.include(worker)
+            if worker and not payload.lacks_data:
+                self._note_once(describe_outdated(self._run, worker))
+        if isinstance(payload, monitor_pb2.ResultReceived) and payload.metrics.get(metrics.OUTDATED_WORKERS):
+            self._note_once(f"the relay {payload.worker} has workers that are too old for this run: its log names them")
         if isinstance(payload, monitor_pb2.ResultReceived) and metrics.OWN_LIST in payload.metrics:
             earlier = self._lists.pop((payload.round, payload.worker), None)
             if earlier not in (None, payload.metrics[metrics.OWN_LIST]):
                 text = f"round {payload.round} is repeated, but {payload.worker} has other files, so the result differs"
                 self._log.emit(monitor_pb2.RunNoted(text=text))
+
+    def _note_once(self, text: str) -> None:
+        if text and one_line(text) not in self._notes:
+            self._notes.add(one_line(text))
+            self._log.emit(monitor_pb2.RunNoted(text=text))
 
 
 def _lists(snapshot: Snapshot) -> dict[tuple[int, str], float]:

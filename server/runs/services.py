@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from itertools import accumulate
 from typing import Any, NoReturn, ParamSpec, Protocol, TypeVar
 
@@ -62,6 +62,9 @@ class RunSource(Protocol):
     def submit(self, spec: control_pb2.RunSpec, run_id: str = "") -> Run:
         """Queue a run."""
 
+    def store_model(self, file_name: str, content: bytes) -> str:
+        """Keep a model file, and return its name as the value of `initial`."""
+
     def stop(self, run_id: str) -> None:
         """Stop a run."""
 
@@ -95,6 +98,19 @@ class ControlService(ControlServiceServicer):
         """Queue a run."""
         run = await _run_in_thread(context, self._runs.submit, request.spec, request.run_id)
         return control_pb2.SubmitRunResponse(run_id=run.run_id)
+
+    async def UploadModel(  # noqa: N802
+        self, request_iterator: AsyncIterator[control_pb2.UploadModelRequest], context: Context
+    ) -> control_pb2.UploadModelResponse:
+        """Store a model file for `--initial`."""
+        file_name, content = "", bytearray()
+        async for request in request_iterator:
+            file_name = request.file_name
+            content += request.chunk
+            if len(content) > spec.MAX_MODEL_FILE_BYTES:
+                await _abort_call(ConfigError(f"the model file has over {spec.MAX_MODEL_FILE_BYTES} bytes"), context)
+        initial = await _run_in_thread(context, self._runs.store_model, file_name, bytes(content))
+        return control_pb2.UploadModelResponse(initial=initial)
 
     async def ListRuns(  # noqa: N802
         self, request: control_pb2.ListRunsRequest, context: Context

@@ -10,14 +10,15 @@ import secrets
 
 from flwr.app import ConfigRecord, RecordDict
 
-from neurofed import flower, spec
+from neurofed import flower
 from neurofed.errors import NeuroFedError
-from neurofed.transport.record_names import ARRAYS, BEGUN, CONFIG, EVALUATE, HAND_OUT, MODEL_ROUND, PURPOSE
+from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATE, HAND_OUT, MODEL_ROUND, PURPOSE, STATE_ROUND
 from neurofed.v1.fleet_pb2 import Task
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.fleet.service import FleetService
 from server.fleet.workers import Assignment, SharedBlob, Worker
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
+from server.rounds.lineage import Lineage
 
 _LOG = logging.getLogger(__name__)
 
@@ -56,12 +57,14 @@ class HandOut:
     def _send(self, snapshot: Snapshot, checkpoint: Checkpoint, workers: list[Worker]) -> None:
         model, number = flower.to_record(checkpoint.model), checkpoint.round_number
         parts, parcel = checkpoint.state.get("parts", {}), None
+        common = Lineage.read(snapshot.spec, checkpoint).task_config(snapshot.spec, snapshot.started_unix_s)
+        state_rounds = checkpoint.state.get("state-rounds", {})
         for worker in workers:
             config = {
-                **spec.to_task_config(snapshot.spec),
-                BEGUN: snapshot.started_unix_s,
+                **common,
                 PURPOSE: HAND_OUT,
                 MODEL_ROUND: checkpoint.model_round,
+                STATE_ROUND: state_rounds.get(worker.name, number),
                 "server-round": number + 1,
                 "partition-id": parts.get(worker.name, 0),
                 "num-partitions": snapshot.spec.workers,

@@ -47,6 +47,7 @@ class TrainedModel:
         classes: names of the classes, for other programs that read the file.
         scores: the model's scores on held-out data, if they are known.
         files: as in `FileAnswer`.
+        privacy_spent: the privacy that its training has spent, by the name of the data. None if there is no record.
     """
 
     workload: str
@@ -61,6 +62,7 @@ class TrainedModel:
     classes: tuple[str, ...] = ()
     scores: Mapping[str, float] = dataclasses.field(default_factory=dict)
     files: Mapping[str, bytes] = dataclasses.field(default_factory=dict)
+    privacy_spent: Mapping[str, float | None] | None = None
 
     def predictor(self, chip: str = "") -> Predictor:
         """Build the network.
@@ -130,6 +132,7 @@ def write(model: TrainedModel, path: Path) -> None:
         "classes": list(model.classes),
         "endings": list(model.endings),
         "scores": dict(model.scores),
+        "privacy_spent": None if model.privacy_spent is None else dict(model.privacy_spent),
         "chip": model.chip,
         "run": model.run,
         "round": model.round_number,
@@ -158,6 +161,7 @@ def read(path: Path) -> TrainedModel:
         raise DataError(f"{path}: expected a model file of version {FORMAT}, got {version}: install a newer NeuroFed")
     try:
         settings = registry.load(metadata["workload"]).settings(metadata["preset"], metadata["settings"])
+        spent = metadata.get("privacy_spent")
         return TrainedModel(
             metadata["workload"],
             settings,
@@ -175,6 +179,7 @@ def read(path: Path) -> TrainedModel:
                 for name in metadata["settings"]
                 if _FILE_PREFIX + name in arrays
             },
+            None if spent is None else {data: None if n is None else max(0.0, float(n)) for data, n in spent.items()},
         )
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise DataError(f"{path}: expected a whole model file, got an error: {error!r}") from None

@@ -8,7 +8,7 @@ from neurofed.v1 import monitor_pb2
 from server.aggregation.fedavg import FEDAVG
 from server.fleet.quarantine import Quarantine
 from server.rounds.admission import FACTOR, NormScreen
-from server.rounds.strategy import RuleStrategy
+from server.rounds.strategy import RoundPolicy, RuleStrategy
 
 MODEL = {"w": np.full((3, 4), 0.5, np.float32), "b": np.zeros(4, np.float32), "steps": np.array([7], np.int64)}
 LENGTH = float(np.sqrt(12 * 0.25))
@@ -82,14 +82,7 @@ class Harness:
     def __init__(self, state=None):
         self.events = []
         self.quarantine = Quarantine("run", self.events.append)
-        self.strategy = RuleStrategy(
-            FEDAVG,
-            partitions=4,
-            quorum=1,
-            quarantine=self.quarantine,
-            emit=self.events.append,
-            after_round=lambda *_: None,
-        )
+        self.strategy = RuleStrategy(FEDAVG, RoundPolicy(partitions=4, quorum=1), self.quarantine, self.events.append)
         if state:
             self.strategy.restore(state)
         flower.set_identity(1, flower.SERVER_NODE_ID)

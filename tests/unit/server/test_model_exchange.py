@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 from flwr.app import ConfigRecord, Message, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
+from support_rounds import run_rounds
 
 from neurofed import codecs, flower, metrics
 from neurofed.codecs.base import apply_change, digest
@@ -17,9 +18,10 @@ from server.aggregation.base import Update
 from server.aggregation.fedavg import FEDAVG
 from server.fleet.quarantine import Quarantine
 from server.fleet.uploads import max_result_bytes
+from server.rounds.checkpoint import Checkpoint
 from server.rounds.downloads import Downloads
 from server.rounds.model_exchange import Wire
-from server.rounds.strategy import RuleStrategy
+from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
 from worker.update_codec import Holder, Sender, activity
 
 TOP_K = {"down": "top-k", "down-fraction": "0.25", "down-whole": "0"}
@@ -173,17 +175,12 @@ class Grid:
 
 def run(grid, rounds=3, **how):
     events, models = [], []
-    strategy = RuleStrategy(
-        FEDAVG,
-        partitions=len(grid.steps),
-        quorum=1,
-        **how,
-        wire=Wire(grid.codec, grid.settings, 1, len(grid.steps), lambda: model_of(0, 0, 0, 0)),
-        quarantine=Quarantine("run", events.append),
-        emit=events.append,
-        after_round=lambda _number, model, _state: models.append(model["w"].tolist()),
-    )
-    strategy.start(grid, flower.to_record(model_of(1, 2, 3, 4)), rounds)
+    wire = Wire(grid.codec, grid.settings, 1, len(grid.steps), lambda: model_of(0, 0, 0, 0))
+    policy = RoundPolicy(partitions=len(grid.steps), quorum=1, **how)
+    kind = BufferedStrategy if "max_staleness" in how else RuleStrategy
+    strategy = kind(FEDAVG, policy, Quarantine("run", events.append), events.append, wire)
+    first = Checkpoint(0, model_of(1, 2, 3, 4), {})
+    run_rounds(strategy, grid, first, rounds, events.append, lambda saved: models.append(saved.model["w"].tolist()))
     return events, models
 
 

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import itertools
+import json
+from pathlib import Path
 
 import pytest
 
+from benchmarks import non_iid
 from neurofed import spec
 from neurofed.errors import ConfigError, DataError
 from neurofed.own_data import limit_offer_size, validate_offers
 from neurofed.v1.fleet_pb2 import DataOffer
 from server.fleet.uploads import UploadReceiver
 from server.fleet.workers import Worker
-from server.own_data import Amounts, Participants, advice, agree, united
-from server.rounds import evaluation
+from server.own_data import NON_IID_ADVICE, Amounts, Participants, advice, agree, united
+from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.rounds.parts import Members
 
 
@@ -75,11 +78,28 @@ def test_classes_that_cannot_be_used_are_named_with_their_workers(workers, said)
         agree(_run(), [_camera(*worker) for worker in workers])
 
 
-def test_workers_with_different_classes_are_advised_scaffold():
+def test_workers_with_different_classes_are_advised_sgd():
     alike, different = [_camera("a", "x y"), _camera("b", "x y")], [_camera("a", "x"), _camera("b", "y z")]
-    assert advice(_run(), alike) == ""
-    assert "scaffold" in advice(_run(), different)
-    assert advice(_run(strategy="scaffold"), different) == ""
+    (with_sgd := _run()).settings["optimizer"] = "sgd"
+    assert advice(_run(), alike) == advice(with_sgd, different) == []
+    (note,) = advice(_run(), different)
+    assert NON_IID_ADVICE in note
+
+
+def test_the_advice_wins_in_every_measured_non_iid_setting():
+    results = json.loads((Path(__file__).parents[3] / "benchmarks/results/non_iid.json").read_text())
+    accuracy = {(row["data"], row["partition"], row["variant"]): row["accuracy_measured"] for row in results["rows"]}
+    advised = {key[:2]: value for key, value in accuracy.items() if key[2] == "fedavg, sgd" and key[1] != "iid"}
+    assert len(advised) == 6
+    assert all(value > accuracy[*setting, "fedavg"] for setting, value in advised.items())
+    measured = non_iid.RULES["fedavg, sgd"].workload
+    assert " ".join(f"--set workload.{key}={value}" for key, value in measured.items()) == NON_IID_ADVICE
+
+
+def test_workers_that_told_their_size_are_named_under_secure_aggregation():
+    workers = [_camera("a", "x y"), _worker("b", DataOffer(name="camera"))]
+    (note,) = advice(_run(privacy="secure-aggregation"), workers)
+    assert note.startswith("a told")
 
 
 @pytest.mark.parametrize(
@@ -118,13 +138,14 @@ def test_members_keep_their_numbers():
 
 def test_scores_are_weighted_by_held_out_examples_in_any_order():
     tables = [(30, {"accuracy": 0.5, "loss": 1.0}), (10, {"accuracy": 0.9}), (60, {"accuracy": 0.7, "loss": 2.0})]
-    found = {repr(evaluation.combined(order)) for order in itertools.permutations(tables)}
+    tables = [WorkerScores(*table) for table in tables]
+    found = {repr(combine_scores(order)) for order in itertools.permutations(tables)}
     assert len(found) == 1
-    means = evaluation.combined(tables)
+    means = combine_scores(tables)
     assert means["accuracy"] == means["workers/accuracy"] == pytest.approx(0.66)
     assert means["loss"] == pytest.approx(150 / 90)
     assert (means["workers/accuracy/least"], means["workers/accuracy/most"]) == (0.5, 0.9)
-    assert evaluation.combined([]) == {}
+    assert combine_scores([]) == {}
 
 
 def test_folders_that_differ_are_told_once():
@@ -158,4 +179,4 @@ def test_scores_that_are_none_are_passed_over():
         {"accuracy": 1.0},
         {"num-examples": 3, **{f"n{n}": 1.0 for n in range(80)}},
     ]
-    assert list(evaluation.tables(reported)) == [(5, {"accuracy": 0.5})]
+    assert list(map(read_scores, reported)) == [(5, {"accuracy": 0.5}), None, None, None]

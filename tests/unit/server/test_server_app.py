@@ -127,5 +127,5 @@ def test_a_run_starts_with_the_weights_of_another_and_keeps_them_for_a_restart(t
     shutil.rmtree(tmp_path / "source")
     again, _ = _trained(tmp_path / "cut", 2, initial="source")
     assert _bits(again.model) == _bits(whole.model)
-    with pytest.raises(ConfigError, match="that has finished a round, got 'source'"):
+    with pytest.raises(ConfigError, match="'source' is neither a model file nor a run"):
         _trained(tmp_path / "late", 1, initial="source")

@@ -13,11 +13,14 @@ from neurofed.events.log import EventLog
 from neurofed.report.lines import format_standing_run
 from neurofed.standing import ends_burst
 from neurofed.v1 import monitor_pb2 as m
+from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
 from server.fleet.workers import Worker
 from server.privacy.central import ROUNDS
+from server.rounds.background import BackgroundThread
 from server.rounds.checkpoint import MODEL_OF, Checkpoint, CheckpointStore
-from server.rounds.evaluation import Gate
+from server.rounds.evaluation import Evaluator, WorkerScores
+from server.rounds.gate import ModelGate
 from server.rounds.versions import go_back, versions
 from server.standing.waiting import Waiting
 
@@ -76,9 +79,18 @@ def test_a_failing_round_is_repeated_ever_later(attempts, wait_s):
 
 
 def test_only_workers_that_scored_both_models_decide():
-    easy, hard = (10, {"accuracy": 0.9}), (10, {"accuracy": 0.2})
-    assert Gate(0.01).tolerates({1: easy, 2: hard}, {2: hard})
-    assert not Gate(0.01).tolerates({1: easy, 2: hard}, {1: hard})
+    easy, hard = WorkerScores(10, {"accuracy": 0.9}), WorkerScores(10, {"accuracy": 0.2})
+
+    def is_worse(candidate):
+        scores, evaluator = (
+            {"in-use": {1: easy, 2: hard}, "candidate": candidate},
+            Evaluator(None, print, BackgroundThread()),
+        )
+        gate = ModelGate(RunSpec(max_drop=0.01), 2, None, evaluator, lambda _, purpose: scores[purpose])
+        return gate.compare(None).is_worse(0.01)
+
+    assert not is_worse({2: hard})
+    assert is_worse({1: hard})
 
 
 def test_refused_models_do_not_displace_kept_ones(tmp_path):

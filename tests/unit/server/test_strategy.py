@@ -2,23 +2,30 @@
 
 import json
 import math
+import threading
 
 import numpy as np
 import pytest
 from flwr.app import Error, Message, MetricRecord, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
+from support_rounds import run_rounds
 
 from neurofed import flower, metrics
-from neurofed.errors import ConfigError, NotEnoughWorkersError
+from neurofed.errors import NotEnoughWorkersError
 from neurofed.v1 import monitor_pb2
+from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import rule
 from server.aggregation.fedavg import FEDAVG
 from server.fleet.quarantine import Quarantine
 from server.rounds.assignments import Mailbox
-from server.rounds.evaluation import Gate
+from server.rounds.background import BackgroundThread
+from server.rounds.checkpoint import Checkpoint
+from server.rounds.evaluation import Evaluator
+from server.rounds.gate import Comparison
 from server.rounds.grid import FleetGrid
+from server.rounds.loop import LoopHooks, RoundLoop
 from server.rounds.selection import Selector, selection
-from server.rounds.strategy import RuleStrategy
+from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
 
 STEP = {"a": 1.0, "b": 2.0, "c": 4.0, "d": 8.0}
 """How far each worker moves the model."""
@@ -127,37 +134,25 @@ class Run:
         rule=FEDAVG,
         memory=None,
         timeout=600.0,
-        evaluate=None,
+        test=None,
+        max_drop=0.0,
+        initial="",
         **how,
     ):
         self.events, self.models, self.states, self.memories = [], [], [], []
-        self.strategy = RuleStrategy(
-            rule,
-            **{"partitions": len(grid.names), "quorum": 1, **how},
-            quarantine=Quarantine("run", self.events.append),
-            emit=self.events.append,
-            after_round=self._after,
-        )
-        if state:
-            self.strategy.restore(state)
-        if memory:
-            self.strategy.memory = memory
+        policy = RoundPolicy(**{"partitions": len(grid.names), "quorum": 1, "timeout_s": timeout, **how})
+        kind = BufferedStrategy if "max_staleness" in how else RuleStrategy
+        strategy = kind(rule, policy, Quarantine("run", self.events.append), self.events.append)
         self._hook = after or (lambda number: None)
-        self.strategy.start(
-            grid,
-            flower.to_record(_model(start)),
-            rounds,
-            timeout,
-            first_round=first_round,
-            evaluated=first_round - 1,
-            evaluate_fn=evaluate,
-        )
+        first = Checkpoint(first_round - 1, _model(start), state or {}, memory or {})
+        options = {"max_drop": max_drop, "initial": initial}
+        run_rounds(strategy, grid, first, rounds, self.events.append, self._save, test=test, **options)
 
-    def _after(self, number, model, state):
-        self.models.append(float(model["w"][0]))
-        self.states.append(state)
-        self.memories.append(dict(self.strategy.memory))
-        self._hook(number)
+    def _save(self, checkpoint):
+        self.models.append(float(checkpoint.model["w"][0]))
+        self.states.append(checkpoint.state)
+        self.memories.append(dict(checkpoint.memory))
+        self._hook(checkpoint.round_number)
 
     def of(self, kind):
         return [event for event in self.events if isinstance(event, kind)]
@@ -338,11 +333,6 @@ def test_a_bad_update_of_an_old_model_goes_into_quarantine_too():
     assert [event.name for event in run.of(monitor_pb2.WorkerQuarantined)] == ["c"]
 
 
-def test_on_flowers_own_engines_rounds_do_not_overlap():
-    with pytest.raises(ConfigError, match=r"^buffer: "):
-        Run(FlowerGrid("a"), 1, enough=1, max_staleness=5)
-
-
 # -- work by speed
 
 
@@ -497,36 +487,92 @@ def test_workers_are_spared_once_their_budget_is_spent():
 
 
 def _scored(*accuracies):
-    return lambda number, _arrays: MetricRecord({"accuracy": accuracies[number - 1]})
+    """Test data on which the models have these accuracies, from round 0."""
+    return lambda model: {"accuracy": accuracies[model.round_number]}
+
+
+def _notes(run):
+    return [note.text for note in run.of(monitor_pb2.RunNoted)]
 
 
 def test_a_run_continues_from_the_last_model_that_was_not_worse():
-    scores = _scored(0.5, 0.8, 0.7, 0.78, 0.75)
-    how = {"own_data": True, "rule": rule("fedavgm", {})}
-    run = Run(FlowerGrid("a", "a " * 20), 5, evaluate=scores, gate=Gate(0.04), **how)
-    free = Run(FlowerGrid("a", "a " * 20), 3, evaluate=scores, **how)
-    assert run.models[:2] == free.models[:2]
+    how = {"test": _scored(0.9, 0.5, 0.8, 0.7, 0.78, 0.75), "rule": rule("fedavgm", {})}
+    run = Run(FlowerGrid("a", "a " * 20), 5, max_drop=0.04, **how)
+    free = Run(FlowerGrid("a", "a " * 20), 3, **how)
+    assert run.models[:2] == free.models[:2], "random weights are not guarded"
     assert run.models[2] == run.models[1] != free.models[2]
     assert run.models[3] == free.models[2], "with the momentum of round 2"
     assert [state.get("model-of") for state in run.states] == [None, None, 2, None, None]
-    (note,) = run.of(monitor_pb2.RunNoted)
-    assert note.text == "round 3: its model is worse, so the run continues from that of round 2"
+    assert _notes(run) == ["round 3: its model is worse, so the run continues from that of round 2"]
     assert [event.round for event in run.of(monitor_pb2.ModelEvaluated)] == [1, 2, 3, 4, 5]
+
+
+@pytest.mark.parametrize(("in_use", "refused"), [(0.8, True), (0.3, False)])
+def test_after_a_restart_both_models_are_scored_on_the_present_test_data(in_use, refused):
+    state = {"model-of": 2, "tested": [2, 0.8]}
+    run = Run(FlowerGrid("a", "a"), 4, 4, 2.0, state, test=_scored(0, 0, in_use, 0, 0.5), max_drop=0.04)
+    assert run.models == [2.0 if refused else 3.0]
+
+
+def test_round_1_may_not_destroy_the_initial_model():
+    grid = FlowerGrid("a", "a a")
+    run = Run(grid, 2, test=_scored(1.0, 0.0, 0.99), max_drop=0.02, initial="door")
+    assert (run.models, [state.get("model-of") for state in run.states]) == ([0.0, 1.0], [0, None])
+    assert [config.get("model-round") for _, config, _ in grid.sent] == [None, 0]
+
+
+def test_workers_start_from_their_state_after_their_last_update_in_the_model():
+    grid = _controlled_grid("ab", "a b  a b  a !b  a b", a=1.0, b=3.0)
+    run = Run(grid, 4, rule=rule("scaffold"), test=_scored(0, 0.5, 0.1, 0.5, 0.5), max_drop=0.1)
+    starts = [(config["server-round"], name, config.get("state-round")) for name, config, _ in grid.sent]
+    assert starts[4:] == [(3, "a", 1), (3, "b", 1), (4, "a", None), (4, "b", 1)]
+    assert all(start is None for *_, start in starts[:4])
+    assert grid.controls[4] == (3, "a", 2.0), "the control of round 1"
     state = json.loads(json.dumps(run.states[2]))
-    worse = Run(
-        FlowerGrid("a", "a " * 20), 4, 4, run.models[2], state, evaluate=lambda *_: scores(3, 0), gate=Gate(0.04), **how
-    )
-    assert worse.models == [run.models[2]], "a restart remembers the score"
+    Run(again := FlowerGrid("ab", "a b"), 4, 4, state=state)
+    assert [config.get("state-round") for _, config, _ in again.sent] == [None, 1]
 
 
-def test_a_loss_is_worse_if_it_is_higher_and_no_score_is_no_reason():
-    gate = Gate(0.1)
-    assert [gate.accepts(n, {"loss": loss}) for n, loss in enumerate([1.0, 1.05, 1.2, math.nan, 0.5], 1)] == [
-        True,
-        True,
-        False,
-        True,
-        True,
-    ]
-    assert gate.accepts(6, {})
-    assert gate.state == (5, -0.5)
+def test_a_gate_without_scores_says_so():
+    run = Run(FlowerGrid("a", "a a"), 2, test=lambda _: {}, max_drop=0.1)
+    assert run.models == [1.0, 2.0]
+    assert _notes(run) == ["round 2: --max-drop cannot judge its model, because no held-out example was scored"]
+
+
+@pytest.mark.parametrize(("loss", "worse"), [(1.05, False), (1.2, True), (math.nan, True), (0.5, False)])
+def test_a_loss_is_worse_if_it_is_higher_or_not_a_number(loss, worse):
+    assert Comparison({"loss": 1.0}, {"loss": loss}).is_worse(0.1) == worse
+    assert not Comparison({}, {"loss": loss}).is_worse(0.1)
+
+
+# -- what a round may change
+
+
+def test_momentum_does_not_move_frozen_tensors():
+    run = Run(FlowerGrid("a", "a a a"), 3, rule=rule("fedavgm"), frozen=frozenset("w"), warm_up=1)
+    assert run.models == [1.0, 1.0, 1.0]
+
+
+def test_a_slow_evaluation_of_round_0_ends_before_the_next_begins():
+    first_began, round_ended, calls = threading.Event(), threading.Event(), []
+
+    def test(model):
+        calls.append(("begins", model.round_number, threading.get_ident()))
+        first_began.set()
+        assert round_ended.wait(30)
+        calls.append(("ends", model.round_number, threading.get_ident()))
+        return {"accuracy": model.round_number}
+
+    def emit(event):
+        if isinstance(event, monitor_pb2.RoundAggregated):
+            assert first_began.wait(30)
+            round_ended.set()
+
+    policy = RoundPolicy(partitions=1, quorum=1, private_data=True)
+    strategy = RuleStrategy(FEDAVG, policy, Quarantine("run", emit), emit)
+    evaluator = Evaluator(test, emit, BackgroundThread())
+    loop = RoundLoop(RunSpec(), {}, strategy, FlowerGrid("a", "a a"), evaluator, LoopHooks(emit, lambda _: None))
+    loop.start_at(Checkpoint(0, _model(0), {}))
+    loop.run(1)
+    assert [call[:2] for call in calls] == [("begins", 0), ("ends", 0), ("begins", 1), ("ends", 1)]
+    assert len({thread for *_, thread in calls} - {threading.get_ident()}) == 1 == len({call[2] for call in calls})

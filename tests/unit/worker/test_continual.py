@@ -13,11 +13,13 @@ from neurofed import spec
 from neurofed.api.options import run_spec
 from neurofed.errors import ConfigError, PrivateError
 from worker.continual.hours import Hours
-from worker.continual.replay import Replay
+from worker.continual.replay import ReplayMemory
 from worker.offers import FolderWatch
-from worker.trainer import Trainer
+from worker.trainer import LocalOptions, Trainer
 from workloads.base import Batch
 from workloads.parameters import state_arrays
+
+FIRST, SECOND = (0, 0, 1), (0, 0, 2)
 
 
 def trainer_of(workload, settings=None, **options):
@@ -39,9 +41,11 @@ def trainer_of(workload, settings=None, **options):
 )
 def test_only_late_layers_change_after_the_warm_up_and_cost_less(workload, settings, late):
     trainer, first = trainer_of(workload, settings, late_layers=1, warm_up=1, local_steps=4)
-    memory = Replay(5, {}, (1,))
-    full = trainer.train(first, 0, 2, 1, lambda *_: None, replay=memory)
-    part = trainer.train(first, 0, 2, 2, lambda *_: None, replay=Replay(5, memory.arrays, (2,)))
+    memory = ReplayMemory(5, {}, FIRST)
+    full = trainer.train(first, 0, 2, 1, lambda *_: None, options=LocalOptions(replay=memory))
+    part = trainer.train(
+        first, 0, 2, 2, lambda *_: None, options=LocalOptions(replay=ReplayMemory(5, memory.arrays, SECOND))
+    )
     changed = [name for name in first if not np.array_equal(first[name], part.arrays[name])]
     layers = [name for name, _ in trainer.task.build_model().engine_layers()]
     trained = sorted(layer for layer in layers if any(name.startswith(f"layers.{layer}.") for name in changed))
@@ -58,9 +62,9 @@ def numbered(start, count=10, width=1):
 def test_the_memory_is_a_fair_sample_of_all_earlier_rounds():
     stored = {}
     for number in range(100):
-        replay = Replay(200, stored, (number,))
-        mixed = replay.mixed(numbered(10 * number))
-        assert mixed.targets.equal(Replay(200, stored, (number,)).mixed(numbered(10 * number)).targets)
+        replay = ReplayMemory(200, stored, (0, 0, number + 1))
+        mixed = replay.mix(numbered(10 * number))
+        assert mixed.targets.equal(ReplayMemory(200, stored, (0, 0, number + 1)).mix(numbered(10 * number)).targets)
         assert mixed.size == (20 if number else 10)
         assert all(mixed.targets[10:] < 10 * number)
         assert mixed.inputs.stride(0) == 0
@@ -70,20 +74,46 @@ def test_the_memory_is_a_fair_sample_of_all_earlier_rounds():
     assert all(35 < count < 65 for count in np.bincount(stored["targets"] // 250))
 
 
+def test_the_memory_samples_examples_and_not_visits():
+    stored = {}
+    for number in range(1, 61):
+        memory = ReplayMemory(100, stored, (0, 0, number))
+        memory.mix(numbered(0 if number <= 3 else 100, 100))
+        stored = memory.arrays
+    assert len(set(stored["targets"])) == 100
+    assert 35 < (stored["targets"] < 100).sum() < 65
+
+
+def test_an_example_is_remembered_once_however_it_is_augmented():
+    trainer, first = trainer_of("video-classification", {"workload.train_clips": 12, "workload.local_epochs": 3})
+    trainer.train(first, 0, 1, 1, lambda *_: None, options=LocalOptions(replay=(memory := ReplayMemory(50, {}, FIRST))))
+    assert len(memory.arrays["targets"]) == 12
+
+
+def test_a_memory_of_the_released_version_stays_whole_and_makes_room_for_new_examples():
+    old = numbered(0, 100)
+    stored = {"inputs": old.inputs[:1].transpose(0, 1).numpy(), "targets": old.targets.numpy(), "seen": np.array([900])}
+    memory = ReplayMemory(100, stored, (0, 0, 4))
+    np.testing.assert_equal(memory.arrays["inputs"], stored["inputs"])
+    memory.mix(numbered(100, 300))
+    assert 35 < (memory.arrays["targets"] < 100).sum() < 65, "300 old examples in each of three rounds, and 300 new"
+
+
 def test_a_memory_that_does_not_fit_is_refused():
     with pytest.raises(PrivateError, match="64 MiB"):
-        Replay(10**6, {}, ()).mixed(numbered(0, width=100))
-    (replay := Replay(5, {}, ())).mixed(numbered(0))
+        ReplayMemory(10**6, {}, FIRST).mix(numbered(0, width=100))
+    (replay := ReplayMemory(5, {}, FIRST)).mix(numbered(0))
     with pytest.raises(PrivateError, match="one shape"):
-        replay.mixed(numbered(0, width=2))
+        replay.mix(numbered(0, width=2))
 
 
 def test_replay_keeps_classes_that_have_disappeared():
     trainer, first = trainer_of("changing-world", {"workload.change": "classes"}, local_steps=60)
-    old = trainer.train(first, 0, 1, 1, lambda *_: None, replay=(memory := Replay(100, {}, ()))).arrays
+    memory = ReplayMemory(100, {}, FIRST)
+    old = trainer.train(first, 0, 1, 1, lambda *_: None, options=LocalOptions(replay=memory)).arrays
     plain, replayed = (
-        trainer.evaluate(trainer.train(old, 0, 1, 2, lambda *_: None, replay=replay).arrays)
-        for replay in (None, Replay(100, memory.arrays, ()))
+        trainer.evaluate(trainer.train(old, 0, 1, 2, lambda *_: None, options=LocalOptions(replay=replay)).arrays)
+        for replay in (None, ReplayMemory(100, memory.arrays, SECOND))
     )
     assert trainer.evaluate(old)["accuracy/new"] < 0.1 < 0.5 < replayed["accuracy/new"]
     assert plain["accuracy/old"] < 0.2 < 0.5 < replayed["accuracy/old"]

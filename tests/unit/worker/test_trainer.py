@@ -8,7 +8,7 @@ from neuro_engine.cost import Cost
 from neurofed import metrics, spec
 from neurofed.errors import ConfigError, UnknownChipError
 from neurofed.v1.control_pb2 import RunSpec
-from worker.trainer import Trainer, cost_numbers, load_chip, run_key
+from worker.trainer import LocalOptions, Trainer, cost_numbers, load_chip, run_key
 from workloads import registry
 from workloads.parameters import state_arrays
 
@@ -173,19 +173,21 @@ def test_a_fraction_of_the_work_is_the_first_steps_and_weighs_what_was_used(arra
     whole = trainer.train(arrays, 0, PARTS, 1, _quiet)
     steps = whole.numbers[metrics.STEPS]
     told = []
-    half = trainer.train(arrays, 0, PARTS, 1, lambda *step: told.append(step), 0.5)
+    half = trainer.train(arrays, 0, PARTS, 1, lambda *step: told.append(step), options=LocalOptions(0.5))
     assert half.numbers[metrics.STEPS] == len(told) == math.ceil(steps / 2)
     assert {of for _, of, _ in told} == {len(told)}
-    least = trainer.train(arrays, 0, PARTS, 1, _quiet, 1e-9)
+    least = trainer.train(arrays, 0, PARTS, 1, _quiet, options=LocalOptions(1e-9))
     assert least.numbers[metrics.STEPS] == 1
     assert 0 < least.numbers[metrics.NUM_EXAMPLES] < whole.numbers[metrics.NUM_EXAMPLES] == 16
     assert least.numbers[metrics.CHIP_S] < half.numbers[metrics.CHIP_S] < whole.numbers[metrics.CHIP_S]
-    assert _bits(trainer.train(arrays, 0, PARTS, 1, _quiet, 1.0).arrays) == _bits(whole.arrays)
+    assert _bits(trainer.train(arrays, 0, PARTS, 1, _quiet, options=LocalOptions(1.0)).arrays) == _bits(whole.arrays)
 
 
 def test_examples_seen_twice_weigh_once(arrays):
     settings = json.dumps({**SETTINGS, "local_epochs": "2"})
     twice = Trainer({**_config(), "settings": settings}, "core20_28nm")
-    numbers = [twice.train(arrays, 0, PARTS, 1, _quiet, work).numbers for work in (1.0, 0.75, 0.25)]
+    numbers = [
+        twice.train(arrays, 0, PARTS, 1, _quiet, options=LocalOptions(work)).numbers for work in (1.0, 0.75, 0.25)
+    ]
     assert [n[metrics.NUM_EXAMPLES] for n in numbers][:2] == [16, 16]
     assert numbers[2][metrics.NUM_EXAMPLES] < 16

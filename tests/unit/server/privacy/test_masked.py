@@ -5,6 +5,7 @@ import pytest
 from flwr.app import Message, RecordDict
 from flwr.clientapp import ClientApp
 from support_apps import AppGrid
+from support_rounds import run_rounds
 
 from neurofed import flower, metrics
 from neurofed.errors import NotEnoughWorkersError
@@ -13,9 +14,10 @@ from neurofed.v1 import monitor_pb2
 from server.aggregation import rule
 from server.aggregation.base import Update
 from server.fleet.quarantine import Quarantine
+from server.rounds.checkpoint import Checkpoint
 from server.rounds.secagg_strategy import MaskedStrategy
+from server.rounds.strategy import RoundPolicy
 from worker.secagg_app import Masking
-from worker.trainer import LocalResult
 
 STEP = {number: 0.1 * number for number in range(1, 6)}
 EXAMPLES = {number: 10 + number for number in STEP}
@@ -34,10 +36,9 @@ def client(number):
     def train(message, _context):
         ((_, arrays),) = flower.array_records(message.content).items()
         ((_, config),) = flower.config_records(message.content).items()
-        numbers = {metrics.NUM_EXAMPLES: EXAMPLES[number], metrics.LOSS: float(number)}
-        numbers |= {metrics.STEPS: 2, metrics.CHIP_S: 2.0 * number}
-        result = LocalResult(local_model(flower.to_numpy(arrays), number), numbers)
-        return Message(RecordDict(masking.records(config, result)), reply_to=message)
+        numbers = {metrics.LOSS: float(number), metrics.STEPS: 2, metrics.CHIP_S: 2.0 * number}
+        model = local_model(flower.to_numpy(arrays), number)
+        return Message(RecordDict(masking.records(config, model, EXAMPLES[number], numbers)), reply_to=message)
 
     return app
 
@@ -49,20 +50,12 @@ def workers(fails=(), changes=None):
 class Run:
     def __init__(self, grid, name="fedavg", rounds=1, threshold=4, enough=0, quorum=1, scale_work=False, timeout=600.0):
         self.events, self.models = [], []
-        self.strategy = MaskedStrategy(
-            rule(name),
-            threshold=threshold,
-            partitions=5,
-            quorum=quorum,
-            enough=enough,
-            scale_work=scale_work,
-            quarantine=Quarantine("run", self.events.append),
-            emit=self.events.append,
-            after_round=lambda number, model, state: self.models.append(model),
-        )
-        start = {"w": np.linspace(-1, 1, 6, dtype=np.float32).reshape(2, 3), "steps": np.array([3])}
-        self.start = start
-        self.strategy.start(grid, flower.to_record(start), rounds, timeout)
+        policy = RoundPolicy(partitions=5, quorum=quorum, enough=enough, scale_work=scale_work, timeout_s=timeout)
+        emit = self.events.append
+        self.strategy = MaskedStrategy(threshold, rule(name), policy, Quarantine("run", emit), emit)
+        self.start = {"w": np.linspace(-1, 1, 6, dtype=np.float32).reshape(2, 3), "steps": np.array([3])}
+        first = Checkpoint(0, self.start, {})
+        run_rounds(self.strategy, grid, first, rounds, emit, lambda saved: self.models.append(saved.model))
 
     def of(self, kind):
         return [event for event in self.events if isinstance(event, kind)]

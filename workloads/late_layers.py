@@ -22,7 +22,7 @@ def only_late(network: SpikingNetwork, count: int) -> Iterator[frozenset[str]]:
     Yields:
         The names that the frozen layers have in a trace.
     """
-    early = [layer for stage in _stages(network.layers)[:-count] for layer in stage] if count else []
+    early = _early_layers(network, count)
     parameters = [parameter for layer in early for parameter in layer.parameters() if parameter.requires_grad]
     for parameter in parameters:
         parameter.requires_grad_(False)
@@ -36,6 +36,18 @@ def only_late(network: SpikingNetwork, count: int) -> Iterator[frozenset[str]]:
             parameter.requires_grad_(True)
         for layer in early:
             layer.train()
+
+
+def frozen_names(network: SpikingNetwork, count: int) -> frozenset[str]:
+    """The `state_dict` names of the tensors that `only_late` freezes."""
+    early = {
+        id(tensor) for layer in _early_layers(network, count) for tensor in (*layer.parameters(), *layer.buffers())
+    }
+    return frozenset(name for name, tensor in network.state_dict(keep_vars=True).items() if id(tensor) in early)
+
+
+def _early_layers(network: SpikingNetwork, count: int) -> list[nn.Module]:
+    return [layer for stage in _stages(network.layers)[:-count] for layer in stage] if count else []
 
 
 def _stages(module: nn.Module) -> list[list[nn.Module]]:

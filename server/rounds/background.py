@@ -1,19 +1,21 @@
-"""Does work of one round while the workers train the next, such as the evaluation of the new model."""
+"""A thread that works while the workers train."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from types import TracebackType
-from typing import Self
+from typing import Any, Self, TypeVar
+
+T = TypeVar("T")
 
 
-class Beside:
-    """A thread for one piece of work at a time. Leaving the context waits for its end."""
+class BackgroundThread:
+    """Does one piece of work at a time. Leaving the context waits for its end."""
 
     def __init__(self) -> None:
-        self._thread = ThreadPoolExecutor(1, "beside")
-        self._work: Future[None] | None = None
+        self._executor = ThreadPoolExecutor(1, "background")
+        self._work: Future[Any] | None = None
 
     def __enter__(self) -> Self:
         return self
@@ -23,12 +25,13 @@ class Beside:
             if error is None:
                 self.wait()
         finally:
-            self._thread.shutdown()
+            self._executor.shutdown()
 
-    def start(self, work: Callable[[], None]) -> None:
+    def submit(self, work: Callable[[], T]) -> Future[T]:
         """Start work. If earlier work is not done yet, wait for it first: it must not fall behind the rounds."""
         self.wait()
-        self._work = self._thread.submit(work)
+        self._work = future = self._executor.submit(work)
+        return future
 
     def wait(self) -> None:
         """Wait until the work is done. An error in it is raised here."""

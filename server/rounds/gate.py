@@ -1,0 +1,66 @@
+"""Decides whether a new model is worse than the one in use (`--max-drop`).
+
+Both models are scored on the same examples, because these change: on the aggregator's test data if it has any, and
+otherwise on the workers' held-out examples. So no score is stored in a checkpoint.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from neurofed import metrics
+from neurofed.standing import ends_burst
+from neurofed.transport.record_names import CANDIDATE, IN_USE
+from neurofed.v1.control_pb2 import RunSpec
+from server.rounds.evaluation import Evaluator, GlobalModel, Scores, WorkerScores, combine_scores
+
+Trial = Callable[[GlobalModel, str], Mapping[int, WorkerScores]]
+"""Lets the workers of the round score a model for a purpose, such as `CANDIDATE`. Returns the scores by node."""
+
+
+class Comparison(NamedTuple):
+    """The scores of the model in use and of a candidate, on the same examples."""
+
+    in_use: Scores
+    candidate: Scores
+
+    @property
+    def possible(self) -> bool:
+        """Whether both models have a score."""
+        return math.isfinite(_merit(self.in_use)) and bool({metrics.ACCURACY, metrics.LOSS} & set(self.candidate))
+
+    def is_worse(self, max_drop: float) -> bool:
+        """Whether the candidate has lost more accuracy than this, or else has gained more loss. NaN is worse."""
+        return self.possible and not _merit(self.candidate) >= _merit(self.in_use) - max_drop
+
+
+def _merit(scores: Scores) -> float:
+    return float(scores[metrics.ACCURACY] if metrics.ACCURACY in scores else -scores.get(metrics.LOSS, math.nan))
+
+
+class ModelGate:
+    """Compares the two models of one round. Create it before the training tasks are sent.
+
+    At the start of a burst, the workers score the model in use even without `--max-drop`, to show its drift.
+    """
+
+    def __init__(
+        self, run: RunSpec, round_number: int, in_use: GlobalModel, evaluator: Evaluator, trial: Trial
+    ) -> None:
+        self._in_use, self._evaluator, self._trial = in_use, evaluator, trial
+        self._guards = bool(run.max_drop and (round_number > 1 or run.initial))  # not a model of random weights
+        shows_drift = run.data and not run.buffer and ends_burst(run, round_number - 1)
+        asks_workers = shows_drift or (self._guards and not evaluator.has_test_data)
+        self._worker_scores = trial(in_use, IN_USE) if asks_workers else {}
+
+    def compare(self, candidate: GlobalModel) -> Comparison | None:
+        """Score both models. None if every model is accepted."""
+        if not self._guards:
+            return None
+        if self._evaluator.has_test_data:
+            return Comparison(self._evaluator.score(self._in_use), self._evaluator.score(candidate))
+        old = self._worker_scores
+        new = self._trial(candidate, CANDIDATE) if old else {}
+        return Comparison(*(combine_scores(found[node] for node in old.keys() & new.keys()) for found in (old, new)))

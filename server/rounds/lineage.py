@@ -1,0 +1,91 @@
+"""What a later run must know about a model besides its weights. Checkpoints have it, and it never changes in a run."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
+from typing import Any, Final
+
+from neurofed import spec
+from neurofed.errors import ConfigError
+from neurofed.transport.record_names import BEGUN
+from neurofed.v1.control_pb2 import RunSpec
+from server.privacy import protection_of
+from server.privacy.central import ROUNDS, Fixed
+from server.rounds.checkpoint import Checkpoint
+
+_KEY: Final = "lineage"
+UNKNOWN_DATA: Final = "*"
+"""In `PrivacySpent`: the model has learned from data of which there is no record."""
+PrivacySpent = Mapping[str, float | None]
+"""By `data_key`: the sum of rounds / noise^2 over the runs that trained a model. None if one of them had no noise."""
+
+
+@dataclass(frozen=True, slots=True)
+class Lineage:
+    """The origin of a run's models.
+
+    Attributes:
+        classes: the names of the model's outputs. Empty if it is no classifier, or they were not recorded.
+        random_head: whether the initial model is trained, but its last layer is not.
+        inherited_privacy: what the runs before this one have spent.
+        noise: this run's noise multiplier; 0 without differential privacy.
+    """
+
+    classes: tuple[str, ...] = ()
+    random_head: bool = False
+    inherited_privacy: PrivacySpent = field(default_factory=dict)
+    noise: float = 0.0
+
+    @classmethod
+    def read(cls, run: RunSpec, checkpoint: Checkpoint) -> Lineage:
+        """The lineage in a checkpoint. Checkpoints of 0.2.0 and earlier have none, so it comes from the run."""
+        if stored := checkpoint.state.get(_KEY):
+            return cls(tuple(stored["classes"]), stored["random_head"], stored["inherited_privacy"], stored["noise"])
+        noise = 0.0
+        with contextlib.suppress(ConfigError):  # without the extra `privacy`, the noise is not known
+            noise = chosen.noise if isinstance(chosen := protection_of(run, run.rounds), Fixed) else 0.0
+        return cls(inherited_privacy={UNKNOWN_DATA: None} if run.initial else {}, noise=noise)
+
+    @property
+    def state(self) -> dict[str, Any]:
+        """The entry of a checkpoint's state."""
+        return {_KEY: asdict(self)}
+
+    @staticmethod
+    def is_untrained(checkpoint: Checkpoint) -> bool:
+        """Whether the model of a checkpoint still has its random last layer."""
+        return not checkpoint.model_round and bool(checkpoint.state.get(_KEY, {}).get("random_head"))
+
+    def inherited_cost(self, run: RunSpec) -> float:
+        """What the runs before have spent on this run's data; 0 if that cannot be counted."""
+        return self.inherited_privacy.get(data_key(run)) or 0.0
+
+    def describe_privacy(self, run: RunSpec) -> list[str]:
+        """Notes on what the epsilon of a run covers."""
+        notes = ["epsilon includes what the initial model has spent on the same data"] * bool(self.inherited_cost(run))
+        if self.inherited_privacy.get(data_key(run), 0.0) is None:
+            notes.append("the initial model has learned from data of the same name without noise: epsilon omits that")
+        elif UNKNOWN_DATA in self.inherited_privacy:
+            notes.append("there is no full record of how the initial model was trained: epsilon may omit some of it")
+        return notes
+
+    def privacy_spent(self, run: RunSpec, checkpoint: Checkpoint) -> PrivacySpent:
+        """What this run has spent until a checkpoint, with the runs before it."""
+        before = self.inherited_privacy.get(data_key(run), 0.0)
+        if not checkpoint.round_number:
+            return self.inherited_privacy
+        if before is None or not self.noise:
+            return {**self.inherited_privacy, data_key(run): None}
+        return {**self.inherited_privacy, data_key(run): before + int(checkpoint.memory[ROUNDS]) / self.noise**2}
+
+    def task_config(self, run: RunSpec, begun_unix_s: float) -> dict[str, Any]:
+        """The configuration that each task of the run carries."""
+        # Workers predict with the model of round 0 only if the run has `initial`
+        return {**spec.to_task_config(run), BEGUN: begun_unix_s, **({"initial": ""} if self.random_head else {})}
+
+
+def data_key(run: RunSpec) -> str:
+    """The name under which a run spends privacy: that of its private data, or of its workload's own data."""
+    return run.data or f"workload/{run.workload}"

@@ -1,0 +1,149 @@
+"""The rounds of a run. `RoundLoop._run_round` has the stages of one round, in their order."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, cast
+
+from flwr.app import ConfigRecord
+from flwr.serverapp import Grid
+from google.protobuf.message import Message as Payload
+
+from neurofed import flower
+from neurofed.transport.record_names import MODEL_ROUND, PURPOSE
+from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import RunNoted
+from server.rounds.checkpoint import MODEL_OF, Checkpoint
+from server.rounds.evaluation import MIN_WAIT_S, Evaluator, GlobalModel, Scores, WorkerScores, evaluated_event
+from server.rounds.gate import Comparison, ModelGate
+from server.rounds.strategy import RuleStrategy
+
+
+@dataclass(frozen=True, slots=True)
+class LoopHooks:
+    """How the rounds reach the rest of the aggregator.
+
+    Attributes:
+        emit: writes an event to the run's log.
+        save: writes the checkpoint of a round.
+        between_rounds: called before each round but the first. It raises an error if the run must stop or pause.
+    """
+
+    emit: Callable[[Payload], object]
+    save: Callable[[Checkpoint], object]
+    between_rounds: Callable[[], None] = lambda: None
+
+
+class RoundLoop:
+    """Runs rounds on any Flower `Grid`. Unlike Flower's own `Strategy.start`, it can begin at any round.
+
+    Args:
+        run: the options of the run.
+        config: the configuration that each task carries.
+        strategy: makes the tasks and aggregates the updates.
+        grid: the workers.
+        evaluator: scores models on the aggregator's test data.
+        hooks: the log and the checkpoints.
+    """
+
+    def __init__(
+        self,
+        run: RunSpec,
+        config: Mapping[str, Any],
+        strategy: RuleStrategy,
+        grid: Grid,
+        evaluator: Evaluator,
+        hooks: LoopHooks,
+    ) -> None:
+        self._run, self._config, self._strategy, self._grid = run, config, strategy, grid
+        self._evaluator, self._hooks = evaluator, hooks
+        self._in_use: GlobalModel
+        self._first_round, self._published_round = 1, -1
+
+    def start_at(self, checkpoint: Checkpoint, published_round: int = -1) -> None:
+        """Continue after a checkpoint. `published_round` is the newest round whose scores are in the log."""
+        self._strategy.restore(checkpoint.state, checkpoint.memory)
+        self._in_use = GlobalModel(checkpoint.model_round, flower.to_record(checkpoint.model))
+        self._first_round, self._published_round = checkpoint.round_number + 1, published_round
+
+    def run(self, last_round: int) -> None:
+        """Run the rounds up to `last_round`, and wait for the last scores."""
+        try:
+            with self._evaluator.thread:
+                self._publish(self._first_round - 1, 0.0)
+                for round_number in range(self._first_round, last_round + 1):
+                    self._run_round(round_number)
+                    if round_number < last_round:
+                        self._hooks.between_rounds()
+        finally:
+            self._strategy.close(self._grid)
+
+    def _run_round(self, round_number: int) -> None:
+        began_s, strategy, grid = time.monotonic(), self._strategy, self._grid
+        # Train
+        tasks = strategy.configure_train(round_number, self._in_use.arrays, self._train_config(round_number), grid)
+        gate = self._create_gate(round_number)
+        replies = strategy.send(round_number, tasks, grid)
+        # Aggregate
+        candidate = GlobalModel(round_number, strategy.aggregate_train(round_number, replies)[0])
+        # Evaluate, if the decision needs it
+        comparison = gate.compare(candidate)
+        # Accept or refuse
+        if comparison and comparison.is_worse(self._run.max_drop):
+            self._refuse(round_number, comparison, began_s)
+        else:
+            self._accept(candidate, comparison, began_s)
+        round_s = time.monotonic() - began_s
+        # Checkpoint
+        older = {} if self._in_use.round_number == round_number else {MODEL_OF: self._in_use.round_number}
+        model = flower.to_numpy(self._in_use.arrays)
+        self._hooks.save(Checkpoint(round_number, model, {**strategy.state, **older}, strategy.arrays))
+        # Publish
+        self._publish(round_number, round_s)
+
+    def _train_config(self, round_number: int) -> ConfigRecord:
+        model_round = self._in_use.round_number
+        return ConfigRecord({**self._config, **({} if model_round == round_number - 1 else {MODEL_ROUND: model_round})})
+
+    def _create_gate(self, round_number: int) -> ModelGate:
+        def trial(model: GlobalModel, purpose: str) -> Mapping[int, WorkerScores]:
+            config = {**self._config, PURPOSE: purpose, MODEL_ROUND: model.round_number}
+            return self._strategy.try_at_workers(round_number, model.arrays, config, self._grid)
+
+        return ModelGate(self._run, round_number, self._in_use, self._evaluator, trial)
+
+    def _refuse(self, round_number: int, comparison: Comparison, began_s: float) -> None:
+        """Keep the model in use. The log gets the scores of the refused one, and the reason."""
+        self._strategy.take_back()
+        self._hooks.emit(evaluated_event(round_number, comparison.candidate, time.monotonic() - began_s, 0.0))
+        self._published_round = round_number
+        older = self._in_use.round_number
+        self._note(round_number, f"its model is worse, so the run continues from that of round {older}")
+
+    def _accept(self, model: GlobalModel, comparison: Comparison | None, began_s: float) -> None:
+        """Use the new model. With private data the workers score it now, as they cannot while they train."""
+        self._in_use, round_number = model, model.round_number
+        if comparison and not comparison.possible:
+            self._note(round_number, "--max-drop cannot judge its model, because no held-out example was scored")
+        if not self._strategy.workers_evaluate:
+            return
+        evaluating_s = time.monotonic()
+        limit_s = max(MIN_WAIT_S, evaluating_s - began_s)
+        tasks = self._strategy.configure_evaluate(
+            round_number, model.arrays, ConfigRecord(dict(self._config)), self._grid
+        )
+        workers = self._strategy.aggregate_evaluate(round_number, self._grid.send_and_receive(tasks, timeout=limit_s))
+        scores = {**cast(Scores, workers), **self._evaluator.score(model)}
+        now_s = time.monotonic()
+        self._hooks.emit(evaluated_event(round_number, scores, now_s - began_s, now_s - evaluating_s))
+        self._published_round = round_number
+
+    def _publish(self, round_number: int, round_s: float) -> None:
+        """Score the model of a round while the workers train the next, unless the log has its scores."""
+        if self._published_round < round_number == self._in_use.round_number:
+            self._evaluator.publish(self._in_use, round_s)
+
+    def _note(self, round_number: int, text: str) -> None:
+        self._hooks.emit(RunNoted(text=f"round {round_number}: {text}"))

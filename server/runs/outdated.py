@@ -1,0 +1,41 @@
+"""Finds the options of a run that a worker of an older version cannot honour. Such a worker still takes part."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from neurofed.transport.protocol import OWN_DATA, ROUND_STATE
+from neurofed.v1.control_pb2 import RunSpec
+from server.fleet.workers import Worker
+
+
+def _is_masked(run: RunSpec) -> bool:
+    return run.privacy == "secure-aggregation"
+
+
+_NEEDS: Final[tuple[tuple[str, Callable[[RunSpec], object], str], ...]] = (
+    (OWN_DATA, lambda run: run.local_steps, "ignores --local-steps"),
+    (OWN_DATA, lambda run: run.late_layers, "ignores --late-layers"),
+    (OWN_DATA, lambda run: run.replay, "ignores --replay"),
+    (ROUND_STATE, lambda run: run.max_drop, "keeps the state of rounds that --max-drop refuses"),
+    (
+        ROUND_STATE,
+        lambda run: run.strategy == "scaffold" and (run.updates or run.buffer),
+        "keeps SCAFFOLD's control of updates that come too late",
+    ),
+    (ROUND_STATE, lambda run: _is_masked(run) and run.equal_weights, "ignores --equal-weights"),
+    (ROUND_STATE, lambda run: _is_masked(run) and run.data, "reports metrics that show its number of examples"),
+    (
+        ROUND_STATE,
+        lambda run: run.workload == "video-captioning" and run.settings.get("precision") not in ("fp32", "bf16"),
+        "clips and corrects gradients that still have their loss scale",
+    ),
+)
+"""A capability, when a run needs it, and what a worker without it does."""
+
+
+def describe_outdated(run: RunSpec, worker: Worker) -> str:
+    """A line for the user that names the worker and what it does wrong in this run; empty if it is new enough."""
+    faults = [fault for capability, needed, fault in _NEEDS if capability not in worker.capabilities and needed(run)]
+    return f"{worker.name} has neurofed {worker.version}, which {' and '.join(faults)}: update it" if faults else ""

@@ -1,0 +1,14 @@
+"""Rounds of a strategy on a scripted grid."""
+
+from neurofed.v1.control_pb2 import RunSpec
+from server.rounds.background import BackgroundThread
+from server.rounds.evaluation import Evaluator
+from server.rounds.loop import LoopHooks, RoundLoop
+
+
+def run_rounds(strategy, grid, start, last_round, emit, save, *, test=None, **options):
+    """Run the rounds after the checkpoint `start`, whose scores are known. `options` are those of the run."""
+    evaluator = Evaluator(test, emit, BackgroundThread())
+    loop = RoundLoop(RunSpec(**options), {}, strategy, grid, evaluator, LoopHooks(emit, save))
+    loop.start_at(start, start.round_number)
+    loop.run(last_round)

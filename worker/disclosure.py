@@ -1,0 +1,48 @@
+"""The metrics that a worker may report under secure aggregation, which hides its number of training examples.
+
+Counts and costs are multiples of that number. A mean is a fraction with it as the denominator, so all its digits would
+show it too. On private data, only the metrics named here leave the worker, and they are rounded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from neurofed import metrics
+from neurofed.v1.control_pb2 import RunSpec
+
+_MEAN_DIGITS: Final = 3
+_MEANS: Final = (metrics.LOSS, metrics.SPIKE_RATE, metrics.GRADIENT_DENSITY)
+_EXACT: Final = (metrics.STEPS, metrics.OWN_LIST, metrics.LINK_BYTES_PER_S, metrics.LINK_PJ_PER_BIT)
+_COSTS: Final = (metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.CYCLES, metrics.CHIP_S)
+"""Without `--local-steps`, the number of steps allows an estimate anyway. Then these are reported with one digit."""
+
+
+def is_masked(run: RunSpec) -> bool:
+    """Whether a run uses secure aggregation."""
+    return run.privacy == "secure-aggregation"
+
+
+def disclose_training(run: RunSpec, numbers: Mapping[str, float]) -> dict[str, float]:
+    """What the aggregator gets of the metrics of a training task, or of its progress."""
+    if not is_masked(run):
+        return dict(numbers)
+    if not run.data:  # the aggregator can compute the partitions itself
+        return {name: value for name, value in numbers.items() if name != metrics.NUM_EXAMPLES}
+    exact = (*_EXACT, metrics.CHIP_S) if run.scale_work else _EXACT
+    means = {name: _round(value, _MEAN_DIGITS) for name, value in numbers.items() if name.partition("/")[0] in _MEANS}
+    costs = {name: _round(value, 1) for name, value in numbers.items() if name in _COSTS and not run.local_steps}
+    return means | costs | {name: value for name, value in numbers.items() if name in exact}
+
+
+def disclose_scores(run: RunSpec, scores: Mapping[str, float], held_out: int) -> dict[str, float]:
+    """What the aggregator gets of an evaluation. Under secure aggregation, all workers' scores have the same weight."""
+    if not is_masked(run):
+        return {**scores, metrics.NUM_EXAMPLES: held_out}
+    rounded = {name: _round(score, _MEAN_DIGITS) for name, score in scores.items()}
+    return {**rounded, metrics.NUM_EXAMPLES: min(1, held_out)}
+
+
+def _round(value: float, significant_digits: int) -> float:
+    return float(f"{value:.{significant_digits}g}")
