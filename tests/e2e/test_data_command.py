@@ -44,7 +44,7 @@ def test_a_folder_is_divided_over_workers(digits: Path, tmp_path: Path) -> None:
         assert [int(row[column]) for row in rows] == [*files, sum(files)]
     assert sum(map(int, rows[-1][1:])) == 600
     again = neurofed("split", digits, tmp_path / "parts")
-    assert (again.returncode, "expected a new or an empty folder" in again.stderr) == (10, True)
+    assert (again.returncode, "is not an empty folder" in again.stderr) == (10, True)
 
 
 def test_what_has_been_divided_is_told_as_json(digits: Path, tmp_path: Path) -> None:
@@ -82,7 +82,7 @@ def test_what_would_harm_training_is_told_with_what_to_do(digits: Path, tmp_path
     assert "doubles in several classes (1): keep the one in the right class" in done.stdout
     assert f"3/{last.name} | 4/copy.png" in done.stdout
     assert "unreadable (1): training leaves these files out" in done.stdout
-    assert f"3/{broken.name} | expected an image" in done.stdout
+    assert f"3/{broken.name} | cannot be read as an image" in done.stdout
 
 
 def test_a_folder_that_cannot_be_trained_on_ends_with_10(digits: Path, tmp_path: Path) -> None:

@@ -34,7 +34,7 @@ def test_students_and_discriminators_are_trained_and_enlarge_images(federation: 
 
     (federation.folder / "text.png").write_text("no image")
     for arguments, code, text in (
-        (("text.png", "--run", "first", "-o", "other.png"), 40, "expected an image"),
+        (("text.png", "--run", "first", "-o", "other.png"), 40, "cannot be read as an image"),
         (("in.png", "--run", "absent", "-o", "other.png"), 32, "no run named"),
         (("in.png", "--run", "first", "-o", "in.png"), 10, "original image, which is not overwritten"),
     ):

@@ -66,7 +66,7 @@ def read_captions(folder: Path, examples: Sequence[Example]) -> dict[str, list[W
     captions = max((_parse_lines(lines, delimiter, paths) for delimiter in _DELIMITERS), key=len)
     if not captions:
         raise DataError(
-            f"{path}: expected lines FILE,CAPTION with files of this folder, but none of the {len(lines)} lines is one"
+            f"{path}: none of its {len(lines)} lines names a video of this folder; write them as FILE,CAPTION"
         )
     return captions
 

@@ -124,7 +124,7 @@ def _check_depth(path: Path, pixels: DecodedImage, mode: str, *, deep: bool) -> 
 def _choose_format(target: Path, *, exact: bool) -> str:
     file_format: str | None = Pillow.registered_extensions().get(target.suffix.lower())
     if file_format is None or file_format not in Pillow.SAVE:
-        raise ConfigError(f"expected a file name that ends in .png, .tif or another image format, got {target}")
+        raise ConfigError(f"{target}: unknown image format; end the name with .png, .tif or another image format")
     if exact and file_format not in _LOSSLESS:
-        raise ConfigError(f"{target}: expected a lossless format ({', '.join(_LOSSLESS)}), got {file_format}: use .png")
+        raise ConfigError(f"{target}: {file_format} is lossy; use a lossless format: {', '.join(_LOSSLESS)}")
     return file_format

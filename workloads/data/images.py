@@ -1,6 +1,6 @@
-"""Opens picture files. Every workload that reads pictures uses this module.
+"""Opens image files. Every workload that reads images uses this module.
 
-`read_image` returns a picture for training, in colour with 8 bits. `decode_image` returns what the file contains, for
+`read_image` returns an image for training, in colour with 8 bits. `decode_image` returns what the file contains, for
 workloads that keep grey, transparency and depth.
 """
 
@@ -23,7 +23,7 @@ from neurofed.errors import DataError
 
 Bytes = NDArray[np.uint8]
 ENDINGS = (".bmp", ".gif", ".jfif", ".jpg", ".jpeg", ".png", ".tif", ".tiff", ".webp")
-"""Endings of picture files, in lower case."""
+"""Endings of image files, in lower case."""
 _log = logging.getLogger(__name__)
 _DAMAGE_ERRORS = (
     OSError,
@@ -46,11 +46,11 @@ _EXIF_TRANSPOSES = {
     7: Pillow.Transpose.TRANSVERSE,
     8: Pillow.Transpose.ROTATE_90,
 }
-"""How to turn a picture upright, by its EXIF orientation."""
+"""How to turn an image upright, by its EXIF orientation."""
 _TARGET_MODES = {"1": "L", "L": "L", "LA": "LA", "La": "LA", "RGBA": "RGBA", "RGBa": "RGBA"}
 """How modes of 8 bits or less are converted. All other modes are converted to RGB."""
 _WHITE_LEVELS = (255, 4095, 65535)
-"""White with 8, 12 and 16 bits. Cameras and microscopes save 12 bits as 16. Such a picture would be almost black."""
+"""White with 8, 12 and 16 bits. Cameras and microscopes save 12 bits as 16. Such an image would be almost black."""
 _OVERSHOOT = 0.05
 """How far resampled floating-point pixels may lie below black and above white, as a fraction of white."""
 _MAX_MEGAPIXELS = 178
@@ -63,7 +63,7 @@ _logged_guesses: set[str] = set()
 
 
 class DecodedImage(NamedTuple):
-    """An upright picture."""
+    """An upright image."""
 
     colour: NDArray[Any]
     """Grey (H, W) or RGB (H, W, 3). Colour has 8 bits. Grey may have more bits, or be floating-point."""
@@ -74,7 +74,7 @@ class DecodedImage(NamedTuple):
 
 
 def read_image(path: Path, *, at_least: int = 0) -> Bytes:
-    """Read a picture for training: upright, RGB with 8 bits, (H, W, 3). Transparent parts become white.
+    """Read an image for training: upright, RGB with 8 bits, (H, W, 3). Transparent parts become white.
 
     Colour profiles are ignored. Grey with more than 8 bits, or floating-point, becomes as bright as an image viewer
     shows it. If the value of white must be guessed from the pixels, the log says so.
@@ -85,7 +85,7 @@ def read_image(path: Path, *, at_least: int = 0) -> Bytes:
             its size, which is faster. 0 keeps the size.
 
     Raises:
-        DataError: if the file is not a picture, is damaged or cut off, or its brightness cannot be determined.
+        DataError: if the file is not an image, is damaged or cut off, or its brightness cannot be determined.
     """
     with open_image(path) as image:
         if at_least:
@@ -95,7 +95,7 @@ def read_image(path: Path, *, at_least: int = 0) -> Bytes:
         depth_reduced and colour.max() < 16 and (alpha is None or alpha.min() == 255)
     ):  # 12 bits, of which only 4 are left
         raise DataError(
-            f"{path}: the picture is almost black, because its colours do not use all 16 bits: save it "
+            f"{path}: the image is almost black, because its colours do not use all 16 bits: save it "
             "with 8 bits per colour"
         )
     pixels = colour if colour.dtype == np.uint8 else _to_bytes(path, colour)
@@ -108,18 +108,16 @@ def read_image(path: Path, *, at_least: int = 0) -> Bytes:
 
 @contextmanager
 def open_image(path: Path) -> Iterator[Pillow.Image]:
-    """Context manager: open a picture file. Every error becomes a `DataError` that names the file."""
+    """Context manager: open an image file. Every error becomes a `DataError` that names the file."""
     try:
         with Pillow.open(path) as image:
             yield image
     except (Pillow.DecompressionBombError, Pillow.DecompressionBombWarning):
-        raise DataError(
-            f"{path}: expected an image of at most {_MAX_MEGAPIXELS} megapixels, got a larger one: scale it down"
-        ) from None
+        raise DataError(f"{path}: the image has more than {_MAX_MEGAPIXELS} megapixels; scale it down") from None
     except UnidentifiedImageError:
-        raise DataError(f"{path}: expected an image, got no image or an unknown format: save it as PNG") from None
+        raise DataError(f"{path}: cannot be read as an image: unknown format; save it as PNG") from None
     except _DAMAGE_ERRORS as error:
-        raise DataError(f"{path}: expected an image, got: {error}") from None
+        raise DataError(f"{path}: cannot be read as an image: {error}") from None
 
 
 def decode_image(image: Pillow.Image) -> DecodedImage:

@@ -22,9 +22,9 @@ _MIN_STD = 8.0
 
 @dataclass(frozen=True, slots=True)
 class CenterCrop:
-    """Reads the largest square in the middle of a picture, scaled to `size` rows and columns.
+    """Reads the largest square in the middle of an image, scaled to `size` rows and columns.
 
-    It is a value, not a function, so that equal ones share decoded pictures.
+    It is a value, not a function, so that equal ones share decoded images.
     """
 
     size: int
@@ -35,7 +35,7 @@ class CenterCrop:
 
 
 def center_crop(image: Pixels, size: int) -> Pixels:
-    """Scale the middle of a picture (H, W, 3) to (S, S, 3): the mean of the pixels inside, or interpolated."""
+    """Scale the middle of an image (H, W, 3) to (S, S, 3): the mean of the pixels inside, or interpolated."""
     height, width = image.shape[:2]
     side = min(height, width)
     left, top = (width - side) / 2, (height - side) / 2

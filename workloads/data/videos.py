@@ -89,7 +89,7 @@ def frame_size(path: Path) -> tuple[int, int]:
     """Columns and rows of the first frame, upright. Errors are as in `check_video`."""
     with _open_frames(path) as frames:
         if (frame := next(frames, None)) is None:
-            raise DataError(f"{path.name}: expected a video, got a file without frames")
+            raise DataError(f"{path.name}: cannot be read as a video: it has no frames")
         rows, columns = _apply_orientation(frame, np.empty((frame.height, frame.width), np.uint8)).shape
     return columns, rows
 
@@ -118,7 +118,7 @@ def read_video(path: Path, side: int, *, colour: bool = False) -> Video:
             raise
         warn_once(f"{path}: only the first {len(scaled_frames)} frames are used, the rest cannot be read: {error}")
     if not scaled_frames:
-        raise DataError(f"{path.name}: expected a video, got a file without frames")
+        raise DataError(f"{path.name}: cannot be read as a video: it has no frames")
     known_times_s = [time for time in times_s if time is not None]
     # Frames come in the order in which they are shown, but old AVI files have times in the order of decoding.
     return Video(
@@ -161,16 +161,16 @@ def _open_frames(path: Path) -> Iterator[Iterator[Any]]:
         with av.open(str(path)) as container:
             streams = [stream for stream in container.streams.video if not _is_cover(stream)]
             if not streams:
-                got = "only sound" if container.streams.audio else "a file without pictures"
-                raise DataError(f"{path.name}: expected a video, got {got}")
+                reason = "it has only sound" if container.streams.audio else "it has no video stream"
+                raise DataError(f"{path.name}: cannot be read as a video: {reason}")
             yield _decode_packets(path, container.demux(streams[0]), av.error.FFmpegError)
     except (av.error.FFmpegError, OSError, ValueError, IndexError) as error:
         reason = getattr(error, "strerror", None) or str(error)
-        raise DataError(f"{path.name}: expected a video, got: {reason}") from None
+        raise DataError(f"{path.name}: cannot be read as a video: {reason}") from None
 
 
 def _decode_packets(path: Path, packets: Iterator[Any], damage_error: type[Exception]) -> Iterator[Any]:
-    """The frames in the packets of a film. Damaged frames are left out."""
+    """The frames in the packets of a video. Damaged frames are left out."""
     damage, has_frames = None, False
     for packet in packets:
         try:
@@ -191,7 +191,7 @@ def _decode_packets(path: Path, packets: Iterator[Any], damage_error: type[Excep
 
 
 def _is_cover(stream: Any) -> bool:
-    """Whether a stream is only the cover picture of a song."""
+    """Whether a stream is only the cover image of a song."""
     return "attached_pic" in str(getattr(getattr(stream, "disposition", None), "name", ""))
 
 

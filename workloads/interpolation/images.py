@@ -35,7 +35,7 @@ def check_image(image: Image) -> None:
     if min(image.shape[:2]) < MIN_SIDE:
         raise ConfigError(f"expected an image of at least {MIN_SIDE}x{MIN_SIDE} pixels, got {image.shape[:2]}")
     if image.dtype.kind == "f" and not (np.isfinite(image).all() and image.min() >= 0.0 and image.max() <= 1.0):
-        raise ConfigError("expected floating-point pixels from 0.0 to 1.0, got others, NaN or infinity")
+        raise ConfigError("the image has pixels that are NaN or outside the range from 0.0 to 1.0; scale or clip them")
 
 
 def convert_like(image: npt.NDArray[np.float64], like: Image) -> Image:

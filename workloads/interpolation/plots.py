@@ -1,4 +1,4 @@
-"""Pictures that compare interpolation methods on an image."""
+"""Plots that compare interpolation methods on an image."""
 
 from __future__ import annotations
 

@@ -100,7 +100,7 @@ class Interpolation(BaseTask[Settings, MomentsModel]):
         self._reader = GreyCropReader(self._side)
         require(
             settings.dp_noise == 0.0 or settings.rounds == 1,
-            f"setting 'dp_noise': expected rounds=1, because every round uses the images again, got {settings.rounds}",
+            f"setting 'dp_noise': every round uses the images again; set rounds=1, not {settings.rounds}",
         )
 
     def use_own_data(self, own: OwnData) -> None:

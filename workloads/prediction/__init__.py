@@ -42,11 +42,11 @@ class ClassifiesFiles(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class FileAnswer:
-    """How a trained model makes a caption or a picture of a file.
+    """How a trained model makes a caption or an image of a file.
 
     Attributes:
         endings: as in `FileInput`.
-        answer: takes the network and a file. Returns a caption as text, or a picture as the bytes of a PNG file. It
+        answer: takes the network and a file. Returns a caption as text, or an image as the bytes of a PNG file. It
             raises `DataError`, `ConfigError` or `OSError` if the file cannot be read.
         settings: as in `FileInput`.
         files: content of other files that the model needs, such as a vocabulary, by the setting that has their path.
@@ -62,7 +62,7 @@ class FileAnswer:
 
 @runtime_checkable
 class AnswersFiles(Protocol):
-    """An optional method of a task whose model makes captions or pictures."""
+    """An optional method of a task whose model makes captions or images."""
 
     def file_answer(self, scores: Mapping[str, float]) -> FileAnswer:
         """Describe how the model answers. `scores` are those of its evaluation; empty if they are not known."""
@@ -70,7 +70,7 @@ class AnswersFiles(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Prediction:
-    """The classes of a file, its caption, or the enlarged picture.
+    """The classes of a file, its caption, or the enlarged image.
 
     Attributes:
         file: the file.
@@ -79,7 +79,7 @@ class Prediction:
         chip_s: time that the chip needs, in seconds, modelled.
         energy_j: energy of the chip and its DRAM, in joules, modelled.
         caption: the caption, if the model writes captions.
-        png: the picture as the bytes of a PNG file, if the model enlarges pictures or was asked for its attention.
+        png: the image as the bytes of a PNG file, if the model enlarges images or was asked for its attention.
         warning: why the answer should not be trusted; otherwise empty.
     """
 
@@ -103,7 +103,7 @@ class Prediction:
         return self.scores[0][1] if self.scores else 0.0
 
     def view(self, chip: str, top: int = 1) -> dict[str, Any]:
-        """The prediction for JSON: classes, caption or picture (in base64), and what the chip needs; or the error.
+        """The prediction for JSON: classes, caption or image (in base64), and what the chip needs; or the error.
 
         Args:
             chip: name of the chip.

@@ -156,9 +156,9 @@ def read(path: Path) -> TrainedModel:
     weights = {name: array for name, array in arrays.items() if not name.startswith(_FILE_PREFIX)}
     version = metadata.get(_VERSION_KEY) if isinstance(metadata, dict) else None
     if not isinstance(version, int):
-        raise DataError(f"{path}: expected a file of `neurofed export RUN --model`, got another state file")
+        raise DataError(f"{path} is not a model file; make one with `neurofed export RUN --model`")
     if version > FORMAT:
-        raise DataError(f"{path}: expected a model file of version {FORMAT}, got {version}: install a newer NeuroFed")
+        raise DataError(f"{path}: model files of version {version} are not supported; install a newer NeuroFed")
     try:
         settings = registry.load(metadata["workload"]).settings(metadata["preset"], metadata["settings"])
         spent = metadata.get("privacy_spent")
@@ -182,4 +182,4 @@ def read(path: Path) -> TrainedModel:
             None if spent is None else {data: None if n is None else max(0.0, float(n)) for data, n in spent.items()},
         )
     except (AttributeError, KeyError, TypeError, ValueError) as error:
-        raise DataError(f"{path}: expected a whole model file, got an error: {error!r}") from None
+        raise DataError(f"{path}: the model file is damaged ({error!r}); export it again") from None

@@ -32,7 +32,7 @@ def write_nir(model: TrainedModel, path: Path) -> None:
         with network.layers.register_forward_pre_hook(lambda _, inputs: shapes.append(tuple(inputs[0].shape))):
             task.calibrate(network)  # the only input that every task can make without its data
     if not shapes:
-        raise ConfigError(f"NIR: expected only layers, got {model.workload!r}, where the host computes too: {_ADVICE}")
+        raise ConfigError(f"NIR cannot describe {model.workload!r}, because the host computes a part of it; {_ADVICE}")
     load_state(network, model.weights)
     steps, _, *sample = shapes[0]
     try:

@@ -51,7 +51,7 @@ class Predictor:
             load_state(self._model, weights)
         except RuntimeError as error:
             raise CheckpointError(
-                "expected the weights of this workload's network, got others: the workload, or the class folders of "
+                "the weights do not fit this workload's network: the workload, or the class folders of "
                 f"its data, have changed since the training: {error}"
             ) from None
 
@@ -59,10 +59,10 @@ class Predictor:
         """Apply the model to a file. If it cannot be read, the prediction has the reason.
 
         Raises:
-            ConfigError: if `attention` asks for a picture that this model cannot draw.
+            ConfigError: if `attention` asks for an image that this model cannot draw.
         """
         if attention and not (isinstance(self.reading, FileInput) and self.reading.attention):
-            raise ConfigError("--attention: expected a model with attention, got another: train with --workload tclsta")
+            raise ConfigError("--attention: this model has no attention; train one with --workload tclsta")
         trace = Trace()
         trace.steps = trace.samples = 1
         try:
@@ -92,7 +92,7 @@ class Predictor:
         endings, ending = self.reading.endings, file.suffix.lower()
         kinds = " or ".join(kind for kind, kind_endings in KINDS.items() if kind_endings <= set(endings)) or "files"
         if file.is_dir():
-            raise DataError(f"expected {kinds} that end with {', '.join(sorted(endings))}, found none")
+            raise DataError(f"the folder has no {kinds} that end with {', '.join(sorted(endings))}")
         file.stat()  # a missing file has a clear error
         if ending not in endings and any(ending in kind_endings for kind_endings in KINDS.values()):
             verb = "reads" if isinstance(self.reading, FileAnswer) else "classifies"

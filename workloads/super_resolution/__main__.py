@@ -42,7 +42,7 @@ from workloads.super_resolution.training.small_teacher import SmallTeacherRecipe
 def train(args: argparse.Namespace) -> None:
     """Train by the recipe for photos if there are `--images`, unless folder or settings belong to the small recipe."""
     for pair in args.set:
-        require("=" in pair, f"--set: expected KEY=VALUE, got {pair!r}")
+        require("=" in pair, f"--set: {pair!r} has no value; write KEY=VALUE")
     changes = dict(pair.split("=", 1) for pair in args.set)
     only_small = changes.keys() & (asdict(SmallTeacherRecipe()).keys() - asdict(PhotoRecipe()).keys())
     if args.images and not only_small and not (args.folder / "training.safetensors").exists():
@@ -69,8 +69,8 @@ def _train_on_photos(args: argparse.Namespace, recipe: PhotoRecipe) -> None:
 
 
 def collect(args: argparse.Namespace) -> None:
-    """Copy the pictures of the shipped models to a folder."""
-    sys.stderr.write(f"{args.folder}: {free_photos.collect(args.root, args.folder)} pictures\n")
+    """Copy the images of the shipped models to a folder."""
+    sys.stderr.write(f"{args.folder}: {free_photos.collect(args.root, args.folder)} images\n")
 
 
 def _train_small_teacher(args: argparse.Namespace, recipe: SmallTeacherRecipe) -> None:
@@ -139,7 +139,7 @@ def main(arguments: list[str] | None = None) -> int:
     names = f"{photo_keys} (without --images: {small_keys})"
     training.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help=f"one of {names}; repeatable")
     training.set_defaults(command=train)
-    collecting = commands.add_parser("collect", help="collect the pictures that the shipped models were trained on")
+    collecting = commands.add_parser("collect", help="collect the images that the shipped models were trained on")
     collecting.add_argument("root", type=Path, metavar="ROOT", help="where the packages of Debian are unpacked")
     collecting.add_argument("folder", type=Path, metavar="FOLDER")
     collecting.set_defaults(command=collect)

@@ -107,7 +107,7 @@ class SharedPatches(PatchSource):
     def _train_images(self) -> list[Image]:
         size = self._maker.size
         usable = [image for _, image in self._iter_images("train") if min(image.shape[:2]) >= size]
-        require(bool(usable), f"expected training images of at least {size}x{size} pixels, got none")
+        require(bool(usable), f"no training image has {size}x{size} pixels or more; set a smaller workload.size")
         return usable
 
     def _partition_indices(self, partitions: int) -> list[Indices]:

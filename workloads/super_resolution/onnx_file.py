@@ -72,7 +72,9 @@ def write_onnx(path: Path, student: Student) -> None:
     """
     body = student.unet
     if not isinstance(student, PhotoStudent) or not isinstance(body, SpikingResNet):
-        raise ConfigError("ONNX: expected a student of residual blocks, got a U-Net: train with --preset photos")
+        raise ConfigError(
+            "a U-Net student cannot be exported to ONNX; train one of residual blocks with --preset photos"
+        )
     g = _GraphBuilder()
     y = _add_bicubic(g, g("Sub", g("Mul", "image", 2.0), 1.0))
     colours = g.local_mean(g("Conv", y, torch.full((3, BLOCK**2, 1, 1), 1 / BLOCK**2), group=3))

@@ -98,11 +98,11 @@ def load_student(path: Path) -> PhotoStudent:
         DataError: if it is not the file of a student.
     """
     if not path.is_file():
-        raise ConfigError(f"expected the file of a student, found none at {path}")
+        raise ConfigError(f"the student's file {path} does not exist")
     try:
         with safe_open(path, framework="pt") as file, torch.random.fork_rng(devices=[]):
             student = PhotoStudent(**json.loads((file.metadata() or {})["student"]))
             student.unet.load_state_dict({name: file.get_tensor(name) for name in file.keys()})  # noqa: SIM118
     except (SafetensorError, RuntimeError, KeyError, TypeError, ValueError):
-        raise DataError(f"{path}: expected the student.safetensors of a training, got another file") from None
+        raise DataError(f"{path} is not a student's file; use the student.safetensors of a training") from None
     return student.eval()

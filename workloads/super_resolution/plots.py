@@ -1,4 +1,4 @@
-"""Pictures that compare the student's result with others."""
+"""Plots that compare the student's result with others."""
 
 from __future__ import annotations
 

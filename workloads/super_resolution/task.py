@@ -103,7 +103,8 @@ class SuperResolution(BaseTask[Settings, Student]):
             for key in ("width", "blocks"):
                 stored, value = pretrained.shape[key], getattr(self.settings, key)
                 require(
-                    stored == value, f"setting {key!r}: expected {stored}, as in the setting 'student', got {value}"
+                    stored == value,
+                    f"setting {key!r} is {value}, but the student's file has {stored}; set workload.{key}={stored}",
                 )
             model.unet.load_state_dict(pretrained.unet.state_dict())
             return

@@ -67,7 +67,9 @@ def load_teacher(path: Path | None = None) -> Teacher:
             shape = json.loads((file.metadata() or {})["teacher"])
             weights = {name: file.get_tensor(name).float() for name in file.keys()}  # noqa: SIM118
         if shape["scale"] != BLOCK or shape["channels"] != CHANNELS:
-            raise ConfigError(f"{path}: expected a teacher for a factor of {BLOCK}, got one for {shape['scale']}")
+            raise ConfigError(
+                f"{path}: this teacher enlarges by a factor of {shape['scale']}; only {BLOCK} is supported"
+            )
         with torch.random.fork_rng(devices=[]):  # a task loads its teacher while it draws the student's weights
             teacher = build_teacher(DiffusionProcess(**shape["process"]), shape["width"], shape.get("blocks", 0))
         teacher.load_state_dict(weights)

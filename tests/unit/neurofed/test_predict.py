@@ -76,7 +76,7 @@ def test_files_that_cannot_be_read_are_named_and_the_others_done() -> None:
     Path("new/broken.png").write_text("no picture")
     done = run("new", "--run", "birds")
     assert len(done.stdout.splitlines()) == 3
-    assert done.stderr.startswith("new/broken.png: expected an image, got no image")
+    assert done.stderr.startswith("new/broken.png: cannot be read as an image: unknown format")
     assert str(done.exception) == "1 of 4 files could not be read"
 
 
@@ -127,7 +127,7 @@ def test_a_model_file_of_a_later_version_is_refused() -> None:
     export("birds", "model")
     weights, facts = state_file.read(Path("model"))
     state_file.write(Path("model"), weights, facts | {"neurofed_model": 2})
-    with pytest.raises(DataError, match="expected a model file of version 1, got 2: install a newer NeuroFed"):
+    with pytest.raises(DataError, match="model files of version 2 are not supported; install a newer NeuroFed"):
         neurofed.predict("new", model="model")
 
 
@@ -136,13 +136,13 @@ def test_a_model_file_with_wrong_facts_is_refused(damage: dict[str, object]) -> 
     export("birds", "model")
     weights, facts = state_file.read(Path("model"))
     state_file.write(Path("model"), weights, facts | damage)
-    with pytest.raises(DataError, match="expected a whole model file"):
+    with pytest.raises(DataError, match="the model file is damaged"):
         neurofed.predict("new", model="model")
 
 
 def test_another_file_is_no_model_file() -> None:
     (checkpoint,) = Path("runs/birds/checkpoints").iterdir()
-    with pytest.raises(DataError, match="expected a file of `neurofed export RUN --model`"):
+    with pytest.raises(DataError, match="is not a model file; make one with `neurofed export RUN --model`"):
         neurofed.predict("new", model=checkpoint)
     with pytest.raises(DataError, match="is missing or damaged"):
         neurofed.predict("new", model="new/red/0-000.png")
@@ -218,7 +218,7 @@ def test_a_clip_gets_five_classes_and_a_picture_of_the_attention() -> None:
     assert len(plain["classes"]) == 5
     assert drawn == {**plain, "picture": "seen/clip.png"}
     assert Path("seen/clip.png").read_bytes().startswith(b"\x89PNG")
-    assert "expected a model with attention" in str(run("new", "--run", "birds", "--attention", "seen").exception)
+    assert "this model has no attention" in str(run("new", "--run", "birds", "--attention", "seen").exception)
 
 
 def test_a_foreign_clip_gets_a_warning_with_its_caption() -> None:

@@ -111,7 +111,7 @@ def test_a_task_is_made_for_the_rounds_of_its_run(tmp_path):
     run = spec.default_spec()
     run.workload, run.preset, run.rounds = "interpolation", "tiny", 5
     run.settings["dp_noise"] = "1"
-    with pytest.raises(ConfigError, match=r"expected rounds=1, .* got 5"):
+    with pytest.raises(ConfigError, match=r"set rounds=1, not 5"):
         run_app(Services(lambda _: None, CheckpointStore(tmp_path)), LocalGrid(tmp_path), run, 1)
 
 

@@ -63,7 +63,7 @@ def test_a_task_is_made_for_the_rounds_of_its_run():
     """Noise that is drawn anew in each round averages out."""
     run = spec.default_spec()
     run.MergeFrom(RunSpec(workload="interpolation", preset="tiny", settings={"dp_noise": "1"}, rounds=5))
-    with pytest.raises(ConfigError, match=r"expected rounds=1, .* got 5"):
+    with pytest.raises(ConfigError, match=r"set rounds=1, not 5"):
         Trainer(spec.to_run_config(run), "core20_28nm")
 
 

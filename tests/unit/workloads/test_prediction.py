@@ -162,8 +162,8 @@ def test_files_that_cannot_be_read_have_a_reason(tmp_path):
     (tmp_path / "empty").mkdir()
     for name, reason in {
         "clip.MP4": "this model classifies images, got a file that ends with .mp4",
-        "broken.png": "expected an image, got no image or an unknown format: save it as PNG",
-        "empty": "expected images that end with .bmp",
+        "broken.png": "cannot be read as an image: unknown format; save it as PNG",
+        "empty": "the folder has no images that end with .bmp",
         "absent.png": "No such file or directory",
     }.items():
         prediction = predictor.predict(tmp_path / name)

@@ -113,8 +113,8 @@ def test_nmnist_rows_that_mark_an_overflow_shift_the_times_after_them(tmp_path):
     ("content", "says"),
     [
         (b"", "got 0 bytes"),
-        (bytes([0, 240, 0, 0, 0]), "expected events, got only 1 overflows of the clock"),
-        (b"1234567", "events of 5 bytes, got 7 bytes"),
+        (bytes([0, 240, 0, 0, 0]), "no events, only 1 overflows of the clock"),
+        (b"1234567", "cut off: 7 bytes, in events of 5"),
         (bytes([34, 0, 0, 0, 0]), "expected a column below 34, got 34"),
         (bytes([0, 200, 0, 0, 0]), "expected a row below 34, got 200"),
     ],
@@ -140,9 +140,9 @@ def test_aedat_by_hand(tmp_path):
 @pytest.mark.parametrize(
     ("content", "says"),
     [
-        (b"#!AER-DAT2.0\r\n", "expected AEDAT 3.1"),
-        (b"#!AER-DAT3.1\r\n", "expected AEDAT 3.1"),
-        (HEADER, "expected polarity events, got none"),
+        (b"#!AER-DAT2.0\r\n", "the AEDAT 3.1 header is missing or incomplete"),
+        (b"#!AER-DAT3.1\r\n", "the AEDAT 3.1 header is missing or incomplete"),
+        (HEADER, "has no polarity events"),
         (HEADER + b"\x01\x00", "the file is cut off in the header of a packet"),
         (HEADER + packet(1, [(1, 1)])[:-1], "the file is cut off: expected 8 more bytes, got 7"),
         (HEADER + packet(1, [(1, 1)] * 2, event_bytes=4), "expected polarity events of 8 bytes, got 4"),
@@ -217,7 +217,7 @@ def test_a_recording_without_labels_is_left_out_counted_and_named(tmp_path, capl
     assert {part.path.name for part in list_dvs_gesture(folder, "train")} == {"user_train.aedat"}
     assert "2 of 3 files have no labels and are left out: empty.aedat, other.aedat" in caplog.text
     (folder / "user_train_labels.csv").unlink()
-    with pytest.raises(ConfigError, match="expected labelled recordings"):
+    with pytest.raises(ConfigError, match="lists no labelled recordings"):
         list_dvs_gesture(folder, "train")
 
 
@@ -304,10 +304,10 @@ def test_a_wrong_folder_is_a_config_error(preset, overrides, says):
 
 def test_an_empty_folder_is_a_config_error(tmp_path):
     source = load_splits(settings("nmnist", folder=tmp_path), 0)
-    with pytest.raises(ConfigError, match=r"Train/0\.\.9/\*\.bin, found none"):
+    with pytest.raises(ConfigError, match=r"no N-MNIST recordings match .*Train/0\.\.9/\*\.bin"):
         len(source.train)
     source = load_splits(settings("dvs-gesture", folder=tmp_path), 0)
-    with pytest.raises(ConfigError, match=r"trials_to_train\.txt, found none"):
+    with pytest.raises(ConfigError, match=r"trials_to_train\.txt is missing"):
         len(source.train)
 
 

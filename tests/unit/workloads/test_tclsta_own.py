@@ -141,7 +141,7 @@ def test_other_classes_are_left_out_and_decoded_files_are_kept(tmp_path):
         ({"folder": "/srv"}, "setting 'folder'"),
         ({"cache": "/srv"}, "setting 'cache': private data are only cached in memory; remove '/srv'"),
         ({"size": "97"}, "at most 96 pixels"),
-        ({"sensor": "640"}, "such as 640x480, got '640'"),
+        ({"sensor": "640"}, "invalid sensor size '640'"),
     ],
 )
 def test_settings_that_do_not_fit_are_refused(given, says):

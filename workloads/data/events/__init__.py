@@ -48,9 +48,13 @@ def read_recording(path: Path, sensor: Sensor | None = None) -> EventRecording:
         raise DataError(f"{path}: the file does not contain the size of the sensor: set workload.sensor")
     inside = (events.x >= 0) & (events.x < sensor.columns) & (events.y >= 0) & (events.y < sensor.rows)
     outside = len(inside) - int(inside.sum())
-    if not len(inside) or outside > _MAX_OUTSIDE_FRACTION * len(inside):
-        got = f"{outside} of {len(inside)} outside" if len(inside) else "none"
-        raise DataError(f"{path}: expected events on a sensor of {sensor} pixels, got {got}")
+    if not len(inside):
+        raise DataError(f"{path}: the recording has no events")
+    if outside > _MAX_OUTSIDE_FRACTION * len(inside):
+        raise DataError(
+            f"{path}: {outside} of {len(inside)} events are outside the sensor of {sensor} pixels; "
+            "check the file and workload.sensor"
+        )
     return EventRecording(events.where(inside) if outside else events, sensor)
 
 

@@ -78,7 +78,7 @@ def read_v3(path: Path, _sensor: Sensor | None) -> ReaderResult:
         lines, _ = parse_text_header(file.read(1 << 16), b"#", "!end-header")
     compressed = [line for line in lines if line.startswith("Format") and not line.endswith("RAW")]
     if compressed:
-        raise DataError(f"{path}: expected AEDAT 3.1 with 'Format: RAW', got {compressed[0]!r}")
+        raise DataError(f"{path}: AEDAT 3.1 with {compressed[0]!r} is not supported; save it with 'Format: RAW'")
     camera = next((line for line in lines if line.startswith("Source")), "")
     return concatenate_events(path, [read_aedat31(path, _ANY_SIDE)]), _look_up_sensor(camera)
 
@@ -97,9 +97,11 @@ def read_v4(path: Path, _sensor: Sensor | None) -> ReaderResult:
     if process.returncode:
         stderr_lines = process.stderr.decode(errors="replace").split("\n")
         reason = (
-            next((line for line in reversed(stderr_lines) if line), "") if process.returncode > 0 else "a damaged file"
+            next((line for line in reversed(stderr_lines) if line), "")
+            if process.returncode > 0
+            else "the file is damaged"
         )
-        raise DataError(f"{path}: expected AEDAT 4, got: {reason}")
+        raise DataError(f"{path}: cannot be read as AEDAT 4: {reason}")
     stream = io.BytesIO(process.stdout)
     rows, columns = np.load(stream, allow_pickle=False).tolist()
     table = np.load(stream, allow_pickle=False)

@@ -71,7 +71,9 @@ def _to_events(path: Path, arrays: Array | Mapping[str, Any]) -> Events:
         key: next((name for name in names if name in arrays), None) for key, names in _COLUMN_NAMES.items()
     }
     if None in present_names.values():
-        raise DataError(f"{path}: expected arrays t, x, y and p, got {', '.join(map(str, arrays)) or 'none'}")
+        raise DataError(
+            f"{path}: one of the arrays t, x, y and p is missing; the file has {', '.join(map(str, arrays)) or 'none'}"
+        )
     t, x, y, p = (_to_integers(path, key, arrays[name]) for key, name in present_names.items() if name)
     if len({len(column) for column in (t, x, y, p)}) != 1:
         raise DataError(f"{path}: t, x, y and p must have the same length, got {len(t)}, {len(x)}, {len(y)}, {len(p)}")
@@ -95,6 +97,6 @@ def _to_integers(path: Path, key: str, values: Any) -> NDArray[np.int64]:
     elif not np.array_equal(rounded, column):
         raise DataError(f"{path}: expected whole numbers for {key}, got fractions")
     if not (np.abs(rounded) < 2.0**53).all():  # also false for NaN
-        raise DataError(f"{path}: expected finite numbers for {key}, got NaN, infinite or too large ones")
+        raise DataError(f"{path}: {key} has values that are NaN, infinite or too large")
     whole: NDArray[np.int64] = rounded.astype(np.int64)
     return whole

@@ -42,7 +42,7 @@ class Sensor(NamedTuple):
         matched = re.fullmatch(r"(\d{1,5})x(\d{1,5})", text.strip())
         sides = tuple(map(int, matched.groups())) if matched else (0, 0)
         if not all(1 <= side <= _MAX_SIDE for side in sides):
-            raise ConfigError(f"expected the sensor's size as COLUMNSxROWS, such as 640x480, got {text!r}")
+            raise ConfigError(f"invalid sensor size {text!r}; write COLUMNSxROWS, such as 640x480")
         return cls(sides[1], sides[0])
 
 
@@ -68,14 +68,14 @@ def check_size(path: Path, size_bytes: int) -> None:
 
 
 @contextmanager
-def wrap_errors(path: Path, expected: str) -> Iterator[None]:
+def wrap_errors(path: Path, file_format: str) -> Iterator[None]:
     """Context manager: turns every error of a library into a `DataError` that names the file."""
     try:
         yield
     except DataError:
         raise
     except Exception as error:
-        raise DataError(f"{path}: expected {expected}, got: {error}") from None
+        raise DataError(f"{path}: cannot be read as {file_format}: {error}") from None
 
 
 def parse_text_header(content: bytes, mark: bytes, last: str) -> tuple[list[str], int]:
@@ -112,8 +112,8 @@ def read_words(path: Path, content: bytes, offset: int, word: str | np.dtype[Any
     dtype: np.dtype[Any] = np.dtype(word)
     if (len(content) - offset) % dtype.itemsize:
         raise DataError(
-            f"{path}: expected whole words of {dtype.itemsize} bytes after the header, "
-            f"got {len(content) - offset} bytes: the file may be cut off"
+            f"{path}: the file is cut off: its {len(content) - offset} bytes after the header "
+            f"are not whole words of {dtype.itemsize} bytes"
         )
     return np.frombuffer(content, dtype, offset=offset)
 
@@ -129,7 +129,7 @@ def concatenate_events(path: Path, parts: Iterable[Events]) -> Events:
     for part in parts:
         count += len(part.time_us)
         if count > MAX_EVENTS:
-            raise DataError(f"{path}: expected at most {MAX_EVENTS} events, got more: cut the recording")
+            raise DataError(f"{path}: the recording has more than {MAX_EVENTS} events; cut it into shorter ones")
         checked_parts.append(part)
     if not checked_parts:
         nothing = np.zeros(0, np.int64)

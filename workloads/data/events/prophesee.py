@@ -53,7 +53,8 @@ def read(path: Path, _sensor: Sensor | None) -> ReaderResult:
         first = 0 if "endianness=legacy" in header.get("format", "") else 1
         return concatenate_events(path, _decode_evt2(halves[:, first], halves[:, 1 - first])), _parse_sensor(header)
     if "evt" in header or "format" in header:
-        raise DataError(f"{path}: expected EVT 2.0, 2.1 or 3.0, got {header.get('format') or header.get('evt')!r}")
+        encoding = header.get("format") or header.get("evt")
+        raise DataError(f"{path}: the encoding {encoding!r} is not supported; save it as EVT 2.0, 2.1 or 3.0")
     return _decode_dat(path, content, at), _parse_sensor(header)
 
 

@@ -86,12 +86,14 @@ def read_nmnist(path: Path, sensor: int = NMNIST_SENSOR) -> Events:
     """
     content = path.read_bytes()
     if not content or len(content) % _NMNIST_EVENT_BYTES:
-        raise DataError(f"{path}: expected events of {_NMNIST_EVENT_BYTES} bytes, got {len(content)} bytes")
+        raise DataError(
+            f"{path}: the file is empty or cut off: {len(content)} bytes, in events of {_NMNIST_EVENT_BYTES}"
+        )
     raw = np.frombuffer(content, dtype=np.uint8).reshape(-1, _NMNIST_EVENT_BYTES).astype(np.int64)
     overflow = raw[:, 1] == _OVERFLOW_ROW
     time_us = ((raw[:, 2] & 0x7F) << 16 | raw[:, 3] << 8 | raw[:, 4]) + np.cumsum(overflow) * _OVERFLOW_US
     if overflow.all():
-        raise DataError(f"{path}: expected events, got only {len(raw)} overflows of the clock")
+        raise DataError(f"{path}: the recording has no events, only {len(raw)} overflows of the clock")
     raw, time_us = raw[~overflow], time_us[~overflow]
     return _check_bounds(path, Events(raw[:, 0], raw[:, 1], raw[:, 2] >= 0x80, time_us), sensor)
 
@@ -122,14 +124,14 @@ def read_aedat31(path: Path, sensor: int = GESTURE_SENSOR) -> Events:
         time_us = raw["time_us"][raw["data"] & 1 == 1].astype(np.int64) + (int(packet["overflows"]) << 31)
         parts.append(Events(data >> 17 & 0x7FFF, data >> 2 & 0x7FFF, (data & 2) != 0, time_us))
     if not parts:
-        raise DataError(f"{path}: expected polarity events, got none")
+        raise DataError(f"{path}: the recording has no polarity events")
     return _check_bounds(path, Events(*(np.concatenate(column) for column in zip(*parts, strict=True))), sensor)
 
 
 def _find_body(path: Path, content: bytes) -> int:
     end = content.find(_AEDAT_END)
     if not content.startswith(_AEDAT_FIRST) or end < 0:
-        raise DataError(f"{path}: expected AEDAT 3.1, from {_AEDAT_FIRST!r} to {_AEDAT_END!r}, got {content[:12]!r}")
+        raise DataError(f"{path}: the AEDAT 3.1 header is missing or incomplete; the file begins with {content[:12]!r}")
     return content.index(b"\n", end) + 1 if b"\n" in content[end:] else len(content)
 
 
@@ -172,7 +174,7 @@ def list_nmnist(folder: Path, split: str) -> list[Recording]:
         for path in list_files(base / str(digit), _NMNIST_ENDINGS, empty=True)
     ]
     if not recordings:
-        raise ConfigError(f"setting 'folder': expected N-MNIST's recordings as {base}/0..9/*.bin, found none")
+        raise ConfigError(f"setting 'folder': no N-MNIST recordings match {base}/0..9/*.bin; check workload.folder")
     return recordings
 
 
@@ -190,7 +192,7 @@ def list_dvs_gesture(folder: Path, split: str) -> list[Recording]:
     """
     list_file = folder / f"trials_to_{split}.txt"
     if not list_file.is_file():
-        raise ConfigError(f"setting 'folder': expected DVS128 Gesture's list {list_file}, found none")
+        raise ConfigError(f"setting 'folder': DVS128 Gesture's list {list_file} is missing; check workload.folder")
     files = [folder / name for name in sorted(name for _, name in read_lines(list_file))]
     parts = {path: _read_labels(path.with_name(f"{path.stem}_labels.csv")) for path in files}
     if unlabelled := [path for path in files if not parts[path]]:
@@ -200,7 +202,7 @@ def list_dvs_gesture(folder: Path, split: str) -> list[Recording]:
         )
     recordings = [Recording(path, *part) for path in files for part in parts[path]]
     if not recordings:
-        raise ConfigError(f"setting 'folder': expected labelled recordings in {list_file}, found none")
+        raise ConfigError(f"setting 'folder': {list_file} lists no labelled recordings; add their NAME_labels.csv")
     return recordings
 
 

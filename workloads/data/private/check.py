@@ -172,17 +172,17 @@ def group_by(values: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
 def _find_obstacle(layout: Layout, readable: Sequence[Example]) -> str:
     kinds = " or ".join(layout.kinds)
     if not readable:
-        return f"expected {kinds}{' in a folder for each class' if layout.by_class else ''}, got none that can be read"
+        return f"there are no readable {kinds}{' in a folder for each class' if layout.by_class else ''}"
     if all(example.held_out for example in readable):
-        return f"expected {kinds} to train on, got {len(readable)} that are all held out: add more"
+        return f"all {len(readable)} {kinds} are held out, so none is left for training; add more"
     classes = {example.label for example in readable}
     if len(classes) > MAX_CLASSES:
         return (
             f"expected at most {MAX_CLASSES} classes, got {len(classes)}: if these are sessions, put them into classes"
         )
     if names := find_similar_names(classes):
-        got = "; ".join(" and ".join(map(repr, group)) for group in names)
-        return f"expected classes that differ in more than case and spaces, got {got}: rename a folder"
+        similar = "; ".join(" and ".join(map(repr, group)) for group in names)
+        return f"the classes {similar} differ only in case or spaces; rename a folder"
     return ""
 
 

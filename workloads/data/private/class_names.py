@@ -29,7 +29,7 @@ def parse_class_names(text: str) -> tuple[str, ...]:
     except RecursionError:
         names = None
     if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
-        raise ValueError(f"expected a JSON list of names, got {text!r}")
+        raise ValueError(f"{text!r} is not a JSON list of names")
     return tuple(map(normalize_name, names))
 
 

@@ -1,4 +1,4 @@
-"""Lists the pictures, clips or recordings in a folder, without the other files that operating systems leave there."""
+"""Lists the images, clips or recordings in a folder, without the other files that operating systems leave there."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def list_files_recursively(folder: Path, endings: Collection[str]) -> list[Path]
         subfolders[:] = sorted(filter(may_be_data, subfolders))
         files += list_files(Path(parent), endings)
     if not files:
-        raise ConfigError(f"expected a folder with files that end in {', '.join(endings)}, got {folder}")
+        raise ConfigError(f"{folder} is not a folder with files that end in {', '.join(endings)}")
     return files
 
 

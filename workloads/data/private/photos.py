@@ -33,7 +33,7 @@ class PhotoReader:
         """(H, W, 3).
 
         Raises:
-            DataError: if the file is not a picture, or too small.
+            DataError: if the file is not an image, or too small.
         """
         photo = read_image(path, at_least=REDUCED_SIDE)
         while min(photo.shape[:2]) >= 2 * REDUCED_SIDE:

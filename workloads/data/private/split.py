@@ -87,7 +87,7 @@ def partition_folder(
     worker_examples = [example for example in examples if not (has_splits and example.held_out)]
     units = group_by(worker_examples, lambda example: (example.label, example.unit))
     if not units:
-        raise ConfigError(f"{folder}: expected examples to divide, got none: run neurofed data check")
+        raise ConfigError(f"{folder}: there are no examples to divide; see `neurofed data check`")
     labels = np.unique([label for label, _ in units], return_inverse=True)[1].astype(np.int64)
     try:
         shares = divide(scheme, labels, len(workers), np.random.default_rng(seed), alpha=alpha, classes=classes)
@@ -120,9 +120,9 @@ def write_partition(partition: FolderPartition, target: Path, on_file: Callable[
         OSError: if an example cannot be read.
     """
     if target.exists() and (not target.is_dir() or any(target.iterdir())):
-        raise ConfigError(f"{target}: expected a new or an empty folder, got one with files: choose another")
+        raise ConfigError(f"{target} exists and is not an empty folder; choose a new one")
     if target.resolve().is_relative_to(partition.folder.resolve()):
-        raise ConfigError(f"{target}: expected a folder outside {partition.folder}: choose another")
+        raise ConfigError(f"{target} is inside {partition.folder}; choose a folder outside it")
     copied = 0
     try:
         for name, part in partition.parts.items():

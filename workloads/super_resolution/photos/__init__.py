@@ -1,1 +1,1 @@
-"""Sources of training pictures, and how their low-resolution versions are made."""
+"""Sources of training images, and how their low-resolution versions are made."""

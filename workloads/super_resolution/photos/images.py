@@ -69,7 +69,7 @@ def iter_folder(path: Path) -> Iterator[tuple[str, Image]]:
     """
     files = list_files(path, ENDINGS) if path.is_dir() else []
     if not files:
-        raise ConfigError(f"expected a folder of images ({', '.join(ENDINGS)}), got {path}")
+        raise ConfigError(f"{path} is not a folder of images ({', '.join(ENDINGS)})")
     for file in files:
         yield file.stem, read_image(file)
 

@@ -1,4 +1,4 @@
-"""Collects the pictures on which the shipped models for photos were trained. All are CC0 or in the public domain."""
+"""Collects the images on which the shipped models for photos were trained. All are CC0 or in the public domain."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ PACKAGES = {
     # The folders animals, buildings, buttons, food, people, plants, tools, transportation
     "openclipart-png": ("usr/share/openclipart/png/[abfpt][nuoelr]*/**/*.png", 70_000),
 }
-"""Packages of Debian, with a pattern for their pictures and the least size of a file in bytes."""
+"""Packages of Debian, with a pattern for their images and the least size of a file in bytes."""
 _MAX_DRAWING_BYTES = 200_000
 """Larger drawings have up to hundreds of megapixels."""
 
 
 def collect(root: Path, folder: Path) -> int:
-    """Copy the pictures to a folder, from the packages that are unpacked in `root`. Returns their number.
+    """Copy the images to a folder, from the packages that are unpacked in `root`. Returns their number.
 
     Raises:
         ConfigError: if a package is missing.
@@ -30,7 +30,7 @@ def collect(root: Path, folder: Path) -> int:
     for package, (pattern, min_bytes) in PACKAGES.items():
         sizes = {path: path.stat().st_size for path in sorted(root.glob(pattern)) if not path.is_symlink()}
         if not sizes:
-            raise ConfigError(f"expected the files of {package} in {root}, got none: unpack it there with dpkg -x")
+            raise ConfigError(f"the package {package} is not in {root}; unpack it there with dpkg -x")
         max_bytes = _MAX_DRAWING_BYTES if package == "openclipart-png" else max(sizes.values())
         files = {path.name: path for path, size in sizes.items() if min_bytes <= size <= max_bytes}
         for name, path in files.items():

@@ -63,7 +63,7 @@ class TrainingLoop:
             recent_losses.append(self._step())
             require(
                 bool(np.isfinite(recent_losses[-1])),
-                f"expected a finite loss, got {recent_losses[-1]}: lower the learning rate",
+                f"the loss is {recent_losses[-1]}; lower the learning rate",
             )
             if self._steps_done % every == 0 or self._steps_done == self._steps:
                 self._save(path, config)
@@ -109,7 +109,7 @@ class TrainingLoop:
                 )
                 tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118
         except (SafetensorError, KeyError, TypeError, ValueError) as error:
-            raise DataError(f"{path}: expected the state of a training ({error}): use another folder") from None
+            raise DataError(f"{path}: cannot be read as a training state ({error}); use another folder") from None
         for key, value in config.items():
             old = saved_config.get(key)
             require(value == old, f"{path}: this training began with {key}={old}, got {value}: use another folder")

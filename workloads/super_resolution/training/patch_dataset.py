@@ -58,7 +58,7 @@ class PatchDataset:
                     digest.update(f"{level.shape} {int(level.mean()) // 8}".encode())
             self._file.flush()
         if not self.count:
-            raise ConfigError(f"expected photos of at least {size} x {size} pixels, got none: use a smaller `size`")
+            raise ConfigError(f"no photo has {size}x{size} pixels or more; use a smaller `size`")
         self.digest = digest.hexdigest()[:16]
         sides = np.sqrt([height * width for _, height, width in self._levels])
         self._probabilities = sides / sides.sum()

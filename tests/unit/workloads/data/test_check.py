@@ -130,12 +130,12 @@ def test_classes_that_workers_do_not_offer_are_named(folder):
 
 
 def test_a_folder_with_nothing_to_train_on_is_an_obstacle(tmp_path):
-    assert "got none" in checked(tmp_path).obstacle
+    assert "there are no readable images" in checked(tmp_path).obstacle
     (tmp_path / "cat").mkdir()
     (tmp_path / "cat" / "1.png").write_text("broken")
-    assert "got none" in checked(tmp_path).obstacle
+    assert "there are no readable images" in checked(tmp_path).obstacle
     image(tmp_path / "cat" / f"{HELD_OUT}.png", 0)
-    assert "all held out" in checked(tmp_path).obstacle
+    assert "are held out, so none is left" in checked(tmp_path).obstacle
 
 
 def test_recordings_are_opened_too(tmp_path):
@@ -177,4 +177,4 @@ def test_clips_are_opened_too(tmp_path):
     examples = list_examples(tmp_path, Layout(("clips",)))
     assert len(examples) == 2
     ((path, reason),) = find_unreadable(tmp_path, examples, lambda: None).items()
-    assert (path, reason.startswith("expected a video, got")) == ("run/broken.mp4", True)
+    assert (path, reason.startswith("cannot be read as a video: ")) == ("run/broken.mp4", True)

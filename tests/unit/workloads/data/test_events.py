@@ -120,7 +120,7 @@ def test_aedat3_files(tmp_path):
     events = made(columns=346, rows=260)
     got = read(tmp_path / "one.aedat", write.aedat3(events, "DAVIS346"))
     assert (rows_of(got), got.sensor) == (events, (260, 346))
-    with pytest.raises(DataError, match="with 'Format: RAW', got 'Format: SerializedTS'"):
+    with pytest.raises(DataError, match="with 'Format: SerializedTS' is not supported"):
         read(tmp_path / "one.aedat", write.aedat3(events, form="SerializedTS"))
 
 
@@ -130,10 +130,10 @@ def test_aedat4_files(tmp_path):
     content = write.aedat4(events)
     got = read(tmp_path / "one.aedat4", content)
     assert (rows_of(got), got.sensor) == (events, (260, 346))
-    with pytest.raises(DataError, match=r"one\.aedat4: expected AEDAT 4, got: .*failed to fill whole buffer"):
+    with pytest.raises(DataError, match=r"one\.aedat4: cannot be read as AEDAT 4: .*failed to fill whole buffer"):
         read(tmp_path / "one.aedat4", content[:-9])
     # The decoder ends its process when it is to tell of a text that is none.
-    with pytest.raises(DataError, match=r"one\.aedat4: expected AEDAT 4, got"):
+    with pytest.raises(DataError, match=r"one\.aedat4: cannot be read as AEDAT 4"):
         read(tmp_path / "one.aedat4", content.replace(b"</node></dv>", b"</n\xc1de></dv>"))
 
 
@@ -194,14 +194,14 @@ def test_hdf5_files(tmp_path, layout):
     ("array", "says"),
     [
         (np.zeros((3, 5)), r"expected four columns t, x, y, p, got the shape \(3, 5\)"),
-        (np.zeros(3, [("t", "i4"), ("x", "i4")]), "expected arrays t, x, y and p, got t, x"),
+        (np.zeros(3, [("t", "i4"), ("x", "i4")]), "t, x, y and p is missing; the file has t, x"),
         (np.array([[1, 2, 3, 4]]), "expected p to be 0 or -1 for OFF and 1 for ON, got 4 to 4"),
         (np.array([[1, 2.5, 3, 1]]), "expected whole numbers for x, got fractions"),
-        (np.array([[np.nan, 2, 3, 1]]), "expected finite numbers for t"),
+        (np.array([[np.nan, 2, 3, 1]]), "t has values that are NaN"),
         (np.array([["a", "b", "c", "d"]]), "numbers for t, got the shape"),
-        (np.array([{}], object), "expected an array of events, got: Array can't be memory-mapped"),
-        (np.zeros((0, 4)), "expected events on a sensor of 128x128 pixels, got none"),
-        (np.array([[1, 128, 3, 1]] * 9), "got 9 of 9 outside"),
+        (np.array([{}], object), "cannot be read as an array of events: Array can't be memory-mapped"),
+        (np.zeros((0, 4)), "the recording has no events"),
+        (np.array([[1, 128, 3, 1]] * 9), "9 of 9 events are outside the sensor of 128x128 pixels"),
     ],
 )
 def test_arrays_that_are_no_events_are_named(tmp_path, array, says):
@@ -219,20 +219,20 @@ def test_few_events_outside_of_the_sensor_are_left_out(tmp_path):
 @pytest.mark.parametrize(
     ("name", "content", "says"),
     [
-        ("a.raw", write.raw(3, [(1, 2, 3, 1)])[:-1], "expected whole words of 2 bytes after the header, got 7 bytes"),
-        ("a.raw", write.raw(2, [(1, 2, 3, 1)])[:-2], "expected whole words of 4 bytes after the header, got 6 bytes"),
+        ("a.raw", write.raw(3, [(1, 2, 3, 1)])[:-1], "7 bytes after the header are not whole words of 2 bytes"),
+        ("a.raw", write.raw(2, [(1, 2, 3, 1)])[:-2], "6 bytes after the header are not whole words of 4 bytes"),
         ("a.raw", write.raw(2, [(1, 2, 3, 1)], geometry=False), "does not contain the size of the sensor"),
-        ("a.raw", b"% format HISTO3D;height=1;width=1\n% end\n1234", "expected EVT 2.0, 2.1 or 3.0, got 'HISTO3D"),
-        ("a.raw", b"% evt 4.0\n1234", "expected EVT 2.0, 2.1 or 3.0, got '4.0'"),
-        ("a.raw", evt3(0x2001), "expected events on a sensor of 640x480 pixels, got none"),
+        ("a.raw", b"% format HISTO3D;height=1;width=1\n% end\n1234", "the encoding 'HISTO3D"),
+        ("a.raw", b"% evt 4.0\n1234", "the encoding '4.0' is not supported"),
+        ("a.raw", evt3(0x2001), "the recording has no events"),
         ("a.dat", b"% Version 2\n\x0e\x08", "got type 14 and 8 bytes"),
         ("a.dat", b"% Version 2\n", "got type 255 and 255 bytes"),
         ("a.aedat", b"#!AER-DAT2.0\r\n12345678", "the camera '' is not a DVS128 or DAVIS"),
-        ("a.aedat", write.aedat2([(1, 2, 3, 1)])[:-1], "expected whole words of 8 bytes after the header, got 7 bytes"),
+        ("a.aedat", write.aedat2([(1, 2, 3, 1)])[:-1], "7 bytes after the header are not whole words of 8 bytes"),
         ("a.aedat", b"#!AER-DAT1.0\r\n", "not a known event recording: the file begins with b'#!AER-DAT1.0"),
-        ("a.npy", b"\x93NUMPY\x01\x00\x10", "expected an array of events"),
-        ("a.npz", b"PK\x03\x04junk", "expected arrays of events"),
-        ("a.h5", b"\x89HDF\r\n\x1a\njunk", "expected events in HDF5"),
+        ("a.npy", b"\x93NUMPY\x01\x00\x10", "cannot be read as an array of events"),
+        ("a.npz", b"PK\x03\x04junk", "cannot be read as arrays of events"),
+        ("a.h5", b"\x89HDF\r\n\x1a\njunk", "cannot be read as events in HDF5"),
         ("a.bin", b"", "got 0 bytes"),
         ("a.raw", b"", "the file begins with b''"),
     ],
@@ -249,7 +249,7 @@ def test_sizes_are_bounded(tmp_path, monkeypatch):
     events = [(n, 1, 1, 1) for n in range(100)]
     packed = saved(np.savez_compressed, np.zeros((4000, 4)))
     monkeypatch.setattr(common, "MAX_EVENTS", 99)
-    with pytest.raises(DataError, match="expected at most 99 events, got more"):
+    with pytest.raises(DataError, match="has more than 99 events"):
         read(tmp_path / "one.raw", write.raw(2, events))
     monkeypatch.setattr(common, "MAX_BYTES", 2000)
     assert len(packed) < 2000
@@ -261,11 +261,11 @@ def test_sizes_are_bounded(tmp_path, monkeypatch):
 
 def test_an_array_that_claims_to_be_huge_takes_no_memory(tmp_path):
     head = saved(np.lib.format.write_array_header_1_0, {"descr": "<f8", "fortran_order": False, "shape": (1 << 40, 4)})
-    with pytest.raises(DataError, match="expected an array of events"):
+    with pytest.raises(DataError, match="cannot be read as an array of events"):
         read(tmp_path / "one.npy", head)
     with zipfile.ZipFile(tmp_path / "one.npz", "w") as packed:
         packed.writestr("arr_0.npy", head)
-    with pytest.raises(DataError, match="expected arrays of events"):
+    with pytest.raises(DataError, match="cannot be read as arrays of events"):
         read_recording(tmp_path / "one.npz")
 
 

@@ -158,10 +158,10 @@ def test_what_cannot_be_read_is_a_data_error_with_the_name(tmp_path):
         content = path.read_bytes()
         for part in (b"", b"text", content[:20], content[: len(content) // 2]):
             path.write_bytes(part)
-            with pytest.raises(DataError, match=f"{name}: expected an image"):
+            with pytest.raises(DataError, match=f"{name}: cannot be read as an image"):
                 read_image(path)
     (tmp_path / "IMG_1.heic").write_bytes(b"\0\0\0\x18ftypheic")
-    with pytest.raises(DataError, match=r"IMG_1\.heic: expected an image, got no image or an unknown format"):
+    with pytest.raises(DataError, match=r"IMG_1\.heic: cannot be read as an image: unknown format"):
         read_image(tmp_path / "IMG_1.heic")
     with pytest.raises(DataError, match=r"absent\.png"):
         read_image(tmp_path / "absent.png")

@@ -133,7 +133,9 @@ def test_what_was_written_before_an_error_is_removed(photos, tmp_path):
     assert len(files(photos)) == 60
 
 
-@pytest.mark.parametrize(("names", "told"), [([], "got none"), (["cat/1.png", "cat/2.png"], "2 sessions or single")])
+@pytest.mark.parametrize(
+    ("names", "told"), [([], "no examples to divide"), (["cat/1.png", "cat/2.png"], "2 sessions or single")]
+)
 def test_too_few_examples_are_told(tmp_path, names, told):
     (tmp_path / "photos").mkdir()
     with pytest.raises(ConfigError, match=told):

@@ -91,10 +91,10 @@ def test_a_file_without_film_is_refused_with_the_cause(tmp_path):
         container.mux(stream.encode())
     assert not has_video(tmp_path / "sound.mp4")
     for read in (check_video, lambda path: read_video(path, 16), lambda path: read_pairs(path, 2)):
-        with pytest.raises(DataError, match=r"sound\.mp4: expected a video, got only sound"):
+        with pytest.raises(DataError, match=r"sound\.mp4: cannot be read as a video: it has only sound"):
             read(tmp_path / "sound.mp4")
     (tmp_path / "empty.mp4").touch()
-    with pytest.raises(DataError, match=r"empty\.mp4: expected a video, got: Invalid data"):
+    with pytest.raises(DataError, match=r"empty\.mp4: cannot be read as a video: Invalid data"):
         check_video(tmp_path / "empty.mp4")
 
 

@@ -106,12 +106,12 @@ def sixteen_bit_colour(path):
 @pytest.mark.parametrize(
     ("name", "output", "error", "text"),
     [
-        ("text.png", "out.png", DataError, "expected an image"),
-        ("cut.png", "out.png", DataError, "expected an image"),
+        ("text.png", "out.png", DataError, "cannot be read as an image"),
+        ("cut.png", "out.png", DataError, "cannot be read as an image"),
         ("float.tif", "out.png", ConfigError, "got mode F: convert the image"),
         ("deep.png", "out.png", ConfigError, "got mode RGB of 16 bits"),
         ("small.png", "out.png", ConfigError, "at least 4x4"),
-        ("grey.png", "out.xyz", ConfigError, "ends in .png"),
+        ("grey.png", "out.xyz", ConfigError, "unknown image format"),
         ("grey.png", "out.jpg", ConfigError, "lossless"),
         ("grey.png", "out.gif", ConfigError, "lossless"),
         ("alpha.png", "out.bmp", ConfigError, "BMP cannot store transparency: use .png"),

@@ -146,7 +146,7 @@ def test_noise_hides_the_sums_is_not_repeatable_and_leaves_the_bias_out():
 
 
 def test_noise_goes_with_one_round():
-    with pytest.raises(ConfigError, match="expected rounds=1"):
+    with pytest.raises(ConfigError, match="set rounds=1, not"):
         prepare(dp_noise=1.0, rounds=2)
 
 

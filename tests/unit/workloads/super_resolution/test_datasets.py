@@ -50,9 +50,9 @@ def test_a_folder_is_read_in_order_and_has_to_have_images(tmp_path: Path, image:
     begin, first, second = (tmp_path / "whole.png").read_bytes().split(b"IDAT")
     for content in (b"no image", begin + b"IDAT" + first + b"I\0AT" + second):
         (tmp_path / "c.png").write_bytes(content)
-        with pytest.raises(DataError, match=r"c\.png: expected an image"):
+        with pytest.raises(DataError, match=r"c\.png: cannot be read as an image"):
             list(images.iter_folder(tmp_path))
-    with pytest.raises(ConfigError, match="expected a folder of images"):
+    with pytest.raises(ConfigError, match="is not a folder of images"):
         list(images.iter_folder(tmp_path / "absent"))
 
 

@@ -127,7 +127,7 @@ def test_the_command_trains_and_measures(tmp_path: Path, capsys: pytest.CaptureF
     assert [row["method"] for row in rows] == ["bicubic", "teacher, 15 steps", "teacher, one naive step"]
     assert main(["train", str(tmp_path), "--set", "steps=none"]) == 10
     assert main(["measure", str(tmp_path / "absent")]) == 10
-    assert "expected a folder of images" in capsys.readouterr().err
+    assert "is not a folder of images" in capsys.readouterr().err
     pillow.new("RGB", (16, 16)).save(folder / "icon.png")
     assert main(["measure", str(folder)]) == 10
     assert "icon: expected a test image of at least 32x32 pixels, got 16x16" in capsys.readouterr().err

@@ -79,7 +79,7 @@ def test_what_is_no_checkpoint_of_ours(teacher: UNet, tmp_path: Path) -> None:
         load_teacher(other)
     twice = tmp_path / "twice.safetensors"
     save_file(teacher.state_dict(), twice, {"teacher": json.dumps({"scale": 2, "channels": 12, "width": 8})})
-    with pytest.raises(ConfigError, match="expected a teacher for a factor of 4, got one for 2"):
+    with pytest.raises(ConfigError, match="a factor of 2; only 4 is supported"):
         load_teacher(twice)
 
 

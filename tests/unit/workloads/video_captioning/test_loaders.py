@@ -157,10 +157,10 @@ def test_a_video_comes_in_even_steps_and_grey(tmp_path):
     assert has_video(tmp_path / "a.mp4")
     (tmp_path / "b.mp4").write_bytes(b"no video at all")
     assert not has_video(tmp_path / "b.mp4")
-    with pytest.raises(DataError, match=r"b.mp4: expected a video"):
+    with pytest.raises(DataError, match=r"b.mp4: cannot be read as a video"):
         read_clip(tmp_path / "b.mp4", 4, 16)
     (tmp_path / "c.mp4").write_bytes((tmp_path / "a.mp4").read_bytes()[:700])
-    with pytest.raises(DataError, match=r"c.mp4: expected a video"):
+    with pytest.raises(DataError, match=r"c.mp4: cannot be read as a video"):
         read_clip(tmp_path / "c.mp4", 4, 16)
 
 
@@ -175,7 +175,7 @@ def test_a_video_file_is_told_with_the_trajectories_of_its_blobs(tmp_path):
     assert told.references == ()
     assert told.png.startswith(b"\x89PNG")
     (tmp_path / "b.mp4").write_bytes(b"no video")
-    with pytest.raises(DataError, match=r"b\.mp4: expected a video"):
+    with pytest.raises(DataError, match=r"b\.mp4: cannot be read as a video"):
         task.caption({}, {}, str(tmp_path / "b.mp4"))
 
 

@@ -137,7 +137,7 @@ def test_captions_of_no_clip_and_no_captions_are_refused(tmp_path):
     with pytest.raises(DataError, match=r"captions\.csv: cannot read lines FILE,CAPTION: No such file"):
         prepare().use_own_data(own(tmp_path))
     (tmp_path / "captions.csv").write_text("b.mp4,a dog that barks\n")
-    with pytest.raises(DataError, match="with files of this folder, but none of the 2 lines"):
+    with pytest.raises(DataError, match="none of its 2 lines names a video"):
         prepare().use_own_data(own(tmp_path))
 
 
