@@ -26,10 +26,10 @@ from scipy import ndimage  # type: ignore[import-untyped]
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser
 from neuro_engine.chip import Chip
+from workloads.data.image_files import Image
 from workloads.data.image_metrics import psnr, ssim
 from workloads.data.resampling import box, lanczos3, triangle
-from workloads.interpolation.api import interpolate, interpolate_with_kernel
-from workloads.interpolation.images import Image, convert_like
+from workloads.interpolation.api import convert_like, interpolate, interpolate_with_kernel
 from workloads.interpolation.lca import LcaCoder
 from workloads.interpolation.options import Options
 from workloads.interpolation.prior import CLASSES, Coder, Prior, encode_closed_form, sum_moments

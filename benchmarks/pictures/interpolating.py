@@ -14,9 +14,9 @@ from PIL import Image as Pillow
 from benchmarks.interpolation import BORDER, decimate, spline
 from benchmarks.pictures.nedi import nedi
 from benchmarks.support.ledger import Row
+from workloads.data.image_files import Image
 from workloads.data.image_metrics import psnr
 from workloads.interpolation.api import interpolate, interpolate_with_kernel
-from workloads.interpolation.images import Image
 from workloads.interpolation.options import Options
 
 METHODS: Mapping[str, Callable[[Image], Image]] = {

@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 from scipy.ndimage import uniform_filter  # type: ignore[import-untyped]
 
-from workloads.interpolation.images import Image
+from workloads.data.image_files import Image
 
 _EDGE_VARIANCE, _PAD, _RIDGE = 8.0, 8, 1e-2
 

@@ -63,12 +63,17 @@ def ssim(image: Image, reference: Image, border: int = 0, peak: float = 255.0) -
     a, b = _crop_border(image, reference, border)
     if min(a.shape[:2]) < _WINDOW:
         raise ValueError(f"SSIM: expected images of at least {_WINDOW}x{_WINDOW} pixels, got {a.shape[:2]}")
+    luminance, contrast_structure = ssim_terms(a, b, peak)
+    return float(np.mean(luminance * contrast_structure))
+
+
+def ssim_terms(a: _Float, b: _Float, peak: float = 255.0) -> tuple[_Float, _Float]:
+    """The two factors of SSIM for each window: that of the means, and that of contrast and structure."""
     c1, c2 = (0.01 * peak) ** 2, (0.03 * peak) ** 2
     mean_a, mean_b = _blur(a), _blur(b)
     var_a, var_b = _blur(a * a) - mean_a**2, _blur(b * b) - mean_b**2
     covariance = _blur(a * b) - mean_a * mean_b
-    numerator = (2 * mean_a * mean_b + c1) * (2 * covariance + c2)
-    return float(np.mean(numerator / ((mean_a**2 + mean_b**2 + c1) * (var_a + var_b + c2))))
+    return (2 * mean_a * mean_b + c1) / (mean_a**2 + mean_b**2 + c1), (2 * covariance + c2) / (var_a + var_b + c2)
 
 
 def luma(image: Image) -> _Float:

@@ -25,17 +25,7 @@ Bytes = NDArray[np.uint8]
 ENDINGS = (".bmp", ".gif", ".jfif", ".jpg", ".jpeg", ".png", ".tif", ".tiff", ".webp")
 """Endings of image files, in lower case."""
 _log = logging.getLogger(__name__)
-_DAMAGE_ERRORS = (
-    OSError,
-    SyntaxError,
-    ValueError,
-    TypeError,
-    LookupError,
-    EOFError,
-    OverflowError,
-    struct.error,
-    zlib.error,
-)
+_ERRORS = (OSError, SyntaxError, ValueError, TypeError, LookupError, EOFError, OverflowError, struct.error, zlib.error)
 """Errors that Pillow raises for damaged files."""
 _EXIF_TRANSPOSES = {
     2: Pillow.Transpose.FLIP_LEFT_RIGHT,
@@ -91,9 +81,8 @@ def read_image(path: Path, *, at_least: int = 0) -> Bytes:
         if at_least:
             image.draft(None, (at_least, at_least))
         colour, alpha, depth_reduced = decode_image(image)
-    if (
-        depth_reduced and colour.max() < 16 and (alpha is None or alpha.min() == 255)
-    ):  # 12 bits, of which only 4 are left
+    # Colours of 12 bits in a file of 16 have only 4 bits left.
+    if depth_reduced and colour.max() < 16 and (alpha is None or alpha.min() == 255):
         raise DataError(
             f"{path}: the image is almost black, because its colours do not use all 16 bits: save it "
             "with 8 bits per colour"
@@ -116,7 +105,7 @@ def open_image(path: Path) -> Iterator[Pillow.Image]:
         raise DataError(f"{path}: the image has more than {_MAX_MEGAPIXELS} megapixels; scale it down") from None
     except UnidentifiedImageError:
         raise DataError(f"{path}: cannot be read as an image: unknown format; save it as PNG") from None
-    except _DAMAGE_ERRORS as error:
+    except _ERRORS as error:
         raise DataError(f"{path}: cannot be read as an image: {error}") from None
 
 
@@ -146,7 +135,7 @@ def _apply_orientation(image: Pillow.Image) -> Pillow.Image:
     """Turn a loaded image as its EXIF data say. If they are damaged, it is not turned."""
     try:
         turn = _EXIF_TRANSPOSES.get(image.getexif().get(ExifTags.Base.Orientation, 1))
-    except _DAMAGE_ERRORS:
+    except _ERRORS:
         return image
     return image if turn is None else image.transpose(turn)
 
@@ -197,13 +186,11 @@ def _to_bytes(path: Path, grey: NDArray[Any]) -> Bytes:
 def _guess_range(path: Path, dtype: np.dtype[Any], low: float, high: float) -> tuple[float, float]:
     """Black and white for pixels from `low` to `high`: common values, or those of the pixels if none fits."""
     floating = dtype.kind == "f"
-    slack, white_levels = (
-        (_OVERSHOOT, (_WHITE_LEVELS[1] / _WHITE_LEVELS[2], 1.0, *_WHITE_LEVELS)) if floating else (0.0, _WHITE_LEVELS)
-    )
+    slack = _OVERSHOOT if floating else 0.0
+    white_levels = (_WHITE_LEVELS[1] / _WHITE_LEVELS[2], 1.0, *_WHITE_LEVELS) if floating else _WHITE_LEVELS
     white = next((white for white in white_levels if high <= white * (1 + slack)), None)
-    has_highlights = (
-        floating and 1 + slack < high < _WHITE_LEVELS[0] / 16
-    )  # above 1.0, but almost black if white were 255
+    # Above 1.0, but almost black if white were 255:
+    has_highlights = floating and 1 + slack < high < _WHITE_LEVELS[0] / 16
     if white is None or has_highlights or low < -slack * white:
         _log_guess(path, f"{dtype} from {low:g} to {high:g}", "its darkest and brightest pixel as black and white")
         return min(low, 0.0), max(high, low + 1e-9, 0.0)

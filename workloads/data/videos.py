@@ -62,19 +62,6 @@ def find_video(folder: Path, name: str) -> Path | None:
         return None
 
 
-def has_video(path: Path) -> bool:
-    """Whether the first frame of a file can be decoded. A file that was not downloaded completely may fail.
-
-    Raises:
-        ConfigError: if PyAV is not installed.
-    """
-    try:
-        check_video(path)
-    except DataError:
-        return False
-    return True
-
-
 def check_video(path: Path) -> None:
     """Decode the first frame of a file.
 
@@ -119,14 +106,10 @@ def read_video(path: Path, side: int, *, colour: bool = False) -> Video:
         warn_once(f"{path}: only the first {len(scaled_frames)} frames are used, the rest cannot be read: {error}")
     if not scaled_frames:
         raise DataError(f"{path.name}: cannot be read as a video: it has no frames")
-    known_times_s = [time for time in times_s if time is not None]
+    if None in times_s:
+        return Video(np.stack(scaled_frames), np.arange(len(times_s), dtype=np.float64))
     # Frames come in the order in which they are shown, but old AVI files have times in the order of decoding.
-    return Video(
-        np.stack(scaled_frames),
-        np.sort(known_times_s)
-        if len(known_times_s) == len(scaled_frames)
-        else np.arange(len(scaled_frames), dtype=np.float64),
-    )
+    return Video(np.stack(scaled_frames), np.sort(np.array(times_s, np.float64)))
 
 
 def _select_evenly(times_s: NDArray[np.float64], count: int) -> NDArray[np.int64]:

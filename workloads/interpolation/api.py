@@ -7,21 +7,17 @@ import numpy.typing as npt
 import torch
 
 from neurofed.errors import ConfigError
+from workloads.data.image_files import MIN_SIDE, Image
 from workloads.data.resampling import Kernel, enlarge, keys_cubic
 from workloads.interpolation import blend
-from workloads.interpolation.images import MIN_SIDE, Image, check_image, convert_like, white_level
 from workloads.interpolation.options import Options
 from workloads.interpolation.prior import Prior
 from workloads.interpolation.selftest import STEP, estimate_model_weights, resize_weights
-from workloads.interpolation.solver import FACTORS, Progress, solve
+from workloads.interpolation.solver import FACTORS, Progress, ignore_progress, solve
 from workloads.interpolation.tiles import LARGE_PIXELS, enlarge_in_tiles
 
 _SOLVER_WHITE = 255.0
 """The value of white in the solver. Its options are in grey levels of 8 bits."""
-
-
-def _ignore_progress(_done: int, _passes: int) -> None:
-    """Default for `progress`: does nothing."""
 
 
 def interpolate(
@@ -30,7 +26,7 @@ def interpolate(
     options: Options | None = None,
     *,
     prior: Prior | None = None,
-    progress: Progress = _ignore_progress,
+    progress: Progress = ignore_progress,
 ) -> Image:
     """Enlarge an image that was decimated. Its pixels are kept: they are every s-th pixel of the result, bit for bit.
 
@@ -55,7 +51,7 @@ def interpolate(
     chosen = options or Options()
     if chosen.regions and image.shape[0] * image.shape[1] > LARGE_PIXELS:
         return enlarge_in_tiles(
-            lambda tile: _interpolate_untiled(tile, factor, chosen, prior, _ignore_progress), image, factor, progress
+            lambda tile: _interpolate_untiled(tile, factor, chosen, prior, ignore_progress), image, factor, progress
         )
     return _interpolate_untiled(image, factor, chosen, prior, progress)
 
@@ -88,7 +84,7 @@ def _solve_and_blend(
         return solved
 
     def model(decimated: torch.Tensor) -> torch.Tensor:
-        return solve(decimated, STEP, options, prior, _ignore_progress)
+        return solve(decimated, STEP, options, prior, ignore_progress)
 
     if factor == blend.FACTOR and options.regions and min(known.shape) >= STEP * MIN_SIDE:
         return blend.blend_candidates(known, solved, model)
@@ -114,3 +110,32 @@ def _enlarge_channels(image: npt.NDArray[np.float64], factor: int, kernel: Kerne
 def _restore_known(result: Image, image: Image, factor: int) -> Image:
     result[::factor, ::factor] = image
     return result
+
+
+def white_level(image: Image) -> float:
+    """The value of white: the largest of an integer type, 1.0 of a floating-point type."""
+    return float(np.iinfo(image.dtype).max) if image.dtype.kind == "u" else 1.0
+
+
+def check_image(image: Image) -> None:
+    """Raise an error if an image cannot be interpolated.
+
+    Raises:
+        ConfigError: if the type, the shape or the values are not supported.
+    """
+    if image.dtype not in (np.uint8, np.uint16, np.float32, np.float64):
+        hint = ": convert 1-bit images to 8 bits" if image.dtype == np.bool_ else ""
+        raise ConfigError(f"expected an image of uint8, uint16, float32 or float64, got {image.dtype}{hint}")
+    if image.ndim not in (2, 3) or (image.ndim == 3 and image.shape[2] != 3):
+        hint = ": remove the alpha channel" if image.ndim == 3 and image.shape[2] in (2, 4) else ""
+        raise ConfigError(f"expected a grey image (H, W) or a colour image (H, W, 3), got {image.shape}{hint}")
+    if min(image.shape[:2]) < MIN_SIDE:
+        raise ConfigError(f"expected an image of at least {MIN_SIDE}x{MIN_SIDE} pixels, got {image.shape[:2]}")
+    if image.dtype.kind == "f" and not (np.isfinite(image).all() and image.min() >= 0.0 and image.max() <= 1.0):
+        raise ConfigError("the image has pixels that are NaN or outside the range from 0.0 to 1.0; scale or clip them")
+
+
+def convert_like(image: npt.NDArray[np.float64], like: Image) -> Image:
+    """Convert an image with white at 1.0 to the type of `like`, rounded and clipped."""
+    scaled = np.clip(image, 0.0, 1.0) * white_level(like)
+    return (np.rint(scaled) if like.dtype.kind == "u" else scaled).astype(like.dtype)

@@ -9,7 +9,7 @@ from workloads.data.image_files import enlarge_file
 from workloads.interpolation.api import interpolate, interpolate_with_kernel
 from workloads.interpolation.options import Options
 from workloads.interpolation.prior import Prior
-from workloads.interpolation.solver import Progress
+from workloads.interpolation.solver import Progress, ignore_progress
 
 
 class ImageShape(NamedTuple):
@@ -22,7 +22,12 @@ class ImageShape(NamedTuple):
 
 
 def interpolate_file(
-    source: Path, target: Path, factor: int, options: Options, progress: Progress, prior: Prior | None = None
+    source: Path,
+    target: Path,
+    factor: int,
+    options: Options,
+    progress: Progress = ignore_progress,
+    prior: Prior | None = None,
 ) -> ImageShape:
     """Enlarge an image file. All its pixels are in the result, unchanged. Alpha is enlarged bicubically.
 

@@ -66,12 +66,8 @@ class AnalogueLca(EngineLayer):
         for _ in range(self._steps):
             current = drive - membrane
             if competing:
-                current = (
-                    current
-                    + run_synapse(soft_threshold(membrane, self._thresholds)[None], self._lateral, None, lateral_spec)[
-                        0
-                    ]
-                )
+                outputs = soft_threshold(membrane, self._thresholds)
+                current = current + run_synapse(outputs[None], self._lateral, None, lateral_spec)[0]
             membrane = membrane + self._rate * current
         codes = soft_threshold(membrane, self._thresholds)
         if spec.trace is not None:

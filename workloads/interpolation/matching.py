@@ -120,9 +120,8 @@ def _iter_distances(band: Band, radius: int, phases: list[tuple[int, int]]) -> I
     step, cells = band.step, band.size // band.step
     height, width = band.rows + cells - 1, (band.image.shape[1] - band.size) // step + cells
     reference_phases = _split_phases(band.image[band.first :], step)
-    padded_phases = _split_phases(
-        functional.pad(band.image[None, None], (radius,) * 4, value=_PADDING_LEVEL)[0, 0], step
-    )
+    padded = functional.pad(band.image[None, None], (radius,) * 4, value=_PADDING_LEVEL)[0, 0]
+    padded_phases = _split_phases(padded, step)
     reach = range(-radius, radius + 1)
     for y, x in phases:
         across = [dx for dx in reach if dx % step == x]

@@ -19,8 +19,8 @@ import torch
 from torch import Tensor
 from torch.nn import functional
 
+from workloads.data.image_files import MIN_SIDE
 from workloads.data.resampling import enlarge, gaussian_blur
-from workloads.interpolation.images import MIN_SIDE
 
 STEP = 2
 """Factor of the test, for every factor of the interpolation. Structure that is too fine for the model shows at 2."""

@@ -19,10 +19,14 @@ from workloads.interpolation.prior import Prior
 from workloads.interpolation.regression import RegressionOptions, predict
 
 Progress = Callable[[int, int], None]
-"""Function that is called with (finished passes, all passes)."""
+"""Function that is called with (finished steps, all steps): passes, tiles or rows."""
 FACTORS = (2, 3, 4)
 _ERROR_OFFSET = 4.0
 """Added to the mean squared error of a prediction. The weight of the prediction is one over this sum."""
+
+
+def ignore_progress(_done: int, _total: int) -> None:
+    """Default for `progress`: does nothing."""
 
 
 def patch_sides(factor: int) -> tuple[int, int]:

@@ -29,6 +29,7 @@ from neuro_engine.layers import Readout
 from neuro_engine.network import SpikingNetwork
 from neurofed import metrics
 from workloads.base import Batch
+from workloads.data.image_files import Image
 from workloads.data.image_metrics import mean_squared_error, mse_to_psnr
 from workloads.data.images import Bytes
 from workloads.data.private.examples import iter_examples, iter_held_out
@@ -36,7 +37,6 @@ from workloads.data.private.photos import PhotoReader
 from workloads.data.synthetic.leaves import dead_leaves
 from workloads.interpolation import prior, solver
 from workloads.interpolation.api import interpolate, interpolate_with_kernel
-from workloads.interpolation.images import Image
 from workloads.interpolation.inference import interpolate_file
 from workloads.interpolation.options import Options
 from workloads.interpolation.plots import plot_comparison
@@ -143,9 +143,8 @@ class Interpolation(BaseTask[Settings, MomentsModel]):
         self.partition_sizes(partitions)
         noise = [self._draw_noise_rows()] if self.settings.dp_noise else []
         if self._own is None:
-            images = (
-                self._generate_image(_TRAIN_STREAM, i) for i in range(partition, self.settings.images, partitions)
-            )
+            indices = range(partition, self.settings.images, partitions)
+            images = (self._generate_image(_TRAIN_STREAM, index) for index in indices)
             yield _to_batch([*map(self._extract_rows, images), *noise])
             return
         rng = np.random.default_rng([self.seed, _ORDER_STREAM, partition, context.round_number])
@@ -186,18 +185,11 @@ class Interpolation(BaseTask[Settings, MomentsModel]):
         image_errors = [self._measure_errors(image, dictionaries) for image in self._iter_test_images()]
         if not image_errors:
             return {}
-        errors = np.mean(image_errors, 0)
-        scores = {
-            metrics.LOSS: float(errors[1]) / _WHITE**2,
-            BICUBIC: mse_to_psnr(errors[0]),
-            PSNR: mse_to_psnr(errors[1]),
-        }
-        private = statistics[-_ERROR_COLUMNS:, -1].clamp(min=0)
+        bicubic, ours = np.mean(image_errors, 0).tolist()
+        scores = {metrics.LOSS: ours / _WHITE**2, BICUBIC: mse_to_psnr(bicubic), PSNR: mse_to_psnr(ours)}
         if dictionaries is not None and self.settings.private_scores:
-            scores |= {
-                PRIVATE_BICUBIC: mse_to_psnr(float(private[0]), 1.0),
-                PRIVATE: mse_to_psnr(float(private[1]), 1.0),
-            }
+            bicubic, ours = statistics[-_ERROR_COLUMNS:, -1].clamp(min=0).tolist()
+            scores |= {PRIVATE_BICUBIC: mse_to_psnr(bicubic, 1.0), PRIVATE: mse_to_psnr(ours, 1.0)}
         return scores
 
     def samples(self, model: MomentsModel) -> list[Sample]:
@@ -215,9 +207,7 @@ class Interpolation(BaseTask[Settings, MomentsModel]):
         def enlarge(model: MomentsModel, source: Path) -> bytes:
             s, known = self.settings, self.extract_prior(next(model.parameters()).detach())
             options = Options(passes=s.passes)
-            return capture_file(
-                lambda to: interpolate_file(source, to, s.factor, options, lambda *_: None, known), ".png"
-            )
+            return capture_file(lambda to: interpolate_file(source, to, s.factor, options, prior=known), ".png")
 
         return FileAnswer(KINDS["images"], enlarge)
 

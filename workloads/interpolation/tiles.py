@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import numpy as np
 import torch
 
-from workloads.interpolation.images import Image
+from workloads.data.image_files import Image
 from workloads.interpolation.solver import Progress
 
 TILE, MARGIN = 384, 16

@@ -10,7 +10,7 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-from dataclasses import asdict, fields
+from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 
@@ -74,9 +74,8 @@ def collect(args: argparse.Namespace) -> None:
 
 
 def _train_small_teacher(args: argparse.Namespace, recipe: SmallTeacherRecipe) -> None:
-    truth, enlarged = make_patch_pool(
-        recipe, images.iter_folder(args.images) if args.images else images.iter_package_photos("train")
-    )
+    photos = images.iter_folder(args.images) if args.images else images.iter_package_photos("train")
+    truth, enlarged = make_patch_pool(recipe, photos)
     source = args.images.name if args.images else "images in the wheels of scikit-image and scikit-learn"
     metadata = {"recipe": asdict(recipe), "images": source, "command": "python -m workloads.super_resolution train"}
 
@@ -133,9 +132,7 @@ def main(arguments: list[str] | None = None) -> int:
     training.add_argument("folder", type=Path, metavar="DIR")
     training.add_argument("--images", type=Path, help="folder of images to train on, instead of the built-in ones")
     training.add_argument("--device", default="auto", help="auto, cpu, cuda or cuda:N; with --images")
-    photo_keys, small_keys = (
-        ", ".join(field.name for field in fields(kind)) for kind in (PhotoRecipe, SmallTeacherRecipe)
-    )
+    photo_keys, small_keys = (", ".join(asdict(recipe)) for recipe in (PhotoRecipe(), SmallTeacherRecipe()))
     names = f"{photo_keys} (without --images: {small_keys})"
     training.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help=f"one of {names}; repeatable")
     training.set_defaults(command=train)

@@ -1,4 +1,4 @@
-"""Enlarges whole images, tile by tile, so that the memory does not grow with the image.
+"""Enlarges images and their files, tile by tile, so that the memory does not grow with the image.
 
 Tiles overlap by as much as the network can see. The noise of x_T is a pattern that repeats over the image. Without
 norms over positions there are therefore no seams: each pixel is the same as if the image were one tile.
@@ -16,8 +16,8 @@ import torch
 from torch import Tensor
 
 from workloads.data.image_files import enlarge_file
-from workloads.super_resolution.networks.contrast import extract_detail, local_contrast
-from workloads.super_resolution.networks.latent import BLOCK, CHANNELS, to_image
+from workloads.interpolation.solver import Progress, ignore_progress
+from workloads.super_resolution.networks.latent import BLOCK, CHANNELS, extract_detail, local_contrast, to_image
 from workloads.super_resolution.networks.upsampling import Upsampler, upsample_bicubic, upsample_to_latent
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.resize import enlarge, to_bytes
@@ -26,15 +26,9 @@ Enlarge = Callable[[Tensor, Tensor], Tensor]
 """A function from the noise of x_T and from y, both (1, 48, h, w) with even h and w, to the result in the latent."""
 TILE, MARGIN = 128, 24
 """Size of a tile, and of the margin around it, in pixels of the low-resolution image. Both are even."""
-Progress = Callable[[int, int], None]
-"""Function that is called with (finished rows, all rows)."""
 _NOISE_PERIOD = 64
 _SMOOTH_CONTRAST = 0.03
 """Local contrast in the latent below which an area counts as smooth: four grey levels."""
-
-
-def ignore_progress(_done: int, _all: int) -> None:
-    """Default for `progress`: does nothing."""
 
 
 def suppress_grain(network: Enlarge) -> Enlarge:
@@ -64,7 +58,7 @@ def enlarge_image(
         tile: see `TILE`.
         margin: see `MARGIN`.
         upsampler: computes y for a tile.
-        progress: called after each row of tiles.
+        progress: called with (finished rows, all rows) after each row of tiles.
 
     Returns:
         (4 h, 4 w, 3), where white is 255. The result is neither rounded nor clipped.

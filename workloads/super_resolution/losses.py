@@ -98,9 +98,8 @@ def score_distillation_loss(
     with torch.no_grad():
         student_prediction = predict(process.diffuse(z, targets.y, t, noise), targets.y, t)
         if reference == "teacher":
-            direction = student_prediction - predict(
-                process.diffuse(targets.teacher, targets.y, t, noise), targets.y, t
-            )
+            diffused = process.diffuse(targets.teacher, targets.y, t, noise)
+            direction = student_prediction - predict(diffused, targets.y, t)
         else:
             direction = z - student_prediction
     return (z * direction).mean() / RESIDUAL_VARIANCE

@@ -20,8 +20,7 @@ from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import write_atomically
 from workloads.super_resolution.model import CurrentReadout, SpikingBody, Student, student_input
-from workloads.super_resolution.networks.contrast import extract_detail, local_contrast
-from workloads.super_resolution.networks.latent import CHANNELS
+from workloads.super_resolution.networks.latent import CHANNELS, extract_detail, local_contrast
 
 CONTRAST_FLOOR = 0.01
 """Added to the contrast before dividing by it: about one grey level."""

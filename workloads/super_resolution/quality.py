@@ -8,12 +8,11 @@ the ratio of high frequencies. None of them is a perceptual metric such as LPIPS
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 
-from workloads.data.image_metrics import Image, luma, psnr, ssim
+from workloads.data.image_metrics import Image, luma, psnr, ssim, ssim_terms
 from workloads.settings import require
 from workloads.super_resolution.networks.latent import BLOCK
 from workloads.super_resolution.photos.resize import to_bytes
@@ -24,7 +23,6 @@ _GMSD_C = 170.0
 _MS_WEIGHTS = (0.0448, 0.2856, 0.3001, 0.2363, 0.1333)
 """Weights of the five scales, from the paper."""
 _MS_MIN_SIDE = 11 * 2 ** (len(_MS_WEIGHTS) - 1)
-_C2 = (0.03 * 255) ** 2
 MIN_TEST_SIDE = 32
 """Least number of rows and columns of a test image."""
 
@@ -101,22 +99,9 @@ def ms_ssim(image: Image, original: Image) -> float:
     product = 1.0
     for scale, weight in enumerate(_MS_WEIGHTS):
         last = scale == len(_MS_WEIGHTS) - 1
-        product *= max(ssim(a, b) if last else _contrast_structure(a, b), 0.0) ** weight
+        product *= max(ssim(a, b) if last else float(ssim_terms(a, b)[1].mean()), 0.0) ** weight
         a, b = _halve(a), _halve(b)
     return product
-
-
-def _contrast_structure(a: _Float, b: _Float) -> float:
-    """SSIM without the term for the means. That term is 1 if both means are the same."""
-    from scipy.ndimage import gaussian_filter  # type: ignore[import-untyped]
-
-    def blur(x: _Float) -> Any:
-        return gaussian_filter(x, 1.5, truncate=5 / 1.5)[5:-5, 5:-5]
-
-    mean_a, mean_b = blur(a), blur(b)
-    covariance = blur(a * b) - mean_a * mean_b
-    spread = blur(a * a) - mean_a**2 + blur(b * b) - mean_b**2
-    return float(np.mean((2 * covariance + _C2) / (spread + _C2)))
 
 
 def _halve(x: _Float) -> _Float:

@@ -19,6 +19,7 @@ from neuro_engine.regularisation import rate_penalty
 from neurofed import metrics
 from neurofed.errors import ConfigError
 from workloads.base import Batch
+from workloads.interpolation.solver import Progress, ignore_progress
 from workloads.optimizers import create_optimizer
 from workloads.own_data import KINDS, OwnData
 from workloads.parameters import load_state
@@ -27,14 +28,7 @@ from workloads.prediction.capture import capture_file
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
 from workloads.super_resolution.datasets import PatchSource, PrivatePatches, SharedPatches
-from workloads.super_resolution.inference import (
-    Enlarge,
-    Progress,
-    enlarge_image,
-    ignore_progress,
-    suppress_grain,
-    upscale_file,
-)
+from workloads.super_resolution.inference import Enlarge, enlarge_image, suppress_grain, upscale_file
 from workloads.super_resolution.losses import DistillationTargets, LossWeights, total_loss
 from workloads.super_resolution.model import Student, student_input
 from workloads.super_resolution.networks.denoiser import Teacher

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.resources
 import json
 from collections.abc import Mapping
 from dataclasses import asdict
@@ -59,7 +58,7 @@ def load_teacher(path: Path | None = None) -> Teacher:
         ConfigError: if the file does not exist, or its teacher enlarges by another factor.
         DataError: if the file is not a checkpoint of a teacher.
     """
-    path = path or _default_path()
+    path = path or Path(__file__).with_name(DEFAULT_FILE)
     if not path.is_file():
         raise ConfigError(f"there is no teacher's checkpoint {path}: train one, see the workload's documentation")
     try:
@@ -76,7 +75,3 @@ def load_teacher(path: Path | None = None) -> Teacher:
     except (SafetensorError, RuntimeError, KeyError, TypeError, ValueError) as error:
         raise DataError(f"{path}: this is not a teacher's checkpoint: {error}") from None
     return teacher.eval().requires_grad_(False)
-
-
-def _default_path() -> Path:
-    return Path(str(importlib.resources.files(__package__ or __name__) / DEFAULT_FILE))

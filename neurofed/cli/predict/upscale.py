@@ -18,7 +18,7 @@ from neurofed.cli.options import json_option, out_option
 from neurofed.errors import ConfigError, DataError
 
 if TYPE_CHECKING:
-    from workloads.super_resolution.inference import Progress
+    from workloads.interpolation.solver import Progress
     from workloads.super_resolution.model import Student
 
 _OUTPUT_SUFFIX = "-x4"

@@ -131,7 +131,7 @@ def test_predictions_are_those_of_the_evaluation(tmp_path):
 
 def test_weights_of_another_network_are_refused():
     one, other = prepare(image_classification), prepare(image_classification, channels="3")
-    with pytest.raises(CheckpointError, match="got others"):
+    with pytest.raises(CheckpointError, match="the weights do not fit"):
         Predictor(one, one.file_input(), state_arrays(other.build_model()), CHIP)
 
 

@@ -112,7 +112,7 @@ def test_nmnist_rows_that_mark_an_overflow_shift_the_times_after_them(tmp_path):
 @pytest.mark.parametrize(
     ("content", "says"),
     [
-        (b"", "got 0 bytes"),
+        (b"", "empty or cut off: 0 bytes"),
         (bytes([0, 240, 0, 0, 0]), "no events, only 1 overflows of the clock"),
         (b"1234567", "cut off: 7 bytes, in events of 5"),
         (bytes([34, 0, 0, 0, 0]), "expected a column below 34, got 34"),

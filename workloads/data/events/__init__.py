@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import Final
 
 from neurofed.errors import DataError
-from workloads.data.events import aedat, arrays, nmnist, prophesee
+from workloads.data.events import aedat, arrays, prophesee
 from workloads.data.events.common import EventRecording, ReaderResult, Sensor, check_size
+from workloads.data.events.recordings import NMNIST_ENDINGS, NMNIST_SENSOR, read_nmnist
 
 __all__ = ["EventRecording", "Sensor", "read_recording"]
 
@@ -64,6 +65,12 @@ def _choose_reader(path: Path) -> Callable[[Path, Sensor | None], ReaderResult]:
     for magic, reader in _READERS_BY_MAGIC.items():
         if start.startswith(magic):
             return reader
-    if path.suffix.lower() in nmnist.ENDINGS:
-        return nmnist.read
+    if path.suffix.lower() in NMNIST_ENDINGS:
+        return _read_nmnist
     raise DataError(f"{path}: this is not a known event recording: the file begins with {start!r}")
+
+
+def _read_nmnist(path: Path, sensor: Sensor | None) -> ReaderResult:
+    """N-Caltech101 has the same format, on a sensor that must be given."""
+    sensor = sensor or Sensor(NMNIST_SENSOR, NMNIST_SENSOR)
+    return read_nmnist(path, max(sensor)), sensor

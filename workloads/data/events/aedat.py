@@ -91,16 +91,11 @@ def read_v4(path: Path, _sensor: Sensor | None) -> ReaderResult:
     if importlib.util.find_spec("aedat") is None:
         raise ConfigError("AEDAT 4 files need a package: run pip install 'neurofed[events]'")
     root = Path(__file__).parents[3]
-    process = subprocess.run(
-        [sys.executable, "-P", "-c", _DECODER_SCRIPT, root, path], capture_output=True, check=False
-    )
+    command = [sys.executable, "-P", "-c", _DECODER_SCRIPT, str(root), str(path)]
+    process = subprocess.run(command, capture_output=True, check=False)
     if process.returncode:
-        stderr_lines = process.stderr.decode(errors="replace").split("\n")
-        reason = (
-            next((line for line in reversed(stderr_lines) if line), "")
-            if process.returncode > 0
-            else "the file is damaged"
-        )
+        last_line = process.stderr.decode(errors="replace").rstrip("\n").rpartition("\n")[2]
+        reason = last_line if process.returncode > 0 else "the file is damaged"
         raise DataError(f"{path}: cannot be read as AEDAT 4: {reason}")
     stream = io.BytesIO(process.stdout)
     rows, columns = np.load(stream, allow_pickle=False).tolist()

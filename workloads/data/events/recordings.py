@@ -40,7 +40,7 @@ GESTURES = (
 )
 """Names of the classes 1 to 11 of DVS128 Gesture, from the table of the data set."""
 
-_NMNIST_EVENT_BYTES, _NMNIST_ENDINGS = 5, (".bin", ".bs2")
+_NMNIST_EVENT_BYTES, NMNIST_ENDINGS = 5, (".bin", ".bs2")
 _OVERFLOW_ROW, _OVERFLOW_US = 240, 1 << 13
 """An N-MNIST event in this row is a marker: all later times are this much later."""
 _AEDAT_FIRST, _AEDAT_END = b"#!AER-DAT3.1", b"#!END-HEADER"
@@ -171,7 +171,7 @@ def list_nmnist(folder: Path, split: str) -> list[Recording]:
         Recording(path, digit)
         for digit in range(10)
         if (base / str(digit)).is_dir()
-        for path in list_files(base / str(digit), _NMNIST_ENDINGS, empty=True)
+        for path in list_files(base / str(digit), NMNIST_ENDINGS, empty=True)
     ]
     if not recordings:
         raise ConfigError(f"setting 'folder': no N-MNIST recordings match {base}/0..9/*.bin; check workload.folder")

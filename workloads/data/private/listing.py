@@ -91,12 +91,9 @@ def scan_folder(folder: Path) -> tuple[FolderSummary, list[str]]:
     files = [file for file in files if "/" in file[0]] or files
     counts = {kind: sum(1 for _, file_kind in files if file_kind == kind) for kind in KINDS}
     kind = max(counts, key=counts.__getitem__)
-    classes = {
-        normalize_name(relative.split("/")[0]) for relative, file_kind in files if file_kind == kind and "/" in relative
-    }
-    return FolderSummary(kind, counts[kind], tuple(sorted(classes))), [
-        relative for relative, file_kind in files if file_kind == kind
-    ]
+    paths = [relative for relative, file_kind in files if file_kind == kind]
+    classes = {normalize_name(path.split("/")[0]) for path in paths if "/" in path}
+    return FolderSummary(kind, len(paths), tuple(sorted(classes))), paths
 
 
 def list_examples(folder: Path, layout: Layout) -> list[Example]:
@@ -112,9 +109,8 @@ def list_examples(folder: Path, layout: Layout) -> list[Example]:
         if name:
             unit = _get_unit(name, by_session=layout.by_class)
             held_out = base.lower() != _TRAIN_FOLDER if base else is_held_out(unit)
-            examples.append(
-                Example(relative if not base else f"{base}/{relative}", normalize_name(label), held_out, unit)
-            )
+            path = f"{base}/{relative}" if base else relative
+            examples.append(Example(path, normalize_name(label), held_out, unit))
     return sorted(examples)
 
 
@@ -141,16 +137,9 @@ def find_splits(folder: Path) -> list[tuple[str, Path]]:
         folders = [entry.name for entry in entries if may_be_data(entry.name) and _is_folder(entry, linked=True)]
     names = {name.lower(): name for name in folders}
     test_folder = next((name for name in _TEST_FOLDERS if name in names), "")
-    if (
-        test_folder
-        and _TRAIN_FOLDER in names
-        and names.keys() <= {_TRAIN_FOLDER, *_TEST_FOLDERS}
-        and len(names) == len(folders)
-    ):
-        return [
-            (names[_TRAIN_FOLDER], folder / names[_TRAIN_FOLDER]),
-            (names[test_folder], folder / names[test_folder]),
-        ]
+    only_splits = names.keys() <= {_TRAIN_FOLDER, *_TEST_FOLDERS} and len(names) == len(folders)
+    if test_folder and _TRAIN_FOLDER in names and only_splits:
+        return [(names[split], folder / names[split]) for split in (_TRAIN_FOLDER, test_folder)]
     return [("", folder)]
 
 
@@ -174,11 +163,8 @@ def _walk(folder: Path | str, relative: str, endings: Collection[str]) -> Iterat
 
 def may_be_data(name: str) -> bool:
     """Whether a name can belong to data, not to a file of the operating system or an unfinished download."""
-    return (
-        not name.startswith(_HIDDEN_PREFIXES)
-        and name.lower() not in _SYSTEM_NAMES
-        and not name.lower().endswith(_PARTIAL_ENDINGS)
-    )
+    lower = name.lower()
+    return not (lower.startswith(_HIDDEN_PREFIXES) or lower in _SYSTEM_NAMES or lower.endswith(_PARTIAL_ENDINGS))
 
 
 def _is_folder(entry: os.DirEntry[str], *, linked: bool) -> bool:

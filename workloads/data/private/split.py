@@ -71,17 +71,14 @@ def partition_folder(
         OSError: if the folder cannot be read.
     """
     captioned = (folder / CAPTIONS).is_file()
-    examples = list_examples(
-        folder, Layout(tuple(KINDS), by_class=bool(summarize_folder(folder).classes) and not captioned)
-    )
+    by_class = bool(summarize_folder(folder).classes) and not captioned
+    examples = list_examples(folder, Layout(tuple(KINDS), by_class))
     has_splits = bool(find_splits(folder)[0][0])
 
     def by_new_path(chosen: Sequence[Example]) -> dict[str, Example]:
         # Captions name files by their paths, so those paths must not change.
-        return {
-            example.path.partition("/")[2] if has_splits and not captioned else example.path: example
-            for example in chosen
-        }
+        strip_split = has_splits and not captioned
+        return {example.path.partition("/")[2] if strip_split else example.path: example for example in chosen}
 
     test_examples = [example for example in examples if has_splits and example.held_out]
     worker_examples = [example for example in examples if not (has_splits and example.held_out)]

@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 import torch
+import torch.nn.functional as F
 from torch import Tensor
 from torch.nn.functional import pixel_shuffle, pixel_unshuffle
 
@@ -41,3 +42,21 @@ def to_image(latent: Tensor) -> npt.NDArray[np.float32]:
     """Convert the latent of one image (1, 48, H, W) to (4 H, 4 W, 3), with white at 255. Not rounded or clipped."""
     pixels: npt.NDArray[np.float32] = ((decode(latent)[0].movedim(0, 2) + 1) * _MID_GREY).numpy()
     return pixels
+
+
+def extract_detail(y: Tensor) -> Tensor:
+    """The image (B, 48, h, w) minus the mean colour around each block. It is 0 where the image has one colour.
+
+    Networks that get it need not learn to ignore brightness.
+    """
+    colours: Tensor = y.unflatten(1, (3, BLOCK**2))
+    return (colours - _local_mean(colours.mean(2)).unsqueeze(2)).flatten(1, 2)
+
+
+def local_contrast(details: Tensor) -> Tensor:
+    """The root mean square of `extract_detail` around each block, (B, 1, h, w)."""
+    return _local_mean(_local_mean(details.square().mean(1, keepdim=True))).sqrt()
+
+
+def _local_mean(x: Tensor) -> Tensor:
+    return F.avg_pool2d(x, 3, 1, 1, count_include_pad=False)

@@ -13,9 +13,8 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 
 from workloads.super_resolution.diffusion import DiffusionProcess
-from workloads.super_resolution.networks.contrast import extract_detail
 from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE, Teacher, modulate, signal_noise_variances
-from workloads.super_resolution.networks.latent import CHANNELS
+from workloads.super_resolution.networks.latent import CHANNELS, extract_detail
 
 
 class _ResidualBlock(nn.Module):

@@ -1,1 +1,1 @@
-"""Central training of a teacher and of a spiking student on a folder of photos."""
+"""Central training of teachers and students."""

@@ -83,13 +83,8 @@ def distil(
             discriminator = Discriminator(teacher.feature_channels, weights.time_aware)
     optimizer = torch.optim.AdamW(groups, lr=settings.lr, weight_decay=0.0)
     if discriminator is not None:
-        optimizer.add_param_group(
-            {
-                "params": list(discriminator.parameters()),
-                "lr": settings.lr_discriminator,
-                "betas": ADAM_BETAS,
-            }
-        )
+        heads = list(discriminator.parameters())
+        optimizer.add_param_group({"params": heads, "lr": settings.lr_discriminator, "betas": ADAM_BETAS})
     generator = torch.Generator().manual_seed(int(np.random.SeedSequence([settings.seed, 3]).generate_state(1)[0]))
     process = teacher.process
     for step in range(settings.steps):

@@ -61,10 +61,7 @@ class TrainingLoop:
         recent_losses: list[float] = []
         while self._steps_done < self._steps:
             recent_losses.append(self._step())
-            require(
-                bool(np.isfinite(recent_losses[-1])),
-                f"the loss is {recent_losses[-1]}; lower the learning rate",
-            )
+            require(bool(np.isfinite(recent_losses[-1])), f"the loss is {recent_losses[-1]}; lower the learning rate")
             if self._steps_done % every == 0 or self._steps_done == self._steps:
                 self._save(path, config)
                 progress(self._steps_done, float(np.mean(recent_losses)))
@@ -102,11 +99,8 @@ class TrainingLoop:
         try:
             with safe_open(path, framework="pt") as file:
                 metadata = file.metadata()
-                self._steps_done, self.cpu_s, saved_config = (
-                    int(metadata["done"]),
-                    float(metadata["cpu_s"]),
-                    json.loads(metadata["about"]),
-                )
+                self._steps_done, self.cpu_s = int(metadata["done"]), float(metadata["cpu_s"])
+                saved_config = json.loads(metadata["about"])
                 tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118
         except (SafetensorError, KeyError, TypeError, ValueError) as error:
             raise DataError(f"{path}: cannot be read as a training state ({error}); use another folder") from None
@@ -116,11 +110,8 @@ class TrainingLoop:
         self._network.load_state_dict(_select_prefix(tensors, "net."))
         for optimizer_index, optimizer in enumerate(self._optimizers):
             (group,) = optimizer.state_dict()["param_groups"]
-            state = {
-                index: moments
-                for index in group["params"]
-                if (moments := _select_prefix(tensors, f"{optimizer_index}.{index}."))
-            }
+            moments = {index: _select_prefix(tensors, f"{optimizer_index}.{index}.") for index in group["params"]}
+            state = {index: saved for index, saved in moments.items() if saved}
             optimizer.load_state_dict({"state": state, "param_groups": [group]})
 
 

@@ -1,4 +1,4 @@
-"""What teacher and student learn from an album: their batches and losses."""
+"""Trains the teacher and the student for photos on a `PatchDataset`: their batches and losses."""
 
 from __future__ import annotations
 

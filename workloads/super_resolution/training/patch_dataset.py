@@ -66,20 +66,15 @@ class PatchDataset:
     def draw(self, count: int, rng: np.random.Generator) -> Image:
         """Random patches (count, size, size, 3), mirrored and turned at random."""
         level_indices = rng.choice(len(self._levels), (count, _CANDIDATES), p=self._probabilities)
-        return np.stack(
-            [
-                max((self._read_patch(level, rng) for level in candidates), key=_measure_detail)
-                for candidates in level_indices
-            ]
-        )
+        candidates = ([self._read_patch(level, rng) for level in levels] for levels in level_indices)
+        return np.stack([max(patches, key=_measure_detail) for patches in candidates])
 
     def _read_patch(self, level: int, rng: np.random.Generator) -> Image:
         start, height, width = self._levels[level]
         top = int(rng.integers(height - self._size + 1))
         rows = os.pread(self._file.fileno(), self._size * width * 3, start + top * width * 3)
-        patch: Image = random_crops([np.frombuffer(rows, np.uint8).reshape(self._size, width, 3)], 1, self._size, rng)[
-            0
-        ]
+        strip = np.frombuffer(rows, np.uint8).reshape(self._size, width, 3)
+        patch: Image = random_crops([strip], 1, self._size, rng)[0]
         return patch
 
 

@@ -1,4 +1,4 @@
-"""Trains the small teacher, from patches in memory. The package `training` trains the networks for photos.
+"""Trains the small teacher, from patches in memory. `objectives` trains the networks for photos.
 
 The random numbers of step n depend only on the seed and n. A training that was stopped therefore gives the same
 teacher.

@@ -233,7 +233,7 @@ def test_few_events_outside_of_the_sensor_are_left_out(tmp_path):
         ("a.npy", b"\x93NUMPY\x01\x00\x10", "cannot be read as an array of events"),
         ("a.npz", b"PK\x03\x04junk", "cannot be read as arrays of events"),
         ("a.h5", b"\x89HDF\r\n\x1a\njunk", "cannot be read as events in HDF5"),
-        ("a.bin", b"", "got 0 bytes"),
+        ("a.bin", b"", "empty or cut off: 0 bytes"),
         ("a.raw", b"", "the file begins with b''"),
     ],
 )

@@ -7,7 +7,7 @@ import pytest
 from support import need
 
 from neurofed.errors import DataError
-from workloads.data.videos import check_video, has_video, read_video
+from workloads.data.videos import check_video, read_video
 from workloads.tclsta.decoding import SIDE, read_pairs
 from workloads.video_captioning.datasets import read_clip
 
@@ -89,7 +89,6 @@ def test_a_file_without_film_is_refused_with_the_cause(tmp_path):
         frame.rate = 8000
         container.mux(stream.encode(frame))
         container.mux(stream.encode())
-    assert not has_video(tmp_path / "sound.mp4")
     for read in (check_video, lambda path: read_video(path, 16), lambda path: read_pairs(path, 2)):
         with pytest.raises(DataError, match=r"sound\.mp4: cannot be read as a video: it has only sound"):
             read(tmp_path / "sound.mp4")

@@ -145,7 +145,7 @@ def test_memory_does_not_grow_with_the_number_of_patches():
         (np.zeros(9, np.uint8), 2, "grey image"),
         (np.zeros((9, 9), bool), 2, "convert 1-bit images"),
         (np.zeros((9, 9), np.int32), 2, "got int32"),
-        (np.full((9, 9), np.nan), 2, "NaN or infinity"),
+        (np.full((9, 9), np.nan), 2, "NaN or outside the range"),
         (np.full((9, 9), 2.0), 2, "from 0.0 to 1.0"),
         (np.zeros((9, 9), np.uint8), 5, "factor of 2, 3, 4, got 5"),
     ],

@@ -9,8 +9,8 @@ from PIL import Image as Pillow
 
 from neurofed.errors import ConfigError, DataError
 from workloads.data import image_files
+from workloads.data.images import read_image
 from workloads.super_resolution.inference import upscale_file
-from workloads.super_resolution.photos.images import read
 from workloads.super_resolution.photos.resize import enlarge
 
 
@@ -59,7 +59,7 @@ def test_the_result_is_upright_and_keeps_the_colour_profile(tmp_path: Path, name
     with Pillow.open(tmp_path / "out.png") as result:
         assert result.info["icc_profile"] == profile
         assert np.asarray(result)[16, [0, -1], 0].tolist() == [0, 255]
-    assert read(tmp_path / name)[4, [0, -1], 0].tolist() == [0, 255]
+    assert read_image(tmp_path / name)[4, [0, -1], 0].tolist() == [0, 255]
 
 
 def test_a_palette_is_taken_as_its_colours(tmp_path: Path, image: np.ndarray) -> None:

@@ -146,7 +146,7 @@ def film(path, clip):
 
 def test_a_video_comes_in_even_steps_and_grey(tmp_path):
     need("av", "video")
-    from workloads.data.videos import has_video
+    from workloads.data.videos import check_video
     from workloads.video_captioning.datasets import read_clip
 
     levels = np.arange(0, 250, 25, dtype=np.uint8)
@@ -154,9 +154,8 @@ def test_a_video_comes_in_even_steps_and_grey(tmp_path):
     clip = read_clip(tmp_path / "a.mp4", 4, 16)
     assert clip.shape == (4, 16, 16)
     assert clip.mean((1, 2)) == pytest.approx(levels[[0, 3, 6, 9]] / 255, abs=0.03)
-    assert has_video(tmp_path / "a.mp4")
+    check_video(tmp_path / "a.mp4")
     (tmp_path / "b.mp4").write_bytes(b"no video at all")
-    assert not has_video(tmp_path / "b.mp4")
     with pytest.raises(DataError, match=r"b.mp4: cannot be read as a video"):
         read_clip(tmp_path / "b.mp4", 4, 16)
     (tmp_path / "c.mp4").write_bytes((tmp_path / "a.mp4").read_bytes()[:700])
