@@ -58,7 +58,7 @@ class TrainSettings:
     lr_half_rounds: Annotated[int, Range(0)] = 0
     """Half-life of the learning rate in rounds; 0 means no decay."""
     precision: Literal["fp16", "fp16-stochastic", "fp32", "bf16"] = "fp16"
-    """Number format of the chip's engines. `fp16` is that of the published chip. The host always uses fp32."""
+    """Number format of the chip's engines. `fp16` is that of the chip. The host always uses fp32."""
     clients: Annotated[int, Range(0)] = 0
     """Number of clients in `neurofed simulate`, unless the command sets another. 0 is that of `--workers`."""
     per_round: Annotated[int, Range(0)] = 0

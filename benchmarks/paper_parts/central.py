@@ -6,10 +6,10 @@ from collections.abc import Iterable
 
 from torch import nn
 
-from workloads.base import FederatedTask
+from workloads.task import AnyTask
 
 
-def train(task: FederatedTask, model: nn.Module, rounds: Iterable[int]) -> None:
+def train(task: AnyTask, model: nn.Module, rounds: Iterable[int]) -> None:
     """Make one pass over the data for each of these rounds."""
     optimizer = task.optimizer(model.train())
     for round_number in rounds:

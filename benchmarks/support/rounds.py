@@ -25,12 +25,13 @@ from worker.gradient_correction import Controlled, add_proximal_term
 from worker.trainer import Trainer
 from workloads.base import FederatedTask
 from workloads.parameters import state_arrays
+from workloads.task import AnyTask
 
 ROUND_ROW = "one round of neurofed run"
 """Name of the row of `measure_round_wall`."""
 
 
-TaskT = TypeVar("TaskT", bound=FederatedTask)
+TaskT = TypeVar("TaskT", bound=FederatedTask | AnyTask)
 
 
 def ignore_progress(_done: int, _steps: int, _metrics: Mapping[str, float]) -> None:

@@ -120,7 +120,7 @@ class PublishedClips(CaptionDataset):
         skipped: names of clips that are missing, cannot be read, or have no caption. The log names them.
     """
 
-    def __init__(self, settings: Settings, split: Split, limit: int) -> None:
+    def __init__(self, settings: Settings, split: loaders.Split, limit: int) -> None:
         super().__init__(settings, split)
         list_clips = loaders.msvd if settings.data == "msvd" else loaders.msrvtt
         self.skipped: list[str] = []

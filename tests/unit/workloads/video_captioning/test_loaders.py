@@ -115,7 +115,7 @@ def test_msrvtt(tmp_path, caplog):
     assert [clip.name for clip in loaders.msrvtt(tmp_path, "validation")] == ["video1"]
     for wrong in ("{", '{"videos": [], "sentences": 3}', '{"sentences": []}', "[]"):
         (tmp_path / "videodatainfo_2017.json").write_text(wrong)
-        with pytest.raises(DataError, match="expected tables 'videos' and 'sentences'"):
+        with pytest.raises(DataError, match="tables 'videos' and 'sentences'"):
             loaders.msrvtt(tmp_path, "train")
 
 
