@@ -26,7 +26,7 @@ def test_a_worker_trains_on_its_own_folder(tmp_path: Path) -> None:
         (tmp_path / name).mkdir()
         for number in range(30):
             Image.fromarray(np.full((20, 30), grey + number, np.uint8)).save(tmp_path / name / f"{number}.png")
-    settings = WORKLOAD.settings("tiny", {"classes": "dark,light"})
+    settings = WORKLOAD.settings("tiny", {"data": "own", "classes": "dark,light"})
     task = WORKLOAD.prepare(settings, seed=0)
     own = OwnData(tmp_path, list_examples(tmp_path, settings.takes))
     task.use_own_data(own)
