@@ -108,6 +108,7 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "workloads.video_captioning.telling": "workloads.video_captioning.inference",
         "workloads.video_captioning.text.sentences": "workloads.data.captions",
         "workloads.video_captioning.vocabulary": "workloads.video_captioning.text.vocabulary",
+        "workloads.video_classification.model": "workloads.video_classification.task",
         "workloads.video_files": "workloads.data.videos",
         "neurofed.cli.data.continual": "neurofed.cli.options",
         "neurofed.cli.caption": "neurofed.cli.predict.caption",

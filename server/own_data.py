@@ -65,7 +65,7 @@ class Participants:
 
 
 def _layout(run: RunSpec) -> Layout:
-    return registry.layout_of(registry.settings_of(run)) or Layout(())
+    return registry.find_layout(registry.resolve_settings(run)) or Layout(())
 
 
 def united(name: str, workers: Iterable[Offering]) -> DataOffer:
@@ -85,7 +85,7 @@ def united(name: str, workers: Iterable[Offering]) -> DataOffer:
 
 def lacks_classes(run: RunSpec) -> bool:
     """Whether a run needs class names that are not in its settings."""
-    settings = registry.settings_of(run)
+    settings = registry.resolve_settings(run)
     return _layout(run).by_class and hasattr(settings, CLASSES) and not run.settings.get(CLASSES)
 
 
@@ -132,7 +132,11 @@ def advice(run: RunSpec, workers: Iterable[Offering]) -> list[str]:
     all_classes = set().union(*(offer.classes for offer in offers.values()))
     shares = [len(offer.classes) / len(all_classes) for offer in offers.values() if offer.classes]
     notes = []
-    if shares and sum(shares) / len(shares) < _FEW and getattr(registry.settings_of(run), "optimizer", "") == "adam":
+    if (
+        shares
+        and sum(shares) / len(shares) < _FEW
+        and getattr(registry.resolve_settings(run), "optimizer", "") == "adam"
+    ):
         notes.append(f"the workers have different classes: in our measurements, {NON_IID_ADVICE} then learned more")
     if run.privacy == "secure-aggregation" and (known := [name for name, offer in offers.items() if offer.examples]):
         notes.append(

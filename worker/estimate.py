@@ -63,7 +63,7 @@ def estimate(run: RunSpec) -> Estimate:
     """
     if run.data:
         raise ConfigError("cannot estimate a run with --data, because private data are only on the workers")
-    settings = registry.settings_of(run)
+    settings = registry.resolve_settings(run)
     task = as_task(registry.load(run.workload).prepare(settings, run.seed))
     network = task.build_model()
     if not isinstance(network, SpikingNetwork):

@@ -94,12 +94,12 @@ class Trainer:
 
     def __init__(self, config: Mapping[str, Any], chip_name: str) -> None:
         run = spec.from_run_config(config)
-        settings = registry.settings_of(run)
+        settings = registry.resolve_settings(run)
         self.task = as_task(registry.load(run.workload).prepare(settings, run.seed))
         self.run = run
         # Generated data are the same on all workers. Folders can differ, so the worker reports the size of its own
         self._reports_size = not run.data and bool(getattr(settings, "folder", ""))
-        self.layout = registry.layout_of(settings) or Layout(())
+        self.layout = registry.find_layout(settings) or Layout(())
         network = self.task.build_model()
         if not isinstance(network, SpikingNetwork):
             raise ConfigError(f"workload {run.workload!r}: expected a SpikingNetwork, got {type(network).__name__}")

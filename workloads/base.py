@@ -62,7 +62,7 @@ class FederatedTask(Protocol):
 
     @property
     def epochs(self) -> int:
-        """Number of passes over its partition that a worker makes in each round."""
+        """Number of epochs that a worker trains in each round."""
 
     @property
     def precision(self) -> str:
@@ -85,13 +85,13 @@ class FederatedTask(Protocol):
         """
 
     def train_batches(self, partition: int, partitions: int, round_number: int, epoch: int) -> Iterator[Batch]:
-        """One pass over a partition. The order must depend only on the seed and the four arguments.
+        """One epoch of a partition. The order must depend only on the seed and the four arguments.
 
         Args:
             partition: number of the partition, from 0.
             partitions: number of partitions of the training set.
             round_number: number of the round, from 1.
-            epoch: number of the pass within the round, from 0 to `epochs - 1`.
+            epoch: number of the epoch within the round, from 0 to `epochs - 1`.
         """
 
     def loss(self, outputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
@@ -167,14 +167,14 @@ def evaluate_classifier(
 
     training = model.training
     model.eval()
-    right, total, summed = 0, 0, 0.0
+    correct, total, loss_sum = 0, 0, 0.0
     with torch.no_grad():
         for batch in batches:
             outputs = model(batch.inputs)
-            summed += float(loss(outputs, batch.targets)) * batch.size
-            right += int((outputs.argmax(dim=1) == batch.targets).sum())
+            loss_sum += float(loss(outputs, batch.targets)) * batch.size
+            correct += int((outputs.argmax(dim=1) == batch.targets).sum())
             total += batch.size
     model.train(training)
     if not total:
-        raise ConfigError("the test set is empty: expected at least one example")
-    return {metrics.ACCURACY: right / total, metrics.LOSS: summed / total}
+        raise ConfigError("the test set is empty")
+    return {metrics.ACCURACY: correct / total, metrics.LOSS: loss_sum / total}

@@ -1,4 +1,4 @@
-"""Optimizers for workloads. Their learning rate may depend on the round."""
+"""Creates the optimizer that a workload's settings name."""
 
 from __future__ import annotations
 
@@ -29,27 +29,6 @@ def create_optimizer(
     )
 
 
-def follow(optimizer: Optimizer, lr: Callable[[], float]) -> Optimizer:
-    """Make an optimizer read its learning rate before each step.
-
-    The optimizer is made before the round's batches are drawn, and only then does a task know the number of the round.
-
-    Args:
-        optimizer: the optimizer, which is changed.
-        lr: returns the learning rate for all its parameter groups.
-
-    Returns:
-        The same optimizer.
-    """
-
-    def set_lr(stepping: Optimizer, *_: Any) -> None:
-        for group in stepping.param_groups:
-            group["lr"] = lr()
-
-    optimizer.register_step_pre_hook(set_lr)
-    return optimizer
-
-
 def spare_compiler() -> None:
     """Make torch's optimizers work without torch's compiler in this process.
 
@@ -58,20 +37,20 @@ def spare_compiler() -> None:
     another version of torch is built differently, the import just happens.
     """
     for method in (Optimizer.add_param_group, Optimizer.load_state_dict, Optimizer.state_dict, Optimizer.zero_grad):
-        if plain := getattr(method, "__wrapped__", None):
-            plain.__dynamo_disable = plain
+        if undecorated := getattr(method, "__wrapped__", None):
+            undecorated.__dynamo_disable = undecorated
     for kind in vars(torch.optim).values():
         step = vars(kind).get("step") if isinstance(kind, type) else None
         if step and step.__code__.co_name == "_use_grad":
-            kind.step = _with_gradients_as_asked(step.__wrapped__)
+            kind.step = _wrap_step(step.__wrapped__)
 
 
-def _with_gradients_as_asked(step: Callable[..., Any]) -> Callable[..., Any]:
+def _wrap_step(step: Callable[..., Any]) -> Callable[..., Any]:
     """What torch puts around an optimizer's step, but for the compiler."""
 
     @functools.wraps(step)
-    def wrapped(self: Optimizer, *arguments: Any, **named: Any) -> Any:
+    def wrapped(self: Optimizer, *arguments: Any, **options: Any) -> Any:
         with torch.set_grad_enabled(self.defaults["differentiable"]):
-            return step(self, *arguments, **named)
+            return step(self, *arguments, **options)
 
     return wrapped

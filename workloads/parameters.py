@@ -33,9 +33,9 @@ def load_state(model: nn.Module, arrays: Mapping[str, npt.NDArray[Any]]) -> None
     Raises:
         RuntimeError: if they differ. Torch's message names them.
     """
-    own = {name: tensor.detach().numpy() for name, tensor in model.state_dict().items() if tensor.is_cpu}
-    if {name: array.shape for name, array in arrays.items()} == {name: array.shape for name, array in own.items()}:
-        for name, array in own.items():
+    current = {name: tensor.detach().numpy() for name, tensor in model.state_dict().items() if tensor.is_cpu}
+    if {name: array.shape for name, array in arrays.items()} == {name: array.shape for name, array in current.items()}:
+        for name, array in current.items():
             np.copyto(array, arrays[name], casting="same_kind")  # straight into torch's memory
         return
     import torch
@@ -44,7 +44,7 @@ def load_state(model: nn.Module, arrays: Mapping[str, npt.NDArray[Any]]) -> None
 
 
 @contextlib.contextmanager
-def on_loan(model: nn.Module, arrays: Mapping[str, npt.NDArray[Any]]) -> Iterator[None]:
+def loaded_state(model: nn.Module, arrays: Mapping[str, npt.NDArray[Any]]) -> Iterator[None]:
     """Context manager: loads `arrays` into the model and frees their memory on exit.
 
     Raises:
@@ -70,6 +70,6 @@ def _empty_like(tensor: torch.Tensor, shape: tuple[int, ...]) -> torch.Tensor:
 
 
 def release(model: nn.Module) -> None:
-    """Free the memory of the model's state until `on_loan` loads values again."""
+    """Free the memory of the model's state until `loaded_state` loads values again."""
     for tensor in model.state_dict(keep_vars=True).values():
         tensor.data = tensor.data.new_empty(0)

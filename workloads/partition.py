@@ -42,7 +42,7 @@ def iid(labels: Indices, parts: int, rng: np.random.Generator) -> list[Indices]:
     Raises:
         ValueError: if `parts` is not from 1 to N.
     """
-    _check(labels, parts)
+    _check_parts(labels, parts)
     return [np.sort(part) for part in np.array_split(rng.permutation(len(labels)), parts)]
 
 
@@ -64,7 +64,7 @@ def dirichlet(labels: Indices, parts: int, alpha: float, rng: np.random.Generato
     Raises:
         ValueError: if `parts` is not from 1 to N or alpha is not above 0.
     """
-    _check(labels, parts)
+    _check_parts(labels, parts)
     if not alpha > 0:
         raise ValueError(f"expected alpha above 0, got {alpha}")
     owner = np.empty(len(labels), dtype=np.int64)
@@ -96,14 +96,14 @@ def by_class(labels: Indices, parts: int, classes: int, rng: np.random.Generator
     Raises:
         ValueError: if `parts` is not from 1 to N or `classes` is below 1.
     """
-    _check(labels, parts)
+    _check_parts(labels, parts)
     if classes < 1:
         raise ValueError(f"expected at least 1 class per part, got {classes}")
     shuffled = rng.permutation(len(labels))
     ordered = shuffled[np.argsort(labels[shuffled], kind="stable")]
     owner = np.empty(len(labels), dtype=np.int64)
-    for shard, dealt in zip(np.array_split(ordered, parts * classes), rng.permutation(parts * classes), strict=True):
-        owner[shard] = dealt % parts
+    for shard, position in zip(np.array_split(ordered, parts * classes), rng.permutation(parts * classes), strict=True):
+        owner[shard] = position % parts
     _fill_empty(owner, parts, rng)
     return [np.flatnonzero(owner == part) for part in range(parts)]
 
@@ -143,6 +143,6 @@ def _fill_empty(owner: Indices, parts: int, rng: np.random.Generator) -> None:
             owner[rng.choice(np.flatnonzero(owner == sizes.argmax()))] = part
 
 
-def _check(labels: Indices, parts: int) -> None:
+def _check_parts(labels: Indices, parts: int) -> None:
     if not 1 <= parts <= len(labels):
         raise ValueError(f"expected from 1 to {len(labels)} parts, because each part needs an example, got {parts}")

@@ -46,7 +46,7 @@ def load(name: str) -> Workload[Any]:
     return workload
 
 
-def settings_of(run: RunSpec) -> Any:
+def resolve_settings(run: RunSpec) -> Any:
     """The settings of a run's workload. The number of rounds is that of the run, if it sets one.
 
     Raises:
@@ -54,19 +54,19 @@ def settings_of(run: RunSpec) -> Any:
     """
     settings = load(run.workload).settings(run.preset, dict(run.settings))
     fields = getattr(settings, "__dataclass_fields__", ())  # the settings of other workloads may be properties
-    told: dict[str, Any] = {}
+    overrides: dict[str, Any] = {}
     if run.rounds and "rounds" in fields:
-        told["rounds"] = run.rounds
+        overrides["rounds"] = run.rounds
     if run.data:
         _require_own_data(run, settings)
         if "data" in fields:
-            told["data"] = OWN
+            overrides["data"] = OWN
     elif getattr(settings, "data", "") == OWN:
         raise ConfigError("setting 'data': 'own' needs --data NAME, the name under which the workers offer their data")
-    return replace(settings, **told) if told else settings
+    return replace(settings, **overrides) if overrides else settings
 
 
-def layout_of(settings: Any) -> Layout | None:
+def find_layout(settings: Any) -> Layout | None:
     """The kind of data that workers may bring to a workload with these settings. None if they cannot bring any.
 
     It is the attribute `takes` of the settings' class.
@@ -76,9 +76,9 @@ def layout_of(settings: Any) -> Layout | None:
 
 
 def _require_own_data(run: RunSpec, settings: Any) -> None:
-    if layout_of(settings) is None:
-        taking = [name for name in available() if any(map(layout_of, load(name).presets.values()))]
+    if find_layout(settings) is None:
+        suitable = [name for name in available() if any(map(find_layout, load(name).presets.values()))]
         raise ConfigError(
-            f"--data: the workload {run.workload!r} with preset {run.preset!r} cannot use the workers' own data: use "
-            f"one of {', '.join(taking) or 'none here'}"
+            f"--data: the workload {run.workload!r} with preset {run.preset!r} cannot use private data; use "
+            f"one of {', '.join(suitable) or 'none here'}"
         )

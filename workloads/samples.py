@@ -1,4 +1,4 @@
-"""Samples: a few pictures with captions that show what a model does with the test set.
+"""Samples: a few images with captions that show what a model does with the test set.
 
 A workload can publish samples by giving its task a method `samples`, see `ShowsSamples`.
 """
@@ -24,11 +24,11 @@ _FRAME_MS = 250
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """A picture with a caption.
+    """An image with a caption.
 
     Attributes:
         caption: one line of text. Only the first `MAX_CAPTION_CHARS` characters are shown.
-        picture: uint8. (H, W) is grey, (H, W, 3) is RGB, and (T, H, W, 3) is a film.
+        picture: uint8. (H, W) is grey, (H, W, 3) is RGB, and (T, H, W, 3) is a video.
     """
 
     caption: str
@@ -44,7 +44,7 @@ class ShowsSamples(Protocol):
 
 
 def encoded(picture: NDArray[np.uint8]) -> tuple[str, bytes]:
-    """Encode a picture as a file. Returns the ending of its name, "png" or "webp" for a film, and the content.
+    """Encode an image as a file. Returns the ending of its name, "png" or "webp" for a video, and the content.
 
     Raises:
         ValueError: if the shape or the type is not one of `Sample`.
@@ -53,7 +53,7 @@ def encoded(picture: NDArray[np.uint8]) -> tuple[str, bytes]:
 
 
 def webp(film: NDArray[np.uint8]) -> bytes:
-    """Encode a film (T, H, W, 3) as an animated WebP file, lossless and in an endless loop.
+    """Encode a video (T, H, W, 3) as an animated WebP file, lossless and in an endless loop.
 
     Raises:
         ValueError: if the shape or the type is wrong.
@@ -69,10 +69,10 @@ def webp(film: NDArray[np.uint8]) -> bytes:
 
 
 def png(picture: NDArray[np.uint8]) -> bytes:
-    """Encode a picture as a PNG file.
+    """Encode an image as a PNG file.
 
     Args:
-        picture: as in `Sample`, but not a film.
+        picture: as in `Sample`, but not a video.
 
     Raises:
         ValueError: if the shape or the type is wrong.

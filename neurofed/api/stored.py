@@ -92,7 +92,7 @@ class Run:
         import_siblings(*SIBLING_PACKAGES)
         from workloads import registry
 
-        return registry.settings_of(self._snapshot.spec)
+        return registry.resolve_settings(self._snapshot.spec)
 
     def task(self) -> FederatedTask:
         """The run's workload with these settings and the run's seed: its data, and `evaluate(model)`.

@@ -34,7 +34,7 @@ def load_from_run(run: str, out: Path) -> TrainedModel:
     snapshot, checkpoint = fold_beginning(events), load_latest_checkpoint(events.parent)
     chips = [worker.chip for worker in snapshot.workers if worker.chip]
     chip = snapshot.spec.chip or next(iter(chips), "")
-    settings = registry.settings_of(snapshot.spec)
+    settings = registry.resolve_settings(snapshot.spec)
     run_spec = snapshot.spec
     return TrainedModel(
         run_spec.workload,

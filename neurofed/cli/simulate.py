@@ -112,7 +112,7 @@ def _get_preset_clients(options: Mapping[str, Any]) -> tuple[int, int]:
     """The number of clients, and of those in a round, in the settings of the workload; 0 where they name none."""
     from workloads import registry
 
-    settings = registry.settings_of(to_spec(dict(options)))
+    settings = registry.resolve_settings(to_spec(dict(options)))
     return getattr(settings, "clients", 0), getattr(settings, "per_round", 0)
 
 

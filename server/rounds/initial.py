@@ -93,7 +93,7 @@ def _find_classes(run: RunSpec) -> tuple[str, ...]:
     """The classes of a run whose checkpoints do not name them. Empty if its workload or its data are gone."""
     with contextlib.suppress(NeuroFedError, OSError):
         named = names_of(run.settings.get("classes", ""))
-        return named or as_task(registry.load(run.workload).prepare(registry.settings_of(run), run.seed)).classes
+        return named or as_task(registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)).classes
     return ()
 
 

@@ -40,7 +40,7 @@ from server.rounds.selection import Selector, selection
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
 from workloads import device, registry
 from workloads.late_layers import frozen_names
-from workloads.parameters import on_loan, release, state_arrays
+from workloads.parameters import loaded_state, release, state_arrays
 from workloads.personal import personal_names
 from workloads.task import AnyTask, as_task
 
@@ -98,7 +98,7 @@ def run_app(services: Services, grid: Grid, run: RunSpec, run_number: int) -> No
 
 
 def _run(grid: Grid, run: RunSpec, services: Services) -> None:
-    settings = registry.settings_of(run)
+    settings = registry.resolve_settings(run)
     task = as_task(registry.load(run.workload).prepare(settings, run.seed))
     if run.data and services.tests and task.takes_own_data:
         task.use_own_data(tests_in(services.tests, run))
@@ -125,7 +125,7 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, rounds: int, services:
         _save(whole, run, services)
 
     def test(model: GlobalModel) -> Scores:
-        with on_loan(network, {**flower.to_numpy(model.arrays), **personal}):
+        with loaded_state(network, {**flower.to_numpy(model.arrays), **personal}):
             scores = task.evaluate(network)
             if model.round_number:
                 publish_samples(task, network, model.round_number, services.checkpoints.folder.parent, services.emit)

@@ -38,7 +38,7 @@ def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup())
             make(name, spec.settings_of(run, kind))
         except ConfigError as error:
             raise type(error)(f"{kind} {name!r}: {error}") from error
-    settings: HasRounds = registry.settings_of(run)
+    settings: HasRounds = registry.resolve_settings(run)
     takes_turns = choose(run.codec or spec.CODECS[0], spec.settings_of(run, "codec"), run.workers).up.turns > 1
     require_compatible(run, replace(setup, takes_turns=takes_turns))  # before the noise, which needs an extra
     if isinstance(chosen := protection_of(run, run.rounds or settings.rounds), Masked):

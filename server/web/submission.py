@@ -52,7 +52,7 @@ def list_workloads() -> list[JsonObject]:
         except NeuroFedError:  # of another package, and broken
             continue
         presets = {
-            preset: {"rounds": settings.rounds, "takes_data": registry.layout_of(settings) is not None}
+            preset: {"rounds": settings.rounds, "takes_data": registry.find_layout(settings) is not None}
             for preset, settings in workload.presets.items()
         }
         found.append({"name": name, "summary": workload.summary, "presets": presets})

@@ -123,7 +123,7 @@ class ModelAtWork:
         """
         run, trainer, self._usable = model.trainer.run, model.trainer, False
         try:
-            described = (run.workload, registry.settings_of(run), run.preset, run.seed, trainer.chip.name)
+            described = (run.workload, registry.resolve_settings(run), run.preset, run.seed, trainer.chip.name)
             trained = TrainedModel(*described, model.weights, model.run, model.round_number)
             trained = trained.make_standalone(trained.reading(trainer.task))
             predictor = trained.predictor()

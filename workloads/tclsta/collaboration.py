@@ -8,11 +8,11 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from workloads.tclsta.heads import classifier
+from workloads.tclsta.heads import create_output_layer
 from workloads.tclsta.settings import Collaboration
-from workloads.tclsta.stages import Clock
+from workloads.tclsta.stages import StageClock
 
-_KEPT = 0.5
+_KEEP_PROBABILITY = 0.5
 
 
 class Dropout(nn.Module):
@@ -22,7 +22,7 @@ class Dropout(nn.Module):
         clock: has the random generator.
     """
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: StageClock) -> None:
         super().__init__()
         self.clock = clock
 
@@ -30,11 +30,11 @@ class Dropout(nn.Module):
         """Apply dropout to a tensor of any shape."""
         if not self.training:
             return x
-        kept = torch.empty_like(x, device="cpu").bernoulli_(_KEPT, generator=self.clock.noise)
-        return x * kept.div_(_KEPT).to(x.device)
+        kept = torch.empty_like(x, device="cpu").bernoulli_(_KEEP_PROBABILITY, generator=self.clock.noise)
+        return x * kept.div_(_KEEP_PROBABILITY).to(x.device)
 
 
-class Guided(nn.Module):
+class GuidedAttention(nn.Module):
     """Attention over frames: h = tanh(W X + V guide), a = softmax_t(w . dropout(h)), and the mean of X weighted by a.
 
     Args:
@@ -43,7 +43,7 @@ class Guided(nn.Module):
         guided: False for attention without a guide.
     """
 
-    def __init__(self, features: int, clock: Clock, *, guided: bool) -> None:
+    def __init__(self, features: int, clock: StageClock, *, guided: bool) -> None:
         super().__init__()
         self.key = nn.Linear(features, features)
         self.guide = nn.Linear(features, features, bias=False) if guided else None
@@ -72,24 +72,24 @@ class CoAttention(nn.Module):
         clock: see `Dropout`.
     """
 
-    def __init__(self, features: int, hidden: int, classes: int, clock: Clock) -> None:
+    def __init__(self, features: int, hidden: int, classes: int, clock: StageClock) -> None:
         super().__init__()
         self.static_in, self.motion_in = nn.Linear(features, hidden), nn.Linear(features, hidden)
-        self.motion_self = Guided(hidden, clock, guided=False)
-        self.static_by_motion = Guided(hidden, clock, guided=True)
-        self.motion_by_static = Guided(hidden, clock, guided=True)
+        self.motion_self = GuidedAttention(hidden, clock, guided=False)
+        self.static_by_motion = GuidedAttention(hidden, clock, guided=True)
+        self.motion_by_static = GuidedAttention(hidden, clock, guided=True)
         self.hidden = nn.Linear(hidden, hidden)
-        self.out = classifier(hidden, classes)
+        self.out = create_output_layer(hidden, classes)
         self.dropout = Dropout(clock)
 
     def forward(self, static: Tensor, motion: Tensor) -> tuple[Tensor, Tensor, Tensor]:
         """Map features (T, B, C) of both streams to logits (B, K) and the last attentions (T, B), static first."""
         s = self.dropout(torch.tanh(self.static_in(static)))
         m = self.dropout(torch.tanh(self.motion_in(motion)))
-        first, _ = self.motion_self(m)
-        seen, static_attention = self.static_by_motion(s, first)
-        moved, motion_attention = self.motion_by_static(m, seen)
-        joined = self.dropout(torch.tanh(self.hidden(self.dropout(seen + moved))))
+        motion_guide, _ = self.motion_self(m)
+        static_summary, static_attention = self.static_by_motion(s, motion_guide)
+        motion_summary, motion_attention = self.motion_by_static(m, static_summary)
+        joined = self.dropout(torch.tanh(self.hidden(self.dropout(static_summary + motion_summary))))
         return self.out(joined), static_attention, motion_attention
 
 
@@ -117,7 +117,7 @@ class Fusion(nn.Module):
         return mixed / mixed.sum(1, keepdim=True)
 
 
-class Verdict(NamedTuple):
+class CollaborationOutput(NamedTuple):
     """The output of the collaboration for a batch."""
 
     probability: Tensor
@@ -137,14 +137,14 @@ class CollaborationHead(nn.Module):
         clock: see `Dropout`.
     """
 
-    def __init__(self, kind: Collaboration, features: int, hidden: int, classes: int, clock: Clock) -> None:
+    def __init__(self, kind: Collaboration, features: int, hidden: int, classes: int, clock: StageClock) -> None:
         super().__init__()
         lengths: dict[str, int | None] = {"fixed": 0, "global": 1, "co-attention": None}
         weights = lengths.get(kind, classes)
         self.fusion = None if weights is None else Fusion(weights)
         self.coattention = CoAttention(features, hidden, classes, clock) if kind in ("co-attention", "both") else None
 
-    def forward(self, features: tuple[Tensor, Tensor], probabilities: tuple[Tensor, Tensor]) -> Verdict:
+    def forward(self, features: tuple[Tensor, Tensor], probabilities: tuple[Tensor, Tensor]) -> CollaborationOutput:
         """Compute the final score from features (T, B, C) and probabilities (B, K) of both streams, static first.
 
         With both parts it is the mean of their probabilities.
@@ -157,4 +157,4 @@ class CollaborationHead(nn.Module):
         if self.coattention is not None:
             losses.append(F.log_softmax(self.coattention(*features)[0], 1))
             parts.append(losses[-1].exp())
-        return Verdict(torch.stack(parts).mean(0), losses)
+        return CollaborationOutput(torch.stack(parts).mean(0), losses)

@@ -30,7 +30,7 @@ from workloads.own_data import KINDS, OwnData, describe_read_error
 from workloads.settings import data_folder, require
 from workloads.tclsta import videos
 from workloads.tclsta.cameras import create_cameras
-from workloads.tclsta.decoding import SIDE, Motion, pairs_to_input, read_input, read_pairs
+from workloads.tclsta.decoding import DECODED_SIDE, Motion, pairs_to_input, read_input, read_pairs
 from workloads.tclsta.settings import Settings
 from workloads.tclsta.spool import Spool
 
@@ -50,7 +50,9 @@ def load_splits(settings: Settings, seed: int, own: OwnData | None = None) -> Sp
     """
     s, private = settings, own is not None or settings.data == "own"
     if (private or s.data in videos.FORMATS) and not find_backbone(s.model).input.fixed:
-        require(s.size <= SIDE, f"setting 'size': expected at most {SIDE} pixels for clips, got {s.size}")
+        require(
+            s.size <= DECODED_SIDE, f"setting 'size': expected at most {DECODED_SIDE} pixels for clips, got {s.size}"
+        )
     folder = data_folder(s.folder, s.data, used=not private and s.data in {*videos.FORMATS, *FORMATS})
     if private:
         require(not s.cache, f"setting 'cache': private data are only cached in memory; remove {s.cache!r}")

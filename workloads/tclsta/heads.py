@@ -18,7 +18,7 @@ _CAM_GAIN = 4.0
 """Factor on the CAM's initial weights. Torch's initial weights are for inputs of variance 1, but spikes are sparse."""
 
 
-def classifier(features: int, classes: int) -> nn.Linear:
+def create_output_layer(features: int, classes: int) -> nn.Linear:
     """A last layer from (..., F) to logits (..., K). It starts at zero."""
     layer = nn.Linear(features, classes)
     nn.init.zeros_(layer.weight)
@@ -26,7 +26,7 @@ def classifier(features: int, classes: int) -> nn.Linear:
     return layer
 
 
-class Saliency(nn.Module):
+class SpatialAttention(nn.Module):
     """Spatial attention: the class-activation map (CAM) of a small convolutional branch.
 
     F_k = relu(conv3x3(L)), logits_s = W mean_ij F + b. For the class c with the highest score in a frame,
@@ -41,7 +41,7 @@ class Saliency(nn.Module):
     def __init__(self, channels: int, filters: int, classes: int) -> None:
         super().__init__()
         self.conv = nn.Conv2d(channels, filters, 3, padding=1)
-        self.out = classifier(filters, classes)
+        self.out = create_output_layer(filters, classes)
         with torch.no_grad():
             self.conv.weight *= _CAM_GAIN
 
@@ -76,7 +76,7 @@ class TemporalAttention(nn.Module):
         width = hidden if kind == "lstm" else features
         self.key = nn.Linear(width, hidden)
         self.query = nn.Linear(hidden, 1, bias=False)
-        self.out = classifier(width, classes)
+        self.out = create_output_layer(width, classes)
 
     def forward(self, features: Tensor) -> tuple[Tensor, Tensor]:
         """Map features (T, B, C) to logits (B, K) and attention (T, B), which sums to 1 over the frames."""
@@ -85,7 +85,7 @@ class TemporalAttention(nn.Module):
         return self.out(torch.einsum("tb,tbc->bc", attention, states)), attention
 
 
-class StreamView(NamedTuple):
+class StreamOutput(NamedTuple):
     """The output of a stream's heads for a batch. All scores are log-probabilities (B, K)."""
 
     features: Tensor
@@ -120,12 +120,12 @@ class StreamHeads(nn.Module):
     ) -> None:
         super().__init__()
         self.weighted = weighted
-        self.saliency = Saliency(channels, hidden, classes)
-        self.connection = classifier(channels, classes)
+        self.saliency = SpatialAttention(channels, hidden, classes)
+        self.connection = create_output_layer(channels, classes)
         self.temporal = TemporalAttention(channels, hidden, classes, temporal)
 
-    def forward(self, maps: Tensor, frozen: Callable[[Tensor], Tensor]) -> StreamView:
-        """Compute all scores from maps (T, B, C, H, W). `frozen` is applied to the features of the temporal head.
+    def forward(self, maps: Tensor, link: Callable[[Tensor], Tensor]) -> StreamOutput:
+        """Compute all scores from maps (T, B, C, H, W). `link` is applied to the features of the temporal head.
 
         Pass `Tensor.detach` to train only the temporal head.
         """
@@ -139,10 +139,10 @@ class StreamHeads(nn.Module):
         pooled = F.layer_norm(pooled, pooled.shape[1:])
         by_frame = [F.log_softmax(logits, 1).unflatten(0, frames) for logits in (self.connection(pooled), logits_s)]
         features = pooled.unflatten(0, frames)
-        logits_t, attention = self.temporal(frozen(features))
+        logits_t, attention = self.temporal(link(features))
         temporal = F.log_softmax(logits_t, 1)
         heads = [*(scores.exp().mean(0) for scores in by_frame), temporal.exp()]
-        return StreamView(
+        return StreamOutput(
             features,
             by_frame[0].mean(0),
             by_frame[1].mean(0),

@@ -15,10 +15,10 @@ from neuro_engine.layers import follow
 from neuro_engine.models import BuildOptions, Norm, build_backbone, prepare_input
 from neuro_engine.network import SpikingNetwork
 from workloads.backbones import DEFAULT_MODEL, choose_channels, choose_width
-from workloads.tclsta.collaboration import CollaborationHead, Verdict
-from workloads.tclsta.heads import StreamHeads, StreamView
+from workloads.tclsta.collaboration import CollaborationHead, CollaborationOutput
+from workloads.tclsta.heads import StreamHeads, StreamOutput
 from workloads.tclsta.settings import Collaboration, Neuron
-from workloads.tclsta.stages import Clock, Stage
+from workloads.tclsta.stages import Stage, StageClock
 
 MOTION_CHANNELS = 2
 """An input has F + 2 channels: a grey or RGB frame, then its ON and OFF events or its optical flow."""
@@ -80,33 +80,33 @@ class Heads(nn.Module):
         super().__init__()
         self.static, self.motion, self.collaboration = static, motion, collaboration
 
-    def forward(self, maps: Tensor, stage: Stage) -> View:
+    def forward(self, maps: Tensor, stage: Stage) -> ModelOutput:
         """Compute all scores from spikes (2, T, B, C, H, W). Only the parts that the stage trains get gradients."""
         trains = stage.trains_backbones
         static, motion = (
-            heads(part, _pass if trains else Tensor.detach)
+            heads(part, _identity if trains else Tensor.detach)
             for heads, part in zip((self.static, self.motion), widen(maps), strict=True)
         )
-        link = _pass if stage is Stage.TOGETHER else Tensor.detach
+        link = _identity if stage is Stage.TOGETHER else Tensor.detach
         verdict = self.collaboration(
             (link(static.features), link(motion.features)),
             # Detached: otherwise each stream would learn to rely on the other through the fusion weights.
             (static.probability.detach(), motion.probability.detach()),
         )
-        return View(static, motion, verdict)
+        return ModelOutput(static, motion, verdict)
 
 
-def _pass(x: Tensor) -> Tensor:
+def _identity(x: Tensor) -> Tensor:
     return x
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class ModelOutput:
     """The output of the model for a batch."""
 
-    static: StreamView
-    motion: StreamView
-    verdict: Verdict
+    static: StreamOutput
+    motion: StreamOutput
+    verdict: CollaborationOutput
 
     def losses(self, stage: Stage) -> Tensor:
         """Log-probabilities (B, R, K) of the R heads that a stage trains."""
@@ -135,7 +135,7 @@ class TwoStreams(SpikingNetwork):
         clock: knows the current stage.
     """
 
-    def __init__(self, backbones: Backbones, heads: Heads, clock: Clock) -> None:
+    def __init__(self, backbones: Backbones, heads: Heads, clock: StageClock) -> None:
         super().__init__({"backbones": backbones})
         self.heads, self.clock = heads, clock
 
@@ -151,11 +151,11 @@ class TwoStreams(SpikingNetwork):
         stage = self.clock.stage
         return self.view(x, stage).losses(stage)
 
-    def view(self, x: Tensor, stage: Stage = Stage.TOGETHER) -> View:
+    def view(self, x: Tensor, stage: Stage = Stage.TOGETHER) -> ModelOutput:
         """Compute all outputs for an input (T, B, F + 2, S, S). Only the parts that the stage trains get gradients."""
         with nullcontext() if stage.trains_backbones else torch.no_grad():
             maps = self.layers(x)
-        view: View = self.heads(maps, stage)
+        view: ModelOutput = self.heads(maps, stage)
         return view
 
 
@@ -168,7 +168,7 @@ def build(
     temporal: Literal["lstm", "attention"],
     weighted_pool: bool,
     collaboration: Collaboration,
-    clock: Clock,
+    clock: StageClock,
     flow: bool = False,
     neuron: Neuron = "lif",
     model: str = DEFAULT_MODEL,

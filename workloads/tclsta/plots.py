@@ -1,4 +1,4 @@
-"""Pictures of the model's results: films with attention, the confusion matrix, and the fusion weights."""
+"""Plots of the model's results: videos with attention, the confusion matrix, and the fusion weights."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from PIL import Image, ImageDraw
 from torch import Tensor
 
 from workloads.samples import Sample, describe_prediction, png
-from workloads.tclsta.heads import StreamView
-from workloads.tclsta.model import TwoStreams, View, split_streams
+from workloads.tclsta.heads import StreamOutput
+from workloads.tclsta.model import ModelOutput, TwoStreams, split_streams
 
 Pixels = NDArray[np.uint8]
 
 _ZOOM = 3
-"""Pixels of the picture per pixel of a frame."""
+"""Pixels of the image per pixel of a frame."""
 _STRIP = 8
 """Height of a strip that shows attention, in pixels."""
 _ROW = 12
@@ -31,8 +31,8 @@ _SIDE, _GAP, _LINE = 128, 4, 18
 _ORANGE = (255, 140, 0)
 
 
-def plot_clips(inputs: Tensor, view: View, classes: Sequence[str], targets: NDArray[np.int64]) -> list[Sample]:
-    """Make one film per clip.
+def plot_clips(inputs: Tensor, view: ModelOutput, classes: Sequence[str], targets: NDArray[np.int64]) -> list[Sample]:
+    """Make one video per clip.
 
     The frame is on the left. It is white where the static stream looks, and yellow elsewhere. The events are on the
     right, ON in green and OFF in red. Below them, two strips show the attention to each frame, first that of the static
@@ -45,23 +45,24 @@ def plot_clips(inputs: Tensor, view: View, classes: Sequence[str], targets: NDAr
         classes: names of the classes.
         targets: (B,) class numbers.
     """
-    sure, named = view.probability.max(1)
+    confidence, predicted = view.probability.max(1)
     return [
         Sample(
-            describe_prediction(classes[target], classes[int(named[n])], float(sure[n])), _film(inputs[:, n], view, n)
+            describe_prediction(classes[target], classes[int(predicted[n])], float(confidence[n])),
+            _draw_video(inputs[:, n], view, n),
         )
         for n, target in enumerate(targets)
     ]
 
 
-def plot_confusion(targets: NDArray[np.int64], named: NDArray[np.int64], classes: Sequence[str]) -> Sample:
+def plot_confusion(targets: NDArray[np.int64], predicted: NDArray[np.int64], classes: Sequence[str]) -> Sample:
     """The confusion matrix of some clips: true classes in rows, predicted classes in columns. White means always."""
     counts = np.zeros((len(classes), len(classes)))
-    np.add.at(counts, (targets, named), 1)
+    np.add.at(counts, (targets, predicted), 1)
     shares = counts / np.maximum(1, counts.sum(1, keepdims=True))
     cells = np.kron(shares * _FULL, np.ones((_ROW, _ROW))).astype(np.uint8)
-    picture = np.hstack([_names(classes), np.full((len(cells), 1), _GREY, np.uint8), cells])
-    return Sample(f"true class by row, named class by column in the same order, {len(targets)} test clips", picture)
+    image = np.hstack([_draw_names(classes), np.full((len(cells), 1), _GREY, np.uint8), cells])
+    return Sample(f"true class by row, predicted class by column in the same order, {len(targets)} test clips", image)
 
 
 def plot_fusion(static_weight: NDArray[np.float32], classes: Sequence[str]) -> Sample:
@@ -69,11 +70,11 @@ def plot_fusion(static_weight: NDArray[np.float32], classes: Sequence[str]) -> S
     ends = np.broadcast_to(static_weight, len(classes)).repeat(_ROW)[:, None, None] * _BAR
     bars = np.where(np.arange(_BAR)[None, :, None] < ends, _WHITE, _BLUE).astype(np.uint8)
     bars[_ROW - 1 :: _ROW] = 0
-    picture = np.hstack([_names(classes)[..., None].repeat(3, 2), bars])
-    return Sample("weight of the static stream (white) and the motion stream (blue), by class", picture)
+    image = np.hstack([_draw_names(classes)[..., None].repeat(3, 2), bars])
+    return Sample("weight of the static stream (white) and the motion stream (blue), by class", image)
 
 
-def _names(classes: Sequence[str]) -> Pixels:
+def _draw_names(classes: Sequence[str]) -> Pixels:
     """The names of the classes, one below the other. Characters that the font does not have become question marks."""
     from PIL import Image, ImageDraw, ImageFont
 
@@ -86,29 +87,29 @@ def _names(classes: Sequence[str]) -> Pixels:
     return np.asarray(image)
 
 
-def _film(clip: Tensor, view: View, n: int) -> Pixels:
+def _draw_video(clip: Tensor, view: ModelOutput, n: int) -> Pixels:
     pixels, motion = split_streams(clip)
     frames = np.clip(pixels.mean(1).numpy(), 0, 1)
-    seen = np.repeat(frames[..., None], 3, axis=3)
+    shaded = np.repeat(frames[..., None], 3, axis=3)
     # Blue is dimmed where the stream does not look: it is white where it looks and yellow elsewhere.
-    seen[..., 2] *= _spread(view.static.spatial_attention[:, n].numpy(), frames.shape[-1])
+    shaded[..., 2] *= _scale_attention(view.static.spatial_attention[:, n].numpy(), frames.shape[-1])
     events = np.abs(motion.numpy())  # for optical flow, the size of its columns and rows
-    moved = np.stack((events[:, 1], events[:, 0], np.zeros_like(frames)), axis=3)
-    both = np.concatenate((seen, moved), axis=2).repeat(_ZOOM, 1).repeat(_ZOOM, 2)
-    strips = [_strip(stream, n, both.shape[2]) for stream in (view.static, view.motion)]
-    film: Pixels = (np.concatenate((both, *strips), axis=1) * _FULL).astype(np.uint8)
-    return film
+    motion_image = np.stack((events[:, 1], events[:, 0], np.zeros_like(frames)), axis=3)
+    both = np.concatenate((shaded, motion_image), axis=2).repeat(_ZOOM, 1).repeat(_ZOOM, 2)
+    strips = [_draw_strip(stream, n, both.shape[2]) for stream in (view.static, view.motion)]
+    video: Pixels = (np.concatenate((both, *strips), axis=1) * _FULL).astype(np.uint8)
+    return video
 
 
-def _spread(attention: NDArray[np.float32], size: int) -> NDArray[np.float32]:
+def _scale_attention(attention: NDArray[np.float32], size: int) -> NDArray[np.float32]:
     """Attention (T, H, W) as a fraction of each frame's maximum, scaled to (T, S, S)."""
     index = np.arange(size) * attention.shape[-1] // size
     shares: NDArray[np.float32] = attention / attention.max((1, 2), keepdims=True)
     return shares[:, index][:, :, index]
 
 
-def _strip(stream: StreamView, n: int, width: int) -> NDArray[np.float32]:
-    """A stream's attention to frames, as pictures (T, rows, width, 3)."""
+def _draw_strip(stream: StreamOutput, n: int, width: int) -> NDArray[np.float32]:
+    """A stream's attention to frames, as images (T, rows, width, 3)."""
     attention = stream.temporal_attention[:, n].numpy()
     frame = np.arange(width) * len(attention) // width
     strip = np.broadcast_to((attention / attention.max())[frame, None], (len(attention), _STRIP, width, 3)).copy()
@@ -120,14 +121,17 @@ def _strip(stream: StreamView, n: int, width: int) -> NDArray[np.float32]:
 def plot_attention(model: TwoStreams, inputs: Tensor) -> bytes:
     """A PNG file for an input (T, 1, F + 2, S, S): a row of frames for each stream, with its attention."""
     view, (frames, motion) = model.view(inputs), split_streams(inputs[:, 0])
-    rows = _row("static stream", frames.mean(1), view.static), _row("motion stream", motion.abs().sum(1), view.motion)
+    rows = (
+        _draw_row("static stream", frames.mean(1), view.static),
+        _draw_row("motion stream", motion.abs().sum(1), view.motion),
+    )
     return png(np.vstack([np.asarray(row) for row in rows]))
 
 
-def _row(title: str, frames: Tensor, stream: StreamView) -> Image.Image:
-    where, when = stream.spatial_attention[:, :1], stream.temporal_attention[:, 0]
+def _draw_row(title: str, frames: Tensor, stream: StreamOutput) -> Image.Image:
+    spatial, temporal = stream.spatial_attention[:, :1], stream.temporal_attention[:, 0]
     # Only attention above the even share is coloured, so a stream that looks everywhere shows no colour.
-    above = ((where - where.mean()) / where.amax((2, 3), keepdim=True)).clamp_min(0)
+    above = ((spatial - spatial.mean()) / spatial.amax((2, 3), keepdim=True)).clamp_min(0)
     tint = 0.7 * F.interpolate(above, (_SIDE, _SIDE), mode="bilinear").movedim(1, 3)
     grey = 255 * F.interpolate(frames[:, None].clamp(0, 1), (_SIDE, _SIDE)).movedim(1, 3)
     row = Image.new("RGB", (len(frames) * (_SIDE + _GAP), _SIDE + 3 * _LINE), "white")
@@ -136,6 +140,6 @@ def _row(title: str, frames: Tensor, stream: StreamView) -> Image.Image:
     for t, frame in enumerate((grey * (1 - tint) + tint * torch.tensor(_ORANGE)).byte()):
         left, top = t * (_SIDE + _GAP), _LINE + _SIDE + 2
         row.paste(Image.fromarray(frame.numpy()), (left, _LINE))
-        pen.rectangle((left, top, left + float(_SIDE * when[t] / when.max()), top + 10), _ORANGE)
-        pen.text((left + 2, top + 13), f"frame {t + 1}: {100 * float(when[t]):.0f} %", "black")
+        pen.rectangle((left, top, left + float(_SIDE * temporal[t] / temporal.max()), top + 10), _ORANGE)
+        pen.text((left + 2, top + 13), f"frame {t + 1}: {100 * float(temporal[t]):.0f} %", "black")
     return row

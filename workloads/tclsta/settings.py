@@ -33,7 +33,7 @@ class Settings(ClassificationSettings):
         "actions12", "actions24", "actions42", "nmnist", "dvs-gesture", "ucf101", "hmdb51", "ucf50", "olympic", "own"
     ] = "actions12"
     """`actions12`, `actions24`, `actions42`: generated clips of moving digits with that many classes. `own`: each
-    worker's own data (`--data`). All others: event recordings or video clips in `folder`."""
+    worker's private data (`--data`). All others: event recordings or video clips in `folder`."""
     classes: str = ""
     """For data `own`: names of the classes, separated by commas. Empty means all that the workers have."""
     sensor: str = ""

@@ -16,12 +16,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import TYPE_CHECKING
+
+import torch
 
 from workloads.tclsta.settings import Settings
-
-if TYPE_CHECKING:
-    import torch
 
 
 class Stage(Enum):
@@ -74,17 +72,11 @@ def stage_in_round(settings: Settings, round_number: int) -> Stage:
     return last
 
 
-def _generator() -> torch.Generator:
-    import torch
-
-    return torch.Generator()
-
-
 @dataclass(slots=True)
-class Clock:
+class StageClock:
     """What a model has to know about the current round. The task's `begin_round` sets it."""
 
     stage: Stage = Stage.TOGETHER
     """The part of the model that is trained."""
-    noise: torch.Generator = field(default_factory=_generator)
+    noise: torch.Generator = field(default_factory=torch.Generator)
     """Random generator for dropout. It is seeded for each round, so that repeating a round gives the same bits."""

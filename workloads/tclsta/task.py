@@ -25,7 +25,7 @@ from workloads.tclsta.inference import describe_file_input
 from workloads.tclsta.model import TwoStreams, build
 from workloads.tclsta.plots import plot_attention, plot_clips, plot_confusion, plot_fusion
 from workloads.tclsta.settings import Settings
-from workloads.tclsta.stages import Clock, Stage, stage_in_round
+from workloads.tclsta.stages import Stage, StageClock, stage_in_round
 
 _DROPOUT_STREAM = 103
 _CALIBRATION_CLIPS = 48
@@ -99,7 +99,7 @@ class Tclsta(ClipClassifier[TwoStreams]):
                 temporal=s.temporal,
                 weighted_pool=s.weighted_pool,
                 collaboration=s.collaboration,
-                clock=Clock(),
+                clock=StageClock(),
                 flow=self._flow,
                 neuron=s.neuron,
                 model=s.model,

@@ -13,7 +13,7 @@
         clips         CLASS/NAME.avi, converted from the data set's .seq files
         split         train_test_split/{train,test}/CLASS.txt: one name per line
 
-The clips of a group were cut from one scene or film, and look alike. A partition by group gives them all to one worker.
+The clips of a group were cut from one scene or video and look alike. The partition `group` keeps them on one worker.
 """
 
 from __future__ import annotations
@@ -47,68 +47,72 @@ class Clip(NamedTuple):
     label: int
     """Class, from 0."""
     group: str
-    """The scene or film that the clip was cut from."""
+    """The scene or video that the clip was cut from."""
 
 
-Listed = tuple[tuple[str, ...], list[Clip]]
+ClipList = tuple[tuple[str, ...], list[Clip]]
 """Names of the classes, and the clips of one split."""
 
 
-def ucf101(folder: Path, split: str, number: int) -> Listed:
+def list_ucf101(folder: Path, split: str, number: int) -> ClipList:
     """Clips of UCF101. Arguments and errors are those of `list_clips`."""
-    base = _base(folder, "UCF-101")
+    root = _find_root(folder, "UCF-101")
     path = folder / "ucfTrainTestlist" / f"{split}list{number:02}.txt"
-    entries = _entries(path, _UCF_LINE, "CLASS/v_CLASS_gNN_cNN.avi")
-    classes = _classes(base)
-    return classes, [_clip(base / name, classes, ucf_group(Path(name).stem), where) for where, (name,) in entries]
+    entries = _read_entries(path, _UCF_LINE, "CLASS/v_CLASS_gNN_cNN.avi")
+    classes = _list_classes(root)
+    return classes, [
+        _locate_clip(root / name, classes, parse_ucf_group(Path(name).stem), where) for where, (name,) in entries
+    ]
 
 
-def ucf50(folder: Path, split: str, number: int) -> Listed:
+def list_ucf50(folder: Path, split: str, number: int) -> ClipList:
     """Clips of UCF50. Group `number` is the test set. Arguments and errors are those of `list_clips`."""
-    base = _base(folder, "UCF50")
-    classes = _classes(base)
+    root = _find_root(folder, "UCF50")
+    classes = _list_classes(root)
     # Empty files stay in the list. They are left out when the clips are decoded.
-    files = [path for name in classes for path in list_files(base / name, ENDINGS, empty=True)]
+    files = [path for name in classes for path in list_files(root / name, ENDINGS, empty=True)]
     if strays := [path for path in files if not _UCF.fullmatch(path.stem)]:
         warn_once(
-            f"{base}: left out {len(strays)} clips whose names are not v_CLASS_gNN_cNN: {format_file_names(strays)}"
+            f"{root}: left out {len(strays)} clips whose names are not v_CLASS_gNN_cNN: {format_file_names(strays)}"
         )
-    clips = [_clip(path, classes, ucf_group(path.stem)) for path in files if _UCF.fullmatch(path.stem)]
-    held = f"/g{number:02}"
-    return classes, [clip for clip in clips if clip.group.endswith(held) == (split == "test")]
+    clips = [_locate_clip(path, classes, parse_ucf_group(path.stem)) for path in files if _UCF.fullmatch(path.stem)]
+    test_group = f"/g{number:02}"
+    return classes, [clip for clip in clips if clip.group.endswith(test_group) == (split == "test")]
 
 
-def hmdb51(folder: Path, split: str, number: int) -> Listed:
+def list_hmdb51(folder: Path, split: str, number: int) -> ClipList:
     """Clips of HMDB51. Arguments and errors are those of `list_clips`."""
-    flag, classes, found = {"train": "1", "test": "2"}[split], _classes(folder), []
+    flag, classes, found = {"train": "1", "test": "2"}[split], _list_classes(folder), []
     for name in classes:
         path = folder / "testTrainMulti_7030_splits" / f"{name}_test_split{number}.txt"
-        for where, (file, value) in _entries(path, _HMDB_LINE, "NAME.avi and 0, 1 or 2"):
+        for where, (file, value) in _read_entries(path, _HMDB_LINE, "NAME.avi and 0, 1 or 2"):
             if value == flag:
-                found.append(_clip(folder / name / file, classes, hmdb_group(Path(file).stem), where))
+                found.append(_locate_clip(folder / name / file, classes, parse_hmdb_group(Path(file).stem), where))
     return classes, found
 
 
-def olympic(folder: Path, split: str, _number: int) -> Listed:
+def list_olympic(folder: Path, split: str, _number: int) -> ClipList:
     """Clips of Olympic Sports, which has one split. Arguments and errors are those of `list_clips`."""
-    classes, found = _classes(folder), []
+    classes, found = _list_classes(folder), []
     for name in classes:
-        for where, (file,) in _entries(folder / "train_test_split" / split / f"{name}.txt", _OLYMPIC_LINE, "a name"):
+        for where, (file,) in _read_entries(
+            folder / "train_test_split" / split / f"{name}.txt", _OLYMPIC_LINE, "a name"
+        ):
             stem = Path(file).stem
-            found.append(_clip(folder / name / f"{stem}.avi", classes, stem.rsplit("_", 2)[0], where))
+            found.append(_locate_clip(folder / name / f"{stem}.avi", classes, stem.rsplit("_", 2)[0], where))
     return classes, found
 
 
-FORMATS: dict[str, Callable[[Path, str, int], Listed]] = {
-    "ucf101": ucf101,
-    "hmdb51": hmdb51,
-    "ucf50": ucf50,
-    "olympic": olympic,
+FORMATS: dict[str, Callable[[Path, str, int], ClipList]] = {
+    "ucf101": list_ucf101,
+    "hmdb51": list_hmdb51,
+    "ucf50": list_ucf50,
+    "olympic": list_olympic,
 }
 """The functions that list the clips, by the value of the setting `data`."""
 
 
-def list_clips(data: str, folder: Path, split: str, number: int) -> Listed:
+def list_clips(data: str, folder: Path, split: str, number: int) -> ClipList:
     """List the clips of one split.
 
     Args:
@@ -122,33 +126,31 @@ def list_clips(data: str, folder: Path, split: str, number: int) -> Listed:
         DataError: if a list names a clip that is not in the folder of a class.
     """
     classes, clips = FORMATS[data](folder, split, number)
-    require(
-        len(clips) > 0, f"setting 'folder': expected {split} clips of split {number} of {data} in {folder}, found none"
-    )
+    require(len(clips) > 0, f"setting 'folder': {folder} has no {split} clips for split {number} of {data}")
     return classes, clips
 
 
-def ucf_group(stem: str) -> str:
+def parse_ucf_group(stem: str) -> str:
     """Group CLASS/gNN of a clip named v_CLASS_gNN_cNN. The same number in another class is another group."""
     matched = _UCF.fullmatch(stem)
     if matched is None:
-        raise DataError(f"{stem}: expected a file name v_CLASS_gNN_cNN")
+        raise DataError(f"{stem}: the file name does not have the form v_CLASS_gNN_cNN")
     return f"{stem[2 : matched.start(1) - 2]}/g{matched[1]}"
 
 
-def hmdb_group(stem: str) -> str:
+def parse_hmdb_group(stem: str) -> str:
     """Group of a clip named FILM_CLASS_f_cm_np1_ba_med_0: FILM_CLASS. A clip with another name is its own group."""
     return _HMDB.sub("", stem)
 
 
-def _base(folder: Path, name: str) -> Path:
+def _find_root(folder: Path, name: str) -> Path:
     return folder / name if (folder / name).is_dir() else folder
 
 
-def _classes(base: Path) -> tuple[str, ...]:
-    names = tuple(sorted(path.name for path in base.iterdir() if path.is_dir() and _has_clips(path)))
+def _list_classes(root: Path) -> tuple[str, ...]:
+    names = tuple(sorted(path.name for path in root.iterdir() if path.is_dir() and _has_clips(path)))
     if not names:
-        raise ConfigError(f"setting 'folder': expected a subfolder of clips for each class in {base}, found none")
+        raise ConfigError(f"setting 'folder': {root} has no subfolders with clips; make one for each class")
     return names
 
 
@@ -157,14 +159,14 @@ def _has_clips(folder: Path) -> bool:
     return may_be_data(folder.name) and any(map(may_be_data, files))
 
 
-def _clip(path: Path, classes: tuple[str, ...], group: str, where: str = "") -> Clip:
+def _locate_clip(path: Path, classes: tuple[str, ...], group: str, where: str = "") -> Clip:
     name = path.parent.name
     if name not in classes or ".." in path.parts:
-        raise DataError(f"{where or path}: expected a clip in the folder of a class, got a clip in {name!r}")
+        raise DataError(f"{where or path}: the clip is in {name!r}, not in the folder of a class")
     return Clip(find_video(path.parent, path.name) or path, classes.index(name), group)
 
 
-def _entries(path: Path, pattern: re.Pattern[str], expected: str) -> Iterator[tuple[str, tuple[str, ...]]]:
+def _read_entries(path: Path, pattern: re.Pattern[str], expected: str) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Match each line of a list with a pattern. Returns the place (file and line number) and the matched parts.
 
     A path may be written with backslashes.

@@ -10,7 +10,9 @@ import torch
 from numpy.typing import NDArray
 
 from neuro_engine.calibration import calibrate
+from neuro_engine.models import BuildOptions, build_classifier
 from neuro_engine.network import SpikingNetwork
+from workloads.backbones import choose_width
 from workloads.data.dataset import Dataset, Labelled, Splits
 from workloads.data.synthetic.moving_actions import CLASSES, MovingActions, Split, labels
 from workloads.data.videos import ENDINGS, read_video
@@ -21,7 +23,6 @@ from workloads.samples import Sample
 from workloads.task import AnyTask
 from workloads.tclsta.settings import Settings as TclstaSettings
 from workloads.tclsta.task import Tclsta
-from workloads.video_classification.model import build
 from workloads.video_classification.settings import Settings
 
 _CALIBRATION_CLIPS = 4 * len(CLASSES)
@@ -59,14 +60,10 @@ class VideoClassification(ClassificationTask[Settings, SpikingNetwork]):
         return torch.from_numpy(np.ascontiguousarray(arrays.swapaxes(0, 1)[:, :, None]))
 
     def create_model(self) -> SpikingNetwork:
-        """The network of three convolutions."""
+        """`conv3`, from (T, B, 1, S, S) to (B, classes). Its membranes keep their state through the clip."""
         s = self.settings
-        return build(
-            classes=len(CLASSES),
-            size=s.size,
-            channels=s.channels,
-            leak=s.leak if s.carry_state else 0.0,
-        )
+        options = BuildOptions(width=choose_width("conv3", s.channels), leak=s.leak if s.carry_state else 0.0)
+        return build_classifier("conv3", len(CLASSES), in_channels=1, size=s.size, options=options)
 
     def calibrate(self, model: SpikingNetwork) -> None:
         """Set the gains of the layers in place. Uses clips of scans that neither training nor test uses."""

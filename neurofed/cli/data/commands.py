@@ -43,8 +43,8 @@ def check(folder: Path, workload: str, preset: str, as_json: bool) -> None:
     from workloads.data.private.check import find_unreadable
     from workloads.own_data import Layout, list_examples
 
-    settings = registry.settings_of(RunSpec(workload=workload, preset=preset, data=registry.OWN))
-    layout = registry.layout_of(settings) or Layout(())
+    settings = registry.resolve_settings(RunSpec(workload=workload, preset=preset, data=registry.OWN))
+    layout = registry.find_layout(settings) or Layout(())
     with _convert_read_errors(folder):
         examples = list_examples(folder, layout)
         with _show_progress(len(examples), "opening files") as step:

@@ -48,7 +48,7 @@ def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Pat
         )
     checkpoint = load_latest_checkpoint(folder)
     with pause_garbage_collection():
-        task = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)
+        task = registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)
     scores = next((view.metrics for view in reversed(snapshot.rounds) if view.metrics), snapshot.initial_metrics)
     result = task.caption(checkpoint.model, dict(scores), video, boxes)  # type: ignore[attr-defined]
     target = picture or folder / "captions" / f"{_get_output_stem(video)}.png"

@@ -175,7 +175,7 @@ def _load_from_run(run_id: str, out: Path) -> _Upscaler:
 
     events = find_event_log(out, run_id)
     run = fold_log(events).spec
-    task: Any = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)
+    task: Any = registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)
     if type(task) is not SuperResolution:  # a plug-in promises no more than the method `upscale`
         upscale = as_task(task).upscaler()
         if upscale is None:
@@ -185,5 +185,5 @@ def _load_from_run(run_id: str, out: Path) -> _Upscaler:
     student = task.load_model(load_latest_checkpoint(events.parent).model)
     return _Upscaler(
         lambda source, target, progress: upscale_file(task.enlarger(student, progress), source, target),
-        student if registry.settings_of(run).upsampler == "bicubic" else None,
+        student if registry.resolve_settings(run).upsampler == "bicubic" else None,
     )

@@ -41,7 +41,7 @@ def run_of(workload="image-classification", settings=SETTINGS):
 def train(app, run, number, node):
     """Do the task of a round, and return the bits of the trained model."""
     flower.set_identity(1, 2)
-    task = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)
+    task = registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)
     entries = {"server-round": number, "partition-id": 0, "num-partitions": 1}
     config = ConfigRecord({**spec.to_run_config(run), **entries})
     records = RecordDict({"arrays": flower.to_record(state_arrays(task.build_model())), "config": config})
@@ -92,7 +92,7 @@ def test_before_there_is_a_trained_model_the_worker_says_so(board):
 
 def test_the_answer_is_that_of_neurofed_predict_with_the_run_and_the_round(board):
     status, answer = ask(board.url, path="/predict?top=2", body=board.picture.read_bytes())
-    task = registry.load(board.run.workload).prepare(registry.settings_of(board.run), 0)
+    task = registry.load(board.run.workload).prepare(registry.resolve_settings(board.run), 0)
     same = Predictor(task, task.file_input(), state_arrays(task.build_model()), board.model.in_use.predictor.chip)
     assert (status, answer) == (
         200,

@@ -17,9 +17,9 @@ from neurofed import metrics, spec
 from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import Trainer
 from workloads import device, registry
-from workloads.parameters import on_loan, release, state_arrays
+from workloads.parameters import loaded_state, release, state_arrays
 from workloads.tclsta.collaboration import Dropout
-from workloads.tclsta.stages import Clock
+from workloads.tclsta.stages import StageClock
 
 SMALL = {
     "interpolation": {"images": "2", "size": "24", "passes": "1"},
@@ -47,7 +47,7 @@ def _run(workload):
 
 def _trained(run):
     """Everything that a worker gets from a round of one step: the bits of its model, its metrics, and the scores."""
-    task = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)
+    task = registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)
     model = task.build_model()
     task.calibrate(model)
     trainer = Trainer(spec.to_run_config(run), "core20_28nm")
@@ -104,7 +104,7 @@ def test_an_overflow_on_the_device_is_seen_without_a_copy_that_may_be_late(monke
 
 def test_the_aggregator_evaluates_on_another_device(monkeypatch):
     run = _run("video-classification")
-    task = registry.load(run.workload).prepare(registry.settings_of(run), run.seed)
+    task = registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)
     model = task.build_model()
     task.calibrate(model)
     arrays, expected = state_arrays(model), task.evaluate(model)
@@ -112,7 +112,7 @@ def test_the_aggregator_evaluates_on_another_device(monkeypatch):
     with pretend() as gpu:
         monkeypatch.setattr(device, "_gpu", [gpu])
         device.place(model)
-        with on_loan(model, arrays):
+        with loaded_state(model, arrays):
             assert {parameter.device for parameter in model.parameters()} == {gpu}
             assert task.evaluate(model) == expected
     assert not any(parameter.numel() for parameter in model.parameters())
@@ -143,7 +143,7 @@ def test_the_dropout_of_tclsta_is_the_same_on_another_device():
     x = torch.rand(4, 3, 5, generator=torch.Generator().manual_seed(0))
 
     def dropped(x):
-        return Dropout(Clock(noise=torch.Generator().manual_seed(2)))(x)
+        return Dropout(StageClock(noise=torch.Generator().manual_seed(2)))(x)
 
     with pretend() as gpu:
         assert torch.equal(dropped(x.to(gpu)).cpu(), dropped(x))

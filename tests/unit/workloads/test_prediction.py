@@ -35,7 +35,7 @@ def prepare(workload, **settings):
 
 
 def brought(task, folder, workload):
-    own = OwnData(folder, list_examples(folder, registry.layout_of(workload.WORKLOAD.presets["tiny"])))
+    own = OwnData(folder, list_examples(folder, registry.find_layout(workload.WORKLOAD.presets["tiny"])))
     task.use_own_data(own)
     return own
 

@@ -6,9 +6,9 @@ import pytest
 import torch
 import torch.nn.functional as F
 
-from workloads.tclsta.collaboration import CoAttention, CollaborationHead, Dropout, Fusion, Guided
-from workloads.tclsta.heads import Saliency, StreamHeads, TemporalAttention, weighted_pool
-from workloads.tclsta.stages import Clock
+from workloads.tclsta.collaboration import CoAttention, CollaborationHead, Dropout, Fusion, GuidedAttention
+from workloads.tclsta.heads import SpatialAttention, StreamHeads, TemporalAttention, weighted_pool
+from workloads.tclsta.stages import StageClock
 
 
 def keep(x):
@@ -51,7 +51,7 @@ def test_pooling_weighs_positions_by_the_softmax_of_the_map():
 
 
 def test_the_class_activation_map_is_that_of_the_class_that_scores_highest():
-    saliency = Saliency(1, 2, 2)
+    saliency = SpatialAttention(1, 2, 2)
     with torch.no_grad():
         saliency.conv.weight.zero_()
         saliency.conv.weight[:, 0, 1, 1] = torch.tensor([1.0, -1.0])  # filters relu(x) and relu(-x)
@@ -132,12 +132,12 @@ def test_a_streams_score_is_the_mean_of_its_heads():
 def test_heads_that_were_never_trained_score_all_classes_alike():
     heads = StreamHeads(3, 5, 4, temporal="lstm", weighted=True)
     torch.testing.assert_close(heads(noise(6, 2, 3, 3, 3), keep).probability, torch.full((2, 4), 0.25))
-    co = CoAttention(3, 5, 4, Clock()).eval()
+    co = CoAttention(3, 5, 4, StageClock()).eval()
     assert torch.equal(co(noise(6, 2, 3), noise(6, 2, 3, seed=2))[0], torch.zeros(2, 4))
 
 
 def test_guided_attention_by_hand():
-    attend = Guided(1, Clock(), guided=True).eval()
+    attend = GuidedAttention(1, StageClock(), guided=True).eval()
     fill(attend, 1.0)
     with torch.no_grad():
         attend.key.bias.zero_()
@@ -149,7 +149,7 @@ def test_guided_attention_by_hand():
 
 
 def test_alternating_co_attention_by_hand():
-    co = CoAttention(1, 1, 2, Clock()).eval()
+    co = CoAttention(1, 1, 2, StageClock()).eval()
     fill(co, 1.0)
     for layer in (co.static_in, co.motion_in, co.hidden, co.out):
         torch.nn.init.zeros_(layer.bias)
@@ -174,7 +174,7 @@ def test_alternating_co_attention_by_hand():
 
 
 def test_each_stream_guides_the_others_attention():
-    co = random_parameters(CoAttention(3, 4, 5, Clock())).eval()
+    co = random_parameters(CoAttention(3, 4, 5, StageClock())).eval()
     static, motion = noise(6, 2, 3), noise(6, 2, 3, seed=2)
     _, on_static, on_motion = co(static, motion)
     assert not torch.allclose(co(static, 2 * motion)[1], on_static, atol=1e-4)
@@ -222,7 +222,7 @@ def test_fusion_learns_which_stream_knows_a_class():
     ],
 )
 def test_each_ablation_has_its_parts(kind, weights, attends, losses):
-    head = CollaborationHead(kind, 3, 5, 4, Clock()).eval()
+    head = CollaborationHead(kind, 3, 5, 4, StageClock()).eval()
     learned = None if head.fusion is None or head.fusion.logits is None else len(head.fusion.logits)
     assert (learned, head.coattention is not None) == (weights, attends)
     p, q = noise(2, 4).softmax(1), noise(2, 4, seed=2).softmax(1)
@@ -234,7 +234,7 @@ def test_each_ablation_has_its_parts(kind, weights, attends, losses):
 
 
 def test_dropout_draws_from_the_clock_and_from_nothing_else():
-    clock = Clock()
+    clock = StageClock()
     drop, x = Dropout(clock), torch.ones(1000)
     state = torch.get_rng_state()
     clock.noise.manual_seed(5)

@@ -30,7 +30,7 @@ def prepare(seed=0, **given):
 
 
 def own(folder, decoded=None):
-    return OwnData(folder, list_examples(folder, registry.layout_of(WORKLOAD.presets["small"])), decoded)
+    return OwnData(folder, list_examples(folder, registry.find_layout(WORKLOAD.presets["small"])), decoded)
 
 
 def moving(way, start=0, columns=64, rows=64):
@@ -152,7 +152,7 @@ def test_settings_that_do_not_fit_are_refused(given, says):
 @pytest.mark.parametrize(("workload", "preset"), [("tclsta", "small"), ("video-classification", "full")])
 def test_runs_with_data_use_what_workers_bring(workload, preset):
     run = RunSpec(workload=workload, preset=preset, data="camera", settings={"classes": "a,b"})
-    assert registry.settings_of(run).data == "own"
+    assert registry.resolve_settings(run).data == "own"
     with pytest.raises(ConfigError, match="unknown setting 'takes'"):
         registry.load(workload).settings(preset, {"takes": "images"})
 

@@ -17,7 +17,7 @@ from neurofed.errors import ConfigError, DataError
 from workloads.partition import by_group
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.datasets import load_splits
-from workloads.tclsta.videos import hmdb_group, list_clips, ucf_group
+from workloads.tclsta.videos import list_clips, parse_hmdb_group, parse_ucf_group
 
 CLIPS = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "video" / "ucf101_clips"
 
@@ -75,7 +75,7 @@ def test_a_list_of_ucf101_however_it_was_saved(tmp_path, line, encoding):
 def test_a_line_that_names_no_clip_is_told_with_its_list(tmp_path, line):
     touch(tmp_path, "Dive/v_Dive_g01_c01.avi", "ucfTrainTestlist/trainlist01.txt")
     (tmp_path / "ucfTrainTestlist" / "trainlist01.txt").write_text(f"Dive/v_Dive_g01_c01.avi 1\n\n{line}\n")
-    with pytest.raises(DataError, match=r"trainlist01\.txt, line 3: expected"):
+    with pytest.raises(DataError, match=r"trainlist01\.txt, line 3: (expected|the clip is in)"):
         list_clips("ucf101", tmp_path, "train", 1)
 
 
@@ -83,7 +83,7 @@ def test_ucf50_leaves_one_group_out(tmp_path):
     touch(tmp_path, *(f"{name}/v_{name}_g{g:02}_c01.avi" for name in ("Dive", "Bow") for g in (1, 2, 12)))
     assert [group for *_, group in found("ucf50", tmp_path, "test", 2)] == ["Bow/g02", "Dive/g02"]
     assert len(found("ucf50", tmp_path, "train", 2)) == 4
-    with pytest.raises(ConfigError, match=r"expected test clips of split 7 of ucf50 in .*, found none"):
+    with pytest.raises(ConfigError, match=r"has no test clips for split 7 of ucf50"):
         list_clips("ucf50", tmp_path, "test", 7)
 
 
@@ -134,10 +134,10 @@ def test_olympic_sports_has_a_list_for_each_class(tmp_path):
 
 
 def test_groups_are_scenes_of_a_class():
-    assert ucf_group("v_HandstandPushups_g25_c07") == "HandstandPushups/g25"
-    assert hmdb_group("A_Film_brush_hair_u_nm_np2_le_goo_9") == "A_Film_brush_hair"
+    assert parse_ucf_group("v_HandstandPushups_g25_c07") == "HandstandPushups/g25"
+    assert parse_hmdb_group("A_Film_brush_hair_u_nm_np2_le_goo_9") == "A_Film_brush_hair"
     with pytest.raises(DataError, match="v_CLASS_gNN_cNN"):
-        ucf_group("clip")
+        parse_ucf_group("clip")
 
 
 @given(st.lists(st.sampled_from("abcdefgh"), min_size=8, max_size=60), st.integers(1, 3), st.integers(0, 9))
@@ -155,13 +155,13 @@ def test_no_group_is_in_two_parts_and_no_clip_is_lost(groups, parts, seed):
 @pytest.mark.parametrize("method", ["dis", "farneback", "tvl1"])
 def test_flow_of_a_moved_picture_is_its_movement(method):
     need("cv2", "video")
-    from workloads.tclsta.decoding import flow
+    from workloads.tclsta.decoding import compute_flow
 
     noise = np.random.default_rng(0).random((13, 13))
     import cv2
 
     large = cv2.resize((255 * noise).astype(np.uint8), (104, 104), interpolation=cv2.INTER_CUBIC)
-    moved = flow(large[4:100, 4:100], large[3:99, 2:98], method)[:, 24:72, 24:72]
+    moved = compute_flow(large[4:100, 4:100], large[3:99, 2:98], method)[:, 24:72, 24:72]
     assert np.median(moved[0]) == pytest.approx(2.0, abs=0.25)
     assert np.median(moved[1]) == pytest.approx(1.0, abs=0.25)
 

@@ -25,7 +25,7 @@ def make_run(workload, rounds=None, **settings):
 
 def make_task(run):
     run = spec.from_run_config(spec.to_run_config(run))  # as a worker gets it
-    return as_task(registry.load(run.workload).prepare(registry.settings_of(run), run.seed))
+    return as_task(registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed))
 
 
 def step_twice(workload, gradient, **settings):

@@ -8,7 +8,7 @@ from support import need
 
 from neurofed.errors import DataError
 from workloads.data.videos import check_video, read_video
-from workloads.tclsta.decoding import SIDE, read_pairs
+from workloads.tclsta.decoding import DECODED_SIDE, read_pairs
 from workloads.video_captioning.datasets import read_clip
 
 av = need("av", "video")
@@ -59,9 +59,9 @@ def test_films_are_upright(tmp_path, shown, right):
     quarters = right(np.array([[240, 120], [0, 0]]))
     assert read_video(path, 32).frames[0][corners] == pytest.approx(quarters, abs=8)
     assert read_clip(path, 2, 32)[0][corners] * 255 == pytest.approx(quarters, abs=8)
-    assert read_pairs(path, 2)[0, 1][np.ix_([SIDE // 4, 3 * SIDE // 4], [SIDE // 4, 3 * SIDE // 4])] == pytest.approx(
-        quarters, abs=8
-    )
+    assert read_pairs(path, 2)[0, 1][
+        np.ix_([DECODED_SIDE // 4, 3 * DECODED_SIDE // 4], [DECODED_SIDE // 4, 3 * DECODED_SIDE // 4])
+    ] == pytest.approx(quarters, abs=8)
 
 
 @pytest.mark.parametrize("ending", ["mp4", "mkv"])

@@ -40,7 +40,7 @@ def trainer(photos, **settings):
     run = spec.default_spec()
     overrides = {key: str(value) for key, value in (SETTINGS | settings).items()}
     run.MergeFrom(RunSpec(workload="interpolation", preset="tiny", data="album", settings=overrides))
-    assert registry.settings_of(run).data == "own"
+    assert registry.resolve_settings(run).data == "own"
     made = Trainer(spec.to_run_config(run), "core20_28nm")
     made.task.use_own_data(photos)
     return made

@@ -96,7 +96,7 @@ def test_a_round_done_again_has_the_same_bits_and_another_one_other_patches(chec
     run = spec.default_spec()
     settings = {"teacher": str(checkpoint), "own_patches": "1"}
     run.MergeFrom(RunSpec(workload="super-resolution", preset="tiny", seed=1, data="camera", settings=settings))
-    assert registry.settings_of(run).data == "own"
+    assert registry.resolve_settings(run).data == "own"
     trained = []
     for number in (1, 1, 2):
         trainer = Trainer(spec.to_run_config(run), "core20_28nm")

@@ -145,7 +145,7 @@ def test_a_worker_trains_on_its_clips_and_a_round_done_again_has_the_same_bits(c
     run = spec.default_spec()
     settings = {"vocabulary": str(vocabulary)}
     run.MergeFrom(RunSpec(workload="video-captioning", preset="tiny", seed=1, data="door", settings=settings))
-    assert registry.settings_of(run).data == "own"
+    assert registry.resolve_settings(run).data == "own"
     results = []
     for _ in range(2):
         trainer = Trainer(spec.to_run_config(run), "core20_28nm")
