@@ -46,5 +46,5 @@ def loss(outputs: Tensor, targets: Tensor) -> Tensor:
 group = CoreGroup(ours, Chip.load("core20_28nm"))
 step = group.train_step(frames, torch.tensor([3, 1, 4, 1]), loss, torch.optim.Adam(ours.parameters()))
 assert step.trace is not None
-bill = group.compute_cost(step.trace)
-print(f"a training step: {bill.energy_j * 1e6:.2f} µJ, {bill.cycles:,} cycles, {bill.dram_total_bytes:,} DRAM bytes")
+cost = group.compute_cost(step.trace)
+print(f"a training step: {cost.energy_j * 1e6:.2f} µJ, {cost.cycles:,} cycles, {cost.dram_total_bytes:,} DRAM bytes")

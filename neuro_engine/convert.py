@@ -84,8 +84,8 @@ def join_inputs(*inputs: Tensor) -> Tensor:
     """
     if len({x.shape[:2] for x in inputs}) != 1:
         raise ValueError(
-            f"expected inputs (T, B, ...) with the same T and B, got {[tuple(x.shape) for x in inputs]}: repeat a "
-            f"picture with encoding.direct"
+            f"expected inputs (T, B, ...) with the same T and B, got {[tuple(x.shape) for x in inputs]}: repeat an "
+            "image with encoding.direct"
         )
     return torch.cat([x.reshape(*x.shape[:2], -1) for x in inputs], 2)
 
@@ -98,7 +98,7 @@ def _convert(
     analog_input: bool,
 ) -> SpikingNetwork:
     if example is None and output is not None:
-        raise ValueError("output= needs example=, a batch as the network takes it")
+        raise ValueError("output= needs example=, an input batch of the network")
     cached = functools.cache(neurons_of)
     nodes, last, steps = (
         _record_sequential(module, cached) if example is None else record_forward(module, cached, example, output)
@@ -120,7 +120,7 @@ def _record_sequential(module: nn.Module, neurons_of: NeuronsOf) -> tuple[dict[s
             if (neurons_of(part) is not None or kind == "SynapseFilter") and seen.setdefault(part, name) != name:
                 raise ValueError(f"this module was already used as {seen[part]}: use a copy (copy.deepcopy) here")
             if getattr(part, "decode", None):
-                raise ValueError("neurons that decode need example=, a batch as the network takes it")
+                raise ValueError("neurons that decode need example=, an input batch of the network")
             if name in nodes:
                 raise ValueError(f"two layers are named {name!r} after dots are replaced by _: rename one of them")
         nodes[name] = Node(part, (last,))
@@ -132,8 +132,8 @@ def _flatten_layers(module: nn.Module, name: str = "") -> Iterator[tuple[str, nn
     """The layers in order, also those in containers. A module that is used twice comes twice."""
     if type(module).__name__ not in _CONTAINERS and type(module).forward is not nn.Sequential.forward:
         raise ValueError(
-            f"{name or 'the network'}: expected an nn.Sequential, got {type(module).__name__}. To convert a network "
-            f"with a forward method of its own, pass example=, a batch as it takes it"
+            f"{name or 'the network'}: {type(module).__name__} is not an nn.Sequential; to convert a network with its "
+            "own forward method, pass an input batch as example="
         )
     for key, part in iter_children(module):
         inner = f"{name}_{key}" if name else key

@@ -35,13 +35,13 @@ def choose_device(name: str = "auto") -> torch.device:
     """
     match = _NAME.fullmatch(name)
     if match is None:
-        raise DeviceError(f"expected auto, cpu, cuda or cuda:N as the device, got {name!r}")
+        raise DeviceError(f"unknown device {name!r}; use auto, cpu, cuda or cuda:N")
     count = 0 if name == "cpu" else torch.cuda.device_count()
     if name == "cpu" or (name == "auto" and not count):
         return torch.device("cpu")
     index = int(match[2] or 0)
     if index >= count:
-        raise DeviceError(f"expected the GPU cuda:{index}, got {_describe_available_gpus(count)}, or use cpu")
+        raise DeviceError(f"there is no GPU cuda:{index}: {_describe_available_gpus(count)}, or use cpu")
     device = torch.device("cuda", index)
     try:
         _run_operation(device)
@@ -60,7 +60,7 @@ def _run_operation(device: torch.device) -> None:
 
 
 def describe_device(device: torch.device) -> str:
-    """The name of a device for people, such as `cpu` or `cuda:0 (NVIDIA H200)`."""
+    """The name of a device for display, such as `cpu` or `cuda:0 (NVIDIA H200)`."""
     return f"{device} ({torch.cuda.get_device_name(device)})" if device.type == "cuda" else str(device)
 
 
@@ -85,10 +85,10 @@ def make_deterministic() -> None:
 def _describe_available_gpus(count: int) -> str:
     """The GPUs that torch finds, and what to do if that is too few."""
     if count:
-        return f"only {', '.join(f'cuda:{index}' for index in range(count))}: choose one of these"
+        return f"choose one of {', '.join(f'cuda:{index}' for index in range(count))}"
     if not (torch.version.cuda or torch.version.hip):
-        return f"torch {torch.__version__}, which is for CPUs only: install a torch for CUDA"
-    return "none: check the driver, for example with nvidia-smi"
+        return f"torch {torch.__version__} is for CPUs only; install a torch for CUDA"
+    return "torch finds none; check the driver, for example with nvidia-smi"
 
 
 def _main() -> None:

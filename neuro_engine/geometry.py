@@ -98,13 +98,13 @@ class Geometry:
     @property
     def forward(self) -> Gemm:
         """FP of one group: output pixels x (inputs x kernel positions, mean of a pixel) x output channels."""
-        k = _ceil_div(self.in_channels // self.groups * self.taps * self._walked, self.out_pixels)
+        k = ceil_div(self.in_channels // self.groups * self.taps * self._walked, self.out_pixels)
         return Gemm(self.out_pixels, k, self.out_channels // self.groups)
 
     @property
     def backward(self) -> Gemm:
         """BP of one group: input pixels x (outputs x kernel positions, mean of a pixel) x input channels."""
-        k = _ceil_div(self.out_channels // self.groups * self.taps * self._walked, self.in_pixels)
+        k = ceil_div(self.out_channels // self.groups * self.taps * self._walked, self.in_pixels)
         return Gemm(self.in_pixels, k, self.in_channels // self.groups)
 
     @property
@@ -118,5 +118,6 @@ class Geometry:
         return self.in_pixels if self.transposed else self.out_pixels
 
 
-def _ceil_div(dividend: int, divisor: int) -> int:
+def ceil_div(dividend: int, divisor: int) -> int:
+    """Divide whole numbers, and round up."""
     return -(-dividend // divisor)

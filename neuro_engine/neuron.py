@@ -129,7 +129,9 @@ def fire(
         ValueError: if the neuron has several spikes in a step.
     """
     if neuron.max_spikes > 1:
-        raise ValueError(f"expected max_spikes=1, got {neuron.max_spikes}: use the layer Neurons for several spikes")
+        raise ValueError(
+            f"max_spikes={neuron.max_spikes} is not supported here; use the layer Neurons for several spikes"
+        )
     storage = storage or current.dtype
     dtype = _compute_type(storage)
     factor, gain = _leak_and_gain(neuron, leak, dtype)

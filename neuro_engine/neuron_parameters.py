@@ -61,7 +61,7 @@ class LIF:
             if not 0.0 <= getattr(self, name) <= 1.0:
                 raise ValueError(f"expected {name} to be from 0 to 1, got {getattr(self, name)!r}")
         if self.reset not in ("hard", "soft", "none"):
-            raise ValueError(f"expected a reset of 'hard', 'soft' or 'none', got {self.reset!r}")
+            raise ValueError(f"unknown reset {self.reset!r}; use 'hard', 'soft' or 'none'")
         if self.learn_leak and not 0.0 < self.leak < 1.0:
             raise ValueError(f"with learn_leak, expected a leak above 0 and below 1, got {self.leak!r}")
         if self.decay_input and not self.learn_leak:
@@ -100,7 +100,7 @@ def leaky(beta: float, threshold: float = 1.0, reset_mechanism: str = "subtract"
     """
     resets: dict[str, Reset] = {"subtract": "soft", "zero": "hard", "none": "none"}
     if reset_mechanism not in resets:
-        raise ValueError(f"expected a reset_mechanism of {sorted(resets)}, got {reset_mechanism!r}")
+        raise ValueError(f"unknown reset_mechanism {reset_mechanism!r}; use one of {sorted(resets)}")
     reset = resets[reset_mechanism]
     if reset == "soft" and beta == 0.0:
         raise ValueError("reset_mechanism 'subtract' needs a beta above 0, got 0: use 'zero' or 'none'")
@@ -166,7 +166,7 @@ def if_node(v_threshold: float = 1.0, v_reset: float | None = 0.0, detach_reset:
 
 def _node_reset(v_reset: float | None) -> Reset:
     if v_reset not in (None, 0.0):
-        raise ValueError(f"expected v_reset to be 0.0, or None to subtract the threshold, got {v_reset!r}")
+        raise ValueError(f"v_reset={v_reset!r} is not supported; use 0.0, or None to subtract the threshold")
     return "soft" if v_reset is None else "hard"
 
 

@@ -32,7 +32,7 @@ def margins_of(padding: int | tuple[int, int] | str, kernel: tuple[int, int], st
         return columns, columns, rows, rows
     if padding != "valid" and (padding, stride) != ("same", 1):
         raise ValueError(
-            f"expected as padding a number, 'valid', or 'same' with a stride of 1, got {padding!r} with stride {stride}"
+            f"padding={padding!r} with stride {stride} is not supported; use a number, 'valid', or 'same' with stride 1"
         )
     rows, columns = (dilation * (side - 1) if padding == "same" else 0 for side in kernel)
     return columns // 2, columns - columns // 2, rows // 2, rows - rows // 2

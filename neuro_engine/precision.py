@@ -62,7 +62,7 @@ def precision(name: str) -> Precision:
     try:
         return PRECISIONS[name]
     except KeyError:
-        raise ValueError(f"expected a precision of {sorted(PRECISIONS)}, got {name!r}") from None
+        raise ValueError(f"unknown precision {name!r}; use one of {sorted(PRECISIONS)}") from None
 
 
 class LossScaler:

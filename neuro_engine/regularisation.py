@@ -78,7 +78,7 @@ def rate_penalty(spikes: Iterable[Tensor], target: float, weight: float = 1.0) -
         raise ValueError(f"expected a weight of at least 0, got {weight!r}")
     rates = [firing_rate(s) for s in spikes]
     if not rates:
-        raise ValueError("expected the spikes of at least one layer, got none")
+        raise ValueError("there are no spikes; run the network inside collect_spikes first")
     return weight * torch.stack([(rate - target).relu().square() for rate in rates]).mean()
 
 

@@ -65,7 +65,7 @@ class Surrogate:
 
     def __post_init__(self) -> None:
         if self.name not in _DERIVATIVES:
-            raise ValueError(f"expected a surrogate of {sorted(_DERIVATIVES)}, got {self.name!r}")
+            raise ValueError(f"unknown surrogate {self.name!r}; use one of {sorted(_DERIVATIVES)}")
         if self.scale <= 0:
             raise ValueError(f"expected a scale above 0 for {self.name}, got {self.scale!r}")
 

@@ -113,8 +113,20 @@ class Synapse(Protocol):
 _ONE = torch.ones(1, dtype=torch.int32)
 
 
+class _OutputsFirst:
+    """A synapse whose weights have the output channels on their first axis."""
+
+    def by_output(self, weight: Tensor) -> Tensor:
+        """See `Synapse`."""
+        return weight.flatten(1)
+
+    def from_rows(self, rows: Tensor, weight_shape: torch.Size) -> Tensor:
+        """See `Synapse`."""
+        return rows.view(weight_shape)
+
+
 @dataclass(frozen=True, slots=True)
-class LinearSynapse:
+class LinearSynapse(_OutputsFirst):
     """All to all: x (N, I), weight (O, I), current (N, O)."""
 
     groups: ClassVar[int] = 1
@@ -139,14 +151,6 @@ class LinearSynapse:
     def output_shape(self, input_shape: torch.Size, weight_shape: torch.Size) -> torch.Size:
         """See `Synapse`."""
         return torch.Size((input_shape[0], weight_shape[0]))
-
-    def by_output(self, weight: Tensor) -> Tensor:
-        """See `Synapse`."""
-        return weight.flatten(1)
-
-    def from_rows(self, rows: Tensor, weight_shape: torch.Size) -> Tensor:
-        """See `Synapse`."""
-        return rows.view(weight_shape)
 
     def dense_ops(self, input_shape: torch.Size, weight_shape: torch.Size) -> int:
         """See `Synapse`."""
@@ -248,8 +252,24 @@ def _convolution_backward(
     return result
 
 
+class _OnMaps:
+    """What convolutions and transposed convolutions share."""
+
+    def bias_gradient(self, grad: Tensor) -> Tensor:
+        """See `Synapse`."""
+        return grad.sum((0, 2, 3))
+
+    def forward_ops(self: Synapse, x_counts: Tensor, weight_shape: torch.Size) -> Tensor:
+        """See `Synapse`."""
+        return _weighted_ops(x_counts, self.forward_partners(x_counts.shape, weight_shape))
+
+    def backward_ops(self: Synapse, grad_counts: Tensor, input_shape: torch.Size, weight_shape: torch.Size) -> Tensor:
+        """See `Synapse`."""
+        return _weighted_ops(grad_counts, self.backward_partners(input_shape, weight_shape))
+
+
 @dataclass(frozen=True, slots=True)
-class ConvSynapse:
+class ConvSynapse(_OutputsFirst, _OnMaps):
     """Convolution: x (N, I, H, W), weight (O, I / groups, kh, kw), current (N, O, H', W')."""
 
     stride: int = 1
@@ -276,10 +296,6 @@ class ConvSynapse:
         weight = torch.empty(weight_shape, dtype=grad.dtype, device=grad.device)
         return _convolution_backward(grad, x, weight, self, of_input=False)
 
-    def bias_gradient(self, grad: Tensor) -> Tensor:
-        """See `Synapse`."""
-        return grad.sum((0, 2, 3))
-
     def output_shape(self, input_shape: torch.Size, weight_shape: torch.Size) -> torch.Size:
         """See `Synapse`."""
         sides = (
@@ -287,14 +303,6 @@ class ConvSynapse:
             for side, k in zip(input_shape[2:], weight_shape[2:], strict=True)
         )
         return torch.Size((input_shape[0], weight_shape[0], *sides))
-
-    def by_output(self, weight: Tensor) -> Tensor:
-        """See `Synapse`."""
-        return weight.flatten(1)
-
-    def from_rows(self, rows: Tensor, weight_shape: torch.Size) -> Tensor:
-        """See `Synapse`."""
-        return rows.view(weight_shape)
 
     def dense_ops(self, input_shape: torch.Size, weight_shape: torch.Size) -> int:
         """See `Synapse`."""
@@ -311,14 +319,6 @@ class ConvSynapse:
         rows, columns = self._axes(input_shape, weight_shape)
         return FanOut(rows.inputs_met, columns.inputs_met, weight_shape[1])
 
-    def forward_ops(self, x_counts: Tensor, weight_shape: torch.Size) -> Tensor:
-        """See `Synapse`."""
-        return _weighted_ops(x_counts, self.forward_partners(x_counts.shape, weight_shape))
-
-    def backward_ops(self, grad_counts: Tensor, input_shape: torch.Size, weight_shape: torch.Size) -> Tensor:
-        """See `Synapse`."""
-        return _weighted_ops(grad_counts, self.backward_partners(input_shape, weight_shape))
-
     def weight_ops(self, grad_counts: Tensor, x_counts: Tensor, weight_shape: torch.Size) -> Tensor:
         """See `Synapse`."""
         return _count_pairs(x_counts, grad_counts, weight_shape[2:], self.stride, self.padding, self.dilation)
@@ -329,7 +329,7 @@ class ConvSynapse:
 
 
 @dataclass(frozen=True, slots=True)
-class ConvTransposeSynapse:
+class ConvTransposeSynapse(_OnMaps):
     """Transposed convolution: x (N, I, H, W), weight (I, O / groups, kh, kw), current (N, O, H', W').
 
     It computes what BP computes for a convolution from O to I channels.
@@ -357,10 +357,6 @@ class ConvTransposeSynapse:
         """See `Synapse`."""
         weight = torch.empty(weight_shape, dtype=grad.dtype, device=grad.device)
         return _convolution_backward(x, grad, weight, self, of_input=False)
-
-    def bias_gradient(self, grad: Tensor) -> Tensor:
-        """See `Synapse`."""
-        return grad.sum((0, 2, 3))
 
     def output_shape(self, input_shape: torch.Size, weight_shape: torch.Size) -> torch.Size:
         """See `Synapse`."""
@@ -393,14 +389,6 @@ class ConvTransposeSynapse:
         """See `Synapse`."""
         rows, columns = self._axes(input_shape, weight_shape)
         return FanOut(rows.outputs_met, columns.outputs_met, weight_shape[0] // self.groups)
-
-    def forward_ops(self, x_counts: Tensor, weight_shape: torch.Size) -> Tensor:
-        """See `Synapse`."""
-        return _weighted_ops(x_counts, self.forward_partners(x_counts.shape, weight_shape))
-
-    def backward_ops(self, grad_counts: Tensor, input_shape: torch.Size, weight_shape: torch.Size) -> Tensor:
-        """See `Synapse`."""
-        return _weighted_ops(grad_counts, self.backward_partners(input_shape, weight_shape))
 
     def weight_ops(self, grad_counts: Tensor, x_counts: Tensor, weight_shape: torch.Size) -> Tensor:
         """See `Synapse`."""

@@ -18,7 +18,7 @@ def read_text(path: Path) -> str:
         ValueError: if the file is too large or is not text.
     """
     if (size := path.stat().st_size) > _MAX_BYTES:
-        raise ValueError(f"expected a file of at most {_MAX_BYTES:,} bytes, got {size:,}")
+        raise ValueError(f"the file is too large: {size:,} bytes, but at most {_MAX_BYTES:,} are allowed")
     with path.open("rb") as file:
         data = file.read(_MAX_BYTES)  # limited again, because a pipe reports no size
     wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
@@ -26,9 +26,13 @@ def read_text(path: Path) -> str:
         text = data.decode("utf-16" if wide else "utf-8-sig")
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
-        raise ValueError(f"line {line}: expected UTF-8 text, got the byte 0x{error.object[error.start]:02x}") from None
+        raise ValueError(
+            f"line {line} is not UTF-8 (byte 0x{error.object[error.start]:02x}); save the file as UTF-8"
+        ) from None
     if "\0" in text:
-        raise ValueError("expected UTF-8 text, got zero bytes: the file may be UTF-16 without a byte order mark")
+        raise ValueError(
+            "the file contains zero bytes, so it may be UTF-16 without a byte order mark; save it as UTF-8"
+        )
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
@@ -37,4 +41,4 @@ def read_toml(path: Path) -> dict[str, Any]:
     try:
         return tomllib.loads(read_text(path))
     except RecursionError:
-        raise ValueError("expected simple tables and lists, got some that are nested too deeply") from None
+        raise ValueError("tables or lists are nested too deeply") from None

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from neuro_engine.network import SpikingNetwork
 
-_SHARED = 0.9
+_SHARED_MEMORY_FRACTION = 0.9
 """Part of a GPU's memory that processes divide among them. CUDA itself needs the rest, for each process."""
 _gpu: list[torch.device] = []
 """The GPU of this process; empty: it uses the CPU."""
@@ -30,7 +30,7 @@ def use(name: str, sharers: int = 1) -> str:
             none of them can fill it.
 
     Returns:
-        Its name for people.
+        Its name for display.
 
     Raises:
         UnfitError: if this machine does not have the device.
@@ -50,7 +50,7 @@ def use(name: str, sharers: int = 1) -> str:
     if sharers > 1:
         import torch
 
-        torch.cuda.set_per_process_memory_fraction(_SHARED / sharers, chosen)
+        torch.cuda.set_per_process_memory_fraction(_SHARED_MEMORY_FRACTION / sharers, chosen)
     _gpu[:] = [chosen]
     return device.describe_device(chosen)
 
@@ -65,17 +65,17 @@ def place(model: SpikingNetwork) -> None:
         return
     (gpu,) = _gpu
 
-    def take(_layers: nn.Module, inputs: tuple[Any, ...]) -> tuple[Any, ...]:
-        return tuple(_moved(x, gpu) for x in inputs)
+    def to_gpu(_layers: nn.Module, inputs: tuple[Any, ...]) -> tuple[Any, ...]:
+        return tuple(_move_input(x, gpu) for x in inputs)
 
-    def give(_layers: nn.Module, _inputs: tuple[Any, ...], output: Tensor) -> Tensor:
+    def to_cpu(_layers: nn.Module, _inputs: tuple[Any, ...], output: Tensor) -> Tensor:
         return output.cpu()
 
     model.layers.to(gpu)
-    model.layers.register_forward_pre_hook(take)
-    model.layers.register_forward_hook(give)
+    model.layers.register_forward_pre_hook(to_gpu)
+    model.layers.register_forward_hook(to_cpu)
 
 
-def _moved(x: Tensor, gpu: torch.device) -> Tensor:
+def _move_input(x: Tensor, gpu: torch.device) -> Tensor:
     """An input on the GPU. If all its time steps share their memory, they do so there, too."""
     return x[:1].to(gpu).expand(x.shape) if x.stride(0) == 0 else x.to(gpu)

@@ -160,7 +160,7 @@ def _shipped_path(name: str) -> Path:
         ChipError: if there is no chip of that name.
     """
     if name not in available():
-        raise ChipError(f"there is no chip {name!r}{suggest_names(name, available())}")
+        raise ChipError(f"no chip named {name!r}{suggest_names(name, available())}")
     return _CHIPS_FOLDER / f"{name}.toml"
 
 

@@ -49,7 +49,7 @@ def read_toml(path: Path) -> Mapping[str, Any]:
     try:
         return text_files.read_toml(path)
     except OSError as error:
-        raise ChipError(f"{path}: the file cannot be read: {error.strerror}") from error
+        raise ChipError(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:  # not TOML, or no text
         raise ChipError(f"{path}: this is not a TOML file: {error}") from error
 
@@ -125,7 +125,7 @@ def check_keys(table: Mapping[str, Any], expected: Iterable[str], where: str, pr
 def suggest_names(name: str, names: tuple[str, ...]) -> str:
     """End of an error message: suggest the most similar name, or list all names."""
     near = difflib.get_close_matches(name, names, n=1)
-    return f"; did you mean {near[0]!r}?" if near else f"; expected one of {', '.join(names)}"
+    return f"; did you mean {near[0]!r}?" if near else f"; choose one of {', '.join(names)}"
 
 
 def _parse_value(value: object, key: _KeySpec, where: str) -> Value:
@@ -155,8 +155,8 @@ def _parse_number(value: object, key: _KeySpec, where: str) -> float:
 
 def _parse_source(value: object, where: str) -> str:
     if not isinstance(value, str) or not value.strip():
-        raise ChipError(f"{where}: expected a text that says where the value comes from, got {value!r}")
+        raise ChipError(f"{where}: the source must be a text that says where the value comes from, not {value!r}")
     for label in ("chosen", "fitted"):
         if value.startswith(label) and not value.removeprefix(label).lstrip(": "):
-            raise ChipError(f"{where}: expected a reason after '{label}: ', got {value!r}")
+            raise ChipError(f"{where}: the source {value!r} gives no reason; write one after '{label}: '")
     return value

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from neuro_engine.chip import Chip
 from neuro_engine.chip.schema import Engines
+from neuro_engine.geometry import ceil_div
 from neuro_engine.mapping import map_layers
 from neuro_engine.trace import Engine, EngineCount, Trace
 
@@ -14,8 +15,8 @@ from neuro_engine.trace import Engine, EngineCount, Trace
 def neuron_cycles(engine: Engine, count: EngineCount, chip: Chip) -> int:
     """Cycles of the neuron unit, which works at the same time as the array. For UPDATE, cycles of the optimizer."""
     if engine is Engine.UPDATE:
-        return _ceil_div(count.dense_ops, chip.lanes.update)
-    return _ceil_div(count.neuron_updates, chip.lanes.neuron)
+        return ceil_div(count.dense_ops, chip.lanes.update)
+    return ceil_div(count.neuron_updates, chip.lanes.neuron)
 
 
 def latency_cycles(busy: Mapping[tuple[str, Engine], int], trace: Trace, chip: Chip, dram_bytes: int) -> int:
@@ -47,7 +48,7 @@ def latency_cycles(busy: Mapping[tuple[str, Engine], int], trace: Trace, chip: C
         elif cycles:  # a layer without work is not a stage
             before = loads.get(layer, 0)
             loads[layer] = before + cycles if shared else max(before, cycles)
-    compute = _pipeline_cycles(loads, trace, chip.cores.count) + _ceil_div(update, chip.cores.count)
+    compute = _pipeline_cycles(loads, trace, chip.cores.count) + ceil_div(update, chip.cores.count)
     bytes_per_s = chip.dram.bandwidth_bytes_per_s * chip.dram.efficiency
     return max(compute, math.ceil(dram_bytes * chip.clock.frequency_hz / bytes_per_s))
 
@@ -63,8 +64,4 @@ def _pipeline_cycles(loads: dict[str, int], trace: Trace, cores: int) -> int:
     mapping = map_layers(loads, cores)
     fill = trace.steps * (len(mapping.stages) - 1)
     # The bottleneck is the sum over all samples. Each further stage adds the time of one sample to fill the pipeline.
-    return _ceil_div(math.ceil(mapping.bottleneck) * (trace.samples + fill), trace.samples)
-
-
-def _ceil_div(dividend: int, divisor: int) -> int:
-    return -(-dividend // divisor)
+    return ceil_div(math.ceil(mapping.bottleneck) * (trace.samples + fill), trace.samples)

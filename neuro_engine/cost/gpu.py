@@ -168,10 +168,10 @@ def gpu_cost(
         )
     if isinstance(gpu, str):
         if gpu not in GPUS:
-            raise ValueError(f"there is no GPU {gpu!r}{suggest_names(gpu, GPUS)}")
+            raise ValueError(f"no GPU named {gpu!r}{suggest_names(gpu, GPUS)}")
         gpu = GPUS[gpu]
     if variant not in tuple(Variant):
-        raise ValueError(f"there is no variant {variant!r}{suggest_names(variant, Variant)}")
+        raise ValueError(f"no variant named {variant!r}{suggest_names(variant, Variant)}")
     variant = Variant(variant)
     step = GpuStep(shape, batch, variant, folded, optimizer_moments, gpu.l2_bytes * gpu.l2_fraction)
     return GpuCost(gpu, variant, folded, batch, tuple(step.kernels()))

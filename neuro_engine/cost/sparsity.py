@@ -108,7 +108,7 @@ class Sparsity:
             is_json = path.suffix.lower() == ".json"
             table = json.loads(text_files.read_text(path)) if is_json else text_files.read_toml(path)
         except OSError as error:
-            raise ValueError(f"{path}: the file cannot be read: {error.strerror}") from None
+            raise ValueError(f"cannot read {path}: {error.strerror}") from None
         except (ValueError, RecursionError) as error:  # neither JSON nor TOML, or no text
             raise ValueError(f"{path}: this is not a {path.suffix.lstrip('.') or 'TOML'} file: {error}") from None
         try:

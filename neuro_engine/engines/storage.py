@@ -66,8 +66,8 @@ def round_weights(weight: Tensor, precision: Precision, deferred: DeferredReads 
 def _require_finite(finite: int, shape: Sequence[int], precision: Precision) -> None:
     if not finite:
         raise ValueError(
-            f"weights {tuple(shape)}: expected finite numbers in {precision.name}, got NaN or infinity: lower the "
-            f"learning rate, or use fp32 if weights are very large"
+            f"weights {tuple(shape)} contain NaN or infinity in {precision.name}; lower the learning rate, or use fp32 "
+            "if weights are very large"
         )
 
 

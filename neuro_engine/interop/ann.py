@@ -58,7 +58,7 @@ def from_ann(module: nn.Module, batch: Tensor, *, percentile: float = 99.0, max_
     module = copy.deepcopy(module).eval()
     recorded, output, steps = record_forward(module, lambda part: None, batch[:2])
     if steps > 1:
-        raise ValueError("expected a network without time steps: use slices, not single positions, of its input")
+        raise ValueError("cannot convert a network with time steps: use slices, not single positions, of its input")
     last = output.node
     if last and _node_type(recorded[last]) in ("softmax", "log_softmax"):
         (last,) = recorded[last].inputs
@@ -94,7 +94,7 @@ def _activation_peaks(
 
     def observe(name: str, relu: nn.Module, inputs: object, y: Tensor) -> None:
         if not y.isfinite().all():
-            raise ValueError(f"{name}: expected finite activations, got NaN or infinity: check the batch")
+            raise ValueError(f"{name}: the activations contain NaN or infinity; check the batch")
         active = y[y > 0]
         peaks[name] = float(active.kthvalue(math.ceil(len(active) * percentile / 100)).values) if len(active) else 1.0
 
@@ -103,7 +103,7 @@ def _activation_peaks(
             node.part.register_forward_hook(partial(observe, name))
     build_network(nodes, lambda part: None, output, 1).eval()(batch[None])
     if not peaks:
-        raise ValueError("expected a network with ReLUs, got none: other activations have no equal in firing rates")
+        raise ValueError("the network has no ReLUs; other activations cannot be converted to firing rates")
     return peaks
 
 
@@ -130,7 +130,7 @@ class _SpikingGraphBuilder:
         elif kind in _AFFINE:
             inputs = tuple(map(self.unscale, inputs))
         else:
-            raise ValueError(f"{kind} has no equal for firing rates: expected only linear layers, ReLUs and 2D pools")
+            raise ValueError(f"cannot convert {kind} to firing rates; use only linear layers, ReLUs and 2D pools")
         if kind == "MaxPool2d":
             pool: Any = convert_stateless(part)
             part = RateMaxPool2d(pool.kernel_size, pool.stride, pool.padding)

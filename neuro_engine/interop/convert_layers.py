@@ -93,7 +93,7 @@ def _same_for_both_axes(module: nn.Module, attribute: str) -> int:
     value: Any = getattr(module, attribute)
     sides = (value[0], value[-1]) if isinstance(value, tuple | list) else (value, value)
     if sides[0] != sides[1] or not isinstance(sides[0], int):
-        raise ValueError(f"expected the same {attribute} for both axes, got {value!r}")
+        raise ValueError(f"{attribute}={value!r} differs between the axes; only equal values are supported")
     return sides[0]
 
 
@@ -125,8 +125,8 @@ def convert_stateless(module: Any) -> nn.Module:
     if kind in builders:
         return builders[kind]()
     raise ValueError(
-        f"cannot convert {module}: expected Linear, Conv1d, Conv2d, ConvTranspose2d, MaxPool2d, AvgPool2d, "
-        f"AdaptiveAvgPool2d(1), Flatten, {', '.join(sorted(builders)[1:])} or a known neuron"
+        f"cannot convert {module}; supported are Linear, Conv1d, Conv2d, ConvTranspose2d, MaxPool2d, AvgPool2d, "
+        f"AdaptiveAvgPool2d(1), Flatten, {', '.join(sorted(builders)[1:])} and the known neurons"
     )
 
 
@@ -141,7 +141,7 @@ def _convert_filter(module: Any) -> SynapseFilter:
 def convert_batch_norm(module: Any) -> BatchNorm:
     """The norm with the parameters and the statistics of a batch norm."""
     if module.momentum is None:
-        raise ValueError("expected a batch norm with a momentum, got momentum=None (an average over all batches)")
+        raise ValueError("cannot convert a batch norm with momentum=None (an average over all batches); set a momentum")
     require_attribute(module, eps=1e-5, affine=True, track_running_stats=True)
     norm = BatchNorm(module.num_features, momentum=module.momentum).to(module.weight)
     norm.load_state_dict({key: getattr(module, key) for key in norm.state_dict()})
@@ -239,7 +239,9 @@ def _build_synapse(source: Any, options: dict[str, Any], *, recurrent: bool) -> 
         padding = padding if isinstance(padding, str) else padding[0]
         return SpikingConv1d(*channels, side, stride, padding, dilation=dilation, **options)
     if dilation != 1:
-        raise ValueError(f"expected a dilation of 1 for a transposed convolution, got {source.dilation}")
+        raise ValueError(
+            f"cannot convert a transposed convolution with dilation {source.dilation}; only 1 is supported"
+        )
     output_padding = _same_for_both_axes(source, "output_padding")
     return SpikingConvTranspose2d(
         *channels, side, stride, _same_for_both_axes(source, "padding"), output_padding, **options

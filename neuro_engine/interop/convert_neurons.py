@@ -49,13 +49,18 @@ def require_attribute(module: nn.Module, **wanted: Any) -> None:
     for attribute, value in wanted.items():
         got = getattr(module, attribute, value)
         if got != value:
-            raise ValueError(f"expected {type(module).__name__} with {attribute}={value!r}, got {got!r}")
+            raise ValueError(
+                f"cannot convert {type(module).__name__} with {attribute}={got!r}; only {attribute}={value!r} is "
+                "supported"
+            )
 
 
 def _read_scalar(module: nn.Module, attribute: str) -> float:
     value = torch.as_tensor(getattr(module, attribute)).detach()
     if value.numel() != 1:
-        raise ValueError(f"expected the same {attribute} for all neurons, got a tensor of shape {tuple(value.shape)}")
+        raise ValueError(
+            f"{attribute} is a tensor of shape {tuple(value.shape)}; only one {attribute} for all neurons is supported"
+        )
     return float(value.item())
 
 
@@ -77,7 +82,9 @@ def convert_snntorch_neurons(module: Any, surrogate: Surrogate | None) -> Conver
         if _is_learned(module, fixed):
             raise ValueError(f"cannot convert a learned {fixed}: fix it with {fixed}.requires_grad_(False)")
     if _read_scalar(module, "graded_spikes_factor") != 1.0:
-        raise ValueError(f"expected spikes of size 1, got graded spikes of size {module.graded_spikes_factor.item()}")
+        raise ValueError(
+            f"cannot convert graded spikes of size {module.graded_spikes_factor.item()}; set graded_spikes_factor to 1"
+        )
     chosen = surrogate or _convert_snntorch_surrogate(module.spike_grad)
     if kind in ("Alpha", "SLSTM"):
         return ConvertedNeurons(LIF(), chosen, layer=_convert_non_lif(module, chosen))
@@ -140,8 +147,8 @@ def _convert_snntorch_surrogate(spike_grad: Any) -> Surrogate:
         return straight_through()
     if build is None or len(parameters) != 1 or not getattr(spike_grad, "__module__", "").startswith("snntorch."):
         raise ValueError(
-            f"expected a surrogate of ['atan', 'fast_sigmoid', 'sigmoid'], got {family}: pass surrogate=... to "
-            f"replace it"
+            f"cannot convert the surrogate {family}; use atan, fast_sigmoid or sigmoid, or pass surrogate=... to "
+            "replace it"
         )
     return build(*map(float, parameters.values()))
 
@@ -159,7 +166,9 @@ def _convert_integrator(module: Any, surrogate: Surrogate | None) -> ConvertedNe
         probe._memories = {**module._memories, "v": 0.0}
         membranes = torch.stack([probe.single_step_forward(frame).clone() for frame in current])
         if not torch.allclose(membranes, integrate(current, neuron), atol=1e-5):
-            raise ValueError(f"expected {type(module).__name__} to return the membrane of a leaky integrator")
+            raise ValueError(
+                f"cannot convert {type(module).__name__}: its output is not the membrane of a leaky integrator"
+            )
     return ConvertedNeurons(replace(neuron, reset="none"), atan(), fires=False)
 
 
@@ -209,7 +218,9 @@ def _convert_recurrent_container(module: Any, surrogate: Surrogate | None) -> Co
     """A linear layer that takes its input and the spikes of the neurons in it."""
     neurons = convert_spikingjelly_neurons(module.sub_module, surrogate)
     if neurons is None or neurons.recurrent is not None or neurons.layer is not None or not neurons.fires:
-        raise ValueError(f"expected neurons in LinearRecurrentContainer, got {module.sub_module}")
+        raise ValueError(
+            f"cannot convert a LinearRecurrentContainer around {module.sub_module}; it must contain neurons"
+        )
     size = module.rc.out_features
     return replace(
         neurons,
@@ -240,8 +251,8 @@ def _convert_spikingjelly_surrogate(function: Any) -> Surrogate:
     # SoftSign is alpha / 2 times the fast sigmoid
     if kind not in builders or not function.spiking or (kind == "SoftSign" and function.alpha != 2.0):
         raise ValueError(
-            f"expected a spiking surrogate of {sorted(builders)} (SoftSign only with alpha=2), got {function!r}: "
-            f"pass surrogate=... to replace it"
+            f"cannot convert the surrogate {function!r}; use a spiking one of {sorted(builders)} (SoftSign only with "
+            "alpha=2), or pass surrogate=... to replace it"
         )
     return builders[kind](float(getattr(function, "alpha", 1.0)))
 

@@ -55,7 +55,7 @@ def read_heterogeneous(node: Any, dt: float, reset: Reset | None) -> Heterogeneo
             time constant below dt.
     """
     if np.any(getattr(node, "v_reset", 0.0)):
-        raise ValueError(f"expected v_reset to be 0, got {node.v_reset}")
+        raise ValueError(f"v_reset={node.v_reset} is not supported; it must be 0")
     kind = type(node).__name__
     constants = {name: _by_channel(name, getattr(node, name)) for name in _CONSTANTS if hasattr(node, name)}
     gain = constants["r"] * dt
@@ -76,7 +76,7 @@ def read_heterogeneous(node: Any, dt: float, reset: Reset | None) -> Heterogeneo
         neuron = _with_reset(neuron, reset or node_reset(node))
     factor, shift, leak = np.broadcast_arrays(gain / threshold, (1.0 - leak) * rest / threshold, leak)
     if np.any(shift) and synapse < 1.0:
-        raise ValueError("expected v_leak to be 0 for neurons with tau_syn")
+        raise ValueError("neurons with tau_syn and a resting potential are not supported; v_leak must be 0")
     return HeterogeneousNeurons(neuron, None if same_leak else leak, factor, shift)
 
 
@@ -95,5 +95,8 @@ def _by_channel(name: str, value: Any) -> NDArray[np.float64]:
     if np.unique(rows).size == 1:
         return rows[:1, 0]
     if np.any(rows != rows[:, :1]):
-        raise ValueError(f"expected the same {name} at all positions of a map, got {rows.min()} to {rows.max()}")
+        raise ValueError(
+            f"{name} varies within a map, from {rows.min()} to {rows.max()}; only one value for each channel is "
+            "supported"
+        )
     return rows[:, 0]

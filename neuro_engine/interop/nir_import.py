@@ -99,7 +99,9 @@ class _Importer:
             self.after[source].append(target)
         self.inputs, self.outputs = nodes_of_type(nodes, "Input"), nodes_of_type(nodes, "Output")
         if not (self.inputs and self.outputs):
-            raise ValueError(f"{next(iter(nodes), 'graph')}: expected an Input and an Output, got only {list(nodes)}")
+            raise ValueError(
+                f"{next(iter(nodes), 'graph')}: the graph lacks an Input or an Output; its nodes are {list(nodes)}"
+            )
         self.order = [name for name in order if name not in self.outputs] + self.outputs
         self.layers: dict[str, nn.Module] = {}
         self.sources: dict[str, list[str]] = {}
@@ -171,7 +173,7 @@ class _Importer:
         self.layers[key], self._layer_of[node] = layer, key
         self.sources[key] = self.before[name]
         if not self.sources[key]:
-            raise ValueError("expected a node with an input, got one that no other node feeds")
+            raise ValueError("this node has no input; add an edge to it, or remove it")
 
     def feeds_neurons(self, name: str) -> bool:
         """Whether a synapse and the neurons after it are one layer."""

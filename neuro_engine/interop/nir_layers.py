@@ -78,7 +78,7 @@ def _build_threshold(threshold: Any) -> nn.Module:
     if np.unique(threshold).size == 1:
         return Neurons(LIF(leak=0.0, threshold=float(threshold.flat[0]), reset="none"))
     if np.any(threshold <= 0):
-        raise ValueError(f"expected thresholds that are equal or all above 0, got {threshold}")
+        raise ValueError(f"the thresholds {threshold} are not supported; they must be equal, or all above 0")
     scale = Scale(torch.tensor(1.0 / threshold, dtype=torch.get_default_dtype()))
     return Chain({"scale": scale, "neurons": Neurons(LIF(leak=0.0, reset="none"))})
 
@@ -98,7 +98,7 @@ def build_neuron_layer(population: Population | HeterogeneousNeurons, like: Any,
     if isinstance(population, Population):
         return build_neurons(population, like, fires=fires)
     if np.any(population.shift):
-        raise ValueError("expected v_leak to be 0 for neurons that do not directly follow a synapse")
+        raise ValueError("a resting potential is only supported directly after a synapse; v_leak must be 0 here")
     scale = Scale(torch.tensor(_by_row(population.factor, like), dtype=torch.get_default_dtype()))
     return Chain({"scale": scale, "neurons": build_neurons(population, like, fires=fires)})
 
@@ -164,7 +164,7 @@ def _same_for_both_axes(node: Any, field: str) -> int:
     """The value of a field that must be the same number for both axes."""
     values = np.unique(getattr(node, field))
     if values.size != 1:
-        raise ValueError(f"expected the same {field} for both axes, got {getattr(node, field)}")
+        raise ValueError(f"{field}={getattr(node, field)} differs between the axes; only equal values are supported")
     return int(values[0])
 
 

@@ -58,7 +58,7 @@ def _node_constants(neuron: LIF, dt: float, fires: bool) -> tuple[str, dict[str,
     if not neuron.synapse_leak and neuron.leak == 1.0:
         return ("IF" if fires else "I"), {"r": neuron.gain / dt, **fired}
     if 1.0 in (neuron.leak, neuron.synapse_leak):
-        raise ValueError("NIR has no IF neuron with a synapse_leak: expected leak and synapse_leak below 1, got 1")
+        raise ValueError("NIR has no IF neuron with a synapse_leak: set leak and synapse_leak below 1")
     tau = dt / (1.0 - neuron.leak)
     constants = {"r": neuron.gain * tau / dt, "v_leak": 0.0, **fired}
     if not neuron.synapse_leak:
@@ -122,15 +122,16 @@ def _read_metadata(node: Any) -> Population | None:
         return Population(LIF(**metadata["neuron"]), surrogate, metadata["analog_input"])
     except (KeyError, TypeError, ValueError) as error:
         raise ValueError(
-            f"expected metadata {_METADATA!r} as to_nir writes them, got {text!r} ({error}): delete them to use the "
-            f"node's constants"
+            f"the metadata {_METADATA!r} are damaged ({error}): {text!r}; delete them to use the node's constants"
         ) from None
 
 
 def _read_uniform(node: Any, constant: str) -> float:
     values = np.unique(getattr(node, constant))
     if values.size != 1:
-        raise ValueError(f"expected the same {constant} for all neurons, got {values.min()} to {values.max()}")
+        raise ValueError(
+            f"{constant} varies from {values.min()} to {values.max()}; only one {constant} for all neurons is supported"
+        )
     return float(values[0])
 
 
@@ -146,7 +147,7 @@ def _discretise(node: Any, dt: float, reset: Reset | None) -> LIF:
     """The neuron that has the node's constants."""
     for rest in ("v_leak", "v_reset"):
         if np.any(getattr(node, rest, 0.0)):
-            raise ValueError(f"expected {rest} to be 0, got {getattr(node, rest)}")
+            raise ValueError(f"{rest}={getattr(node, rest)} is not supported; it must be 0")
     kind = type(node).__name__
     leaks = kind not in ("IF", "I")
     membrane = decay_rate(node, "tau_mem" if kind == "CubaLIF" else "tau", dt) if leaks else 1.0

@@ -29,7 +29,7 @@ def read_wiring(nodes: Mapping[str, Any], edges: Iterable[tuple[str, str]]) -> W
     after: dict[str, list[str]] = {name: [] for name in nodes}
     for source, target in edges:
         if source not in nodes or target not in nodes:
-            raise ValueError(f"an edge leads from {source!r} to {target!r}: expected two nodes of the graph")
+            raise ValueError(f"an edge leads from {source!r} to {target!r}, but the graph lacks one of these nodes")
         before[target].append(source)
         after[source].append(target)
     try:
@@ -81,7 +81,9 @@ def _edge_endpoint(name: str, port: str, nodes: Mapping[str, Any], flat: Mapping
     if name in nodes:
         ports = [f"{name}.{key}" for key, node in nodes[name].nodes.items() if type(node).__name__ == port]
         if len(ports) != 1:
-            raise ValueError(f"{name}: expected one {port} in a graph at the end of an edge, got {ports}")
+            raise ValueError(
+                f"{name}: an edge to or from a nested graph needs exactly one {port} in it, but it has {ports}"
+            )
         return ports[0]
     owner = name.rpartition(".")[0]
     return owner if owner in flat else name

@@ -179,7 +179,7 @@ class RecordedGraph:
             ValueError: if it is the axis of time or batch.
         """
         if dim % dims < value.leading:
-            raise ValueError("expected an axis of the features, got that of time or batch")
+            raise ValueError("only feature axes are supported, not the axis of time or batch")
         if value.time is TimeLayout.WHOLE:
             for start in self._inputs(value):
                 self._first_axes[start] = min(dim % dims, self._first_axes.get(start, dims))

@@ -53,9 +53,7 @@ class _OpaqueNumber(float):
         return self
 
     def _refuse(self, *others: object) -> Any:
-        raise ValueError(
-            f"the forward method looks at values (item){_source_line()}: expected the same layers for all inputs"
-        )
+        raise _data_dependence_error("item")
 
     __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = __truediv__ = __rtruediv__ = _keep
     __abs__ = __neg__ = __pow__ = _keep
@@ -91,9 +89,8 @@ class Recorder(RecordedGraph, TorchFunctionMode):
                         cleanup.callback(setattr, module, "v", module.v)
             inputs = [x.detach().clone() for x in examples]
             for n, x in enumerate(inputs):
-                self.note(
-                    x, TensorOrigin(self.node(f"input{n}", "input", ("",)) if len(inputs) > 1 else "", TimeLayout.WHOLE)
-                )
+                node = self.node(f"input{n}", "input", ("",)) if len(inputs) > 1 else ""
+                self.note(x, TensorOrigin(node, TimeLayout.WHOLE))
             with self:
                 result = self._network(*inputs)
                 return result if output is None else output(result)
@@ -113,9 +110,7 @@ class Recorder(RecordedGraph, TorchFunctionMode):
         if name == "item":
             return _OpaqueNumber("nan")
         if func.__name__ in _DECISIONS and not _checks_distribution():
-            raise ValueError(
-                f"the forward method looks at values ({name}){_source_line()}: expected the same layers for all inputs"
-            )
+            raise _data_dependence_error(name)
         results = [args[0]] if name == "setitem" else result if isinstance(result, tuple | list) else [result]
         if not isinstance(results[0] if results else None, Tensor):
             return result
@@ -129,9 +124,8 @@ class Recorder(RecordedGraph, TorchFunctionMode):
                 if str(error).startswith("cannot convert"):  # an operand could not: that is the cause
                     content = str(error)
         if content is not None:
-            for tensor, value in zip(
-                results, content if isinstance(content, list) else [content] * len(results), strict=True
-            ):
+            contents = content if isinstance(content, list) else [content] * len(results)
+            for tensor, value in zip(results, contents, strict=True):
                 self.note(tensor, value)
         return result
 
@@ -172,17 +166,18 @@ class Recorder(RecordedGraph, TorchFunctionMode):
         if hasattr(module, "hidden_size"):
             x = x.new_zeros(*x.shape[:-1], module.hidden_size)
         if _takes_all_steps(module):
-            if (
-                value.time not in (TimeLayout.WHOLE, TimeLayout.ALL)
-                or step
-                or any(state is not None for state in states)
-            ):
-                raise ValueError("expected all time steps (T, B, ...) in one call, without a state, in step_mode='m'")
+            has_state = any(state is not None for state in states)
+            if value.time not in (TimeLayout.WHOLE, TimeLayout.ALL) or step or has_state:
+                raise ValueError(
+                    "with step_mode='m', call the neurons once, with all time steps (T, B, ...) and without a state"
+                )
             self.note_time_axis(value, 0)
             self._calls[name] = 1
             return self._record_all_steps(module, x, node)
         if value.time is not TimeLayout.WHOLE and value != replace(value, time=TimeLayout.STEP, steps=step):
-            raise ValueError(f"expected the input of time step {step} at call {step + 1}: call neurons once a step")
+            raise ValueError(
+                f"call {step + 1} of these neurons does not get time step {step}; call neurons once a step"
+            )
         self._calls[name] = step + 1
         spikes = self._record_output(x, TensorOrigin(node, TimeLayout.STEP, step))
         self._show_membrane(module, x, TensorOrigin(node, TimeLayout.STEP, step))
@@ -192,11 +187,9 @@ class Recorder(RecordedGraph, TorchFunctionMode):
             *([node] if type(module).__name__.startswith("R") else []),
         ]
         before = [TensorOrigin(state, TimeLayout.STEP, step - 1) for state in state_nodes]
-        for state in states:
-            if isinstance(state, Tensor) and not (
-                self.value(state) in before if self.knows(state) else _is_zero(state)
-            ):
-                raise ValueError("expected the neurons' own state of the time step before, or zeros at the first")
+        for state in (state for state in states if isinstance(state, Tensor)):
+            if not (self.value(state) in before if self.knows(state) else _is_zero(state)):
+                raise ValueError("the neurons get a foreign state; pass their own last state, or zeros at the start")
         if not state_names or (module.init_hidden and not module.output):
             return spikes
         nodes = [self.node(f"{name}.{state}", "state", (value.node,)) for state in state_names]
@@ -212,18 +205,14 @@ class Recorder(RecordedGraph, TorchFunctionMode):
 
     def _record_all_steps(self, module: Any, x: Tensor, node: str) -> Any:
         """The output of neurons that run all time steps at once."""
-        decode = getattr(module, "decode", "")
+        decode, all_steps = getattr(module, "decode", ""), TensorOrigin(node, TimeLayout.ALL, len(x))
         self._show_membrane(module, x[-1], TensorOrigin(node, TimeLayout.STEP, len(x) - 1))
         if hasattr(module, "cells"):
-            state = self._record_output(
-                x[-1].expand(len(module.cells), -1, -1), "cannot convert a last state: use output[-1]"
-            )
-            return self._record_output(x, TensorOrigin(node, TimeLayout.ALL, len(x))), (
-                state,
-                state,
-            ) if module.states_num() > 1 else state
+            last = x[-1].expand(len(module.cells), -1, -1)
+            state = self._record_output(last, "cannot convert a last state: use output[-1]")
+            return self._record_output(x, all_steps), (state, state) if module.states_num() > 1 else state
         if decode == "max-mem":
-            return self._record_output(x[-1], self.reduce_time(TensorOrigin(node, TimeLayout.ALL, len(x)), "max"))
+            return self._record_output(x[-1], self.reduce_time(all_steps, "max"))
         if decode == "last_mem":
             return self._record_output(x[-1], TensorOrigin(node, TimeLayout.STEP, len(x) - 1))
         if decode == "mean-mem":
@@ -233,8 +222,8 @@ class Recorder(RecordedGraph, TorchFunctionMode):
                 self._record_output(frame, TensorOrigin(node, TimeLayout.STEP, step)) for step, frame in enumerate(x)
             ]
         if decode:
-            raise ValueError(f"expected decode to be 'last_mem', 'mean-mem', 'max-mem' or None, got {decode!r}")
-        return self._record_output(x, TensorOrigin(node, TimeLayout.ALL, len(x)))
+            raise ValueError(f"unknown decode={decode!r}; use 'last_mem', 'mean-mem', 'max-mem' or None")
+        return self._record_output(x, all_steps)
 
     def _record_output(self, x: Tensor, value: TensorOrigin | str) -> Tensor:
         result = x.clone()
@@ -271,6 +260,12 @@ def _takes_all_steps(module: Any) -> bool:
 def _checks_distribution() -> bool:
     """Whether the caller of a torch function is in `torch.distributions`, which only looks at values to check them."""
     return str(sys._getframe(2).f_globals.get("__name__")).startswith("torch.distributions.")
+
+
+def _data_dependence_error(function: str) -> ValueError:
+    return ValueError(
+        f"the forward method looks at values ({function}){_source_line()}; it must run the same layers for all inputs"
+    )
 
 
 def _is_zero(x: Tensor) -> bool:

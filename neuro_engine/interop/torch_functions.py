@@ -106,7 +106,7 @@ def _pool1d_rule(method: str) -> Rule:
             )
         )
         if padding or dilation != 1 or result.shape[-1] != (x.shape[-1] - size) // step + 1:
-            raise ValueError("expected a pool without padding, dilation and ceil_mode")
+            raise ValueError("pools with padding, dilation or ceil_mode are not supported")
         windows = run.operation(run.value(x), "unfold", run.axis(run.value(x), -1, x.dim()), size, step)
         return run.operation(windows, method, -1)
 
@@ -120,7 +120,7 @@ def _record_operand(run: RecordedGraph, x: Tensor, result: Tensor) -> TensorOrig
     while x.dim() and len(x) == 1:
         x = x[0]
     if x.dim() >= result.dim():
-        raise ValueError(f"expected {name} to be the same for all samples and time steps")
+        raise ValueError(f"{name} must be the same for all samples and time steps")
     part = run.made.setdefault((x.data_ptr(), x.shape, x.stride()), Constant(x, learn=x.requires_grad))
     return TensorOrigin(run.node(name, part, ("",)), TimeLayout.CONSTANT)
 
@@ -200,7 +200,7 @@ def _record_linear(
     run: RecordedGraph, result: Tensor, x: Tensor, weight: Tensor, bias: Tensor | None = None
 ) -> TensorOrigin:
     if weight.dim() != 2 or not all(run.parameter_name(p) for p in (weight, bias) if p is not None):
-        raise ValueError("expected weights that are parameters of the network, got some that it computes")
+        raise ValueError("computed weights are not supported; they must be parameters of the network")
     part = run.made.setdefault((weight.data_ptr(), weight.shape, weight.stride(), id(bias)), make_linear(weight, bias))
     return record_layer(run, run.parameter_name(weight).removesuffix("_weight"), part, x)
 

@@ -24,7 +24,7 @@ def _record_stack(run: RecordedGraph, result: Tensor, tensors: Sequence[Tensor],
         raise ValueError("only the time steps of one layer can be stacked")
     steps = [value.steps if value.time is TimeLayout.STEP else None for value in values]
     if steps != list(range(len(values))) and any(value.time is not TimeLayout.WHOLE for value in values):
-        raise ValueError("expected all time steps in their order")
+        raise ValueError("the time steps must be complete and in order")
     return _sequence_value(values[0].node, len(values), dim % result.dim())
 
 
@@ -35,7 +35,7 @@ def _reduction_rule(how: Literal["mean", "sum", "max"]) -> Rule:
         run: RecordedGraph, result: Any, x: Tensor, dim: Any = None, keepdim: bool = False, dtype: Any = None
     ) -> Any:
         if isinstance(dim, Tensor):
-            raise ValueError("expected an axis, got a second tensor")
+            raise ValueError("only the form with an axis is supported, not that with a second tensor")
         value = run.value(x)
         axes = sorted(axis % x.dim() for axis in ((dim,) if isinstance(dim, int) else dim or range(x.dim())))
         over_time = value.time in _SEQUENCES and value.axis in axes and not keepdim
@@ -103,7 +103,7 @@ def _record_index(run: RecordedGraph, result: Tensor, x: Tensor, index: Any) -> 
     """One time step, or some features. A single position on any axis of the network's input is a time step."""
     value, indices = run.value(x), list(index) if isinstance(index, tuple) else [index]
     if not all(i is None or i is Ellipsis or type(i) is int or isinstance(i, slice) for i in indices):
-        raise ValueError("expected numbers and slices as indices")
+        raise ValueError("only numbers and slices are supported as indices")
     if None in indices and result.numel() == x.numel():
         return _record_reshape(run, result, x)
     if Ellipsis in indices:
@@ -117,7 +117,7 @@ def _record_index(run: RecordedGraph, result: Tensor, x: Tensor, index: Any) -> 
         elif isinstance(i, int):
             value = run.operation(value, "select", run.axis(value, axis - dropped_axes, x.dim() - dropped_axes), i)
         elif i is None or i.step not in (None, 1):
-            raise ValueError("expected slices without a step and without new axes")
+            raise ValueError("slices with a step, and new axes, are not supported")
         elif len(part := range(size)[i]) < size:
             value = run.operation(
                 value, "narrow", run.axis(value, axis - dropped_axes, x.dim() - dropped_axes), part.start, len(part)

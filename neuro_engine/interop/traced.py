@@ -107,7 +107,7 @@ def _select_output(recorder: Recorder, result: Any) -> TensorOrigin:
                 return value
             first = first or value
         if first is None:
-            raise ValueError("expected a tensor, or several, that depend on the network's input: choose with output=")
+            raise ValueError("it has no tensor that depends on the network's input; choose one with output=")
         return first
 
 
@@ -161,7 +161,9 @@ class _NetworkBuilder:
             complete = output.time in (TimeLayout.WHOLE, TimeLayout.ALL) or output.steps == steps
             last = output.time is TimeLayout.STEP and output.steps == steps - 1
             if output.time is TimeLayout.FOLDED or not (complete or last):
-                raise ValueError("expected all time steps (T, B, ...), their sum or mean, or the last one")
+                raise ValueError(
+                    "cannot convert it; return all time steps (T, B, ...), their sum or mean, or the last one"
+                )
         pending = self._pending.get(output.node)
         if pending is not None and ends_in_readout(pending[0]):
             del self._pending[output.node]
@@ -231,7 +233,7 @@ class _NetworkBuilder:
         plain = neurons is not None and neurons.recurrent is None and neurons.layer is None
         if neurons is None or not plain or state != "mem" or not getattr(module, "reset_delay", True):
             raise ValueError(
-                "cannot convert this state: expected `mem` of Leaky, Lapicque or Synaptic with reset_delay"
+                "cannot convert this state; only `mem` of Leaky, Lapicque or Synaptic with reset_delay is supported"
             )
         self._add_neurons(name, replace(neurons, fires=neurons.neuron.reset != "none", membranes=True), source)
 

@@ -43,8 +43,7 @@ def _uses_interpreter() -> bool:
         return False
     if os.environ.get("TRITON_INTERPRET") != "1" or _missing_for_triton():
         raise RuntimeError(
-            f"NEUROFED_KERNELS=fused: expected TRITON_INTERPRET=1 and triton, got "
-            f"TRITON_INTERPRET={os.environ.get('TRITON_INTERPRET')!r} and {_missing_for_triton() or 'triton'}"
+            f"NEUROFED_KERNELS=fused needs Triton's interpreter: {_missing_for_triton() or 'set TRITON_INTERPRET=1'}"
         )
     return True
 

@@ -99,7 +99,7 @@ class SpikingSelfAttention(nn.Module):
     ) -> None:
         super().__init__()
         if kind not in get_args(AttentionKind):
-            raise ValueError(f"expected kind to be one of {sorted(get_args(AttentionKind))}, got {kind!r}")
+            raise ValueError(f"unknown kind={kind!r}; use one of {sorted(get_args(AttentionKind))}")
         if heads < 1 or channels % heads:
             raise ValueError(f"expected channels that are a multiple of heads={heads}, got {channels}")
         lif, full = neuron or LIF(), kind == "spikformer"

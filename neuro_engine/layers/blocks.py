@@ -72,7 +72,7 @@ class Residual(nn.Module):
     ) -> None:
         super().__init__()
         if connect not in get_args(Connect):
-            raise ValueError(f"expected connect to be one of {sorted(get_args(Connect))}, got {connect!r}")
+            raise ValueError(f"unknown connect={connect!r}; use one of {sorted(get_args(Connect))}")
         self.body, self.connect = _as_module(body), connect
         self.shortcut = nn.Identity() if shortcut is None else _as_module(shortcut)
 

@@ -171,7 +171,7 @@ class OverTime(TemporalLayer):
     def __init__(self, how: Reduction = "mean") -> None:
         super().__init__()
         if how not in get_args(Reduction):
-            raise ValueError(f"expected how to be one of {sorted(get_args(Reduction))}, got {how!r}")
+            raise ValueError(f"unknown how={how!r}; use one of {sorted(get_args(Reduction))}")
         self.how = how
 
     def extra_repr(self) -> str:

@@ -42,7 +42,7 @@ class Masked(Chain):
         mask = torch.arange(len(x), device=x.device)[:, None] < lengths
         x = apply_mask(x, mask)
         if x.isnan().any():
-            raise ValueError("Masked: expected NaN only after the end of a sequence, got some before it")
+            raise ValueError("Masked: a sequence contains NaN before its end; NaN may only pad sequences")
 
         def pack(norm: nn.Module, inputs: tuple[Tensor]) -> Tensor:
             return inputs[0][mask][None] if len(inputs[0]) == len(mask) else inputs[0]

@@ -246,5 +246,5 @@ def make_norm(norm: NormName | NormFactory, channels: int, neuron: LIF) -> Norm:
     if not isinstance(norm, str):
         return norm(channels, neuron)
     if norm not in _NORMS:
-        raise ValueError(f"expected one of the norms {sorted(_NORMS)}, got {norm!r}")
+        raise ValueError(f"unknown norm {norm!r}; use one of {sorted(_NORMS)}")
     return _NORMS[norm](channels, neuron)

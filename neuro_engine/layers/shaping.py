@@ -277,7 +277,7 @@ class Operation(nn.Module):
     def __init__(self, method: str, *arguments: object) -> None:
         super().__init__()
         if not hasattr(Tensor, method):
-            raise ValueError(f"expected the name of a method of torch.Tensor, got {method!r}")
+            raise ValueError(f"torch.Tensor has no method {method!r}")
         self.method, self.arguments = method, arguments
 
     def forward(self, x: Tensor) -> Tensor:

@@ -137,7 +137,7 @@ class SpikingLayer(EngineLayer):
             ValueError: if the layer has no batch norm.
         """
         if not isinstance(self.norm, BatchNorm):
-            raise ValueError(f"{self.name}: expected a layer with a batch norm, got {type(self.norm).__name__}")
+            raise ValueError(f"{self.name}: cannot fold {type(self.norm).__name__}; only a batch norm can be folded")
         self.norm = self.norm.frozen()
 
     def calibrated(self) -> tuple[nn.Parameter, Tensor] | None:

@@ -68,10 +68,10 @@ def record_membranes(network: nn.Module, names: Iterable[str] | None = None) -> 
     layers = [layer for _, layer in engine_layers(network)]
     known = [layer.name for layer in layers]
     if len(set(known)) < len(known):
-        raise ValueError(f"expected layers with different names, got {known}: put them into a SpikingNetwork")
+        raise ValueError(f"the layers' names {known} are not unique; put the layers into a SpikingNetwork")
     wanted = set(known if names is None else names)
     if unknown := wanted.difference(known):
-        raise ValueError(f"expected names of the layers {known}, got {sorted(unknown)}")
+        raise ValueError(f"no layers named {sorted(unknown)}; the layers are {known}")
     membranes: dict[str, Tensor] = {}
     with override_attribute((layer for layer in layers if layer.name in wanted), "_membranes", membranes):
         yield membranes

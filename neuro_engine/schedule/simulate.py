@@ -49,7 +49,7 @@ def schedule(
     """
     names = tuple(layer for stage in mapping.stages for layer in stage.layers if stage.splits)
     if names != tuple(layer.name for layer in work):
-        raise ValueError(f"expected a mapping of these {len(work)} layers with splits, got {mapping}")
+        raise ValueError(f"the mapping does not cover these {len(work)} layers with splits: {mapping}")
     if in_flight is not None and in_flight < 1:
         raise ValueError(f"expected room for at least one micro-batch, got {in_flight}")
     if not work:

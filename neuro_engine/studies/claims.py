@@ -167,7 +167,7 @@ def compute_claims(chip: Chip, cases: Sequence[NetworkCase]) -> Claims:
         ValueError: if there is no network, or a layer fits no core.
     """
     if not cases:
-        raise ValueError("expected at least one network, got none")
+        raise ValueError("no network was given; name at least one")
     variants = [variant for case in cases for variant in case.with_norms()]
     return Claims(
         chip,

@@ -169,7 +169,7 @@ def fastest_plan(
         elif (slower := slower + 1) == _MAX_SLOWDOWN:
             break
     if best is None:
-        raise ValueError("expected at least one micro-batch size, got none")
+        raise ValueError("no micro-batch size was given; pass at least one")
     return best
 
 

@@ -98,7 +98,8 @@ def grid(axes: Sequence[SweepAxis], points: int | None = None, seed: int = 0) ->
     count = total if points is None else min(points, total)
     if count > MAX_POINTS:
         raise ValueError(
-            f"expected at most {MAX_POINTS} points, got {count}: draw some of them at random, or vary fewer values"
+            f"the sweep has {count} points, but at most {MAX_POINTS} are allowed; draw some of them at random, or vary "
+            "fewer values"
         )
     chosen = range(total) if count == total else _sample_indices(total, count, seed)
     return (_combination(axes, index) for index in chosen)
@@ -168,7 +169,7 @@ def _combination(axes: Sequence[SweepAxis], index: int) -> dict[str, Setting]:
 def _split_key(chip: Chip, text: str) -> tuple[str, str]:
     key, separator, value = (part.strip() for part in text.partition("="))
     if not separator or not key or not value:
-        raise ChipError(f"expected KEY=VALUE, got {text!r}")
+        raise ChipError(f"{text!r} is not a setting; write KEY=VALUE")
     if key not in chip.values:
         raise ChipError(f"{chip.name}: unknown key {key}{suggest_names(key, tuple(chip.values))}")
     return key, value
@@ -185,7 +186,7 @@ def _parse_range(chip: Chip, key: str, text: str) -> list[Setting]:
     except ValueError:
         low = high = factor = math.nan
     if isinstance(chip.values[key], StrEnum) or text.count(":") != 2 or not step.startswith("x"):
-        raise ChipError(f"{key}: expected values V1,V2,... or a range START:STOP:xFACTOR, got {text!r}")
+        raise ChipError(f"{key}: cannot read {text!r}; write values V1,V2,... or a range START:STOP:xFACTOR")
     if not (0 < low <= high < math.inf and 1 < factor < math.inf):
         raise ChipError(f"{key}: expected 0 < START <= STOP and a FACTOR above 1, got {text!r}")
     steps = math.floor(math.log(high / low) / math.log(factor) + 1e-9) + 1

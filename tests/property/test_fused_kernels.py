@@ -319,7 +319,7 @@ def test_the_interpreter_must_be_asked_for(monkeypatch):
     monkeypatch.delenv("TRITON_INTERPRET", raising=False)
     choice._uses_interpreter.cache_clear()
     try:
-        with pytest.raises(RuntimeError, match="expected TRITON_INTERPRET=1"):
+        with pytest.raises(RuntimeError, match="set TRITON_INTERPRET=1"):
             choice.kernels_of(torch.ones(1))
     finally:
         choice._uses_interpreter.cache_clear()

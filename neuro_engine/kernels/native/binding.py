@@ -33,8 +33,8 @@ def library() -> ctypes.CDLL | None:
             return ctypes.CDLL(str(path))
     if os.environ.get("NEUROFED_KERNELS") != "reference":
         _LOG.warning(
-            "expected compiled kernels, got none (%s): training is slower, and results differ in the last bits. "
-            "`neurofed doctor` says what to do",
+            "there are no compiled kernels (%s): training is slower, and results differ in the last bits. `neurofed "
+            "doctor` says what to do",
             unavailable_reason(),
         )
     return None

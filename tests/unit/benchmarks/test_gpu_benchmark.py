@@ -27,7 +27,7 @@ def test_without_a_gpu_it_says_what_is_missing(tmp_path):
     command = [sys.executable, "-m", "benchmarks.gpu", "--json", result]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 61
-    assert "expected the GPU cuda:0, got" in done.stderr
+    assert "there is no GPU cuda:0" in done.stderr
     assert not result.exists()
 
 

@@ -74,7 +74,7 @@ def test_a_transformer_learns_and_can_be_mapped(norm) -> None:
     ("call", "message"),
     [
         (lambda: SpikingSelfAttention(10, 4), "multiple of heads=4, got 10"),
-        (lambda: SpikingSelfAttention(8, kind="softmax"), "got 'softmax'"),
+        (lambda: SpikingSelfAttention(8, kind="softmax"), "unknown kind='softmax'"),
         (lambda: SpikingSelfAttention(8)(torch.ones(2, 2, 8)), "expected an input"),
         (lambda: MatMul()(torch.ones(2, 2, 3, 4), torch.ones(2, 2, 3, 4)), r"got \(2, 2, 3, 4\) and"),
         (lambda: spiking_transformer(classes=2, channels=1, side=8, width=0), "width above 0"),

@@ -53,7 +53,7 @@ def test_gradients_pass_both_ways_of_a_residual(connect):
 
 
 def test_residuals_refuse_what_does_not_fit():
-    with pytest.raises(ValueError, match=r"expected connect to be one of .*'iand'.* got 'or'"):
+    with pytest.raises(ValueError, match=r"unknown connect='or'; use one of .*'iand'"):
         Residual(nn.Identity(), connect="or")
     with pytest.raises(
         ValueError, match=r"body and shortcut must return the same shape, got \(2, 1, 3\) and \(2, 1, 4\)"

@@ -93,9 +93,9 @@ def test_a_path_loads_like_a_name(tmp_path):
         ("[dram]\nbandwidth_bytes_per_s =", "[dram]\n# ", "missing key dram.bandwidth_bytes_per_s"),
         ('source = "arXiv:2412.05302, abstract" }', 'origin = "a" }', "unknown key cores.count.origin"),
         (', source = "arXiv:2412.05302, abstract" }', " }", "missing key cores.count.source"),
-        ('"arXiv:2412.05302, abstract" }', '" " }', "cores.count.source: expected a text that says where"),
-        ('"arXiv:2412.05302, abstract" }', '"chosen: " }', "cores.count.source: expected a reason after 'chosen: '"),
-        ('"chosen: pixels" }', "3 }", "lanes.bp_columns.source: expected a text that says where"),
+        ('"arXiv:2412.05302, abstract" }', '" " }', "cores.count.source: the source must be a text that says where"),
+        ('"arXiv:2412.05302, abstract" }', '"chosen: " }', "cores.count.source: the source 'chosen: ' gives no reason"),
+        ('"chosen: pixels" }', "3 }", "lanes.bp_columns.source: the source must be a text that says where"),
         (COUNT, "count = { value = 20.0,", "cores.count.value: expected a whole number, got 20.0"),
         (COUNT, "count = { value = true,", "cores.count.value: expected a whole number, got True"),
         (COUNT, "count = { value = 0,", "cores.count.value: expected a positive, finite number, got 0"),
@@ -159,14 +159,14 @@ def test_a_group_that_is_no_table(tmp_path):
 
 
 def test_a_name_that_is_not_shipped_gets_the_nearest():
-    with pytest.raises(ChipError, match=r"no chip 'core20_28mn'; did you mean 'core20_28nm'"):
+    with pytest.raises(ChipError, match=r"no chip named 'core20_28mn'; did you mean 'core20_28nm'"):
         Chip.load("core20_28mn")
-    with pytest.raises(ChipError, match=r"no chip 'zzz'; expected one of .*core20_28nm"):
+    with pytest.raises(ChipError, match=r"no chip named 'zzz'; choose one of .*core20_28nm"):
         Chip.load("zzz")
 
 
 def test_a_file_that_is_not_there():
-    with pytest.raises(ChipError, match=r"nowhere\.toml: the file cannot be read"):
+    with pytest.raises(ChipError, match=r"cannot read nowhere\.toml"):
         Chip.load("nowhere.toml")
 
 
@@ -235,8 +235,8 @@ def test_a_file_with_a_base_holds_only_what_differs(tmp_path):
 @pytest.mark.parametrize(
     ("body", "base", "message"),
     [
-        ("", "core20_28mn", r"mine\.toml: chip\.base: there is no chip 'core20_28mn'; did you mean 'core20_28nm'"),
-        ("", "./other.toml", r"mine\.toml: chip\.base: there is no chip './other\.toml'"),
+        ("", "core20_28mn", r"mine\.toml: chip\.base: no chip named 'core20_28mn'; did you mean 'core20_28nm'"),
+        ("", "./other.toml", r"mine\.toml: chip\.base: no chip named './other\.toml'"),
         ("[cores]\ncounts = { value = 3 }", "core20_28nm", "unknown key cores.counts; did you mean 'count'"),
         ("[cores]\ncount = { value = 3 }", "core20_28nm", "missing key cores.count.source"),
         ("[core]\ncount = 3", "core20_28nm", "unknown key core; did you mean 'cores'"),

@@ -110,5 +110,5 @@ def test_a_layer_that_fits_no_core_is_named_with_the_key(key):
 
 
 def test_claims_need_a_network():
-    with pytest.raises(ValueError, match="at least one network"):
+    with pytest.raises(ValueError, match="no network was given"):
         compute_claims(CHIP, [])

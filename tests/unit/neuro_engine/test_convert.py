@@ -196,7 +196,7 @@ def test_containers_of_a_type_of_their_own(snn) -> None:
 
     layers = nn.Linear(4, 4), snn.Leaky(0.5)
     assert list(from_snntorch(nn.Sequential(Block(*layers))).layers) == ["0_0"]
-    with pytest.raises(ValueError, match=r"^0: expected an nn.Sequential, got Doubled"):
+    with pytest.raises(ValueError, match=r"^0: Doubled is not an nn.Sequential"):
         from_snntorch(nn.Sequential(Doubled(*layers)))
 
 
@@ -218,18 +218,21 @@ def test_names_input_mode_and_training_mode(snn) -> None:
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda snn: snn.Leaky(0.5, reset_delay=False), "1: expected Leaky with reset_delay=True, got False"),
+        (
+            lambda snn: snn.Leaky(0.5, reset_delay=False),
+            "1: cannot convert Leaky with reset_delay=False; only reset_delay=True",
+        ),
         (lambda snn: snn.Synaptic(0.5, 0.5, learn_alpha=True), "cannot convert a learned alpha"),
-        (lambda snn: snn.Synaptic(torch.rand(4), 0.5), "1: expected the same alpha for all neurons"),
-        (lambda snn: snn.Leaky(0.5, graded_spikes_factor=2.0), "expected spikes of size 1, got graded spikes"),
-        (lambda snn: snn.Leaky(0.5, spike_grad=snn.surrogate.triangular()), "got triangular: pass surrogate"),
+        (lambda snn: snn.Synaptic(torch.rand(4), 0.5), "1: alpha is a tensor .* only one alpha for all neurons"),
+        (lambda snn: snn.Leaky(0.5, graded_spikes_factor=2.0), "cannot convert graded spikes of size 2"),
+        (lambda snn: snn.Leaky(0.5, spike_grad=snn.surrogate.triangular()), "surrogate triangular; .* pass surrogate"),
         (
             lambda snn: snn.Synaptic(0.5, 0.5, reset_mechanism="zero"),
             "cannot convert Synaptic with reset_mechanism='zero'",
         ),
         (lambda snn: snn.Leaky(0.0), "^1: reset_mechanism 'subtract' needs a beta above 0"),
         (lambda snn: snn.Leaky(0.5, spike_grad=snn.surrogate.atan(-1.0)), "^1: expected a scale above 0"),
-        (lambda snn: snn.Alpha(0.9, 0.5, reset_mechanism="subtract"), "1: expected Alpha with reset_mechanism"),
+        (lambda snn: snn.Alpha(0.9, 0.5, reset_mechanism="subtract"), "1: cannot convert Alpha with reset_mechanism"),
         (lambda snn: nn.ReLU(), "1: cannot convert ReLU"),
     ],
 )
@@ -241,12 +244,12 @@ def test_what_snntorch_has_and_the_engine_has_not_is_refused(snn, make, message:
 @pytest.mark.parametrize(
     ("module", "message"),
     [
-        (nn.Linear(2, 2), "expected an nn.Sequential, got Linear"),
-        (nn.Sequential(nn.MaxPool2d((3, 2))), "0: expected the same kernel_size for both axes"),
-        (nn.Sequential(nn.MaxPool2d(2, ceil_mode=True)), "ceil_mode=False, got True"),
-        (nn.Sequential(nn.ReLU()), r"0: cannot convert ReLU\(\): expected Linear, "),
+        (nn.Linear(2, 2), "Linear is not an nn.Sequential"),
+        (nn.Sequential(nn.MaxPool2d((3, 2))), "0: kernel_size=.* differs between the axes"),
+        (nn.Sequential(nn.MaxPool2d(2, ceil_mode=True)), "ceil_mode=True; only ceil_mode=False"),
+        (nn.Sequential(nn.ReLU()), r"0: cannot convert ReLU\(\); supported are Linear, "),
         (nn.Sequential(nn.Flatten(), nn.Dropout(1.0)), "^1: expected a probability"),
-        (nn.Sequential(nn.Conv2d(1, 2, 3), nn.BatchNorm2d(2, eps=1e-3)), "eps=1e-05, got 0.001"),
+        (nn.Sequential(nn.Conv2d(1, 2, 3), nn.BatchNorm2d(2, eps=1e-3)), "eps=0.001; only eps=1e-05"),
     ],
 )
 def test_modules_without_an_equal_are_refused(module: nn.Module, message: str) -> None:
@@ -260,7 +263,7 @@ def test_geometry_without_an_equal_is_refused(snn) -> None:
         (nn.ConvTranspose2d(1, 2, 3, dilation=2), "dilation"),
         (nn.Conv2d(1, 2, 3, padding=1, padding_mode="reflect"), "padding_mode"),
     ]:
-        with pytest.raises(ValueError, match=f"0: expected .*{message}"):
+        with pytest.raises(ValueError, match=f"0: .*{message}.*; only .* supported"):
             from_snntorch(nn.Sequential(synapse, snn.Leaky(0.5)))
 
 
@@ -386,7 +389,7 @@ def test_spikingjelly_surrogates(sj, make, expected: Surrogate) -> None:
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda sj: sj.neuron.IFNode(v_reset=0.5), "1: expected v_reset to be 0.0"),
+        (lambda sj: sj.neuron.IFNode(v_reset=0.5), "1: v_reset=0.5 is not supported"),
         (lambda sj: sj.neuron.QIFNode(), "1: cannot convert QIFNode"),
         (lambda sj: sj.neuron.IFNode(surrogate_function=sj.surrogate.SoftSign(3.0)), "pass surrogate"),
         (lambda sj: sj.neuron.IFNode(surrogate_function=sj.surrogate.PiecewiseExp()), "pass surrogate"),

@@ -146,5 +146,5 @@ def test_steps_are_reduced(how, wanted: list[float], values: bool) -> None:
 
 
 def test_an_unknown_reduction_is_refused() -> None:
-    with pytest.raises(ValueError, match=r"expected how to be one of .*, got 'median'"):
+    with pytest.raises(ValueError, match=r"unknown how='median'; use one of .*'mean'"):
         OverTime("median")

@@ -30,15 +30,15 @@ def test_a_gpu_is_shown_with_its_model(two_gpus):
 def test_only_auto_takes_the_cpu_where_there_is_no_gpu(monkeypatch):
     monkeypatch.setattr(torch.cuda, "device_count", lambda: 0)
     assert choose_device("auto") == choose_device("cpu") == torch.device("cpu")
-    with pytest.raises(DeviceError, match=r"expected the GPU cuda:0, got .*, or use cpu"):
+    with pytest.raises(DeviceError, match=r"there is no GPU cuda:0: .*, or use cpu"):
         choose_device("cuda")
 
 
 def test_what_is_wrong_with_a_device_is_told(two_gpus, monkeypatch):
-    with pytest.raises(DeviceError, match=r"expected the GPU cuda:2, got only cuda:0, cuda:1: choose one of these"):
+    with pytest.raises(DeviceError, match=r"there is no GPU cuda:2: choose one of cuda:0, cuda:1"):
         choose_device("cuda:2")
     for name in ("gpu", "cuda:", "cuda:-1", "cuda:0 ", ""):
-        with pytest.raises(DeviceError, match="expected auto, cpu, cuda or cuda:N"):
+        with pytest.raises(DeviceError, match=r"unknown device .*; use auto, cpu, cuda or cuda:N"):
             choose_device(name)
 
     def fail(device):

@@ -59,10 +59,10 @@ def test_hidden_layers_take_spikes_and_go_on_learning() -> None:
 @pytest.mark.parametrize(
     ("call", "message"),
     [
-        (lambda: from_ann(chain().append(nn.Tanh()), X), "^tanh: tanh has no equal for firing rates"),
+        (lambda: from_ann(chain().append(nn.Tanh()), X), "^tanh: cannot convert tanh to firing rates"),
         (lambda: from_ann(chain().append(nn.GELU()), X), "cannot convert the operation 'gelu'"),
-        (lambda: from_ann(chain()[:1], X), "expected a network with ReLUs"),
-        (lambda: from_ann(chain(), X * torch.nan), "expected finite activations"),
+        (lambda: from_ann(chain()[:1], X), "the network has no ReLUs"),
+        (lambda: from_ann(chain(), X * torch.nan), "the activations contain NaN or infinity"),
         (lambda: from_ann(chain(), X, percentile=0), "expected a percentile above 0"),
     ],
 )

@@ -77,7 +77,7 @@ def test_without_kernels_torch_computes_the_same(tmp_path, monkeypatch, ask_agai
         _, plain_gradients, plain_rates = _step()
         assert native.library() is None
         assert reason in build.find()[1]
-        assert ("expected compiled kernels, got none" in caplog.text) == (reason != "switched off")
+        assert ("there are no compiled kernels" in caplog.text) == (reason != "switched off")
         caplog.clear()
         assert plain_rates == pytest.approx(rates, rel=0.02)
         # Another order of a sum can move a membrane across its threshold: the two agree closely, not to the last bit.

@@ -225,9 +225,9 @@ def test_differing_leaks_do_not_learn() -> None:
     [
         (
             lambda: chain(affine(3, 4), nir.CubaLIF(array(1, 2, 1, 1), np.ones(4), *[np.ones(4)] * 3)),
-            "^cubalif: expected the same tau_syn for all neurons",
+            "^cubalif: tau_syn varies .* only one tau_syn for all neurons",
         ),
-        (lambda: nir.NIRGraph({"a": affine(3, 3)}, [("a", "a")]), "^a: expected an Input and an Output"),
+        (lambda: nir.NIRGraph({"a": affine(3, 3)}, [("a", "a")]), "^a: the graph lacks an Input or an Output"),
     ],
 )
 def test_graphs_without_an_equal_are_refused_by_node(graph, message: str) -> None:

@@ -362,7 +362,7 @@ def linear(**options: object) -> SpikingNetwork:
             "b: NIR only has residual blocks with connect='add'",
         ),
         (linear(neuron=alif()), (4,), "^a: NIR has no neuron with adaptation"),
-        (linear(neuron=LIF(leak=1.0, synapse_leak=0.5)), (4,), "^a: .* expected leak and synapse_leak below 1"),
+        (linear(neuron=LIF(leak=1.0, synapse_leak=0.5)), (4,), "^a: .* set leak and synapse_leak below 1"),
         (SpikingNetwork({"a": SpikingLinear(4, 4), "b": nn.Conv2d(1, 1, 1)}), (4,), "^b: NIR has no node for Conv2d"),
         (SpikingNetwork({"p": AvgPool2d(4)}), (2, 3, 3), "^p: .* H and W of at least kernel_size=4"),
         (SpikingNetwork({"input": SpikingLinear(4, 2)}), (4,), "two nodes are named 'input'"),
@@ -407,7 +407,7 @@ def astray() -> object:
     [
         (
             lambda: graph_of(lif_node(v_leak=constant(0.1)), lif_node(v_leak=constant(0.1))),
-            "^lif_1: expected v_leak to be 0",
+            "^lif_1: a resting potential .* v_leak must be 0",
         ),
         (
             lambda: graph_of(lif_node(tau=np.array([1e-3, 1e-5]))),
@@ -418,8 +418,8 @@ def astray() -> object:
             "^lif: expected tau to be at least dt=0.0001, got .*: pass a smaller dt",
         ),
         (lambda: grouped(weights=3, groups=2), "^conv2d: expected numbers of channels that are multiples of groups="),
-        (lambda: carrying("{}"), "^lif: expected metadata"),
-        (lambda: carrying("no JSON"), "^lif: expected metadata"),
+        (lambda: carrying("{}"), "^lif: the metadata 'neurofed' are damaged"),
+        (lambda: carrying("no JSON"), "^lif: the metadata 'neurofed' are damaged"),
         (astray, "an edge leads from 'lif' to 'nowhere'"),
     ],
 )

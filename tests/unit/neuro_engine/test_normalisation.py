@@ -116,7 +116,7 @@ def test_alpha_is_a_factor_of_a_norm_of_ones_own():
     alpha = 1 / math.sqrt(2)
     layer = _layer(lambda channels, neuron: BatchNorm(channels, alpha * neuron.threshold), threshold=0.5)
     assert layer.norm.factor == pytest.approx(0.5 * alpha)
-    with pytest.raises(ValueError, match=r"expected one of the norms .* got 'wait'"):
+    with pytest.raises(ValueError, match=r"unknown norm 'wait'; use one of .*'weight'"):
         _layer("wait")
 
 
@@ -150,7 +150,7 @@ def test_a_folded_batch_norm_is_what_it_was_in_evaluation(norm):
     assert torch.equal(layer(x), spikes)
     assert 0 < spikes.mean() < 1
     assert [name for name, _ in layer.named_parameters()] == ["weight"]
-    with pytest.raises(ValueError, match="expected a layer with a batch norm, got FrozenAffine"):
+    with pytest.raises(ValueError, match="cannot fold FrozenAffine; only a batch norm"):
         layer.fold_norm()
 
 

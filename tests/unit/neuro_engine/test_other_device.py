@@ -138,7 +138,7 @@ def test_weights_that_are_not_finite_end_a_step_on_another_device(monkeypatch):
     with pretend() as device:
         network.to(device)
         x = torch.ones(2, 3, 16).to(device)
-        message = r"weights \(6, 16\): expected finite numbers in fp16"
+        message = r"weights \(6, 16\) contain NaN or infinity in fp16"
         with pytest.raises(ValueError, match=message), network.recording(None):
             network(x)
         assert not any(layer._deferred for _, layer in network.engine_layers())

@@ -29,7 +29,7 @@ def test_the_plan_is_the_fastest_of_its_sizes(mapped) -> None:
 
 
 def test_a_plan_needs_a_size() -> None:
-    with pytest.raises(ValueError, match="at least one micro-batch size"):
+    with pytest.raises(ValueError, match="no micro-batch size was given"):
         fastest_plan(BILL, TRACE, CHIP, ())
 
 

@@ -141,7 +141,7 @@ def test_weights_that_are_no_numbers_are_refused(value, number_format):
     weight = torch.ones(3, 4)
     weight[1, 2] = value
     spec = LayerSpec("layer", LinearSynapse(), LIF(), triangle(), precision=number_format)
-    with pytest.raises(ValueError, match=r"weights \(3, 4\): expected finite numbers in fp.*, got NaN or infinity"):
+    with pytest.raises(ValueError, match=r"weights \(3, 4\) contain NaN or infinity in fp"):
         run_layer(torch.ones(2, 1, 4), weight, None, spec)
 
 
@@ -167,7 +167,7 @@ def test_stochastic_rounding_has_no_bias(kernels, monkeypatch):
 
 
 def test_an_unknown_format_is_refused():
-    with pytest.raises(ValueError, match=r"expected a precision of .*'fp16'.*, got 'fp8'"):
+    with pytest.raises(ValueError, match=r"unknown precision 'fp8'; .*'fp16'"):
         precision("fp8")
 
 

@@ -60,7 +60,7 @@ def test_rates_of_16_bit_spikes_are_exact_where_their_sum_would_overflow():
 @pytest.mark.parametrize(
     ("spikes", "target", "weight", "message"),
     [
-        ([], 0.1, 1.0, "at least one layer"),
+        ([], 0.1, 1.0, "there are no spikes"),
         ([torch.zeros(0, 3)], 0.1, 1.0, r"got an empty tensor of shape \(0, 3\)"),
         ([torch.zeros(1)], 1.5, 1.0, "target"),
         ([torch.zeros(1)], -0.1, 1.0, "target"),

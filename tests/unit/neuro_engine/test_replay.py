@@ -157,7 +157,7 @@ def test_a_replay_finds_weights_that_are_not_finite(device):
     for _ in range(2):
         group.train_step(*step)
     network.layers["readout"].weight.detach().fill_(1e5)
-    with pytest.raises(ValueError, match="expected finite numbers in fp16"):
+    with pytest.raises(ValueError, match="contain NaN or infinity in fp16"):
         group.train_step(*step)
     assert group.graphs.replays == 2
 

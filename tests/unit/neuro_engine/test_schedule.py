@@ -443,9 +443,13 @@ def test_a_gantt_chart_does_not_grow_with_the_batch():
 @pytest.mark.parametrize(
     ("mapping", "options", "message"),
     [
-        (CoreMapping(()), {}, "a mapping of these .* layers with splits"),
-        (CoreMapping((Stage(("l0",), 1, 1.0),)), {}, "a mapping of these .* layers with splits"),
-        (CoreMapping((Stage(("other",), 1, 1.0, 1, (Split(1, 1),)),)), {}, "a mapping of these .* layers with splits"),
+        (CoreMapping(()), {}, "does not cover these .* layers with splits"),
+        (CoreMapping((Stage(("l0",), 1, 1.0),)), {}, "does not cover these .* layers with splits"),
+        (
+            CoreMapping((Stage(("other",), 1, 1.0, 1, (Split(1, 1),)),)),
+            {},
+            "does not cover these .* layers with splits",
+        ),
         (
             CoreMapping((Stage(("l0",), 1, 1.0, 1, (Split(1, 1),)),)),
             {"in_flight": 0},

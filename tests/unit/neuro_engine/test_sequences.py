@@ -99,7 +99,7 @@ def test_wrong_lengths_are_refused() -> None:
     for lengths in ([1, 2], [0, 1, 2], [1, 2, 8]):
         with pytest.raises(ValueError, match="expected 3 lengths from 1 to 7"):
             Masked(mixed())(X, torch.tensor(lengths))
-    with pytest.raises(ValueError, match="expected NaN only after the end"):
+    with pytest.raises(ValueError, match="contains NaN before its end"):
         Masked(mixed())(torch.cat([X * torch.nan, X]))
 
 
@@ -110,7 +110,7 @@ def test_membranes_are_recorded_and_differentiable() -> None:
         network(X)
     torch.testing.assert_close(membranes, {"conv": fire(conv.current(X).detach(), conv.neuron)[1], "readout": expected})
     assert torch.autograd.grad(membranes["conv"].sum(), conv.weight)[0].any()
-    with pytest.raises(ValueError, match=r"got \['pool'\]"), record_membranes(network, ["pool"]):
+    with pytest.raises(ValueError, match=r"no layers named \['pool'\]"), record_membranes(network, ["pool"]):
         network(X)
 
 

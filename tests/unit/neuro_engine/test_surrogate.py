@@ -62,7 +62,7 @@ def test_sixteen_bits_are_the_rounded_value_of_32(family):
 
 
 def test_what_is_no_surrogate_is_refused():
-    with pytest.raises(ValueError, match=r"expected a surrogate of .*'fast_sigmoid'.*, got 'relu'"):
+    with pytest.raises(ValueError, match=r"unknown surrogate 'relu'; .*'fast_sigmoid'"):
         Surrogate("relu", 1.0)
     with pytest.raises(ValueError, match="expected a scale above 0 for fast_sigmoid, got 0"):
         fast_sigmoid(0.0)

@@ -57,7 +57,7 @@ def test_points_drawn_at_random_are_of_the_grid_and_depend_on_the_seed_alone():
 
 @pytest.mark.parametrize("points", [0, -1, MAX_POINTS + 1])
 def test_a_number_of_points_that_is_none_is_refused(points):
-    with pytest.raises(ValueError, match="expected at"):
+    with pytest.raises(ValueError, match=r"expected at least one point|but at most 100000 are allowed"):
         grid((SweepAxis("a", tuple(range(10 * MAX_POINTS))),), points)
 
 

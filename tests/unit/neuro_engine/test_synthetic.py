@@ -243,7 +243,7 @@ def test_bad_files(tmp_path, text, message):
 
 
 def test_bad_arguments(tmp_path):
-    with pytest.raises(ValueError, match="cannot be read"):
+    with pytest.raises(ValueError, match="cannot read"):
         Sparsity.load(tmp_path / "absent.toml")
     with pytest.raises(ValueError, match="gradient_density: expected a fraction"):
         Sparsity(gradient_density=math.nan)

@@ -233,12 +233,14 @@ def test_readouts_return_what_the_network_returns() -> None:
         (lambda n, x: [n.lif1(f) for f in x.softmax(1).unbind(1)], "mixes its time steps or samples"),
         (lambda n, x: [n.lif1(f) for f in n.fc1(x).unbind(2)], "mixes its time steps or samples"),
         (looped(lambda n, x: n.lif1(n.fc1(n.lif1(n.fc1(x))))), "^lif1: these neurons already run on the output of"),
-        (looped(lambda n, x: n.lif3(n.fc1(x), torch.ones(3, 6))[0]), "^lif3: expected the neurons' own state"),
-        (lambda n, x: looped(lambda n, x: n.lif1(n.fc1(x)))(n, x)[1], "^the network's output: expected all time steps"),
-        (lambda n, x: n.lif1(n.fc1(x[0])) + n.lif1(n.fc1(x[2])), "^lif1: expected the input of time step 1 at call 2"),
+        (looped(lambda n, x: n.lif3(n.fc1(x), torch.ones(3, 6))[0]), "^lif3: the neurons get a foreign state"),
+        (lambda n, x: looped(lambda n, x: n.lif1(n.fc1(x)))(n, x)[1],
+         "^the network's output: cannot convert it; return all time steps"),
+        (lambda n, x: n.lif1(n.fc1(x[0])) + n.lif1(n.fc1(x[2])),
+         "^lif1: call 2 of these neurons does not get time step 1"),
         (looped(lambda n, x: n.lif1(n.fc1(x)) if x.sum() > 1 else n.lif2(n.fc2(x))), r"looks at values \(bool\) in"),
         (lambda n, x: changed(n.lif1(n.fc1(x[0]))), "cannot convert the operation 'setitem' in line"),
-        (lambda n, x: torch.zeros(3), "^the network's output: expected a tensor, or several, that depend on"),
+        (lambda n, x: torch.zeros(3), "^the network's output: it has no tensor that depends on"),
     ],
 )  # fmt: skip
 def test_operations_without_an_equal_are_refused(forward, message: str) -> None:
@@ -254,7 +256,7 @@ def test_an_example_is_a_tensor() -> None:
 
 
 def test_without_an_example_the_error_says_that_it_is_needed() -> None:
-    with pytest.raises(ValueError, match=r"expected an nn.Sequential, got Own\. .* pass example="):
+    with pytest.raises(ValueError, match=r"Own is not an nn.Sequential; .* as example="):
         from_snntorch(Own(looped(lambda n, x: n.lif1(n.fc1(x)))))
 
 

@@ -53,14 +53,14 @@ def test_a_wrong_name_is_refused(words: tuple[str, ...], name: str) -> None:
 def test_python_takes_the_same_devices(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"^device: expected auto, cpu, cuda or cuda:N, or a list"):
         neurofed.run(device="gpu", out=tmp_path)
-    with pytest.raises(UnfitError, match=rf"^device: expected the GPU {ABSENT}"):
+    with pytest.raises(UnfitError, match=rf"^device: there is no GPU {ABSENT}"):
         neurofed.run(device=ABSENT, out=tmp_path)
     assert list(tmp_path.iterdir()) == []
 
 
 def test_a_missing_gpu_is_an_error_before_anything_is_written(tmp_path: Path) -> None:
     for command in ("run", "simulate"):
-        with pytest.raises(UnfitError, match=rf"^device: expected the GPU {ABSENT}"):
+        with pytest.raises(UnfitError, match=rf"^device: there is no GPU {ABSENT}"):
             CliRunner().invoke(
                 cli, [command, "--device", f"cpu,{ABSENT}", "--out", str(tmp_path)], catch_exceptions=False
             )
@@ -72,7 +72,7 @@ def test_no_process_takes_the_cpu_for_a_missing_gpu(tmp_path: Path, words: tuple
     command = [sys.executable, "-m", "neurofed", *words, "--device", ABSENT]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert done.returncode == UnfitError.exit_code
-    assert f"expected the GPU {ABSENT}" in done.stderr
+    assert f"there is no GPU {ABSENT}" in done.stderr
 
 
 def test_auto_becomes_the_device_that_is_there() -> None:

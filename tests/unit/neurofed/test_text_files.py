@@ -63,7 +63,7 @@ def test_what_cannot_be_a_text_is_refused_before_it_is_read(tmp_path: Path) -> N
     os.truncate(path, 1 << 31)
     with pytest.raises(ConfigError, match=r"film\.toml: expected a TOML file of at most 16,777,216 bytes, got 2,147"):
         text_files.read_toml(path)
-    with pytest.raises(ValueError, match="expected a file of at most 16,777,216 bytes, got 2,147"):
+    with pytest.raises(ValueError, match=r"too large: 2,147.* bytes, but at most 16,777,216"):
         neuro_engine.text_files.read_toml(path)
     with pytest.raises(ConfigError, match="at most"):
         text_files.read_text(Path("/dev/zero"), max_bytes=1000)
