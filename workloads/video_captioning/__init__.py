@@ -7,14 +7,15 @@ compares each component with the paper and with the code that its authors releas
 
 from __future__ import annotations
 
+from workloads.backbones import BackbonePlugin
 from workloads.base import Workload
-from workloads.plugin import Plugin
-from workloads.video_captioning.settings import PRESETS, Settings
+from workloads.video_captioning.settings import PRESETS, Settings, fit_sizes
 
-WORKLOAD: Workload[Settings] = Plugin(
+WORKLOAD: Workload[Settings] = BackbonePlugin(
     "video-captioning",
     "captions of clips, from trajectories of their objects; moving digits or folders of clips",
     PRESETS,
     "workloads.video_captioning.task:VideoCaptioning",
+    fit_sizes,
 )
 """The object that the entry point names."""

@@ -38,7 +38,7 @@ _OTHER_SPLITS: tuple[Split, ...] = ("validation", "compositional")
 
 
 class CaptionedClip(NamedTuple):
-    """Frames (T, H, W) in [0, 1], the regions of the objects if they are known, and the captions."""
+    """Frames (T, H, W) or (T, H, W, 3) in [0, 1], the regions of the objects if they are known, and the captions."""
 
     frames: Floats
     regions: Regions | None
@@ -147,7 +147,7 @@ class PublishedClips(CaptionDataset):
         if index not in self._frames:
             path = self._clips[index].path
             assert path is not None
-            self._frames[index] = FrameSampler(self._settings.frames, self._settings.size)(path)
+            self._frames[index] = FrameSampler.from_settings(self._settings)(path)
         return _to_floats(self._frames[index]), None
 
     def captions(self, index: int) -> list[Words]:
@@ -164,7 +164,7 @@ class PrivateClips(CaptionDataset):
 
     def __init__(self, settings: Settings, split: Split, own: OwnData, captions: dict[str, list[Words]]) -> None:
         super().__init__(settings, split)
-        self._own, self._captions, self._sampler = own, captions, FrameSampler(settings.frames, settings.size)
+        self._own, self._captions, self._sampler = own, captions, FrameSampler.from_settings(settings)
 
     def __len__(self) -> int:
         return len(self._own.train if self._split == "train" else self._held_out)
@@ -276,15 +276,21 @@ class FrameSampler:
 
     count: int
     size: int
+    colour: bool = False
+
+    @classmethod
+    def from_settings(cls, settings: Settings) -> FrameSampler:
+        """The sampler of a task."""
+        return cls(settings.frames, settings.size, settings.image_channels == 3)
 
     def __call__(self, path: Path) -> Bytes:
-        """Frames (count, size, size). A short video repeats some. Errors are those of `read_video`."""
-        return read_video(path, self.size).sample_frames(self.count)
+        """Grey or RGB frames. A short video repeats some. Errors are those of `read_video`."""
+        return read_video(path, self.size, colour=self.colour).sample_frames(self.count)
 
 
-def read_clip(path: Path, frames: int, size: int) -> Floats:
+def read_clip(path: Path, frames: int, size: int, *, colour: bool = False) -> Floats:
     """The frames of `FrameSampler`, in [0, 1]."""
-    return _to_floats(FrameSampler(frames, size)(path))
+    return _to_floats(FrameSampler(frames, size, colour)(path))
 
 
 def _to_floats(frames: Bytes) -> Floats:

@@ -28,13 +28,13 @@ def host_macs(model: Captioner, frames: int) -> dict[str, int]:
 
 
 def _macs(model: Captioner, frames: int, captions: int, *, backward: bool) -> int:
-    layout = model.layout
-    channels = model.branch(0).frame_vlad.reduce.in_features
+    layout, backbone = model.layout, model.backbone
     geometry = torch.ones(frames, 1, layout.objects, GEOMETRY)
     words = torch.zeros(captions, layout.words, dtype=torch.long)
 
     def maps(count: int, size: int) -> torch.Tensor:
-        return torch.zeros(frames, count, channels, size // 8, size // 8, requires_grad=backward)
+        side = max(1, backbone.spec.map_size(size))  # without objects, crops may have any size
+        return torch.zeros(frames, count, backbone.out_channels, side, side, requires_grad=backward)
 
     from torch.utils.flop_counter import FlopCounterMode  # it loads Triton, which predictions do not need
 

@@ -57,7 +57,7 @@ class CaptionWriter:
     def describe(
         self, model: Captioner, weights: Sequence[float], clip: Floats, regions: Regions | None = None
     ) -> tuple[Words, npt.NDArray[np.uint8]]:
-        """The caption of one clip (T, H, W), and an image of the attention to its objects."""
+        """The caption of one grey or RGB clip, and an image of the attention to its objects."""
         s = self._settings
         encoded = model.encode(model.layout.unpack(model.layout.pack([streams_of(clip, regions, s)])))
         tokens = self._search(model, encoded, weights, s.beam)
@@ -89,5 +89,5 @@ def load_clip(video: str, boxes: Path | None, test: CaptionDataset, settings: Se
         return test.read([int(index)])[0]
     path = Path(video)
     require(path.is_file(), f"no file {video!r}; name a video file, or {TEST_PREFIX}N for a test clip")
-    frames = read_clip(path, settings.frames, settings.size)
+    frames = read_clip(path, settings.frames, settings.size, colour=settings.image_channels == 3)
     return CaptionedClip(frames, read_detections(boxes, path, settings) if boxes else None, [])

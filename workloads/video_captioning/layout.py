@@ -27,9 +27,9 @@ class Stream:
     """The input of one branch for one clip, in the order in which the branch reads the clip."""
 
     frames: Floats
-    """(T, S, S)."""
+    """(T, S, S), or in colour (T, 3, S, S)."""
     crops: Floats
-    """(T, K, s, s)."""
+    """(T, K, s, s), or in colour (T, K, 3, s, s)."""
     geometry: Floats
     """(T, K, 8)."""
 
@@ -38,9 +38,9 @@ class Seen(NamedTuple):
     """The input of the branches for a batch. The index of the branch comes before the index in the batch."""
 
     frames: Tensor
-    """(T, N B, 1, S, S) for N branches."""
+    """(T, N B, C, S, S) for N branches."""
     crops: Tensor
-    """(T, N B K, 1, s, s)."""
+    """(T, N B K, C, s, s)."""
     geometry: Tensor
     """(N, T, B, K, 8)."""
     captions: Tensor
@@ -58,6 +58,7 @@ class Layout:
         crop: rows and columns s of a crop.
         captions: number of captions R of a clip in training.
         words: length L of a caption, with its begin and end.
+        channels: channels C of a frame and a crop.
     """
 
     branches: int
@@ -66,10 +67,11 @@ class Layout:
     crop: int
     captions: int
     words: int
+    channels: int = 1
 
     @property
     def _parts(self) -> tuple[int, int, int]:
-        return self.frame**2, self.objects * self.crop**2, self.objects * GEOMETRY
+        return self.channels * self.frame**2, self.objects * self.channels * self.crop**2, self.objects * GEOMETRY
 
     def pack(self, clips: Sequence[Sequence[Stream]], captions: Sequence[Sequence[Sequence[int]]] = ()) -> Tensor:
         """Pack clips, with one stream for each branch, and captions (B, R, L) or else blanks, as (T, B, P) float32."""
@@ -101,8 +103,10 @@ class Layout:
         # (T, B, N P) to (N, T, B, P)
         by_branch = seen.view(steps, size, self.branches, -1).permute(2, 0, 1, 3)
         frames, crops, geometry = by_branch.split(self._parts, 3)
-        first = frames.transpose(0, 1).reshape(steps, -1, 1, self.frame, self.frame)
-        cut = crops.transpose(0, 1).reshape(steps, self.branches * size * self.objects, 1, self.crop, self.crop)
+        first = frames.transpose(0, 1).reshape(steps, -1, self.channels, self.frame, self.frame)
+        cut = crops.transpose(0, 1).reshape(
+            steps, self.branches * size * self.objects, self.channels, self.crop, self.crop
+        )
         shape = (self.branches, steps, size, self.objects, GEOMETRY)
         taught = words[0].view(size, self.captions, self.words).round().long()
         return Seen(first, cut, geometry.reshape(shape), taught)

@@ -7,14 +7,15 @@ one object: forwards in the forward graph, backwards in the backward graph.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import cast
 
 import torch
 from torch import Tensor, nn
 
 from neuro_engine.engines.storage import widen
-from neuro_engine.layers import Chain
-from neuro_engine.models import BuildOptions, build_backbone
+from neuro_engine.models import Backbone, BuildOptions, build_backbone, find_backbone, prepare_input
 from neuro_engine.network import SpikingNetwork
+from workloads.backbones import blame_setting, choose_width
 from workloads.video_captioning.decoder import Branch, Encoded
 from workloads.video_captioning.layout import Layout, Seen
 from workloads.video_captioning.settings import Settings
@@ -35,11 +36,16 @@ class Captioner(SpikingNetwork):
 
     branches: nn.ModuleList
 
-    def __init__(self, layout: Layout, backbone: Chain, branches: list[Branch]) -> None:
+    def __init__(self, layout: Layout, backbone: Backbone, branches: list[Branch]) -> None:
         super().__init__({"backbone": backbone})
         self.layout = layout
         self.branches = nn.ModuleList(branches)
         self.weights = (1.0 / len(branches),) * len(branches)
+
+    @property
+    def backbone(self) -> Backbone:
+        """The part that runs on the core group."""
+        return cast(Backbone, self.layers["backbone"])
 
     def forward(self, x: Tensor) -> Tensor:
         """Log-probabilities (B, N, R, l - 1, V) of R captions by N branches, from an input (T, B, P) (see `Layout`).
@@ -68,11 +74,14 @@ class Captioner(SpikingNetwork):
 
     def encode(self, seen: Seen) -> list[Encoded]:
         """Encode a batch with each branch."""
-        count = len(self.branches)
-        frames = widen(self.layers(seen.frames)).chunk(count, 1)
+        frames = self._extract_maps(seen.frames)
         # Without objects there are no crops, and the core group has nothing to compute for them.
-        objects = widen(self.layers(seen.crops)).chunk(count, 1) if self.layout.objects else frames
-        return [self.branch(n).encode(frames[n], objects[n], seen.geometry[n]) for n in range(count)]
+        objects = self._extract_maps(seen.crops) if self.layout.objects else frames
+        return [self.branch(n).encode(frames[n], objects[n], seen.geometry[n]) for n in range(len(self.branches))]
+
+    def _extract_maps(self, images: Tensor) -> tuple[Tensor, ...]:
+        """The backbone's feature maps, for each branch."""
+        return widen(self.layers(prepare_input(images, self.backbone.spec.input))).chunk(len(self.branches), 1)
 
 
 def build(settings: Settings, vocabulary: int) -> Captioner:
@@ -83,12 +92,15 @@ def build(settings: Settings, vocabulary: int) -> Captioner:
         vocabulary: number of words, with the special ones.
     """
     s = settings
-    options = BuildOptions(width=s.channels / 32, leak=s.leak if s.carry_state else 0.0)
-    spiking = build_backbone("conv3", in_channels=1, options=options)
+    layout, leak = s.layout, s.leak if s.carry_state else 0.0
+    options = BuildOptions(width=choose_width(s.model, s.channels, s.width), norm=s.norm, leak=leak)
+    smallest, size = ("crop", s.crop) if layout.objects and s.crop < s.seen else ("seen", s.seen)
+    with blame_setting(smallest if find_backbone(s.model).layers else "model"):
+        backbone = build_backbone(s.model, in_channels=layout.channels, size=size, options=options)
     # The branches are built last, so that the backbone has the same initial weights for all reading orders.
     branches = [
         Branch(
-            channels=spiking.out_channels,
+            channels=backbone.out_channels,
             descriptors=s.descriptors,
             centres=s.centres,
             assignment=s.assignment,
@@ -100,4 +112,4 @@ def build(settings: Settings, vocabulary: int) -> Captioner:
         )
         for _ in s.directions
     ]
-    return Captioner(s.layout, spiking, branches)
+    return Captioner(layout, backbone, branches)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from workloads.video_captioning.clips.regions import Regions, looks
+from workloads.video_captioning.clips.regions import Regions, looks, to_grey
 from workloads.video_captioning.graph import Floats
 from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.streams import links_of
@@ -25,12 +25,13 @@ def show(clip: Floats, regions: Regions, settings: Settings, attention: Floats, 
     A cell has the colour of its trajectory. The brighter it is, the more the word attends to that object.
 
     Args:
-        clip: (T, H, W) in [0, 1].
+        clip: grey or RGB, in [0, 1]. It is drawn in grey, so that the boxes stand out.
         regions: regions of the clip.
         settings: settings of the task.
         attention: (L, K) for L words and K trajectories; (L, 0) without objects.
         branch: number of the branch whose trajectories are drawn.
     """
+    clip = to_grey(clip)
     film = np.repeat((np.clip(clip, 0, 1) * 255).astype(np.uint8)[..., None], 3, axis=3)
     if settings.order != "frames":
         linked = regions.linked(links_of(regions, looks(clip, regions), settings.directions[branch], settings))

@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias
 
+from neuro_engine.models import BackboneSpec
+from workloads.backbones import choose_channels
 from workloads.own_data import Layout as OwnLayout
 from workloads.settings import Count, DatasetSettings, NonNegative, Range
 
@@ -85,8 +87,14 @@ class Settings(DatasetSettings):
     """Weight of the ratio of two areas."""
     geometry: bool = True
     """Whether the network also gets the position, size and movement of each object's box."""
+    model: str = "conv3"
+    """The network whose backbone sees frames and crops, one of `neuro_engine.models.backbone_names()`."""
     channels: Count = 8
-    """Channels of the backbone's first convolution; the second has two times as many, the third three times."""
+    """For `conv3`: channels of the first convolution. The second has twice as many, the third three times."""
+    width: Annotated[float, Range(0.01)] = 1.0
+    """For other models than `conv3`: factor on the channels of all layers."""
+    norm: Literal["weight", "batch"] = "weight"
+    """Normalisation in the backbone: of the weights, or of the currents in a batch."""
     carry_state: bool = True
     """Whether membranes keep their state from frame to frame; false sets every leak to 0."""
     leak: Annotated[float, Range(0.0, 1.0)] = 0.5
@@ -118,12 +126,25 @@ class Settings(DatasetSettings):
         return _READINGS[self.order]
 
     @property
+    def image_channels(self) -> int:
+        """3 if the backbone asks for RGB, and else 1."""
+        return choose_channels(self.model, usual=1)
+
+    @property
     def layout(self) -> Layout:
         """The layout of a batch. Imports torch."""
         from workloads.video_captioning.layout import Layout
 
         objects = 0 if self.order == "frames" else self.objects
-        return Layout(len(self.directions), self.seen, objects, self.crop, self.captions, self.max_words)
+        return Layout(
+            len(self.directions), self.seen, objects, self.crop, self.captions, self.max_words, self.image_channels
+        )
+
+
+def fit_sizes(settings: Settings, spec: BackboneSpec) -> dict[str, int]:
+    """Show frames at a backbone's size. Decode them at least that large, and let a crop fill one cell of its map."""
+    size = spec.input.size
+    return {"seen": size, "size": max(settings.size, size), "crop": max(settings.crop, spec.stride)}
 
 
 PRESETS: Mapping[str, Settings] = MappingProxyType(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,8 +13,9 @@ import torch
 from numpy.typing import NDArray
 from torch import Tensor
 
-from neuro_engine.calibration import calibrate
+from neuro_engine.models import prepare_input
 from neurofed import metrics
+from workloads.backbones import blame_setting
 from workloads.base import Batch
 from workloads.data.captions import Words, join_words
 from workloads.dataset_task import DatasetTask, RandomStreams
@@ -98,13 +100,15 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
         return build(self.settings, len(self.vocabulary))
 
     def calibrate(self, model: Captioner) -> None:
-        """Set the gains of the backbone in place. Uses moving digits that neither training nor test uses.
+        """Load the pretrained backbone, or set its gains on moving digits that neither training nor test uses.
 
         It uses moving digits even if the task's clips are from a folder, because those clips belong to a worker.
         """
         digits = MovingDigits(self.settings, self.seed, "calibration")
         clips = [streams_of(*digits.clip(n), self.settings) for n in range(min(_CALIBRATION_CLIPS, len(digits)))]
-        calibrate(model.layers, model.layout.unpack(model.layout.pack(clips)).frames)
+        frames = model.layout.unpack(model.layout.pack(clips)).frames
+        with blame_setting("model"):
+            model.backbone.initialize(prepare_input(frames, model.backbone.spec.input))
 
     def loss(self, outputs: Tensor, targets: Tensor) -> Tensor:
         """Cross-entropy in nats: mean over the words, summed over the branches.
@@ -202,12 +206,13 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
     def file_answer(self, scores: Mapping[str, float]) -> FileAnswer:
         """See `BaseTask`."""
         s, weights, statistics = self.settings, self._branch_weights(scores), self._clip_statistics(scores)
+        read = partial(read_clip, frames=s.frames, size=s.size, colour=s.image_channels == 3)
 
         def write_caption(model: Captioner, path: Path) -> str:
-            return join_words(self.writer.describe(model, weights, read_clip(path, s.frames, s.size))[0])
+            return join_words(self.writer.describe(model, weights, read(path))[0])
 
         def warn(path: Path) -> str:
-            return out_of_distribution.warning(read_clip(path, s.frames, s.size), statistics)
+            return out_of_distribution.warning(read(path), statistics)
 
         standalone = replace(s, data="own", folder="", vocabulary="")
         files = {"vocabulary": capture_file(self.vocabulary.save, ".json")}

@@ -67,6 +67,11 @@ def gather(frames: list[Floats], count: int, width: int, height: int) -> Regions
     return Regions(boxes, present)
 
 
+def to_grey(clip: Floats) -> Floats:
+    """The mean (T, H, W) of an RGB clip's channels. A grey clip stays as it is."""
+    return clip.mean(3, dtype=np.float32) if clip.ndim == 4 else clip
+
+
 def motion_blobs(clip: Floats, count: int, threshold: float = 0.1, min_pixels: int = 9) -> Regions:
     """Find regions that differ from the clip's background. The background is the median of the frames.
 
