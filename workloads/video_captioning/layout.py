@@ -75,7 +75,8 @@ class Layout:
 
     def pack(self, clips: Sequence[Sequence[Stream]], captions: Sequence[Sequence[Sequence[int]]] = ()) -> Tensor:
         """Pack clips, with one stream for each branch, and captions (B, R, L) or else blanks, as (T, B, P) float32."""
-        captions = captions or [[[BLANK] * self.words] * self.captions] * len(clips)
+        if not len(captions):
+            captions = [[[BLANK] * self.words] * self.captions] * len(clips)
         rows = []
         for streams, taught in zip(clips, captions, strict=True):
             frames = len(streams[0].frames)
