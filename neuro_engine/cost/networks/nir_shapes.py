@@ -137,7 +137,7 @@ class _GraphReader:
         self.windows[key] = window
         following = self.wiring.after[name]
         if len(following) != 1 or self.kind(following[0]) not in (*_FIRING_KINDS, *_INTEGRATING_KINDS, "Output"):
-            raise ValueError(f"expected only neurons after this node, got {following}")
+            raise ValueError(f"this node feeds {following}; connect it to one node of neurons, or to the output")
         if flow.values or _has_analog_input(self.nodes[following[0]]):
             self.values.add(key)
         fires = self.kind(following[0]) in _FIRING_KINDS

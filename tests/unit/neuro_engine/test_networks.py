@@ -225,7 +225,7 @@ def _node(kind, **fields):
     ("kind", "fields", "message"),
     [
         ("Delay", {}, "a: there is no layer for a node of type Delay"),
-        ("Linear", {"weight": torch.zeros(2, 3)}, "a: expected only neurons after this node"),
+        ("Linear", {"weight": torch.zeros(2, 3)}, "a: this node feeds .*; connect it to one node of neurons"),
     ],
 )
 def test_a_nir_graph_that_has_no_layers(kind, fields, message):
