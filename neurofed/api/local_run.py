@@ -13,7 +13,7 @@ from neurofed.client import AggregatorClient
 from neurofed.errors import ConfigError, RunNotFoundError
 from neurofed.events.log import fold_log
 from neurofed.local_fleet import LocalData, LocalFleet, find_worker_folders, require_same_data
-from neurofed.storage.run_name import reserve_run_id
+from neurofed.storage.folders import reserve_run_id
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
 

@@ -24,7 +24,7 @@ from neurofed.cli.options import (
 )
 from neurofed.errors import ConfigError, RunStateError, StorageError
 from neurofed.local_fleet import LocalData, find_devices
-from neurofed.storage.run_name import reserve_run_id
+from neurofed.storage.folders import reserve_run_id
 from neurofed.v1.monitor_pb2 import Event
 
 if TYPE_CHECKING:

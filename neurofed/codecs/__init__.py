@@ -17,11 +17,10 @@ from typing import Annotated
 
 import numpy as np
 
-from neurofed.codecs.allocation import ALLOCATIONS
 from neurofed.codecs.base import Bytes, Change, Codec, Context, Encoded, Model
 from neurofed.codecs.elementwise import FloatCodec, Int8Codec
 from neurofed.codecs.lowrank import LowRankCodec
-from neurofed.codecs.topk import TopKCodec
+from neurofed.codecs.topk import ALLOCATIONS, TopKCodec
 from neurofed.errors import UnknownNameError, UnknownSettingError, UpdateError, nearest
 from neurofed.settings import Range, key_to_field, override, require
 

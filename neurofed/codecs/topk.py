@@ -15,6 +15,13 @@ mean of m updates would divide each sent element by m, so the receiver multiplie
     2 an element     the tensors that are sent completely, float16
     ceil(bits / 8)   the quotients of all gaps: zeros, then a one
     ceil(k (1 + b) / 8)   of each element the sign (1 is negative), then the remainder of its gap
+
+There are three ways to allocate the k elements to the tensors:
+
+    global      the largest of the model, wherever they are
+    uniform     the same fraction of every tensor
+    activity    in proportion to elements times how often one of them has a gradient: where few neurons spike, or few
+                receive a gradient, few elements move
 """
 
 from __future__ import annotations
@@ -28,7 +35,6 @@ import numpy as np
 import numpy.typing as npt
 
 from neurofed.codecs import rice
-from neurofed.codecs.allocation import select_largest
 from neurofed.codecs.base import (
     Bytes,
     Change,
@@ -43,9 +49,11 @@ from neurofed.codecs.base import (
     sort_float_tensors,
 )
 from neurofed.codecs.elementwise import FloatCodec, unflatten
+from neurofed.codecs.rice import Indices
 from neurofed.errors import UpdateError
 from neurofed.transport.tensors import BFLOAT16, Array
 
+ALLOCATIONS = ("global", "uniform", "activity")
 _HEADER = struct.Struct("<IHB")
 T = TypeVar("T", bound=Array)
 
@@ -57,7 +65,7 @@ class TopKCodec:
     Attributes:
         code: the codec's number on the wire.
         fraction: fraction of the considered elements to send, in (0, 1].
-        allocation: how the elements are distributed over the tensors, see `allocation`.
+        allocation: how the elements are distributed over the tensors, one of `ALLOCATIONS`.
         whole: tensors with at most this many elements are sent completely.
         turns: number of senders that take turns; with 1, each considers all elements.
     """
@@ -134,9 +142,7 @@ def take_strided(row: Vector, tensors: Model, first: int, step: int) -> Change:
     return parts
 
 
-def _read_indices_and_signs(
-    section: Bytes, count: int, bits: int, size: int
-) -> tuple[rice.Indices, npt.NDArray[np.uint8]]:
+def _read_indices_and_signs(section: Bytes, count: int, bits: int, size: int) -> tuple[Indices, npt.NDArray[np.uint8]]:
     """Read indices below `size`, and signs.
 
     Raises:
@@ -151,13 +157,75 @@ def _read_indices_and_signs(
     return chosen, columns[:, 0]
 
 
-def _find_tensor_indices(chosen: rice.Indices, tensors: Model) -> rice.Indices:
+def _find_tensor_indices(chosen: Indices, tensors: Model) -> Indices:
     """The tensor of each element."""
     ends = np.cumsum([array.size for array in tensors.values()], dtype=np.int64)
     return np.searchsorted(ends, chosen, side="right")
 
 
-def _average_magnitudes(magnitudes: npt.NDArray[np.float32], owners: rice.Indices, tensors: int) -> npt.NDArray[Any]:
+def _average_magnitudes(magnitudes: npt.NDArray[np.float32], owners: Indices, tensors: int) -> npt.NDArray[Any]:
     """The mean magnitude of the sent elements of each tensor; 0 if there are none."""
     sums = np.bincount(owners, magnitudes, tensors)
     return (sums / np.maximum(np.bincount(owners, minlength=tensors), 1)).astype(BFLOAT16)
+
+
+def select_largest(change: Change, total: int, allocation: str, activity: Mapping[str, float]) -> Indices:
+    """Indices of the elements to send, in ascending order, over all tensors one after the other.
+
+    Args:
+        change: the change to send.
+        total: number of elements to send.
+        allocation: one of `ALLOCATIONS`.
+        activity: by tensor; if it is empty, the allocation `activity` acts like `uniform`.
+    """
+    if not change:
+        return np.empty(0, np.int64)
+    if allocation == "global":
+        return np.sort(_find_top_indices(np.concatenate([values.reshape(-1) for values in change.values()]), total))
+    sizes = np.array([values.size for values in change.values()], np.int64)
+    weights = np.array([activity.get(name, 1.0) for name in change])
+    shares = allocate_budget(total, sizes, weights if allocation == "activity" else np.ones(len(sizes)))
+    chosen, start = [], 0
+    for values, share in zip(change.values(), shares, strict=True):
+        chosen.append(np.sort(_find_top_indices(values.reshape(-1), int(share))) + start)
+        start += values.size
+    return np.concatenate(chosen)
+
+
+def allocate_budget(total: int, sizes: Indices, weights: npt.NDArray[np.float64]) -> Indices:
+    """Distribute a total over tensors in proportion to size times weight, at most the size of each.
+
+    What a full tensor cannot take goes to the others. What rounding leaves goes to the largest remainders.
+
+    Args:
+        total: at most the sum of all sizes.
+        sizes: (tensors,).
+        weights: (tensors,), finite and not negative; if all are zero, sizes alone decide.
+
+    Returns:
+        (tensors,), with the total as its sum.
+    """
+    weights = np.where(np.isfinite(weights) & (weights > 0), weights, 0.0)
+    shares = np.zeros(len(sizes))
+    for _ in sizes:  # each pass fills at least one tensor, or is the last
+        room = sizes - shares
+        left = total - shares.sum()
+        wanted = room * weights
+        if left < 1e-6 or room.sum() <= 0:
+            break
+        wanted = wanted if wanted.sum() > 0 else room.astype(np.float64)
+        shares = np.minimum(sizes, shares + left * wanted / wanted.sum())
+    whole = np.floor(shares + 1e-9).astype(np.int64)
+    order = np.argsort(-(shares - whole), kind="stable")
+    order = order[whole[order] < sizes[order]]
+    while (left := int(total - whole.sum())) > 0:
+        whole[order[:left]] += 1
+        order = order[whole[order] < sizes[order]]
+    return whole
+
+
+def _find_top_indices(values: Vector, count: int) -> Indices:
+    """Indices of the largest magnitudes, unordered. Of equal magnitudes, the partition decides."""
+    if count in (0, values.size):
+        return np.arange(count)
+    return np.argpartition(np.abs(values), values.size - count)[values.size - count :]

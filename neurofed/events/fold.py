@@ -53,7 +53,7 @@ def fold_all(events: Iterable[Event]) -> Snapshot:
     return snapshot
 
 
-def _run_submitted(snapshot: Snapshot, event: monitor_pb2.RunSubmitted) -> None:
+def _on_run_submitted(snapshot: Snapshot, event: monitor_pb2.RunSubmitted) -> None:
     snapshot.run_id = event.run_id
     snapshot.spec.CopyFrom(event.spec)
     snapshot.version = event.version
@@ -62,7 +62,7 @@ def _run_submitted(snapshot: Snapshot, event: monitor_pb2.RunSubmitted) -> None:
     snapshot.started_unix_s = snapshot.started_unix_s or snapshot.updated_unix_s
 
 
-def _workers_awaited(snapshot: Snapshot, event: monitor_pb2.WorkersAwaited) -> None:
+def _on_workers_awaited(snapshot: Snapshot, event: monitor_pb2.WorkersAwaited) -> None:
     _mark_active(snapshot, control_pb2.RUN_STATE_WAITING)
     for worker in snapshot.workers:
         worker.present = worker.name in event.joined
@@ -70,7 +70,7 @@ def _workers_awaited(snapshot: Snapshot, event: monitor_pb2.WorkersAwaited) -> N
         _get_or_add_worker(snapshot, name).present = True
 
 
-def _run_started(snapshot: Snapshot, event: monitor_pb2.RunStarted) -> None:
+def _on_run_started(snapshot: Snapshot, event: monitor_pb2.RunStarted) -> None:
     if event.first_round > 1 or snapshot.rounds:
         _add_note(snapshot, f"resumed at round {event.first_round}")
     _mark_active(snapshot, control_pb2.RUN_STATE_RUNNING)
@@ -83,7 +83,7 @@ def _run_started(snapshot: Snapshot, event: monitor_pb2.RunStarted) -> None:
         view.checkpointed = view.checkpointed or view.round < event.first_round
 
 
-def _worker_joined(snapshot: Snapshot, event: monitor_pb2.WorkerJoined) -> None:
+def _on_worker_joined(snapshot: Snapshot, event: monitor_pb2.WorkerJoined) -> None:
     worker = _get_or_add_worker(snapshot, event.name)
     worker.chip = event.chip
     worker.cores = event.cores
@@ -96,7 +96,7 @@ def _worker_joined(snapshot: Snapshot, event: monitor_pb2.WorkerJoined) -> None:
         _add_note(snapshot, f"{_format_round_prefix(snapshot)}{event.name} rejoined")
 
 
-def _worker_lost(snapshot: Snapshot, event: monitor_pb2.WorkerLost) -> None:
+def _on_worker_lost(snapshot: Snapshot, event: monitor_pb2.WorkerLost) -> None:
     worker = _get_or_add_worker(snapshot, event.name)
     worker.present = False
     for worker_round in snapshot.rounds[-1].workers if snapshot.rounds else ():
@@ -109,12 +109,12 @@ def _worker_lost(snapshot: Snapshot, event: monitor_pb2.WorkerLost) -> None:
         _add_note(snapshot, f"{_format_round_prefix(snapshot)}{event.name} lost", event.reason)
 
 
-def _worker_drained(snapshot: Snapshot, event: monitor_pb2.WorkerDrained) -> None:
+def _on_worker_drained(snapshot: Snapshot, event: monitor_pb2.WorkerDrained) -> None:
     _get_or_add_worker(snapshot, event.name).drained = event.reason
     _add_note(snapshot, f"{_format_round_prefix(snapshot)}{event.name} leaves", event.reason)
 
 
-def _round_started(snapshot: Snapshot, event: monitor_pb2.RoundStarted) -> None:
+def _on_round_started(snapshot: Snapshot, event: monitor_pb2.RoundStarted) -> None:
     # A round that a crash interrupted is repeated. Its earlier updates are not part of the model.
     kept = sum(view.round < event.round for view in snapshot.rounds)
     snapshot.undone.extend(snapshot.rounds[kept:])
@@ -125,7 +125,7 @@ def _round_started(snapshot: Snapshot, event: monitor_pb2.RoundStarted) -> None:
     snapshot.rounds.add(round=event.round, workers=parts, started_unix_s=snapshot.updated_unix_s)
 
 
-def _task_sent(snapshot: Snapshot, event: monitor_pb2.TaskSent) -> None:
+def _on_task_sent(snapshot: Snapshot, event: monitor_pb2.TaskSent) -> None:
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     if worker_round is None:
         return
@@ -137,7 +137,7 @@ def _task_sent(snapshot: Snapshot, event: monitor_pb2.TaskSent) -> None:
             worker_round.ClearField(field)
 
 
-def _task_progress(snapshot: Snapshot, event: monitor_pb2.TaskProgress) -> None:
+def _on_task_progress(snapshot: Snapshot, event: monitor_pb2.TaskProgress) -> None:
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     if worker_round is None or worker_round.state in _FINAL_WORKER_STATES:
         return
@@ -150,7 +150,7 @@ def _task_progress(snapshot: Snapshot, event: monitor_pb2.TaskProgress) -> None:
     _set_metrics(worker_round.metrics, event.values)
 
 
-def _result_received(snapshot: Snapshot, event: monitor_pb2.ResultReceived) -> None:
+def _on_result_received(snapshot: Snapshot, event: monitor_pb2.ResultReceived) -> None:
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     if worker_round is None:
         return
@@ -162,7 +162,7 @@ def _result_received(snapshot: Snapshot, event: monitor_pb2.ResultReceived) -> N
     _set_metrics(worker_round.metrics, event.metrics)
 
 
-def _result_rejected(snapshot: Snapshot, event: monitor_pb2.ResultRejected) -> None:
+def _on_result_rejected(snapshot: Snapshot, event: monitor_pb2.ResultRejected) -> None:
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     if worker_round is not None:
         worker_round.state = monitor_pb2.WORKER_STATE_REJECTED
@@ -171,12 +171,12 @@ def _result_rejected(snapshot: Snapshot, event: monitor_pb2.ResultRejected) -> N
     _add_note(snapshot, f"round {event.round}: {event.worker}'s update rejected", event.reason)
 
 
-def _worker_quarantined(snapshot: Snapshot, event: monitor_pb2.WorkerQuarantined) -> None:
+def _on_worker_quarantined(snapshot: Snapshot, event: monitor_pb2.WorkerQuarantined) -> None:
     _get_or_add_worker(snapshot, event.name).quarantined = event.reason
     _add_note(snapshot, f"{_format_round_prefix(snapshot)}{event.name} in quarantine", event.reason)
 
 
-def _task_failed(snapshot: Snapshot, event: monitor_pb2.TaskFailed) -> None:
+def _on_task_failed(snapshot: Snapshot, event: monitor_pb2.TaskFailed) -> None:
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     # A failure after the update, such as in an evaluation, does not undo the training.
     if worker_round is not None and worker_round.state != monitor_pb2.WORKER_STATE_DONE:
@@ -185,14 +185,14 @@ def _task_failed(snapshot: Snapshot, event: monitor_pb2.TaskFailed) -> None:
     _add_note(snapshot, f"round {event.round}: {event.worker} failed", event.reason)
 
 
-def _task_withdrawn(snapshot: Snapshot, event: monitor_pb2.TaskWithdrawn) -> None:
+def _on_task_withdrawn(snapshot: Snapshot, event: monitor_pb2.TaskWithdrawn) -> None:
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     if worker_round is not None and worker_round.state not in _FINAL_WORKER_STATES:
         worker_round.state = monitor_pb2.WORKER_STATE_IDLE
         worker_round.reason = event.reason
 
 
-def _round_aggregated(snapshot: Snapshot, event: monitor_pb2.RoundAggregated) -> None:
+def _on_round_aggregated(snapshot: Snapshot, event: monitor_pb2.RoundAggregated) -> None:
     view = _find_round(snapshot, event.round)
     if view is None:
         return
@@ -202,7 +202,7 @@ def _round_aggregated(snapshot: Snapshot, event: monitor_pb2.RoundAggregated) ->
     _set_metrics(view.train_metrics, event.train_metrics)
 
 
-def _model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -> None:
+def _on_model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -> None:
     if event.round == 0:
         _set_metrics(snapshot.initial_metrics, event.metrics)
         return
@@ -213,7 +213,7 @@ def _model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -> N
         view.evaluated = True
 
 
-def _scores_received(snapshot: Snapshot, event: monitor_pb2.ScoresReceived) -> None:
+def _on_scores_received(snapshot: Snapshot, event: monitor_pb2.ScoresReceived) -> None:
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     if worker_round is not None:
         worker_round.bytes_up += event.bytes_up
@@ -230,11 +230,11 @@ def _scores_received(snapshot: Snapshot, event: monitor_pb2.ScoresReceived) -> N
             )
 
 
-def _burst_started(snapshot: Snapshot, event: monitor_pb2.BurstStarted) -> None:
+def _on_burst_started(snapshot: Snapshot, event: monitor_pb2.BurstStarted) -> None:
     snapshot.burst.CopyFrom(event)
 
 
-def _model_chosen(snapshot: Snapshot, event: monitor_pb2.ModelChosen) -> None:
+def _on_model_chosen(snapshot: Snapshot, event: monitor_pb2.ModelChosen) -> None:
     snapshot.model_round, snapshot.model_since_unix_s = event.model_round, snapshot.updated_unix_s
     for worker in snapshot.workers:  # their scores are of another model
         worker.scores.clear()
@@ -242,20 +242,20 @@ def _model_chosen(snapshot: Snapshot, event: monitor_pb2.ModelChosen) -> None:
     _add_note(snapshot, f"the model of round {event.model_round} is in use again")
 
 
-def _data_agreed(snapshot: Snapshot, event: monitor_pb2.DataAgreed) -> None:
+def _on_data_agreed(snapshot: Snapshot, event: monitor_pb2.DataAgreed) -> None:
     snapshot.data.CopyFrom(event)
     snapshot.spec.settings.update(event.settings)
 
 
-def _run_noted(snapshot: Snapshot, event: monitor_pb2.RunNoted) -> None:
+def _on_run_noted(snapshot: Snapshot, event: monitor_pb2.RunNoted) -> None:
     _add_note(snapshot, event.text)
 
 
-def _samples_published(snapshot: Snapshot, event: monitor_pb2.SamplesPublished) -> None:
+def _on_samples_published(snapshot: Snapshot, event: monitor_pb2.SamplesPublished) -> None:
     snapshot.samples.CopyFrom(event)
 
 
-def _checkpoint_written(snapshot: Snapshot, event: monitor_pb2.CheckpointWritten) -> None:
+def _on_checkpoint_written(snapshot: Snapshot, event: monitor_pb2.CheckpointWritten) -> None:
     view = _find_round(snapshot, event.round)
     if view is not None:
         view.checkpointed = True
@@ -270,16 +270,16 @@ def _checkpoint_written(snapshot: Snapshot, event: monitor_pb2.CheckpointWritten
             worker.scores.update(scores.get(worker.name, {}))
 
 
-def _checkpoint_skipped(snapshot: Snapshot, event: monitor_pb2.CheckpointSkipped) -> None:
+def _on_checkpoint_skipped(snapshot: Snapshot, event: monitor_pb2.CheckpointSkipped) -> None:
     _add_note(snapshot, f"{event.file} is damaged and was skipped", event.reason)
 
 
-def _pause_requested(snapshot: Snapshot, _: monitor_pb2.PauseRequested) -> None:
+def _on_pause_requested(snapshot: Snapshot, _: monitor_pb2.PauseRequested) -> None:
     if not is_over(snapshot.state):  # the last round may have ended before the request arrived
         snapshot.state = control_pb2.RUN_STATE_PAUSING
 
 
-def _run_paused(snapshot: Snapshot, event: monitor_pb2.RunPaused) -> None:
+def _on_run_paused(snapshot: Snapshot, event: monitor_pb2.RunPaused) -> None:
     snapshot.state = control_pb2.RUN_STATE_PAUSED
     _set_wait_condition(snapshot, event)
     waits = format_wait_condition(event)
@@ -291,7 +291,7 @@ def _set_wait_condition(snapshot: Snapshot, wait: monitor_pb2.RunPaused) -> None
     snapshot.until_unix_s = wait.until_unix_s
 
 
-def _run_resumed(snapshot: Snapshot, _: monitor_pb2.RunResumed) -> None:
+def _on_run_resumed(snapshot: Snapshot, _: monitor_pb2.RunResumed) -> None:
     if snapshot.state == control_pb2.RUN_STATE_PAUSING:
         snapshot.state = control_pb2.RUN_STATE_RUNNING
     else:
@@ -307,7 +307,7 @@ def _mark_active(snapshot: Snapshot, state: control_pb2.RunState.ValueType) -> N
         snapshot.state = state
 
 
-def _run_finished(snapshot: Snapshot, event: monitor_pb2.RunFinished) -> None:
+def _on_run_finished(snapshot: Snapshot, event: monitor_pb2.RunFinished) -> None:
     _set_wait_condition(snapshot, monitor_pb2.RunPaused())
     snapshot.state = event.state
     snapshot.reason = event.reason
@@ -352,32 +352,6 @@ def _add_note(snapshot: Snapshot, what: str, reason: str = "") -> None:
 
 
 _REDUCERS: Final[dict[str, Callable[[Snapshot, Any], None]]] = {
-    "run_submitted": _run_submitted,
-    "workers_awaited": _workers_awaited,
-    "run_started": _run_started,
-    "worker_joined": _worker_joined,
-    "worker_lost": _worker_lost,
-    "round_started": _round_started,
-    "task_sent": _task_sent,
-    "task_progress": _task_progress,
-    "result_received": _result_received,
-    "result_rejected": _result_rejected,
-    "worker_quarantined": _worker_quarantined,
-    "worker_drained": _worker_drained,
-    "task_failed": _task_failed,
-    "task_withdrawn": _task_withdrawn,
-    "round_aggregated": _round_aggregated,
-    "model_evaluated": _model_evaluated,
-    "samples_published": _samples_published,
-    "scores_received": _scores_received,
-    "data_agreed": _data_agreed,
-    "burst_started": _burst_started,
-    "model_chosen": _model_chosen,
-    "run_noted": _run_noted,
-    "checkpoint_written": _checkpoint_written,
-    "checkpoint_skipped": _checkpoint_skipped,
-    "pause_requested": _pause_requested,
-    "run_paused": _run_paused,
-    "run_resumed": _run_resumed,
-    "run_finished": _run_finished,
+    name.removeprefix("_on_"): function for name, function in globals().items() if name.startswith("_on_")
 }
+"""The function `_on_KIND` handles the events whose payload is `KIND`."""

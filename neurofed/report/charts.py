@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from html import escape
 from typing import Final
 
-from neurofed.report.svg import PALETTE_SIZE, draw_grid_lines, draw_point, draw_svg
-
+PALETTE_SIZE: Final = 8
+"""Number of colours in the style sheet. Class `cN` has the N-th colour."""
 # About the width of a phone, so that text stays readable when the chart is scaled to its column.
 _WIDTH: Final = 400
 _HEIGHT: Final = 210
@@ -148,6 +148,36 @@ def list_segments(rows: Mapping[str, Mapping[str, float]]) -> list[str]:
 def filter_drawable(pairs: Iterable[tuple[float, float | None]]) -> list[tuple[float, float]]:
     """The points that an axis can show. Diverging training can report infinite or huge values."""
     return [(float(x), y) for x, y in pairs if y is not None and (y == 0 or 1e-30 < abs(y) < 1e30)]
+
+
+def draw_svg(width: int, height: int, label: str, body: str, kind: str = "chart") -> str:
+    """An `<svg>` element. `label` is its description for screen readers."""
+    return f'<svg class="{kind}" viewBox="0 0 {width} {height}" role="img" aria-label="{escape(label)}">{body}</svg>'
+
+
+def draw_grid_lines(
+    values: Iterable[float], up: Callable[[float], float], name: Callable[[float], str], left: float, right: float
+) -> str:
+    """Horizontal grid lines.
+
+    Args:
+        values: one for each line.
+        up: gives the position of a value in pixels.
+        name: gives the label of a value.
+        left: start of the lines. Labels are to the left of it.
+        right: end of the lines.
+    """
+    return "".join(
+        f'<line class="grid" x1="{left}" x2="{right}" y1="{up(y):.1f}" y2="{up(y):.1f}"/>'
+        f'<text x="{left - 7}" y="{up(y) + 4:.1f}" text-anchor="end">{escape(name(y))}</text>'
+        for y in values
+    )
+
+
+def draw_point(x: float, y: float, colour: int, radius: float, text: str) -> str:
+    """A point with a tooltip."""
+    where = f'cx="{x:.1f}" cy="{y:.1f}" r="{radius}"'
+    return f'<circle class="c{colour % PALETTE_SIZE}" {where}><title>{escape(text)}</title></circle>'
 
 
 def _draw_line(

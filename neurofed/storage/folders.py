@@ -1,11 +1,13 @@
-"""Folders of the user, who may have no home folder, for example in a container."""
+"""The folders of new runs, and those of the user, who may have no home folder, for example in a container."""
 
 from __future__ import annotations
 
 import os
+import time
 from pathlib import Path
 
 from neurofed.errors import ConfigError
+from neurofed.storage.files import convert_write_errors, make_folder, sync_folder
 
 
 def expand_home(path: str | Path) -> Path:
@@ -36,3 +38,34 @@ def state_home() -> Path:
         raise ConfigError(
             "there is no home folder for the worker's state: use --state-dir, or set XDG_STATE_HOME"
         ) from None
+
+
+def reserve_run_id(out: Path) -> str:
+    """Make the folder of a new run, and return its name.
+
+    The new folder reserves the name, so that processes that start in the same second get different names.
+
+    Args:
+        out: folder of the runs.
+
+    Raises:
+        StorageError: if the folder cannot be created.
+    """
+    make_folder(out)
+    stamp = time.strftime("%Y%m%d-%H%M%S")
+    name, number = stamp, 1
+    while not _try_make_folder(out / name):
+        number += 1
+        name = f"{stamp}-{number}"
+    return name
+
+
+def _try_make_folder(folder: Path) -> bool:
+    """Make a folder; False if the name exists already."""
+    with convert_write_errors(folder):
+        try:
+            folder.mkdir()
+        except FileExistsError:
+            return False
+        sync_folder(folder.parent)
+    return True

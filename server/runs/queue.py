@@ -20,7 +20,7 @@ from neurofed.events.log import read_events
 from neurofed.events.summary import is_over, one_line, run_state_name
 from neurofed.revision import commit, version
 from neurofed.standing import format_wait_condition
-from neurofed.storage.run_name import reserve_run_id
+from neurofed.storage.folders import reserve_run_id
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunEntry, RunSpec, RunState
 from server.fleet.service import FleetService

@@ -11,8 +11,7 @@ from importlib.resources import files
 from typing import Any, Final
 
 from neurofed import units
-from neurofed.report.charts import bar_chart, list_segments
-from neurofed.report.svg import PALETTE_SIZE, draw_grid_lines, draw_point, draw_svg
+from neurofed.report.charts import PALETTE_SIZE, bar_chart, draw_grid_lines, draw_point, draw_svg, list_segments
 
 _WIDTH, _HEIGHT = 560, 360
 _LEFT, _RIGHT, _TOP, _BOTTOM = 78, 28, 14, 44

@@ -8,9 +8,10 @@ from unittest.mock import patch
 
 from google.protobuf.message import Message
 
-from neurofed.events.fold import fold_all
+from neurofed.events.fold import _REDUCERS, fold_all
 from neurofed.events.history import SnapshotHistory
 from neurofed.v1 import monitor_pb2 as m
+from neurofed.v1.monitor_pb2 import Event
 
 FIELDS = {f.message_type.name: f.name for f in m.Event.DESCRIPTOR.oneofs_by_name["payload"].fields}
 
@@ -72,3 +73,7 @@ def test_a_run_that_begins_again_at_an_old_round_forgets_what_came_after_it() ->
 def test_an_event_twice_changes_nothing() -> None:
     found = events(rounds(1, 60))
     assert folded([*found, found[3]]).snapshot() == fold_all(found)
+
+
+def test_each_reducer_is_named_after_a_kind_of_event():
+    assert _REDUCERS.keys() <= {field.name for field in Event.DESCRIPTOR.oneofs_by_name["payload"].fields}

@@ -74,7 +74,7 @@ def test_values_of_python_and_numpy_are_taken() -> None:
         ({"settings": "workload.frames=8"}, ConfigError, "expected a dict"),
         ({"data": "camera"}, ConfigError, "one name and its folder"),
         ({"progress": "yes"}, ConfigError, "expected True, False or a function"),
-        ({"initial": "gone"}, ConfigError, "that has finished a round, got 'gone'"),
+        ({"initial": "gone"}, ConfigError, "'gone' is neither a model file nor a run"),
         ({"initial": "../gone"}, ConfigError, "initial: invalid name"),
         ({"resume": "gone"}, RunNotFoundError, "'gone'"),
         ({"resume": "gone", "rounds": 3}, ConfigError, "rounds: cannot be used with resume"),

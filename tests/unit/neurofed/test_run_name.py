@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from neurofed.errors import StorageError
-from neurofed.storage.run_name import reserve_run_id
+from neurofed.storage.folders import reserve_run_id
 
 
 def test_runs_that_begin_together_get_folders_of_their_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("neurofed.storage.run_name.time.strftime", lambda _: "20300102-030405")
+    monkeypatch.setattr("neurofed.storage.folders.time.strftime", lambda _: "20300102-030405")
     out = tmp_path / "runs"
     with ThreadPoolExecutor(8) as threads:
         names = list(threads.map(lambda _: reserve_run_id(out), range(40)))

@@ -7,9 +7,8 @@ import pytest
 
 from neurofed import codecs, spec
 from neurofed.codecs import rice
-from neurofed.codecs.allocation import allocate_budget, select_largest
 from neurofed.codecs.base import Context, apply_change, count_elements, subtract_models
-from neurofed.codecs.topk import TopKCodec
+from neurofed.codecs.topk import TopKCodec, allocate_budget, select_largest
 from neurofed.errors import ConfigError, DataError, UnknownNameError, UnknownSettingError, UpdateError
 from neurofed.transport.tensors import BFLOAT16
 
