@@ -28,13 +28,13 @@ from workloads.parameters import load_state
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.clips.loaders import read_sentences
 from workloads.video_captioning.datasets import open_source
-from workloads.video_captioning.decoder import Branch, Encoded
-from workloads.video_captioning.graph import Direction, Link, trajectories
-from workloads.video_captioning.search import search
+from workloads.video_captioning.decoder import Branch, EncodedClips
+from workloads.video_captioning.graph import Direction, Link, link_trajectories
+from workloads.video_captioning.search import beam_search
 from workloads.video_captioning.task import VideoCaptioning
 from workloads.video_captioning.text import rules
-from workloads.video_captioning.text.ngrams import Captions
-from workloads.video_captioning.text.scores import best_constant, of_other_clips, right_words, score
+from workloads.video_captioning.text.ngrams import CaptionCorpus
+from workloads.video_captioning.text.scores import find_best_constant, score_captions, score_facts, score_shuffled
 from workloads.video_captioning.text.vocabulary import BLANK, Vocabulary, count_words
 
 SEEDS = (0, 1, 2)
@@ -94,12 +94,12 @@ def score_bounds(ledger: Ledger, preset: str, seed: int) -> None:
     taught = [words for captions in data.train.references() for words in captions]
 
     def oracle() -> Row:
-        told = [rules.oracle(scene) for scene in scenes]
-        return {**score(Captions(told, references)), **right_words(told, scenes)}
+        told = [rules.write_oracle_caption(scene) for scene in scenes]
+        return {**score_captions(CaptionCorpus(told, references)), **score_facts(told, scenes)}
 
     kinds: Mapping[str, Callable[[], Row]] = {
-        "bound: best constant caption": lambda: best_constant(taught, references)[1],
-        "bound: captions of other clips": lambda: of_other_clips(references, np.random.default_rng(seed)),
+        "bound: best constant caption": lambda: find_best_constant(taught, references)[1],
+        "bound: captions of other clips": lambda: score_shuffled(references, np.random.default_rng(seed)),
         "bound: oracle template": oracle,
     }
     for name, work in kinds.items():
@@ -111,11 +111,11 @@ def score_published_captions() -> Row:
     folder = DATA / "msvd_captions"
     references = read_sentences(folder / "sents_test_lc_nopunc.txt")
     output = json.loads((folder / "oabtg_test_output_w2_0.60.json").read_text())["val_predictions"]
-    told = Captions([entry["caption"].split() for entry in output], [references[e["image_id"]] for e in output])
-    return {**{name: 100 * value for name, value in score(told).items()}, **meteor_by_java(told)}
+    told = CaptionCorpus([entry["caption"].split() for entry in output], [references[e["image_id"]] for e in output])
+    return {**{name: 100 * value for name, value in score_captions(told).items()}, **meteor_by_java(told)}
 
 
-def meteor_by_java(told: Captions) -> Row:
+def meteor_by_java(told: CaptionCorpus) -> Row:
     """METEOR as in published results, from the program in pycocoevalcap (extra `bench`). Empty without Java."""
     if not (shutil.which("java") and importlib.util.find_spec("pycocoevalcap")):
         return {}
@@ -154,7 +154,7 @@ def graph(link: Link) -> Row:
             began_s, shares = time.process_time(), []
             for boxes, looks, order in clips:
                 everywhere = np.ones(boxes.shape[:2], np.bool_)
-                links = trajectories(boxes, everywhere, looks if seen else None, direction=direction, link=link)
+                links = link_trajectories(boxes, everywhere, looks if seen else None, direction=direction, link=link)
                 who = np.take_along_axis(order.T, links, 0)
                 first, others = (who[:, :1], who[:, 1:]) if direction == "forward" else (who[:, -1:], who[:, :-1])
                 shares.append(float((others == first).mean()))
@@ -169,7 +169,7 @@ def language_floor(steps: int) -> Row:
     taught = [words for clip in read_sentences(folder / "sents_train_lc_nopunc.txt").values() for words in clip]
     taught = [words for words in taught if 3 <= len(words) <= 15]
     references = list(read_sentences(folder / "sents_test_lc_nopunc.txt").values())
-    vocabulary = Vocabulary.merged([count_words(taught)], 3)
+    vocabulary = Vocabulary.from_counts([count_words(taught)], 3)
     torch.manual_seed(0)
     branch = Branch(
         channels=1,
@@ -185,19 +185,19 @@ def language_floor(steps: int) -> Row:
     optimizer = torch.optim.Adam(branch.parameters(), lr=3e-3)
     rng = np.random.default_rng(0)
 
-    def blind(size: int) -> Encoded:
+    def blind(size: int) -> EncodedClips:
         return branch.encode(torch.zeros(1, size, 1, 1, 1), torch.zeros(1, 0, 1, 1, 1), torch.zeros(1, size, 0, 8))
 
     for _ in range(steps):
         drawn = [taught[int(n)] for n in rng.integers(len(taught), size=64)]
         words = torch.tensor([vocabulary.encode(caption, 17) for caption in drawn])
-        told, _ = branch.teach(blind(64), words)
+        told, _ = branch.teacher_force(blind(64), words)
         loss = torch.nn.functional.nll_loss(told.flatten(0, 1), words[:, 1:].flatten(), ignore_index=BLANK)
         optimizer.zero_grad()
         loss.backward()
         optimizer.step()
-    said = vocabulary.decode(search([branch], [blind(1)], (1.0,), 5, 17)[0].tolist())
-    return {**score(Captions([said] * len(references), references)), "says": " ".join(said)}
+    said = vocabulary.decode(beam_search([branch], [blind(1)], (1.0,), 5, 17)[0].tolist())
+    return {**score_captions(CaptionCorpus([said] * len(references), references)), "says": " ".join(said)}
 
 
 def least(rows: Sequence[Row], variant: str, names: Sequence[str]) -> float | None:

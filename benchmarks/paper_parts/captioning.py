@@ -19,8 +19,8 @@ from workloads.video_captioning.text.rules import Scene
 class Crossing(MovingCaptions):
     """Moving digits in which the resting ones are half as far away, so that the actor passes over them."""
 
-    def _paths(self, scene: Scene, rng: np.random.Generator) -> list[Pose]:
-        actor, *resting = super()._paths(scene, rng)
+    def _trace_paths(self, scene: Scene, rng: np.random.Generator) -> list[Pose]:
+        actor, *resting = super()._trace_paths(scene, rng)
         x, y = actor.x.mean(), actor.y.mean()
         return [actor, *(replace(path, x=(path.x + x) / 2, y=(path.y + y) / 2) for path in resting)]
 

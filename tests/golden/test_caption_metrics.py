@@ -8,7 +8,7 @@ import pytest
 
 from workloads.video_captioning.clips.loaders import read_sentences
 from workloads.video_captioning.text.meteor import meteor
-from workloads.video_captioning.text.ngrams import Captions, bleu, cider, rouge_l
+from workloads.video_captioning.text.ngrams import CaptionCorpus, bleu, cider, rouge_l
 
 FOLDER = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "video" / "msvd_captions"
 
@@ -21,7 +21,7 @@ def released():
     output = json.loads((FOLDER / "oabtg_test_output_w2_0.60.json").read_text())["val_predictions"]
     assert len(output) == 670
     assert sum(map(len, references.values())) == 27763
-    return Captions([entry["caption"].split() for entry in output], [references[e["image_id"]] for e in output])
+    return CaptionCorpus([entry["caption"].split() for entry in output], [references[e["image_id"]] for e in output])
 
 
 def test_bleu_of_the_released_captions(released):

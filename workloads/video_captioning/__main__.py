@@ -29,23 +29,23 @@ def main(arguments: list[str] | None = None) -> int:
     Returns:
         The exit code.
     """
-    given = _parser().parse_args(arguments)
+    options = _build_parser().parse_args(arguments)
     try:
-        if given.command == "count":
-            counts = count_words(_captions(given.layout, given.folder))
-            save_counts(given.to, counts)
-            print(f"{len(counts)} words: {given.to}")  # noqa: T201
+        if options.command == "count":
+            counts = count_words(_read_training_captions(options.layout, options.folder))
+            save_counts(options.to, counts)
+            print(f"{len(counts)} words: {options.to}")  # noqa: T201
         else:
-            vocabulary = Vocabulary.merged((load_counts(path) for path in given.counts), given.min_count)
-            vocabulary.save(given.to)
-            print(f"{len(vocabulary.words)} words: {given.to}\nsha256 {vocabulary.sha256}")  # noqa: T201
+            vocabulary = Vocabulary.from_counts((load_counts(path) for path in options.counts), options.min_count)
+            vocabulary.save(options.to)
+            print(f"{len(vocabulary.words)} words: {options.to}\nsha256 {vocabulary.sha256}")  # noqa: T201
     except NeuroFedError as error:
         print(f"video_captioning: {error}", file=sys.stderr)  # noqa: T201
         return error.exit_code
     return 0
 
 
-def _captions(layout: str, folder: Path) -> Iterator[Words]:
+def _read_training_captions(layout: str, folder: Path) -> Iterator[Words]:
     """The captions of the training clips."""
     if layout == "own":
         own = OwnData(folder, list_examples(folder, Settings.takes))
@@ -53,11 +53,11 @@ def _captions(layout: str, folder: Path) -> Iterator[Words]:
         for example in own.train:
             yield from captions.get(example.path, ())
     else:
-        for clip in (loaders.msvd if layout == "msvd" else loaders.msrvtt)(folder, "train"):
+        for clip in (loaders.list_msvd if layout == "msvd" else loaders.list_msrvtt)(folder, "train"):
             yield from clip.captions
 
 
-def _parser() -> argparse.ArgumentParser:
+def _build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     commands = parser.add_subparsers(dest="command", required=True)
     count = commands.add_parser("count", help="count the words of this worker's training captions")

@@ -24,12 +24,12 @@ from workloads.notices import warn_once
 from workloads.own_data import CAPTIONS, Example, OwnData
 from workloads.settings import data_folder, require
 from workloads.video_captioning.clips import loaders
-from workloads.video_captioning.clips.loaders import Clip
+from workloads.video_captioning.clips.loaders import ListedClip
 from workloads.video_captioning.clips.moving import MAX_OBJECTS, MovingCaptions, Split
 from workloads.video_captioning.clips.regions import Regions
 from workloads.video_captioning.graph import Floats
 from workloads.video_captioning.settings import Settings
-from workloads.video_captioning.text.rules import ACTIONS, Scene, lexicon
+from workloads.video_captioning.text.rules import ACTIONS, Scene, list_words
 from workloads.video_captioning.text.vocabulary import Vocabulary, check_digest, count_words, load_vocabulary
 
 _LOG = logging.getLogger(__name__)
@@ -122,14 +122,14 @@ class PublishedClips(CaptionDataset):
 
     def __init__(self, settings: Settings, split: loaders.Split, limit: int) -> None:
         super().__init__(settings, split)
-        list_clips = loaders.msvd if settings.data == "msvd" else loaders.msrvtt
+        list_clips = loaders.list_msvd if settings.data == "msvd" else loaders.list_msrvtt
         self.skipped: list[str] = []
         clips = list_clips(data_folder(settings.folder, settings.data), split)
         self._clips = list(islice(filter(self._is_usable, clips), limit))
         self._frames: dict[int, Bytes] = {}  # keeping a clip is cheaper than decoding it
         self.labels = np.arange(len(self._clips), dtype=np.int64) % 10
 
-    def _is_usable(self, clip: Clip) -> bool:
+    def _is_usable(self, clip: ListedClip) -> bool:
         try:
             if clip.path is None:
                 raise DataError("its video file is not in the folder")
@@ -155,7 +155,7 @@ class PublishedClips(CaptionDataset):
         return _long_captions(self._clips[index])
 
 
-def _long_captions(clip: Clip) -> list[Words]:
+def _long_captions(clip: ListedClip) -> list[Words]:
     return [caption for caption in clip.captions if len(caption) >= MIN_WORDS]
 
 
@@ -213,7 +213,7 @@ class CaptionSplits(Splits[CaptionedClip]):
     train: CaptionDataset
     test: CaptionDataset
     others: Mapping[Split, CaptionDataset] = field(default_factory=dict)
-    vocabulary: Vocabulary = field(default_factory=lambda: Vocabulary(tuple(lexicon())))
+    vocabulary: Vocabulary = field(default_factory=lambda: Vocabulary(tuple(list_words())))
 
     @property
     def by_name(self) -> Mapping[Split, CaptionDataset]:
@@ -253,7 +253,7 @@ def open_source(settings: Settings, seed: int, own: OwnData | None = None) -> Ca
     others = {"validation": PublishedClips(s, "validation", s.validation_clips)}
     test = PublishedClips(s, "test", s.test_clips)
     require(len(train) > 0, f"setting 'folder': no training clip in {folder} can be read; the log has the reasons")
-    vocabulary = Vocabulary.merged([count_words(chain.from_iterable(train.references()))], s.min_count)
+    vocabulary = Vocabulary.from_counts([count_words(chain.from_iterable(train.references()))], s.min_count)
     return CaptionSplits(train=train, test=test, others=others, partitioned=partitioned, vocabulary=vocabulary)
 
 

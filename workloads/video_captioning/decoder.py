@@ -13,16 +13,16 @@ from typing import NamedTuple
 import torch
 from torch import Tensor, nn
 
-from workloads.video_captioning.layout import GEOMETRY
+from workloads.video_captioning.layout import GEOMETRY_COLUMNS
 from workloads.video_captioning.text.vocabulary import BLANK
 from workloads.video_captioning.vlad import Assignment, Vlad
 from workloads.weighted import weighted_sum
 
-_SCALE = (1.0, 1.0, 2.0, 2.0, 10.0, 10.0, 10.0, 1.0)
-"""Scales of the columns of `regions.geometry`. Steps between frames are small, so they are multiplied by 10."""
+_GEOMETRY_SCALE = (1.0, 1.0, 2.0, 2.0, 10.0, 10.0, 10.0, 1.0)
+"""Scales of the columns of `regions.describe_geometry`. Steps between frames are small, so theirs is 10."""
 
 
-class Encoded(NamedTuple):
+class EncodedClips(NamedTuple):
     """What a branch computes from B clips, for the decoder."""
 
     frames: Tensor
@@ -36,9 +36,9 @@ class Encoded(NamedTuple):
     object_keys: Tensor
     """(B, T, K, A)."""
 
-    def repeated(self, times: int) -> Encoded:
+    def repeat(self, times: int) -> EncodedClips:
         """Repeat every clip `times` times in a row."""
-        return Encoded(*(part.repeat_interleave(times, 0) for part in self))
+        return EncodedClips(*(part.repeat_interleave(times, 0) for part in self))
 
 
 class Attention(nn.Module):
@@ -105,7 +105,7 @@ class Branch(nn.Module):
         self.frame_features = nn.Linear(width, hidden)
         self.object_features = nn.Linear(width, hidden)
         # Eight numbers would have no effect among the many of a VLAD, so the geometry has a layer of its own.
-        self.place_features = nn.Linear(GEOMETRY, hidden, bias=False) if use_geometry else None
+        self.place_features = nn.Linear(GEOMETRY_COLUMNS, hidden, bias=False) if use_geometry else None
         self.over_frames = Attention(hidden, hidden, attention)
         self.over_object_frames = Attention(hidden, hidden, attention)
         self.over_objects = Attention(hidden, hidden, attention)
@@ -115,28 +115,28 @@ class Branch(nn.Module):
         self.words = nn.GRU(embedding, hidden, batch_first=True)
         self.out = nn.Linear(3 * hidden, vocabulary)
 
-    def encode(self, frame_maps: Tensor, object_maps: Tensor, geometry: Tensor) -> Encoded:
+    def encode(self, frame_maps: Tensor, object_maps: Tensor, geometry: Tensor) -> EncodedClips:
         """Turn maps (T, B, C, H, W) and (T, B K, C, H, W) and geometry (T, B, K, 8) into the input of the decoder."""
         steps, size, count = geometry.shape[:3]
         frames = torch.tanh(self.frame_features(self.frame_vlad(frame_maps))).transpose(0, 1).unsqueeze(2)
         present = geometry[..., -1].transpose(0, 1) > 0.5
         if count:
-            looks = self.object_features(self.object_vlad(object_maps)).view(steps, size, count, -1)
+            appearance = self.object_features(self.object_vlad(object_maps)).view(steps, size, count, -1)
             if self.place_features is not None:
-                looks = looks + self.place_features(geometry * geometry.new_tensor(_SCALE))
-            objects = torch.tanh(looks).transpose(0, 1)
+                appearance = appearance + self.place_features(geometry * geometry.new_tensor(_GEOMETRY_SCALE))
+            objects = torch.tanh(appearance).transpose(0, 1)
         else:
             objects = frames.new_zeros(size, steps, 0, frames.shape[3])
         keys = self.over_frames.key(frames), self.over_object_frames.key(objects)
-        return Encoded(frames, objects, present, *keys)
+        return EncodedClips(frames, objects, present, *keys)
 
-    def start(self, encoded: Encoded) -> Tensor:
+    def initial_state(self, encoded: EncodedClips) -> Tensor:
         """The state (B, H) before the first word."""
-        shown = encoded.present.unsqueeze(3).float()
-        objects = (encoded.objects * shown).sum((1, 2)) / shown.sum((1, 2)).clamp_min(1)
+        mask = encoded.present.unsqueeze(3).float()
+        objects = (encoded.objects * mask).sum((1, 2)) / mask.sum((1, 2)).clamp_min(1)
         return torch.tanh(self.first_by_frames(encoded.frames.mean((1, 2))) + self.first_by_objects(objects))
 
-    def next(self, encoded: Encoded, state: Tensor, words: Tensor) -> tuple[Tensor, Tensor, Tensor]:
+    def step(self, encoded: EncodedClips, state: Tensor, words: Tensor) -> tuple[Tensor, Tensor, Tensor]:
         """Read words and predict the word after each of them.
 
         Args:
@@ -153,13 +153,13 @@ class Branch(nn.Module):
         objects, weights = torch.zeros_like(frames), states.new_zeros(*words.shape, 0)
         if encoded.objects.shape[2]:
             over_time = self.over_object_frames(encoded.object_keys.unsqueeze(1), states, encoded.present.unsqueeze(1))
-            each = torch.einsum("bltk,btkh->blkh", over_time, encoded.objects)
-            weights = self.over_objects(self.over_objects.key(each), states, encoded.present.any(1).unsqueeze(1))
-            objects = weighted_sum(weights.flatten(0, 1), each.flatten(0, 1)).view_as(frames)
-        told = self.out(torch.cat((states, frames, objects), 2))
-        return last[0], told.log_softmax(2), weights
+            by_object = torch.einsum("bltk,btkh->blkh", over_time, encoded.objects)
+            weights = self.over_objects(self.over_objects.key(by_object), states, encoded.present.any(1).unsqueeze(1))
+            objects = weighted_sum(weights.flatten(0, 1), by_object.flatten(0, 1)).view_as(frames)
+        scores = self.out(torch.cat((states, frames, objects), 2))
+        return last[0], scores.log_softmax(2), weights
 
-    def teach(self, encoded: Encoded, words: Tensor) -> tuple[Tensor, Tensor]:
+    def teacher_force(self, encoded: EncodedClips, words: Tensor) -> tuple[Tensor, Tensor]:
         """Predict each word of known captions from the words before it (teacher forcing).
 
         Args:
@@ -169,5 +169,5 @@ class Branch(nn.Module):
         Returns:
             Log-probabilities (B, L - 1, V) of the word after each one, and the attention to objects (B, L - 1, K).
         """
-        _, told, weights = self.next(encoded, self.start(encoded), words[:, :-1])
-        return told, weights
+        _, scores, weights = self.step(encoded, self.initial_state(encoded), words[:, :-1])
+        return scores, weights

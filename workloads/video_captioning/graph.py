@@ -8,9 +8,9 @@ numbers from 0 to 1:
     area        exp(-|a_min / a_max - 1|) of their areas
 
 A small object can move so far between two frames that its boxes do not overlap. So links of the kind "chain" compute
-the iou of boxes that are `REACH` times as wide and high. They compare a region with the place where the object was last
-seen, and with its mean appearance. Both differ from the paper, which compares with the first region (links of the kind
-"anchor").
+the iou of boxes that are `CHAIN_BOX_SCALE` times as wide and high. They compare a region with the place where the
+object was last seen, and with its mean appearance. Both differ from the paper, which compares with the first region
+(links of the kind "anchor").
 
 The forward graph begins at the first frame, the backward graph at the last one. In both, `P[k, t]` is the region of
 frame t that belongs to trajectory k, with t in the order of the clip. So column 0 of the forward graph is the identity,
@@ -29,14 +29,14 @@ Floats = NDArray[np.float32]
 Indices = NDArray[np.int64]
 Direction = Literal["forward", "backward"]
 Link = Literal["anchor", "chain"]
-REACH = 2.0
+CHAIN_BOX_SCALE = 2.0
 """Factor by which links of the kind "chain" enlarge boxes before they compute the iou."""
-_STRANGE = -1.0
+_ABSENT_SIMILARITY = -1.0
 """Similarity to an absent region. It is lower than the similarity of any two regions."""
 
 
 @dataclass(frozen=True, slots=True)
-class Weights:
+class SimilarityWeights:
     """Weight of each part of the similarity. Without features, the weight of appearance is 0."""
 
     appearance: float = 1.0
@@ -62,7 +62,7 @@ def area(boxes: Floats) -> Floats:
     return sides[..., 0] * sides[..., 1]
 
 
-def grown(boxes: Floats, factor: float) -> Floats:
+def scale_boxes(boxes: Floats, factor: float) -> Floats:
     """Boxes (..., 4), made `factor` times as wide and high around the same centres."""
     middle, half = (boxes[..., :2] + boxes[..., 2:]) / 2, (boxes[..., 2:] - boxes[..., :2]) * np.float32(factor / 2)
     return np.concatenate((middle - half, middle + half), axis=-1)
@@ -85,12 +85,12 @@ def assign(similarity: Floats) -> Indices:
     return columns.astype(np.int64)
 
 
-class _Pairs:
+class _RegionPairs:
     """Similarities of all pairs of regions of a clip. The regions of all frames are numbered in one sequence."""
 
-    def __init__(self, boxes: Floats, features: Floats, link: Link, weights: Weights) -> None:
+    def __init__(self, boxes: Floats, features: Floats, link: Link, weights: SimilarityWeights) -> None:
         self.weights = weights
-        around = grown(boxes, REACH if link == "chain" else 1.0)
+        around = scale_boxes(boxes, CHAIN_BOX_SCALE if link == "chain" else 1.0)
         place = weights.iou * iou(around[:, None], around) + weights.area * area_ratio(boxes[:, None], boxes)
         self.place: Floats = place
         self.inner: Floats = features @ features.T
@@ -102,51 +102,52 @@ class _Trajectories:
 
     Args:
         pairs: the pairs of regions of the clip.
-        given: numbers (K,) of the trajectories' regions in the first frame.
+        regions: indices (K,) of the trajectories' regions in the first frame.
         present: (K,): whether these regions are present.
-        link: see `trajectories`.
+        link: see `link_trajectories`.
     """
 
-    def __init__(self, pairs: _Pairs, given: Indices, present: NDArray[np.bool_], link: Link) -> None:
+    def __init__(self, pairs: _RegionPairs, regions: Indices, present: NDArray[np.bool_], link: Link) -> None:
         self._pairs, self._link = pairs, link
-        self._last, self._known = given.copy(), present.copy()
-        self._inner = pairs.inner[given] * present[:, None]
+        self._last, self._known = regions.copy(), present.copy()
+        self._inner = pairs.inner[regions] * present[:, None]
         """Inner products of the sum of a trajectory's features with the features of every region."""
-        self._squared = pairs.inner[given, given] * present
+        self._squared = pairs.inner[regions, regions] * present
         """Squared lengths of these sums."""
 
-    def similarity(self, given: Indices, present: NDArray[np.bool_]) -> Floats:
+    def similarity(self, regions: Indices, present: NDArray[np.bool_]) -> Floats:
         """Similarity (K, K) of each trajectory with each region of a frame."""
         w, pairs = self._pairs.weights, self._pairs
-        total = pairs.place[self._last[:, None], given]
+        total = pairs.place[self._last[:, None], regions]
         if w.appearance:
-            lengths = np.sqrt(self._squared[:, None] * pairs.inner[given, given])
-            cosine = np.divide(self._inner[:, given], lengths, out=np.zeros_like(lengths), where=lengths > 0)
+            lengths = np.sqrt(self._squared[:, None] * pairs.inner[regions, regions])
+            cosine = np.divide(self._inner[:, regions], lengths, out=np.zeros_like(lengths), where=lengths > 0)
             total = total + w.appearance * (1 + cosine) / 2
         # A trajectory without an object yet gets a region that is left over. An absent region goes to a trajectory that
         # is not similar to any region.
-        return np.where(self._known[:, None] & present, total / (w.appearance + w.iou + w.area), np.float32(_STRANGE))
+        mean = total / (w.appearance + w.iou + w.area)
+        return np.where(self._known[:, None] & present, mean, np.float32(_ABSENT_SIMILARITY))
 
-    def take(self, given: Indices, present: NDArray[np.bool_]) -> None:
+    def update(self, regions: Indices, present: NDArray[np.bool_]) -> None:
         """Store the regions (K,) that were assigned to the trajectories."""
-        news = present & ~self._known if self._link == "anchor" else present
-        inner, who = self._pairs.inner, np.arange(len(given))
-        self._last = np.where(news, given, self._last)
+        updated = present & ~self._known if self._link == "anchor" else present
+        inner, rows = self._pairs.inner, np.arange(len(regions))
+        self._last = np.where(updated, regions, self._last)
         # Appearances are summed, so that one bad view does not lose an object.
-        self._squared += news * (2 * self._inner[who, given] + inner[given, given])
+        self._squared += updated * (2 * self._inner[rows, regions] + inner[regions, regions])
         np.maximum(self._squared, 0, out=self._squared)  # rounding can make it slightly negative
-        self._inner += news[:, None] * inner[given]
+        self._inner += updated[:, None] * inner[regions]
         self._known |= present
 
 
-def trajectories(
+def link_trajectories(
     boxes: Floats,
     present: NDArray[np.bool_],
     features: Floats | None = None,
     *,
     direction: Direction = "forward",
     link: Link = "chain",
-    weights: Weights = Weights(),
+    weights: SimilarityWeights = SimilarityWeights(),
 ) -> Indices:
     """Link the regions of a clip to trajectories, one for each object.
 
@@ -167,21 +168,21 @@ def trajectories(
         ValueError: if the shapes do not match.
     """
     frames, count = boxes.shape[:2]
-    looks = np.zeros((frames, count, 0), np.float32) if features is None else features
-    if boxes.shape[2:] != (4,) or present.shape != (frames, count) or looks.shape[:2] != (frames, count):
+    appearance = np.zeros((frames, count, 0), np.float32) if features is None else features
+    if boxes.shape[2:] != (4,) or present.shape != (frames, count) or appearance.shape[:2] != (frames, count):
         raise ValueError(
             f"expected boxes (T, K, 4), present (T, K) and features (T, K, D), got {boxes.shape}, {present.shape} and "
-            f"{looks.shape}"
+            f"{appearance.shape}"
         )
-    seen = Weights(weights.appearance if looks.shape[2] else 0.0, weights.iou, weights.area)
-    pairs = _Pairs(boxes.reshape(-1, 4).astype(np.float32), looks.reshape(frames * count, -1), link, seen)
-    numbers = np.arange(frames * count).reshape(frames, count)
+    weights = SimilarityWeights(weights.appearance if appearance.shape[2] else 0.0, weights.iou, weights.area)
+    pairs = _RegionPairs(boxes.reshape(-1, 4).astype(np.float32), appearance.reshape(frames * count, -1), link, weights)
+    indices = np.arange(frames * count).reshape(frames, count)
     links = np.empty((count, frames), np.int64)
     first, *others = range(frames) if direction == "forward" else range(frames - 1, -1, -1)
     links[:, first] = np.arange(count)
-    sofar = _Trajectories(pairs, numbers[first], present[first], link)
+    state = _Trajectories(pairs, indices[first], present[first], link)
     for t in others:
-        chosen = assign(sofar.similarity(numbers[t], present[t]))
+        chosen = assign(state.similarity(indices[t], present[t]))
         links[:, t] = chosen
-        sofar.take(numbers[t][chosen], present[t][chosen])
+        state.update(indices[t][chosen], present[t][chosen])
     return links

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import torch
 
-from workloads.video_captioning.layout import GEOMETRY
+from workloads.video_captioning.layout import GEOMETRY_COLUMNS
 from workloads.video_captioning.model import Captioner
 
 HOST_MACS = "host-macs"
 """`host-macs/PASS`: multiply-accumulates of the host's matrix products and convolutions for one clip. Counted."""
 
 
-def host_macs(model: Captioner, frames: int) -> dict[str, int]:
+def count_host_macs(model: Captioner, frames: int) -> dict[str, int]:
     """Multiply-accumulates on the host for one clip, for `inference` and `training`. Counted.
 
     Element-wise operations are not included. Inference is the prediction of one caption of the greatest length, as in
@@ -22,14 +22,14 @@ def host_macs(model: Captioner, frames: int) -> dict[str, int]:
         frames: number of frames T of a clip.
     """
     return {
-        "inference": _macs(model, frames, 1, backward=False),
-        "training": _macs(model, frames, model.layout.captions, backward=True),
+        "inference": _count_macs(model, frames, 1, backward=False),
+        "training": _count_macs(model, frames, model.layout.captions, backward=True),
     }
 
 
-def _macs(model: Captioner, frames: int, captions: int, *, backward: bool) -> int:
+def _count_macs(model: Captioner, frames: int, captions: int, *, backward: bool) -> int:
     layout, backbone = model.layout, model.backbone
-    geometry = torch.ones(frames, 1, layout.objects, GEOMETRY)
+    geometry = torch.ones(frames, 1, layout.objects, GEOMETRY_COLUMNS)
     words = torch.zeros(captions, layout.words, dtype=torch.long)
 
     def maps(count: int, size: int) -> torch.Tensor:
@@ -41,8 +41,8 @@ def _macs(model: Captioner, frames: int, captions: int, *, backward: bool) -> in
     with FlopCounterMode(display=False) as counter, torch.set_grad_enabled(backward):
         for branch in (model.branch(n) for n in range(len(model.branches))):
             encoded = branch.encode(maps(1, layout.frame), maps(layout.objects, layout.crop), geometry)
-            told, _ = branch.teach(encoded.repeated(captions), words)
+            scores, _ = branch.teacher_force(encoded.repeat(captions), words)
             if backward:
                 parameters = [p for p in branch.parameters() if p.requires_grad]
-                torch.autograd.grad(told.sum(), parameters, allow_unused=True)
+                torch.autograd.grad(scores.sum(), parameters, allow_unused=True)
     return int(counter.get_total_flops()) // 2

@@ -16,13 +16,13 @@ from workloads.settings import require
 from workloads.video_captioning.clips.detections import read_detections
 from workloads.video_captioning.clips.regions import Regions
 from workloads.video_captioning.datasets import CaptionDataset, CaptionedClip, read_clip
-from workloads.video_captioning.decoder import Encoded
+from workloads.video_captioning.decoder import EncodedClips
 from workloads.video_captioning.graph import Floats
 from workloads.video_captioning.model import Captioner
-from workloads.video_captioning.plots import show
-from workloads.video_captioning.search import search
+from workloads.video_captioning.plots import plot_trajectories
+from workloads.video_captioning.search import beam_search
 from workloads.video_captioning.settings import Settings
-from workloads.video_captioning.streams import regions_of, streams_of
+from workloads.video_captioning.streams import build_branch_inputs, find_regions
 from workloads.video_captioning.text.vocabulary import Vocabulary
 
 TEST_PREFIX = "test:"
@@ -47,9 +47,11 @@ class CaptionWriter:
 
     def __init__(self, settings: Settings, vocabulary: Vocabulary) -> None:
         self._settings, self._vocabulary = settings, vocabulary
-        self._letters = vocabulary.letters()
+        self._letters = vocabulary.letter_indices()
 
-    def write(self, model: Captioner, encoded: Sequence[Encoded], weights: Sequence[float], beam: int) -> list[Words]:
+    def write(
+        self, model: Captioner, encoded: Sequence[EncodedClips], weights: Sequence[float], beam: int
+    ) -> list[Words]:
         """The captions of an encoded batch."""
         return [self._vocabulary.decode(row) for row in self._search(model, encoded, weights, beam).tolist()]
 
@@ -59,16 +61,18 @@ class CaptionWriter:
     ) -> tuple[Words, npt.NDArray[np.uint8]]:
         """The caption of one grey or RGB clip, and an image of the attention to its objects."""
         s = self._settings
-        encoded = model.encode(model.layout.unpack(model.layout.pack([streams_of(clip, regions, s)])))
+        encoded = model.encode(model.layout.unpack(model.layout.pack([build_branch_inputs(clip, regions, s)])))
         tokens = self._search(model, encoded, weights, s.beam)
         words = self._vocabulary.decode(tokens[0].tolist())
         main = int(np.argmax(weights))
-        _, attention = model.branch(main).teach(encoded[main], tokens)
-        return words, show(clip, regions_of(clip, regions, s), s, attention[0, : len(words)].numpy(), main)
+        _, attention = model.branch(main).teacher_force(encoded[main], tokens)
+        return words, plot_trajectories(
+            clip, find_regions(clip, regions, s), s, attention[0, : len(words)].numpy(), main
+        )
 
-    def _search(self, model: Captioner, encoded: Sequence[Encoded], weights: Sequence[float], beam: int) -> Tensor:
+    def _search(self, model: Captioner, encoded: Sequence[EncodedClips], weights: Sequence[float], beam: int) -> Tensor:
         branches = [model.branch(n) for n in range(len(model.branches))]
-        return search(branches, encoded, weights, beam, self._settings.max_words, self._letters)
+        return beam_search(branches, encoded, weights, beam, self._settings.max_words, self._letters)
 
 
 def load_clip(video: str, boxes: Path | None, test: CaptionDataset, settings: Settings) -> CaptionedClip:

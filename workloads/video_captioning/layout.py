@@ -18,12 +18,12 @@ from torch import Tensor
 from workloads.video_captioning.graph import Floats
 from workloads.video_captioning.text.vocabulary import BLANK
 
-GEOMETRY = 8
-"""Number of columns of `regions.geometry`. The last one says whether a region is present."""
+GEOMETRY_COLUMNS = 8
+"""Number of columns of `regions.describe_geometry`. The last one says whether a region is present."""
 
 
 @dataclass(frozen=True, slots=True)
-class Stream:
+class BranchInput:
     """The input of one branch for one clip, in the order in which the branch reads the clip."""
 
     frames: Floats
@@ -34,7 +34,7 @@ class Stream:
     """(T, K, 8)."""
 
 
-class Seen(NamedTuple):
+class CaptionInputs(NamedTuple):
     """The input of the branches for a batch. The index of the branch comes before the index in the batch."""
 
     frames: Tensor
@@ -71,43 +71,47 @@ class Layout:
 
     @property
     def _parts(self) -> tuple[int, int, int]:
-        return self.channels * self.frame**2, self.objects * self.channels * self.crop**2, self.objects * GEOMETRY
+        return (
+            self.channels * self.frame**2,
+            self.objects * self.channels * self.crop**2,
+            self.objects * GEOMETRY_COLUMNS,
+        )
 
-    def pack(self, clips: Sequence[Sequence[Stream]], captions: Sequence[Sequence[Sequence[int]]] = ()) -> Tensor:
+    def pack(self, clips: Sequence[Sequence[BranchInput]], captions: Sequence[Sequence[Sequence[int]]] = ()) -> Tensor:
         """Pack clips, with one stream for each branch, and captions (B, R, L) or else blanks, as (T, B, P) float32."""
         if not len(captions):
             captions = [[[BLANK] * self.words] * self.captions] * len(clips)
         rows = []
-        for streams, taught in zip(clips, captions, strict=True):
+        for streams, tokens in zip(clips, captions, strict=True):
             frames = len(streams[0].frames)
             parts = [
                 np.reshape(part, (frames, -1))
                 for stream in streams
                 for part in (stream.frames, stream.crops, stream.geometry)
             ]
-            words = np.asarray(taught, np.float32).reshape(1, self.captions * self.words)
+            words = np.asarray(tokens, np.float32).reshape(1, self.captions * self.words)
             rows.append(np.concatenate([*parts, np.broadcast_to(words, (frames, words.size))], axis=1))
         return torch.from_numpy(np.stack(rows, axis=1).astype(np.float32))
 
-    def unpack(self, x: Tensor) -> Seen:
+    def unpack(self, x: Tensor) -> CaptionInputs:
         """The reverse of `pack`.
 
         Raises:
             ValueError: if the input is not (T, B, P).
         """
-        teaching = self.captions * self.words
-        width = self.branches * sum(self._parts) + teaching
+        caption_width = self.captions * self.words
+        width = self.branches * sum(self._parts) + caption_width
         if x.dim() != 3 or x.shape[2] != width:
             raise ValueError(f"expected an input (T, B, {width}), got {tuple(x.shape)}")
         steps, size = x.shape[:2]
-        seen, words = x.split((width - teaching, teaching), 2)
+        pixels, words = x.split((width - caption_width, caption_width), 2)
         # (T, B, N P) to (N, T, B, P)
-        by_branch = seen.view(steps, size, self.branches, -1).permute(2, 0, 1, 3)
+        by_branch = pixels.view(steps, size, self.branches, -1).permute(2, 0, 1, 3)
         frames, crops, geometry = by_branch.split(self._parts, 3)
-        first = frames.transpose(0, 1).reshape(steps, -1, self.channels, self.frame, self.frame)
-        cut = crops.transpose(0, 1).reshape(
+        all_frames = frames.transpose(0, 1).reshape(steps, -1, self.channels, self.frame, self.frame)
+        all_crops = crops.transpose(0, 1).reshape(
             steps, self.branches * size * self.objects, self.channels, self.crop, self.crop
         )
-        shape = (self.branches, steps, size, self.objects, GEOMETRY)
-        taught = words[0].view(size, self.captions, self.words).round().long()
-        return Seen(first, cut, geometry.reshape(shape), taught)
+        shape = (self.branches, steps, size, self.objects, GEOMETRY_COLUMNS)
+        tokens = words[0].view(size, self.captions, self.words).round().long()
+        return CaptionInputs(all_frames, all_crops, geometry.reshape(shape), tokens)

@@ -16,8 +16,8 @@ from neuro_engine.engines.storage import widen
 from neuro_engine.models import Backbone, BuildOptions, build_backbone, find_backbone, prepare_input
 from neuro_engine.network import SpikingNetwork
 from workloads.backbones import blame_setting, choose_width
-from workloads.video_captioning.decoder import Branch, Encoded
-from workloads.video_captioning.layout import Layout, Seen
+from workloads.video_captioning.decoder import Branch, EncodedClips
+from workloads.video_captioning.layout import CaptionInputs, Layout
 from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.text.vocabulary import BLANK
 
@@ -52,32 +52,32 @@ class Captioner(SpikingNetwork):
 
         The longest caption has l numbers. Positions after it, which are blank in all captions, are not computed.
         """
-        seen = self.layout.unpack(x)
-        return self.teach(self.encode(seen), seen.captions)
+        inputs = self.layout.unpack(x)
+        return self.teacher_force(self.encode(inputs), inputs.captions)
 
-    def teach(self, encoded: Sequence[Encoded], captions: Tensor) -> Tensor:
+    def teacher_force(self, encoded: Sequence[EncodedClips], captions: Tensor) -> Tensor:
         """Log-probabilities as from `forward`, from the encoded clips and captions (B, R, L)."""
-        clips, told = len(captions), captions.flatten(0, 1)
-        longest = int((told != BLANK).any(0).sum())
-        told = told[:, : max(2, longest)]
-        each = [
-            self.branch(n).teach(part.repeated(self.layout.captions), told)[0].unflatten(0, (clips, -1))
+        clips, tokens = len(captions), captions.flatten(0, 1)
+        longest = int((tokens != BLANK).any(0).sum())
+        tokens = tokens[:, : max(2, longest)]
+        by_branch = [
+            self.branch(n).teacher_force(part.repeat(self.layout.captions), tokens)[0].unflatten(0, (clips, -1))
             for n, part in enumerate(encoded)
         ]
-        return torch.stack(each, 1)
+        return torch.stack(by_branch, 1)
 
-    def branch(self, number: int) -> Branch:
+    def branch(self, index: int) -> Branch:
         """One of the branches."""
-        branch = self.branches[number]
+        branch = self.branches[index]
         assert isinstance(branch, Branch)
         return branch
 
-    def encode(self, seen: Seen) -> list[Encoded]:
+    def encode(self, inputs: CaptionInputs) -> list[EncodedClips]:
         """Encode a batch with each branch."""
-        frames = self._extract_maps(seen.frames)
+        frames = self._extract_maps(inputs.frames)
         # Without objects there are no crops, and the core group has nothing to compute for them.
-        objects = self._extract_maps(seen.crops) if self.layout.objects else frames
-        return [self.branch(n).encode(frames[n], objects[n], seen.geometry[n]) for n in range(len(self.branches))]
+        objects = self._extract_maps(inputs.crops) if self.layout.objects else frames
+        return [self.branch(n).encode(frames[n], objects[n], inputs.geometry[n]) for n in range(len(self.branches))]
 
     def _extract_maps(self, images: Tensor) -> tuple[Tensor, ...]:
         """The backbone's feature maps, for each branch."""

@@ -20,20 +20,20 @@ _LEAST_DEVIATION = 0.15
 """Few clips underestimate the deviation. With this floor, a number must differ by a factor of 1.8 at least."""
 
 
-def usual(clips: Iterable[Floats]) -> dict[str, float]:
+def summarize_clips(clips: Iterable[Floats]) -> dict[str, float]:
     """The scores that describe some clips (T, H, W)."""
-    each = [_numbers(clip) for clip in clips]
+    by_clip = [_measure_clip(clip) for clip in clips]
     return {
-        f"{PREFIX}{name}{ending}": float(np.mean([numbers[name] ** power for numbers in each]))
-        for name in (each[0] if each else ())
+        f"{PREFIX}{name}{ending}": float(np.mean([measures[name] ** power for measures in by_clip]))
+        for name in (by_clip[0] if by_clip else ())
         for ending, power in (("", 1), ("-squared", 2))
     }
 
 
-def warning(clip: Floats, scores: Mapping[str, float]) -> str:
+def describe_outlier(clip: Floats, scores: Mapping[str, float]) -> str:
     """What makes a clip unlike the usual ones. Empty if nothing does, or if the scores do not describe them."""
     found = []
-    for name, value in _numbers(clip).items():
+    for name, value in _measure_clip(clip).items():
         mean, square = scores.get(PREFIX + name), scores.get(f"{PREFIX}{name}-squared")
         if mean is None or square is None:
             continue
@@ -42,7 +42,7 @@ def warning(clip: Floats, scores: Mapping[str, float]) -> str:
     return f"this clip is unlike those of the training ({', '.join(found)}): do not trust its caption" if found else ""
 
 
-def _numbers(clip: Floats) -> dict[str, float]:
+def _measure_clip(clip: Floats) -> dict[str, float]:
     found = {
         "light": clip.mean(),
         "contrast": clip.std(),

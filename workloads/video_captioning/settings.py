@@ -114,7 +114,7 @@ class Settings(DatasetSettings):
     max_words: Annotated[int, Range(4)] = 24
     """Largest length of a caption, with its begin and end."""
     captions: Count = 3
-    """Number of captions of a clip used in one pass. If a clip has more, they are chosen at random."""
+    """Number of captions of a clip used in one epoch. If a clip has more, they are chosen at random."""
     beam: Count = 3
     """Number of captions that the search follows at the same time. 1 is greedy search."""
     clip: NonNegative = 10.0

@@ -37,15 +37,15 @@ from workloads.video_captioning.datasets import (
     open_source,
     read_clip,
 )
-from workloads.video_captioning.decoder import Encoded
-from workloads.video_captioning.host_macs import HOST_MACS, host_macs
+from workloads.video_captioning.decoder import EncodedClips
+from workloads.video_captioning.host_macs import HOST_MACS, count_host_macs
 from workloads.video_captioning.inference import CaptionResult, CaptionWriter, load_clip
 from workloads.video_captioning.model import Captioner, build
 from workloads.video_captioning.settings import Settings
-from workloads.video_captioning.streams import streams_of
+from workloads.video_captioning.streams import build_branch_inputs
 from workloads.video_captioning.targets import sample_captions
-from workloads.video_captioning.text.ngrams import Captions, cider
-from workloads.video_captioning.text.scores import DETAIL, right_words, score
+from workloads.video_captioning.text.ngrams import CaptionCorpus, cider
+from workloads.video_captioning.text.scores import DETAIL, score_captions, score_facts
 from workloads.video_captioning.text.vocabulary import BLANK
 
 _CALIBRATION_CLIPS = 48
@@ -92,7 +92,7 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
         """The inputs of the branches. The targets are random captions of each clip, or without `rng` its first."""
         s = self.settings
         targets = [sample_captions(clip.captions, s, self.vocabulary, rng) for clip in examples]
-        streams = [streams_of(clip.frames, clip.regions, s) for clip in examples]
+        streams = [build_branch_inputs(clip.frames, clip.regions, s) for clip in examples]
         return Batch(s.layout.pack(streams, targets), torch.tensor(targets))
 
     def create_model(self) -> Captioner:
@@ -105,7 +105,9 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
         It uses moving digits even if the task's clips are from a folder, because those clips belong to a worker.
         """
         digits = MovingDigits(self.settings, self.seed, "calibration")
-        clips = [streams_of(*digits.clip(n), self.settings) for n in range(min(_CALIBRATION_CLIPS, len(digits)))]
+        clips = [
+            build_branch_inputs(*digits.clip(n), self.settings) for n in range(min(_CALIBRATION_CLIPS, len(digits)))
+        ]
         frames = model.layout.unpack(model.layout.pack(clips)).frames
         with blame_setting("model"):
             model.backbone.initialize(prepare_input(frames, model.backbone.spec.input))
@@ -153,8 +155,8 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
                     scores[f"{DETAIL}/compositional/{name.removeprefix(f'{DETAIL}/')}"] = value
             loss_sum = 0.0
             for batch, clips in zip(self._batches[test], encoded, strict=True):
-                loss_sum += float(self.loss(model.teach(clips, batch.targets), batch.targets)) * batch.size
-        self._macs = self._macs or host_macs(model, self.settings.frames)
+                loss_sum += float(self.loss(model.teacher_force(clips, batch.targets), batch.targets)) * batch.size
+        self._macs = self._macs or count_host_macs(model, self.settings.frames)
         return {
             **scores,
             **self._unknown_words(),
@@ -173,7 +175,9 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
         validation = self.data.others["validation"]
         encoded, references = self._encode(model, validation), validation.references()
         candidates = [(1.0 - weight, weight) for weight in FUSION_WEIGHTS]
-        return max(candidates, key=lambda weights: cider(Captions(self._write(model, encoded, weights, 1), references)))
+        return max(
+            candidates, key=lambda weights: cider(CaptionCorpus(self._write(model, encoded, weights, 1), references))
+        )
 
     def samples(self, model: Captioner) -> list[Sample]:
         """A few test clips with trajectories and attention, each with its caption and a reference."""
@@ -200,7 +204,7 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
         model = self.build_model().eval()
         load_state(model, arrays)
         words, image = writer.describe(model, self._branch_weights(scores), clip.frames, clip.regions)
-        warning = out_of_distribution.warning(clip.frames, self._clip_statistics(scores))
+        warning = out_of_distribution.describe_outlier(clip.frames, self._clip_statistics(scores))
         return CaptionResult(join_words(words), tuple(map(join_words, clip.captions)), png(image), warning)
 
     def file_answer(self, scores: Mapping[str, float]) -> FileAnswer:
@@ -212,7 +216,7 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
             return join_words(self.writer.describe(model, weights, read(path))[0])
 
         def warn(path: Path) -> str:
-            return out_of_distribution.warning(read(path), statistics)
+            return out_of_distribution.describe_outlier(read(path), statistics)
 
         standalone = replace(s, data="own", folder="", vocabulary="")
         files = {"vocabulary": capture_file(self.vocabulary.save, ".json")}
@@ -228,24 +232,26 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
             return scores
         if not self._statistics:
             test = self.data.test
-            self._statistics = out_of_distribution.usual(test.clip(index)[0] for index in range(len(test)))
+            self._statistics = out_of_distribution.summarize_clips(test.clip(index)[0] for index in range(len(test)))
         return self._statistics
 
     def _unknown_words(self) -> dict[str, float]:
         train = self.data.train
         return {UNKNOWN_WORDS: train.measure_unknown_words(self.vocabulary)} if isinstance(train, PrivateClips) else {}
 
-    def _encode(self, model: Captioner, dataset: CaptionDataset) -> list[list[Encoded]]:
+    def _encode(self, model: Captioner, dataset: CaptionDataset) -> list[list[EncodedClips]]:
         """Each batch of a split, encoded by each branch."""
         if dataset not in self._batches:
             self._batches[dataset] = list(self.test_batches(dataset))
         return [model.encode(model.layout.unpack(batch.inputs)) for batch in self._batches[dataset]]
 
     def _write(
-        self, model: Captioner, encoded: Sequence[Sequence[Encoded]], weights: Sequence[float], beam: int
+        self, model: Captioner, encoded: Sequence[Sequence[EncodedClips]], weights: Sequence[float], beam: int
     ) -> list[Words]:
         return [words for batch in encoded for words in self.writer.write(model, batch, weights, beam)]
 
-    def _score(self, model: Captioner, dataset: CaptionDataset, encoded: list[list[Encoded]]) -> dict[str, float]:
+    def _score(self, model: Captioner, dataset: CaptionDataset, encoded: list[list[EncodedClips]]) -> dict[str, float]:
         written, scenes = self._write(model, encoded, model.weights, self.settings.beam), dataset.scenes()
-        return score(Captions(written, dataset.references())) | (right_words(written, scenes) if scenes else {})
+        return score_captions(CaptionCorpus(written, dataset.references())) | (
+            score_facts(written, scenes) if scenes else {}
+        )

@@ -24,7 +24,7 @@ _MSRVTT_SPLITS: Mapping[str, Split] = {"train": "train", "validate": "validation
 
 
 @dataclass(frozen=True, slots=True)
-class Clip:
+class ListedClip:
     """A clip with its captions. A caption is a tuple of words."""
 
     name: str
@@ -45,7 +45,7 @@ def read_sentences(path: Path) -> dict[str, list[tuple[str, ...]]]:
     for number, line in read_lines(path, "a list of captions", DataError):
         if line.startswith("#"):
             continue
-        name, *captions = _cells(line)
+        name, *captions = _split_line(line)
         words = split_words(captions[0]) if len(captions) == 1 else ()
         if not words:
             raise DataError(f"{path.name}, line {number}: expected NAME, a tab and a caption with words, got {line!r}")
@@ -53,7 +53,7 @@ def read_sentences(path: Path) -> dict[str, list[tuple[str, ...]]]:
     return found
 
 
-def _cells(line: str) -> list[str]:
+def _split_line(line: str) -> list[str]:
     """The clip's name and its caption. More cells if the line is from a table with more columns."""
     delimiter = "\t" if "\t" in line else next((char for char in line if char in " ,;"), ",")
     if delimiter == " ":
@@ -63,7 +63,7 @@ def _cells(line: str) -> list[str]:
     return [line]
 
 
-def msvd(folder: Path, split: Split) -> list[Clip]:
+def list_msvd(folder: Path, split: Split) -> list[ListedClip]:
     """Read the clips of MSVD: captions from `sents_{train,val,test}_lc_nopunc.txt`, videos from `YouTubeClips/*.avi`.
 
     `youtube_mapping.txt` has lines `FILE vidN`. Without it, a file has the name that its captions have.
@@ -74,11 +74,11 @@ def msvd(folder: Path, split: Split) -> list[Clip]:
     """
     sentences = folder / f"sents_{_MSVD_FILES[split]}_lc_nopunc.txt"
     if not sentences.is_file():
-        raise ConfigError(f"setting 'folder': expected {sentences.name} in {folder}, found none")
+        raise ConfigError(f"setting 'folder': {folder} has no file {sentences.name}")
     mapping = folder / "youtube_mapping.txt"
     files = _read_mapping(mapping) if mapping.is_file() else {}
     return [
-        Clip(name, _clip_file(folder / "YouTubeClips", files.get(name, name)), tuple(captions))
+        ListedClip(name, _find_clip_file(folder / "YouTubeClips", files.get(name, name)), tuple(captions))
         for name, captions in read_sentences(sentences).items()
     ]
 
@@ -94,7 +94,7 @@ def _read_mapping(path: Path) -> dict[str, str]:
     return files
 
 
-def msrvtt(folder: Path, split: Split) -> list[Clip]:
+def list_msrvtt(folder: Path, split: Split) -> list[ListedClip]:
     """Read the clips of MSR-VTT: `videodatainfo_2017.json` and `TrainValVideo/videoN.mp4`.
 
     Raises:
@@ -103,33 +103,33 @@ def msrvtt(folder: Path, split: Split) -> list[Clip]:
     """
     info = folder / "videodatainfo_2017.json"
     if not info.is_file():
-        raise ConfigError(f"setting 'folder': expected {info.name} in {folder}, found none")
+        raise ConfigError(f"setting 'folder': {folder} has no file {info.name}")
     content = read_json(info, "tables 'videos' and 'sentences'", DataError)
     try:
         captions: dict[str, list[tuple[str, ...]]] = {}
         for sentence in content["sentences"]:
             if words := split_words(sentence["caption"]):
                 captions.setdefault(sentence["video_id"], []).append(words)
-        return list(_msrvtt_clips(folder, content["videos"], captions, split))
+        return list(_select_msrvtt_clips(folder, content["videos"], captions, split))
     except (KeyError, TypeError, AttributeError) as error:
         raise DataError(
-            f"{info.name}: expected tables 'videos' and 'sentences', got {type(error).__name__}: {error}"
+            f"{info.name}: the tables 'videos' and 'sentences' are malformed: {type(error).__name__}: {error}"
         ) from None
 
 
-def _msrvtt_clips(folder: Path, videos: Any, captions: Mapping[str, Any], split: Split) -> Iterator[Clip]:
+def _select_msrvtt_clips(folder: Path, videos: Any, captions: Mapping[str, Any], split: Split) -> Iterator[ListedClip]:
     names = [str(video["video_id"]) for video in videos if _MSRVTT_SPLITS.get(video["split"].lower()) == split]
-    if silent := [Path(name) for name in names if name not in captions]:
+    if uncaptioned := [Path(name) for name in names if name not in captions]:
         warn_once(
-            f"{folder}: left out {len(silent)} of {len(names)} {split} clips without captions: "
-            f"{format_file_names(silent)}"
+            f"{folder}: left out {len(uncaptioned)} of {len(names)} {split} clips without captions: "
+            f"{format_file_names(uncaptioned)}"
         )
     for name in names:
         if name in captions:
-            yield Clip(name, _clip_file(folder / "TrainValVideo", name), tuple(captions[name]))
+            yield ListedClip(name, _find_clip_file(folder / "TrainValVideo", name), tuple(captions[name]))
 
 
-def _clip_file(folder: Path, name: str) -> Path | None:
+def _find_clip_file(folder: Path, name: str) -> Path | None:
     if Path(name).name != name:  # a name must not point to a file outside the folder
         return None
     return find_video(folder, name)

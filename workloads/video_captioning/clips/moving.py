@@ -1,9 +1,9 @@
 """MovingCaptions: generated clips of one to three handwritten digits, with five captions each.
 
-One digit is the actor: it does something. A clip and its captions depend only on (seed, split, index, take). No scan of
-a digit is in two splits, except that both test splits use the same scans. The split "compositional" has only the pairs
-of digit and action for which `held_out` is true, and no other split has them. So it tests whether a model can combine
-digits and actions that it learned separately.
+One digit is the actor: it does something. A clip and its captions depend only on (seed, split, index, variation). No
+scan of a digit is in two splits, except that both test splits use the same scans. The split "compositional" has only
+the pairs of digit and action for which `is_compositional` is true, and no other split has them. So it tests whether a
+model can combine digits and actions that it learned separately.
 
 The boxes of the digits are known. Like the boxes of a detector, they are in random order in each frame and not exact.
 """
@@ -24,16 +24,16 @@ from numpy.typing import NDArray
 from neurofed.errors import ConfigError
 from workloads.data.synthetic.actions import Pose, draw_digit, trace_motion
 from workloads.data.synthetic.moving_actions import load_digit_scans
-from workloads.video_captioning.clips.regions import Regions, gather, shrunk
+from workloads.video_captioning.clips.regions import Regions, collect_regions, resize_frames
 from workloads.video_captioning.graph import Floats
-from workloads.video_captioning.text.rules import ACTIONS, LIGHTS, RELATIONS, SIZES, Scene, describe
+from workloads.video_captioning.text.rules import ACTIONS, LIGHTS, RELATIONS, SIZES, Scene, write_captions
 
 Split = Literal["train", "validation", "test", "compositional", "calibration"]
 DigitSet = Literal["sklearn", "mnist"]
 MAX_OBJECTS = 3
 
 _SPLITS: tuple[Split, ...] = ("train", "validation", "test", "compositional", "calibration")
-_SCANS: dict[Split, tuple[float, float]] = {
+_SCAN_RANGES: dict[Split, tuple[float, float]] = {
     "train": (0.0, 0.70),
     "validation": (0.70, 0.76),
     "test": (0.76, 0.95),
@@ -56,13 +56,13 @@ _JITTER = 0.01
 _MNIST = ("t10k-images-idx3-ubyte.gz", "t10k-labels-idx1-ubyte.gz")
 
 
-def held_out(digit: int, action: str) -> bool:
+def is_compositional(digit: int, action: str) -> bool:
     """Whether only the compositional split has this pair of an actor's digit and action. True for a fifth of them."""
     return (digit + 2 * _ACTIONS.index(action)) % 5 == 0
 
 
 @dataclass(frozen=True, slots=True)
-class Recording:
+class GeneratedClip:
     """A generated clip with its regions."""
 
     frames: Floats
@@ -95,14 +95,13 @@ class MovingCaptions:
         """The scene that a clip shows. One clip has one object, the next has two, the next three, and so on."""
         rng = self._rng(split, index, 0)
         count = 1 + index % MAX_OBJECTS
-        others = (
-            _ACTIONS[:-1] if count > 1 else _ACTIONS
-        )  # if all objects rested, none could be recognised as the actor
+        # If all objects rested, none could be recognised as the actor.
+        actions = _ACTIONS[:-1] if count > 1 else _ACTIONS
         pairs = [
             (digit, action)
             for digit in range(10)
-            for action in others
-            if held_out(digit, action) == (split == "compositional")
+            for action in actions
+            if is_compositional(digit, action) == (split == "compositional")
         ]
         digit, action = pairs[int(rng.integers(len(pairs)))]
         rest = rng.permutation([d for d in range(10) if d != digit])[: count - 1]
@@ -119,16 +118,16 @@ class MovingCaptions:
 
     def captions(self, split: Split, index: int) -> list[tuple[str, ...]]:
         """The captions of a clip."""
-        return describe(self.scene(split, index), self._rng(split, index, 1))
+        return write_captions(self.scene(split, index), self._rng(split, index, 1))
 
-    def record(self, split: Split, index: int, take: int = 0) -> Recording:
-        """Make a clip. Another take has the same scans with other positions, speeds, brightness and noise."""
+    def record(self, split: Split, index: int, variation: int = 0) -> GeneratedClip:
+        """Make a clip. A variation has the same scans with other positions, speeds, brightness and noise."""
         scene = self.scene(split, index)
-        scans = self._scans(split, index, scene)
-        rng = self._rng(split, index, 3 + take)
+        scans = self._choose_scans(split, index, scene)
+        rng = self._rng(split, index, 3 + variation)
         clip = np.zeros((self.frames, self.size, self.size), np.float32)
         boxes = np.zeros((self.frames, len(scene.digits), 4), np.float32)
-        for n, (path, scan) in enumerate(zip(self._paths(scene, rng), scans, strict=True)):
+        for n, (path, scan) in enumerate(zip(self._trace_paths(scene, rng), scans, strict=True)):
             low, high = _LIGHTS[scene.lights[n]]
             clip = np.maximum(clip, draw_digit(scan, path, self.size) * np.float32(rng.uniform(low, high)))
             centre = np.stack((path.x, path.y), axis=1) + 0.5
@@ -137,9 +136,9 @@ class MovingCaptions:
         noise = rng.standard_normal((self.frames + 1, self.size, self.size), dtype=np.float32) * np.float32(_NOISE)
         clip = np.clip(clip + noise[:1] + noise[1:], 0, 1)
         boxes += rng.normal(0, _JITTER * self.size, boxes.shape).astype(np.float32)
-        return self._detected(clip, boxes, rng)
+        return self._shuffle_boxes(clip, boxes, rng)
 
-    def _paths(self, scene: Scene, rng: np.random.Generator) -> list[Pose]:
+    def _trace_paths(self, scene: Scene, rng: np.random.Generator) -> list[Pose]:
         """Positions of the objects: the actor near the middle, the second beside it, the third at a right angle."""
         place = rng.uniform(-0.06, 0.06, 2)
         towards = np.array(_OFFSETS[scene.relation or "left"])
@@ -156,7 +155,7 @@ class MovingCaptions:
             for path, side in zip(paths, sides, strict=True)
         ]
 
-    def _detected(self, clip: Floats, boxes: Floats, rng: np.random.Generator) -> Recording:
+    def _shuffle_boxes(self, clip: Floats, boxes: Floats, rng: np.random.Generator) -> GeneratedClip:
         """Put the boxes of each frame in random order."""
         identity = np.full((self.frames, self.objects), -1, np.int64)
         found = []
@@ -164,12 +163,12 @@ class MovingCaptions:
             order = rng.permutation(len(frame))[: self.objects]
             identity[t, : len(order)] = order
             found.append(frame[order])
-        return Recording(clip, gather(found, self.objects, self.size, self.size), identity)
+        return GeneratedClip(clip, collect_regions(found, self.objects, self.size, self.size), identity)
 
-    def _scans(self, split: Split, index: int, scene: Scene) -> list[Floats]:
-        images, _ = _images(self.digits)
+    def _choose_scans(self, split: Split, index: int, scene: Scene) -> list[Floats]:
+        images, _ = _load_scans(self.digits)
         rng = self._rng(split, index, 2)
-        return [images[rng.choice(_scan_numbers(self.digits, split, digit))] for digit in scene.digits]
+        return [images[rng.choice(_select_scans(self.digits, split, digit))] for digit in scene.digits]
 
     def _rng(self, split: Split, index: int, stream: int) -> np.random.Generator:
         # NumPy treats a seed that ends in 0 like one without it, so the numbers of the streams start at 1.
@@ -177,32 +176,31 @@ class MovingCaptions:
 
 
 @functools.cache
-def _scan_numbers(digits: DigitSet, split: Split, digit: int) -> NDArray[np.int64]:
+def _select_scans(digits: DigitSet, split: Split, digit: int) -> NDArray[np.int64]:
     """The scans of a digit that a split may use."""
-    _, labels = _images(digits)
-    mine = np.random.default_rng(_SCAN_SEED).permutation(np.flatnonzero(labels == digit))
-    first, last = (round(end * len(mine)) for end in _SCANS[split])
-    return np.sort(mine[first:last])
+    _, labels = _load_scans(digits)
+    shuffled = np.random.default_rng(_SCAN_SEED).permutation(np.flatnonzero(labels == digit))
+    first, last = (round(end * len(shuffled)) for end in _SCAN_RANGES[split])
+    return np.sort(shuffled[first:last])
 
 
 @functools.cache
-def _images(digits: DigitSet) -> tuple[Floats, NDArray[np.int64]]:
+def _load_scans(digits: DigitSet) -> tuple[Floats, NDArray[np.int64]]:
     """Scans (N, 8, 8) in [0, 1] and their digits (N,)."""
-    images, labels = _mnist() if digits == "mnist" else load_digit_scans()
+    images, labels = _read_mnist() if digits == "mnist" else load_digit_scans()
     images.flags.writeable = False
     return images, labels
 
 
-def _mnist() -> tuple[Floats, NDArray[np.int64]]:
+def _read_mnist() -> tuple[Floats, NDArray[np.int64]]:
     folder = Path(os.environ.get("NEUROFED_DATA", "")) / "video" / "mnist_t10k"
     try:
         pixels, labels = (gzip.decompress((folder / name).read_bytes()) for name in _MNIST)
     except OSError as error:
         raise ConfigError(
             f"setting 'digits': 'mnist' needs the files {_MNIST[0]} and {_MNIST[1]} in the folder video/mnist_t10k "
-            f"below the folder that the variable NEUROFED_DATA names, got {error}"
+            f"below the folder that the variable NEUROFED_DATA names: {error}"
         ) from None
-    images = np.frombuffer(pixels, np.uint8, offset=16).reshape(-1, 28, 28)[:, 4:24, 4:24].astype(
-        np.float32
-    ) / np.float32(255)
-    return shrunk(images, 8), np.frombuffer(labels, np.uint8, offset=8).astype(np.int64)
+    scans = np.frombuffer(pixels, np.uint8, offset=16).reshape(-1, 28, 28)[:, 4:24, 4:24]
+    images = scans.astype(np.float32) / np.float32(255)
+    return resize_frames(images, 8), np.frombuffer(labels, np.uint8, offset=8).astype(np.int64)

@@ -1,4 +1,4 @@
-"""Regions of frames: finding moving objects, cleaning up their boxes, and cutting out pictures.
+"""Regions of frames: finding moving objects, cleaning up their boxes, and cutting out images.
 
 Boxes are (..., 4): left, top, right and bottom in pixels. Right and bottom are excluded.
 """
@@ -15,8 +15,8 @@ from workloads.video_captioning.graph import Floats, area, iou
 Flags = NDArray[np.bool_]
 _NMS_OVERLAP = 0.3
 """Boxes that overlap a better box by more than this are left out. The paper's authors do so with their detections."""
-_LOOKS = 8
-"""Rows and columns of the small picture that the graph uses as a region's appearance."""
+_APPEARANCE_SIDE = 8
+"""Rows and columns of the small image that the graph uses as a region's appearance."""
 _MIN_SIDE = 1.0
 
 
@@ -29,13 +29,13 @@ class Regions:
     present: Flags
     """(T, K)."""
 
-    def linked(self, links: NDArray[np.int64]) -> Regions:
+    def reorder(self, links: NDArray[np.int64]) -> Regions:
         """The regions in the order of trajectories. `links` (K, T) has trajectory k's region in frame t."""
         frames = np.arange(len(self.boxes))[:, None]
         return Regions(self.boxes[frames, links.T], self.present[frames, links.T])
 
 
-def suppress(boxes: Floats, scores: Floats, overlap: float = _NMS_OVERLAP) -> NDArray[np.int64]:
+def suppress_overlaps(boxes: Floats, scores: Floats, overlap: float = _NMS_OVERLAP) -> NDArray[np.int64]:
     """Non-maximum suppression: the indices of the boxes (N, 4) to keep, best score first."""
     kept: list[int] = []
     for n in np.argsort(-scores, kind="stable"):
@@ -44,7 +44,7 @@ def suppress(boxes: Floats, scores: Floats, overlap: float = _NMS_OVERLAP) -> ND
     return np.array(kept, np.int64)
 
 
-def inside(boxes: Floats, width: int, height: int) -> tuple[Floats, Flags]:
+def clip_boxes(boxes: Floats, width: int, height: int) -> tuple[Floats, Flags]:
     """Cut boxes (..., 4) off at the frame's border. Also returns which boxes have at least one pixel left.
 
     Boxes that are outside the frame or not finite count as absent.
@@ -57,11 +57,11 @@ def inside(boxes: Floats, width: int, height: int) -> tuple[Floats, Flags]:
     return np.where(kept, cut, 0).astype(np.float32), kept[..., 0]
 
 
-def gather(frames: list[Floats], count: int, width: int, height: int) -> Regions:
+def collect_regions(frames: list[Floats], count: int, width: int, height: int) -> Regions:
     """Take the first K boxes of each frame's (N_t, 4), best first, as regions. Boxes outside the frame are left out."""
     boxes, present = np.zeros((len(frames), count, 4), np.float32), np.zeros((len(frames), count), np.bool_)
     for t, found in enumerate(frames):
-        cut, kept = inside(np.asarray(found, np.float32).reshape(-1, 4), width, height)
+        cut, kept = clip_boxes(np.asarray(found, np.float32).reshape(-1, 4), width, height)
         chosen = cut[kept][:count]
         boxes[t, : len(chosen)], present[t, : len(chosen)] = chosen, True
     return Regions(boxes, present)
@@ -72,7 +72,7 @@ def to_grey(clip: Floats) -> Floats:
     return clip.mean(3, dtype=np.float32) if clip.ndim == 4 else clip
 
 
-def motion_blobs(clip: Floats, count: int, threshold: float = 0.1, min_pixels: int = 9) -> Regions:
+def detect_moving_regions(clip: Floats, count: int, threshold: float = 0.1, min_pixels: int = 9) -> Regions:
     """Find regions that differ from the clip's background. The background is the median of the frames.
 
     An object that never moves is part of the background and is not found. Regions are connected components (diagonal
@@ -88,38 +88,38 @@ def motion_blobs(clip: Floats, count: int, threshold: float = 0.1, min_pixels: i
     from scipy import ndimage  # type: ignore[import-untyped]
 
     differs = np.abs(clip - np.median(clip, axis=0)) > threshold
-    eight = np.ones((3, 3), np.bool_)
+    neighbours = np.ones((3, 3), np.bool_)
     found: list[Floats] = []
     for mask in differs:
-        parts, _ = ndimage.label(ndimage.binary_closing(mask, eight), eight)
+        parts, _ = ndimage.label(ndimage.binary_closing(mask, neighbours), neighbours)
         pixels = np.bincount(parts.ravel())[1:]
         slices = [s for s, n in zip(ndimage.find_objects(parts), pixels, strict=True) if n >= min_pixels]
         boxes = np.array([[c.start, r.start, c.stop, r.stop] for r, c in slices], np.float32).reshape(-1, 4)
-        found.append(boxes[suppress(boxes, area(boxes))])
-    return gather(found, count, clip.shape[2], clip.shape[1])
+        found.append(boxes[suppress_overlaps(boxes, area(boxes))])
+    return collect_regions(found, count, clip.shape[2], clip.shape[1])
 
 
-def crops(clip: Floats, regions: Regions, size: int) -> Floats:
+def crop_regions(clip: Floats, regions: Regions, size: int) -> Floats:
     """Cut out each region and resample it to `size` rows and columns: (T, K, size, size). Absent regions are black.
 
     Each new pixel is a weighted mean of the frame's pixels. The weight is a triangle as wide as the new pixel.
     """
     boxes = regions.boxes
-    rows = _weights(boxes[..., 1], boxes[..., 3], clip.shape[1], size)
-    columns = _weights(boxes[..., 0], boxes[..., 2], clip.shape[2], size)
+    rows = _resampling_weights(boxes[..., 1], boxes[..., 3], clip.shape[1], size)
+    columns = _resampling_weights(boxes[..., 0], boxes[..., 2], clip.shape[2], size)
     cut = rows @ clip[:, None] @ columns.swapaxes(-1, -2)
     shown: Floats = (cut * regions.present[..., None, None]).astype(np.float32)
     return shown
 
 
-def shrunk(clip: Floats, size: int) -> Floats:
+def resize_frames(clip: Floats, size: int) -> Floats:
     """Resample whole frames (T, H, W) to (T, size, size)."""
     frames, height, width = clip.shape
     whole = np.tile(np.array([0, 0, width, height], np.float32), (frames, 1, 1))
-    return crops(clip, Regions(whole, np.ones((frames, 1), np.bool_)), size)[:, 0]
+    return crop_regions(clip, Regions(whole, np.ones((frames, 1), np.bool_)), size)[:, 0]
 
 
-def _weights(start: Floats, end: Floats, pixels: int, size: int) -> Floats:
+def _resampling_weights(start: Floats, end: Floats, pixels: int, size: int) -> Floats:
     """Weights (..., size, pixels) that turn a line of pixels into `size` samples between `start` and `end`."""
     step = np.maximum(end - start, _MIN_SIDE)[..., None] / np.float32(size)
     centre = start[..., None] + step * (np.arange(size, dtype=np.float32) + np.float32(0.5))
@@ -131,14 +131,14 @@ def _weights(start: Floats, end: Floats, pixels: int, size: int) -> Floats:
     return normalised
 
 
-def looks(clip: Floats, regions: Regions) -> Floats:
-    """The appearance of regions for the graph: small pictures minus their mean, (T, K, 64)."""
-    pictures = crops(clip, regions, _LOOKS).reshape(*regions.present.shape, -1)
-    centred: Floats = (pictures - pictures.mean(-1, keepdims=True)).astype(np.float32)
+def describe_appearance(clip: Floats, regions: Regions) -> Floats:
+    """The appearance of regions for the graph: small images minus their mean, (T, K, 64)."""
+    patches = crop_regions(clip, regions, _APPEARANCE_SIDE).reshape(*regions.present.shape, -1)
+    centred: Floats = (patches - patches.mean(-1, keepdims=True)).astype(np.float32)
     return centred
 
 
-def geometry(regions: Regions, width: int, height: int) -> Floats:
+def describe_geometry(regions: Regions, width: int, height: int) -> Floats:
     """Position, size and movement of each region: (T, K, 8).
 
     Columns: centre x and y, width and height, step x and y since the frame before, length of the step, and 1 if the

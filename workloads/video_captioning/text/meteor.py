@@ -10,7 +10,7 @@ import functools
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from workloads.video_captioning.text.ngrams import Captions, Words
+from workloads.video_captioning.text.ngrams import CaptionCorpus, Words
 
 _ALPHA, _BETA, _GAMMA = 0.85, 0.2, 0.6
 _EXACT, _STEM = 1.0, 0.6
@@ -18,7 +18,7 @@ _EXACT, _STEM = 1.0, 0.6
 _BEAM = 40
 _Key = tuple[frozenset[int], int]
 """Positions of the reference that are already matched, and the position that the last word matched, or _NONE."""
-_Reached = tuple[float, int, int]
+_Progress = tuple[float, int, int]
 """Weight, minus the number of chunks, and number of matched words. Larger is better."""
 _NONE = -2
 
@@ -63,12 +63,12 @@ class Match:
         return score
 
 
-def meteor(captions: Captions) -> float:
+def meteor(captions: CaptionCorpus) -> float:
     """METEOR with the matchers exact and stem, from 0 to 1. Adds up the counts of each clip's best match."""
-    return sum((_best(*pair) for pair in captions), Match()).score
+    return sum((_best_match(*pair) for pair in captions), Match()).score
 
 
-def _best(candidate: Words, references: Sequence[Words]) -> Match:
+def _best_match(candidate: Words, references: Sequence[Words]) -> Match:
     return max((align(candidate, reference) for reference in references), key=lambda match: match.score)
 
 
@@ -78,28 +78,28 @@ def align(candidate: Words, reference: Words) -> Match:
     Words are matched one to one, with a beam search over the candidate's words. METEOR uses the same beam width.
     """
     stems = [stem(word) for word in reference]
-    states: dict[_Key, _Reached] = {(frozenset(), _NONE): (0.0, 0, 0)}
+    states: dict[_Key, _Progress] = {(frozenset(), _NONE): (0.0, 0, 0)}
     for word in candidate:
-        options = list(_options(word, reference, stems))
-        reached: dict[_Key, _Reached] = {}
+        options = list(_find_matches(word, reference, stems))
+        reached: dict[_Key, _Progress] = {}
         for (taken, last), (weight, chunks, words) in states.items():
-            _keep(reached, (taken, _NONE), (weight, chunks, words))
+            _keep_better(reached, (taken, _NONE), (weight, chunks, words))
             for place, value in options:
                 if place not in taken:
                     after = (weight + value, chunks - (place != last + 1), words + 1)
-                    _keep(reached, (taken | {place}, place), after)
+                    _keep_better(reached, (taken | {place}, place), after)
         best = sorted(reached.items(), key=lambda item: (item[1], -item[0][1]), reverse=True)
         states = dict(best[:_BEAM])
     weight, chunks, words = max(states.values())
     return Match(weight, words, -chunks, len(candidate), len(reference))
 
 
-def _keep(table: dict[_Key, _Reached], key: _Key, value: _Reached) -> None:
+def _keep_better(table: dict[_Key, _Progress], key: _Key, value: _Progress) -> None:
     if key not in table or table[key] < value:
         table[key] = value
 
 
-def _options(word: str, reference: Words, stems: Sequence[str]) -> Iterable[tuple[int, float]]:
+def _find_matches(word: str, reference: Words, stems: Sequence[str]) -> Iterable[tuple[int, float]]:
     root = stem(word)
     for place, other in enumerate(reference):
         if other == word:

@@ -1,6 +1,6 @@
 """BLEU-1 to BLEU-4, ROUGE-L and CIDEr-D of captions, computed as in the COCO caption evaluation.
 
-A caption is a sequence of words. Every function takes `Captions`: a candidate and its references for each clip.
+A caption is a sequence of words. Every function takes `CaptionCorpus`: a candidate and its references for each clip.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _CIDER_SCALE = 10.0
 
 
 @dataclass(frozen=True, slots=True)
-class Captions:
+class CaptionCorpus:
     """Candidates and their references, for each clip.
 
     Args:
@@ -47,12 +47,12 @@ class Captions:
         return zip(self.candidates, self.references, strict=True)
 
 
-def ngrams(words: Words, order: int) -> Grams:
+def count_ngrams(words: Words, order: int) -> Grams:
     """Count the n-grams of length `order`."""
     return Counter(zip(*(words[n:] for n in range(order)), strict=False))
 
 
-def bleu(captions: Captions) -> tuple[float, float, float, float]:
+def bleu(captions: CaptionCorpus) -> tuple[float, float, float, float]:
     """BLEU-1 to BLEU-4 of a corpus (Papineni et al. 2002), from 0 to 1.
 
     The count of an n-gram is limited to its largest count in any reference. The brevity penalty uses the reference
@@ -60,17 +60,17 @@ def bleu(captions: Captions) -> tuple[float, float, float, float]:
     length matches, the score for this length and all greater ones is 0.
     """
     matched, total = [0] * 4, [0] * 4
-    length = wanted = 0
+    length = reference_length = 0
     for candidate, references in captions:
         length += len(candidate)
-        wanted += min((abs(len(r) - len(candidate)), len(r)) for r in references)[1]
+        reference_length += min((abs(len(r) - len(candidate)), len(r)) for r in references)[1]
         for order in ORDERS:
-            mine, most = ngrams(candidate, order), Grams()
+            counts, most = count_ngrams(candidate, order), Grams()
             for reference in references:
-                most |= ngrams(reference, order)
-            matched[order - 1] += (mine & most).total()
-            total[order - 1] += mine.total()
-    brevity = 1.0 if length >= wanted else math.exp(1 - wanted / length) if length else 0.0
+                most |= count_ngrams(reference, order)
+            matched[order - 1] += (counts & most).total()
+            total[order - 1] += counts.total()
+    brevity = 1.0 if length >= reference_length else math.exp(1 - reference_length / length) if length else 0.0
     scores, log = [], 0.0
     for order in ORDERS:
         hit = matched[order - 1]
@@ -79,7 +79,7 @@ def bleu(captions: Captions) -> tuple[float, float, float, float]:
     return scores[0], scores[1], scores[2], scores[3]
 
 
-def rouge_l(captions: Captions) -> float:
+def rouge_l(captions: CaptionCorpus) -> float:
     """ROUGE-L (Lin 2004), from 0 to 1: the mean over clips of F(1.2) of the best precision and the best recall.
 
     As in the COCO evaluation, the best precision and the best recall may come from different references.
@@ -118,7 +118,9 @@ class Cider:
     def __init__(self, references: Sequence[Sequence[Words]]) -> None:
         self._frequency: Grams = Grams()
         for captions in references:
-            self._frequency.update({gram for words in captions for order in ORDERS for gram in ngrams(words, order)})
+            self._frequency.update(
+                {gram for words in captions for order in ORDERS for gram in count_ngrams(words, order)}
+            )
         self._log_clips = math.log(len(references))
         self._references = [[self._vector(words) for words in captions] for captions in references]
 
@@ -130,37 +132,43 @@ class Cider:
             for vector, references in zip(vectors, self._references, strict=True)
         ]
 
-    def _vector(self, words: Words) -> _Vector:
+    def _vector(self, words: Words) -> _TfIdfVector:
         weights: list[dict[Gram, float]] = []
         for order in ORDERS:
             weights.append(
                 {
                     gram: count * (self._log_clips - math.log(max(1, self._frequency[gram])))
-                    for gram, count in ngrams(words, order).items()
+                    for gram, count in count_ngrams(words, order).items()
                 }
             )
         norms = [math.sqrt(sum(value * value for value in part.values())) for part in weights]
         # As in the COCO code, the length is the number of pairs of words. Only differences of lengths are used.
-        return _Vector(weights, norms, max(0, len(words) - 1))
+        return _TfIdfVector(weights, norms, max(0, len(words) - 1))
 
 
 @dataclass(frozen=True, slots=True)
-class _Vector:
+class _TfIdfVector:
     weights: list[dict[Gram, float]]
     norms: list[float]
     length: int
 
 
-def _similarity(candidate: _Vector, reference: _Vector) -> float:
+def _similarity(candidate: _TfIdfVector, reference: _TfIdfVector) -> float:
     total = 0.0
-    for mine, theirs, a, b in zip(candidate.weights, reference.weights, candidate.norms, reference.norms, strict=True):
-        product = sum(min(value, theirs[gram]) * theirs[gram] for gram, value in mine.items() if gram in theirs)
+    for counts, reference_counts, a, b in zip(
+        candidate.weights, reference.weights, candidate.norms, reference.norms, strict=True
+    ):
+        product = sum(
+            min(value, reference_counts[gram]) * reference_counts[gram]
+            for gram, value in counts.items()
+            if gram in reference_counts
+        )
         total += product / (a * b) if a and b else 0.0
     gap = candidate.length - reference.length
     return total / len(ORDERS) * math.exp(-gap * gap / (2 * _CIDER_SIGMA**2))
 
 
-def cider(captions: Captions) -> float:
+def cider(captions: CaptionCorpus) -> float:
     """CIDEr-D of a corpus, from 0 to 10: the mean over clips. Papers often multiply it by 100."""
     scores = Cider(captions.references).scores(captions.candidates)
     return sum(scores) / len(scores)

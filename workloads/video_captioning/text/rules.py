@@ -56,32 +56,32 @@ class Scene:
     """Position of the actor relative to the second object. Empty if the actor is alone."""
 
 
-def describe(scene: Scene, rng: np.random.Generator) -> list[tuple[str, ...]]:
+def write_captions(scene: Scene, rng: np.random.Generator) -> list[tuple[str, ...]]:
     """Write five captions of a scene. Each has another form for the actor. The other phrases are chosen at random."""
-    return [_sentence(scene, actor, rng) for actor in _ACTORS]
+    return [_write_sentence(scene, actor, rng) for actor in _ACTORS]
 
 
-def oracle(scene: Scene) -> tuple[str, ...]:
+def write_oracle_caption(scene: Scene) -> tuple[str, ...]:
     """The complete caption in the simplest words, written from the known scene."""
-    return _sentence(scene, _ACTORS[0], None)
+    return _write_sentence(scene, _ACTORS[0], None)
 
 
-def _sentence(scene: Scene, actor: str, rng: np.random.Generator | None) -> tuple[str, ...]:
-    def one_of(ways: Sequence[str]) -> str:
+def _write_sentence(scene: Scene, actor: str, rng: np.random.Generator | None) -> tuple[str, ...]:
+    def choose(ways: Sequence[str]) -> str:
         return ways[0] if rng is None else ways[int(rng.integers(len(ways)))]
 
     parts = [
         actor.format(size=SIZES[scene.sizes[0]], light=LIGHTS[scene.lights[0]], digit=DIGITS[scene.digits[0]]),
-        one_of(ACTIONS[scene.action]),
+        choose(ACTIONS[scene.action]),
     ]
     if len(scene.digits) > 1:
-        parts += [one_of(RELATIONS[scene.relation]), f"a {SIZES[scene.sizes[1]]} {DIGITS[scene.digits[1]]}"]
+        parts += [choose(RELATIONS[scene.relation]), f"a {SIZES[scene.sizes[1]]} {DIGITS[scene.digits[1]]}"]
     if len(scene.digits) > 2:
-        parts.append(one_of(_TAILS).format(DIGITS[scene.digits[2]]))
+        parts.append(choose(_TAILS).format(DIGITS[scene.digits[2]]))
     return tuple(" ".join(parts).split())
 
 
-def lexicon() -> list[str]:
+def list_words() -> list[str]:
     """Every word that a caption can have, in alphabetical order."""
     phrases = [*DIGITS, *SIZES, *LIGHTS, *_TAILS, *_ACTORS]
     phrases += [way for ways in (*ACTIONS.values(), *RELATIONS.values()) for way in ways]
@@ -89,7 +89,7 @@ def lexicon() -> list[str]:
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class CaptionFacts:
     """The facts that a caption states. A fact is empty if the caption does not state it, or states two."""
 
     actor: str
@@ -97,18 +97,18 @@ class Reading:
     relation: str
 
 
-def read(caption: Sequence[str]) -> Reading:
+def parse_facts(caption: Sequence[str]) -> CaptionFacts:
     """Find the facts that a caption states, by its words."""
     text = f" {' '.join(caption)} "
     actor = next((word for word in caption if word in DIGITS), "")
-    return Reading(actor, _said(text, ACTIONS), _said(text, RELATIONS))
+    return CaptionFacts(actor, _find_meaning(text, ACTIONS), _find_meaning(text, RELATIONS))
 
 
-def _said(text: str, meanings: Mapping[str, Sequence[str]]) -> str:
-    said = [name for name, ways in meanings.items() if any(f" {way} " in text for way in ways)]
-    return said[0] if len(said) == 1 else ""
+def _find_meaning(text: str, meanings: Mapping[str, Sequence[str]]) -> str:
+    matches = [name for name, ways in meanings.items() if any(f" {way} " in text for way in ways)]
+    return matches[0] if len(matches) == 1 else ""
 
 
-def truth(scene: Scene) -> Reading:
+def extract_facts(scene: Scene) -> CaptionFacts:
     """The facts that a caption of a scene should state."""
-    return Reading(DIGITS[scene.digits[0]], scene.action, scene.relation)
+    return CaptionFacts(DIGITS[scene.digits[0]], scene.action, scene.relation)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 
 import numpy as np
 
 from workloads.video_captioning.text.meteor import meteor
-from workloads.video_captioning.text.ngrams import Captions, Cider, Words, bleu, cider, rouge_l
-from workloads.video_captioning.text.rules import Scene, read, truth
+from workloads.video_captioning.text.ngrams import CaptionCorpus, Cider, Words, bleu, cider, rouge_l
+from workloads.video_captioning.text.rules import Scene, extract_facts, parse_facts
 
 BLEU_4, CIDER, METEOR, ROUGE_L = "bleu-4", "cider", "meteor", "rouge-l"
 """Scores from 0 to 1, CIDEr from 0 to 10. METEOR uses the matchers exact and stem. Measured."""
@@ -17,7 +18,7 @@ DETAIL = "detail"
 which the caption names the actor, its action, or its relation to another object correctly. Measured."""
 
 
-def score(captions: Captions) -> dict[str, float]:
+def score_captions(captions: CaptionCorpus) -> dict[str, float]:
     """All scores of a corpus."""
     orders = bleu(captions)
     return {
@@ -29,41 +30,40 @@ def score(captions: Captions) -> dict[str, float]:
     }
 
 
-def right_words(candidates: Sequence[Words], scenes: Sequence[Scene]) -> dict[str, float]:
+def score_facts(candidates: Sequence[Words], scenes: Sequence[Scene]) -> dict[str, float]:
     """Fractions of clips whose caption names the object, the action and the relation correctly.
 
     The relation counts only clips that have one. A fraction without any clip is left out.
     """
-    found = [(read(candidate), truth(scene)) for candidate, scene in zip(candidates, scenes, strict=True)]
-    related = [(said, true) for said, true in found if true.relation]
+    pairs = [
+        (parse_facts(candidate), extract_facts(scene)) for candidate, scene in zip(candidates, scenes, strict=True)
+    ]
+    related = [(stated, true) for stated, true in pairs if true.relation]
     shares = {
-        "object": [said.actor == true.actor for said, true in found],
-        "action": [said.action == true.action for said, true in found],
-        "relation": [said.relation == true.relation for said, true in related],
+        "object": [stated.actor == true.actor for stated, true in pairs],
+        "action": [stated.action == true.action for stated, true in pairs],
+        "relation": [stated.relation == true.relation for stated, true in related],
     }
     return {f"{DETAIL}/{name}": float(np.mean(right)) for name, right in shares.items() if right}
 
 
-def best_constant(
-    taught: Sequence[Words], references: Sequence[Sequence[Words]], limit: int = 300
+def find_best_constant(
+    candidates: Sequence[Words], references: Sequence[Sequence[Words]], limit: int = 300
 ) -> tuple[Words, dict[str, float]]:
     """The caption with the highest CIDEr if every clip gets the same one, and its scores.
 
     Args:
-        taught: captions to choose from.
+        candidates: captions to choose from.
         references: captions of each clip.
         limit: number of captions to try, the most frequent ones.
     """
-    counts: dict[Words, int] = {}
-    for caption in taught:
-        counts[caption] = counts.get(caption, 0) + 1
-    frequent = sorted(counts, key=lambda caption: -counts[caption])[:limit]
-    against = Cider(references)
-    best = max(frequent, key=lambda caption: sum(against.scores([caption] * len(references))))
-    return best, score(Captions([best] * len(references), references))
+    frequent = [caption for caption, _ in Counter(candidates).most_common(limit)]
+    scorer = Cider(references)
+    best = max(frequent, key=lambda caption: sum(scorer.scores([caption] * len(references))))
+    return best, score_captions(CaptionCorpus([best] * len(references), references))
 
 
-def of_other_clips(references: Sequence[Sequence[Words]], rng: np.random.Generator) -> dict[str, float]:
+def score_shuffled(references: Sequence[Sequence[Words]], rng: np.random.Generator) -> dict[str, float]:
     """Scores if each clip gets a random caption of another clip.
 
     Args:
@@ -72,4 +72,6 @@ def of_other_clips(references: Sequence[Sequence[Words]], rng: np.random.Generat
     """
     count = len(references)
     others = [references[(n + int(rng.integers(1, count))) % count] for n in range(count)]
-    return score(Captions([captions[int(rng.integers(len(captions)))] for captions in others], references))
+    return score_captions(
+        CaptionCorpus([captions[int(rng.integers(len(captions)))] for captions in others], references)
+    )

@@ -1,8 +1,8 @@
 """The vocabulary of a federation: the words that occur often enough in the captions of all workers together.
 
 Each worker counts the words of its own captions (`count_words`). Only the counts go to the aggregator, not the
-captions. The aggregator adds them up and keeps the words that occur at least `min_count` times (`Vocabulary.merged`).
-All workers then use the same file. The setting `vocabulary_sha256` makes sure of this.
+captions. The aggregator adds them up and keeps the words that occur at least `min_count` times
+(`Vocabulary.from_counts`). All workers then use the same file. The setting `vocabulary_sha256` makes sure of this.
 """
 
 from __future__ import annotations
@@ -48,11 +48,11 @@ class Vocabulary:
 
     def __post_init__(self) -> None:
         counts = Counter((*SPECIALS, *self.words))
-        if twice := [word for word, count in counts.items() if count > 1]:
-            raise DataError(f"vocabulary: expected each word once, got {twice[0]!r} more than once")
+        if duplicates := [word for word, count in counts.items() if count > 1]:
+            raise DataError(f"the vocabulary has the word {duplicates[0]!r} more than once")
 
     @classmethod
-    def merged(cls, counts: Iterable[Mapping[str, int]], min_count: int = 1) -> Vocabulary:
+    def from_counts(cls, counts: Iterable[Mapping[str, int]], min_count: int = 1) -> Vocabulary:
         """Words that occur at least `min_count` times in total. The most frequent first, then in alphabetical order."""
         total: Counter[str] = Counter()
         for part in counts:
@@ -77,7 +77,7 @@ class Vocabulary:
         inner = [self._numbers.get(word, UNKNOWN) for word in caption[: length - 2]]
         return [BEGIN, *inner, END, *[BLANK] * (length - 2 - len(inner))]
 
-    def letters(self) -> list[int]:
+    def letter_indices(self) -> list[int]:
         """Numbers of the words that are single letters, see `is_letter`."""
         return [number for number, word in enumerate(self.words, len(SPECIALS)) if is_letter(word)]
 
@@ -103,16 +103,13 @@ def load_vocabulary(path: Path) -> Vocabulary:
         ConfigError: if the file does not exist.
         DataError: if the file is not a vocabulary, or was changed after it was saved.
     """
-    content = _read(path)
+    content = _read_table(path)
     words = content.get("words")
     if not isinstance(words, list) or not all(isinstance(word, str) for word in words):
-        raise DataError(f"{path.name}: expected a vocabulary with a list 'words', got {sorted(content)}")
+        raise DataError(f"{path.name}: not a vocabulary: it has no list 'words'")
     vocabulary = Vocabulary(tuple(words))
     if content.get("sha256") != vocabulary.sha256:
-        raise DataError(
-            f"{path.name}: the file was changed: expected words with digest {content.get('sha256')}, got "
-            f"{vocabulary.sha256}"
-        )
+        raise DataError(f"{path.name}: the file was changed: its words do not match its digest; make it again")
     return vocabulary
 
 
@@ -128,7 +125,7 @@ def load_counts(path: Path) -> dict[str, int]:
         ConfigError: if the file does not exist.
         DataError: if it contains anything other than counts.
     """
-    counts = _read(path).get("counts")
+    counts = _read_table(path).get("counts")
     if not isinstance(counts, dict) or len(counts) > MAX_WORDS:
         raise DataError(f"{path.name}: expected a table 'counts' of at most {MAX_WORDS} words")
     for word, count in counts.items():
@@ -137,26 +134,26 @@ def load_counts(path: Path) -> dict[str, int]:
     return counts
 
 
-def check_digest(vocabulary: Vocabulary, wanted: str) -> None:
+def check_digest(vocabulary: Vocabulary, digest: str) -> None:
     """Check that a vocabulary is the federation's.
 
     Args:
         vocabulary: the vocabulary to check.
-        wanted: the digest of the federation's vocabulary, or its first characters. Empty accepts any vocabulary.
+        digest: the digest of the federation's vocabulary, or its first characters. Empty accepts any vocabulary.
 
     Raises:
         ConfigError: if the digest is another one.
     """
-    if wanted and not vocabulary.sha256.startswith(wanted.lower()):
+    if digest and not vocabulary.sha256.startswith(digest.lower()):
         raise ConfigError(
-            f"setting 'vocabulary_sha256': the federation's vocabulary is {wanted}, the one here is "
+            f"setting 'vocabulary_sha256': the federation's vocabulary is {digest}, the one here is "
             f"{vocabulary.sha256} ({len(vocabulary.words)} words): set workload.vocabulary to the aggregator's file"
         )
 
 
-def _read(path: Path) -> dict[str, object]:
+def _read_table(path: Path) -> dict[str, object]:
     if not path.is_file():
-        raise ConfigError(f"setting 'vocabulary': expected a file, found no {path}")
+        raise ConfigError(f"setting 'vocabulary': no file {path}")
     content = read_json(path, "JSON", DataError)
     if not isinstance(content, dict):
         raise DataError(f"{path.name}: expected a table, got {type(content).__name__}")

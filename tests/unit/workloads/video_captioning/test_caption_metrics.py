@@ -7,8 +7,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from workloads.video_captioning.text.meteor import align, meteor, stem
-from workloads.video_captioning.text.ngrams import Captions, Cider, bleu, cider, common_subsequence, ngrams, rouge_l
-from workloads.video_captioning.text.scores import best_constant, of_other_clips
+from workloads.video_captioning.text.ngrams import (
+    CaptionCorpus,
+    Cider,
+    bleu,
+    cider,
+    common_subsequence,
+    count_ngrams,
+    rouge_l,
+)
+from workloads.video_captioning.text.scores import find_best_constant, score_shuffled
 
 CAPTION = st.lists(
     st.sampled_from(["a", "man", "cat", "is", "playing", "plays", "the", "dog"]), min_size=1, max_size=7
@@ -21,13 +29,13 @@ def w(text):
 
 
 def test_ngrams():
-    assert ngrams(w("a b a b"), 2) == {("a", "b"): 2, ("b", "a"): 1}
-    assert not ngrams(w("a"), 2)
+    assert count_ngrams(w("a b a b"), 2) == {("a", "b"): 2, ("b", "a"): 1}
+    assert not count_ngrams(w("a"), 2)
 
 
 def test_bleu_by_hand():
     # 1-grams 4 of 5 with "the" clipped at 2, 2-grams 2 of 4, and the closest reference has 5 words: no penalty.
-    captions = Captions([w("the cat the the mat")], [[w("the cat on the mat"), w("a cat")]])
+    captions = CaptionCorpus([w("the cat the the mat")], [[w("the cat on the mat"), w("a cat")]])
     one, two, three, four = bleu(captions)
     assert one == pytest.approx(4 / 5)
     assert two == pytest.approx(math.sqrt(4 / 5 * 2 / 4))
@@ -35,15 +43,15 @@ def test_bleu_by_hand():
 
 
 def test_bleu_takes_the_shorter_of_two_lengths_that_are_as_close():
-    assert bleu(Captions([w("a b c")], [[w("a b"), w("a b c d")]]))[0] == 1.0
-    assert bleu(Captions([w("a b c")], [[w("a b c d")]]))[0] == pytest.approx(math.exp(1 - 4 / 3))
+    assert bleu(CaptionCorpus([w("a b c")], [[w("a b"), w("a b c d")]]))[0] == 1.0
+    assert bleu(CaptionCorpus([w("a b c")], [[w("a b c d")]]))[0] == pytest.approx(math.exp(1 - 4 / 3))
 
 
 def test_rouge_by_hand():
     assert common_subsequence(w("a b c d"), w("b x d")) == 2
     precision, recall = 2 / 4, 2 / 3
     expected = (1 + 1.44) * precision * recall / (recall + 1.44 * precision)
-    assert rouge_l(Captions([w("a b c d")], [[w("b x d")]])) == pytest.approx(expected)
+    assert rouge_l(CaptionCorpus([w("a b c d")], [[w("b x d")]])) == pytest.approx(expected)
 
 
 def test_cider_by_hand():
@@ -76,12 +84,12 @@ def test_meteor_prefers_fewer_chunks_among_alignments_of_the_same_weight():
 def test_meteor_by_hand():
     precision, recall = 2 / 3, 2 / 4
     mean = precision * recall / (0.85 * precision + 0.15 * recall)
-    assert meteor(Captions([w("a b x")], [[w("a b c d")]])) == pytest.approx(mean * (1 - 0.6 * (1 / 2) ** 0.2))
+    assert meteor(CaptionCorpus([w("a b x")], [[w("a b c d")]])) == pytest.approx(mean * (1 - 0.6 * (1 / 2) ** 0.2))
 
 
 @given(REFERENCES)
 def test_a_reference_itself_scores_the_most(references):
-    captions = Captions([captions[0] for captions in references], references)
+    captions = CaptionCorpus([captions[0] for captions in references], references)
     assert rouge_l(captions) == pytest.approx(1)
     assert bleu(captions)[0] == pytest.approx(1)
     assert 0 <= cider(captions) <= 10 + 1e-9
@@ -90,16 +98,16 @@ def test_a_reference_itself_scores_the_most(references):
 @given(REFERENCES, st.data())
 def test_scores_are_in_their_ranges_also_of_empty_captions(references, data):
     told = [data.draw(st.one_of(CAPTION, st.just(()))) for _ in references]
-    captions = Captions(told, references)
+    captions = CaptionCorpus(told, references)
     assert all(0 <= score <= 1 + 1e-9 for score in (*bleu(captions), rouge_l(captions), meteor(captions)))
     assert 0 <= cider(captions) <= 10 + 1e-9
 
 
 def test_clips_without_references_are_refused():
     with pytest.raises(ValueError, match="expected at least one caption, and references for each"):
-        Captions([w("a")], [[]])
+        CaptionCorpus([w("a")], [[]])
     with pytest.raises(ValueError, match="expected at least one caption, and references for each"):
-        Captions([], [])
+        CaptionCorpus([], [])
 
 
 def test_the_best_constant_is_that_of_the_most_cider():
@@ -107,6 +115,6 @@ def test_the_best_constant_is_that_of_the_most_cider():
 
     references = [[w("a cat runs")], [w("a cat runs")], [w("a dog sits")]]
     taught = [w("a dog sits"), w("a cat runs"), w("a cat runs")]
-    assert best_constant(taught, references)[0] == w("a cat runs")
-    others = of_other_clips([[w("x y")], [w("z q")]], np.random.default_rng(0))
+    assert find_best_constant(taught, references)[0] == w("a cat runs")
+    others = score_shuffled([[w("x y")], [w("z q")]], np.random.default_rng(0))
     assert others["cider"] == others["bleu-4"] == 0

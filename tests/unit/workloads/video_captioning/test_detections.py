@@ -48,7 +48,7 @@ def test_a_wrong_row_is_named(video, row):
 
 
 def test_boxes_in_fractions_of_the_frame_are_refused(video):
-    with pytest.raises(DataError, match=r"frames 1, 5, 9 of clip\.mkv, got none"):
+    with pytest.raises(DataError, match=r"no box inside the frames 1, 5, 9 of clip\.mkv"):
         read_detections(table(video, "1,1,0.1,0.1,0.5,0.5"), video, SETTINGS)
 
 

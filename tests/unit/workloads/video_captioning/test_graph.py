@@ -9,13 +9,13 @@ from hypothesis import strategies as st
 
 from benchmarks.video_captioning import DATA, tubes
 from workloads.video_captioning.graph import (
-    REACH,
-    Weights,
+    CHAIN_BOX_SCALE,
+    SimilarityWeights,
     area_ratio,
     assign,
-    grown,
     iou,
-    trajectories,
+    link_trajectories,
+    scale_boxes,
 )
 
 TUBES = functools.cache(lambda: list(tubes()))
@@ -42,7 +42,7 @@ def test_links_go_by_the_sum_of_all_appearances():
     """Boxes say nothing, nor does the second object. The first one lately looked like y, and on the whole like x."""
     boxes = np.tile(np.array([0, 0, 4, 4], np.float32), (3, 2, 1))
     features = np.array([[[10, 0], [0, 0]], [[1, 3], [0, 0]], [[0, 1], [1, 0]]], np.float32)
-    assert trajectories(boxes, np.ones((3, 2), np.bool_), features).tolist() == [[0, 0, 1], [1, 1, 0]]
+    assert link_trajectories(boxes, np.ones((3, 2), np.bool_), features).tolist() == [[0, 0, 1], [1, 1, 0]]
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -50,17 +50,17 @@ def test_appearances_that_cancel_are_no_error(seed):
     looks = np.random.default_rng(seed).normal(size=(1, 1, 64)).astype(np.float32)
     boxes = np.tile(np.array([0, 0, 4, 4], np.float32), (3, 1, 1))
     features = np.concatenate((looks, looks * np.float32(-1.0001), looks))
-    assert trajectories(boxes, np.ones((3, 1), np.bool_), features).tolist() == [[0, 0, 0]]
+    assert link_trajectories(boxes, np.ones((3, 1), np.bool_), features).tolist() == [[0, 0, 0]]
 
 
 def test_what_has_no_looks_is_like_nothing_and_breaks_nothing():
     boxes, features, _ = moving()
-    links = trajectories(boxes, np.ones(boxes.shape[:2], np.bool_), np.zeros_like(features))
-    assert (links == trajectories(boxes, np.ones(boxes.shape[:2], np.bool_))).all()
+    links = link_trajectories(boxes, np.ones(boxes.shape[:2], np.bool_), np.zeros_like(features))
+    assert (links == link_trajectories(boxes, np.ones(boxes.shape[:2], np.bool_))).all()
 
 
 def test_a_grown_box_has_the_same_centre():
-    assert grown(box(2, 4, 4, 8), REACH).tolist() == [1, 2, 5, 10]
+    assert scale_boxes(box(2, 4, 4, 8), CHAIN_BOX_SCALE).tolist() == [1, 2, 5, 10]
 
 
 def test_assignment_is_one_to_one_with_the_largest_sum():
@@ -83,7 +83,7 @@ def test_columns_are_permutations_and_the_graph_begins_with_the_identity(seed, l
     boxes, features, _ = moving(seed=seed)
     present = np.random.default_rng(seed).random(boxes.shape[:2]) < 0.7
     for direction, first in (("forward", 0), ("backward", -1)):
-        links = trajectories(boxes, present, features if seen else None, direction=direction, link=link)
+        links = link_trajectories(boxes, present, features if seen else None, direction=direction, link=link)
         assert (np.sort(links, axis=0) == np.arange(3)[:, None]).all()
         assert links[:, first].tolist() == [0, 1, 2]
 
@@ -92,7 +92,7 @@ def test_orientation_links_of_frame_t_are_in_column_t():
     boxes, features, order = moving()
     everywhere = np.ones(boxes.shape[:2], np.bool_)
     forward, backward = (
-        trajectories(boxes, everywhere, features, direction=direction) for direction in ("forward", "backward")
+        link_trajectories(boxes, everywhere, features, direction=direction) for direction in ("forward", "backward")
     )
     who = [np.take_along_axis(order.T, links, 0) for links in (forward, backward)]
     assert (who[0] == order[0][:, None]).all(), "trajectory k follows the object of region k of the first frame"
@@ -104,8 +104,8 @@ def test_orientation_links_of_frame_t_are_in_column_t():
 def test_backward_is_forward_on_the_reversed_clip_read_from_its_end(seed):
     boxes, features, _ = moving(seed=seed)
     present = np.random.default_rng(seed).random(boxes.shape[:2]) < 0.8
-    backward = trajectories(boxes, present, features, direction="backward")
-    reversed_clip = trajectories(boxes[::-1], present[::-1], features[::-1], direction="forward")
+    backward = link_trajectories(boxes, present, features, direction="backward")
+    reversed_clip = link_trajectories(boxes[::-1], present[::-1], features[::-1], direction="forward")
     assert (backward == reversed_clip[:, ::-1]).all()
 
 
@@ -113,7 +113,7 @@ def test_an_object_that_was_away_gets_its_trajectory_back():
     boxes = np.tile(np.array([[0, 0, 10, 10], [50, 50, 60, 60]], np.float32), (4, 1, 1))
     present = np.array([[1, 1], [0, 1], [1, 1], [1, 1]], np.bool_)
     boxes[2] = boxes[2][::-1]
-    links = trajectories(boxes, present)
+    links = link_trajectories(boxes, present)
     assert links.tolist() == [[0, 0, 1, 0], [1, 1, 0, 1]]
 
 
@@ -121,19 +121,19 @@ def test_a_trajectory_that_begins_late_takes_what_is_left():
     boxes = np.tile(np.array([[0, 0, 10, 10], [50, 50, 60, 60]], np.float32), (3, 1, 1))
     boxes[1:] = boxes[1:, ::-1]
     present = np.array([[1, 0], [1, 1], [1, 1]], np.bool_)
-    assert trajectories(boxes, present).tolist() == [[0, 1, 1], [1, 0, 0]]
+    assert link_trajectories(boxes, present).tolist() == [[0, 1, 1], [1, 0, 0]]
 
 
 def test_without_weight_appearance_does_not_count():
     boxes, features, _ = moving()
     everywhere = np.ones(boxes.shape[:2], np.bool_)
-    blind = trajectories(boxes, everywhere, features, weights=Weights(appearance=0.0))
-    assert (blind == trajectories(boxes, everywhere)).all()
+    blind = link_trajectories(boxes, everywhere, features, weights=SimilarityWeights(appearance=0.0))
+    assert (blind == link_trajectories(boxes, everywhere)).all()
 
 
 def test_shapes_that_do_not_fit_are_refused():
     with pytest.raises(ValueError, match=r"expected boxes \(T, K, 4\)"):
-        trajectories(np.zeros((3, 2, 4), np.float32), np.ones((3, 3), np.bool_))
+        link_trajectories(np.zeros((3, 2, 4), np.float32), np.ones((3, 3), np.bool_))
 
 
 @pytest.mark.skipif(not (DATA / "ucf24_boxes").is_dir(), reason="needs the boxes of UCF101-24 in NEUROFED_DATA")
@@ -143,7 +143,7 @@ def test_identity_on_real_tubes(direction):
     for boxes, features, order in TUBES():
         everywhere = np.ones(boxes.shape[:2], np.bool_)
         for name, looks in (("boxes", None), ("appearance", features)):
-            links = trajectories(boxes, everywhere, looks, direction=direction)
+            links = link_trajectories(boxes, everywhere, looks, direction=direction)
             who = np.take_along_axis(order.T, links, 0)
             first, others = (who[:, :1], who[:, 1:]) if direction == "forward" else (who[:, -1:], who[:, :-1])
             shares[name].append((others == first).mean())

@@ -60,16 +60,16 @@ def test_files_of_clips_may_have_spaces_in_their_names(tmp_path):
         (tmp_path / "YouTubeClips" / name).touch()
     (tmp_path / "sents_val_lc_nopunc.txt").write_text("vid1\ta cat\nvid2\ta dog\n")
     (tmp_path / "youtube_mapping.txt").write_text("my cat 2 vid1\ndog.avi\tvid2\n", encoding="utf-16")
-    clips = loaders.msvd(tmp_path, "validation")
+    clips = loaders.list_msvd(tmp_path, "validation")
     assert [clip.path and clip.path.name for clip in clips] == ["my cat 2.avi", "dog.avi"]
     (tmp_path / "youtube_mapping.txt").write_text("my cat 2 vid1\ndog.avi\n")
     with pytest.raises(DataError, match=r"youtube_mapping\.txt, line 2: expected FILE, a space and"):
-        loaders.msvd(tmp_path, "validation")
+        loaders.list_msvd(tmp_path, "validation")
 
 
 def test_a_name_that_no_file_can_have_is_that_of_no_clip(tmp_path):
     (tmp_path / "sents_val_lc_nopunc.txt").write_text(f"{'a cat sits ' * 30}\tvid1\n")
-    (clip,) = loaders.msvd(tmp_path, "validation")
+    (clip,) = loaders.list_msvd(tmp_path, "validation")
     assert clip.path is None
 
 
@@ -78,10 +78,10 @@ def test_msvd_finds_clips_by_the_mapping(tmp_path):
     (tmp_path / "YouTubeClips" / "abc_1_2.avi").touch()
     (tmp_path / "sents_val_lc_nopunc.txt").write_text("vid1201\ta cat\nvid1202\ta dog\nvid1203\tan ox\n")
     (tmp_path / "youtube_mapping.txt").write_text("abc_1_2 vid1201\n../secret vid1203\n")
-    clips = loaders.msvd(tmp_path, "validation")
+    clips = loaders.list_msvd(tmp_path, "validation")
     assert [clip.path and clip.path.name for clip in clips] == ["abc_1_2.avi", None, None]
-    with pytest.raises(ConfigError, match="expected sents_train_lc_nopunc"):
-        loaders.msvd(tmp_path, "train")
+    with pytest.raises(ConfigError, match="has no file sents_train_lc_nopunc"):
+        loaders.list_msvd(tmp_path, "train")
 
 
 def test_clips_may_have_endings_in_capitals(tmp_path):
@@ -89,7 +89,7 @@ def test_clips_may_have_endings_in_capitals(tmp_path):
     for name in ("vid1.AVI", "vid2.MOV", "vid3.txt"):
         (tmp_path / "YouTubeClips" / name).touch()
     (tmp_path / "sents_val_lc_nopunc.txt").write_text("vid1\ta cat\nvid2\ta dog\nvid3\tan ox\n")
-    clips = loaders.msvd(tmp_path, "validation")
+    clips = loaders.list_msvd(tmp_path, "validation")
     assert [clip.path and clip.path.name for clip in clips] == ["vid1.AVI", "vid2.MOV", None]
 
 
@@ -109,20 +109,20 @@ def test_msrvtt(tmp_path, caplog):
     (tmp_path / "TrainValVideo").mkdir()
     (tmp_path / "TrainValVideo" / "video0.mp4").touch()
     (tmp_path / "videodatainfo_2017.json").write_text(json.dumps(info), encoding="utf-8-sig")
-    (clip,) = loaders.msrvtt(tmp_path, "train")
+    (clip,) = loaders.list_msrvtt(tmp_path, "train")
     assert (clip.name, clip.path.name, clip.captions) == ("video0", "video0.mp4", (("a", "cat"),))
     assert "left out 1 of 2 train clips without captions: video2" in caplog.text
-    assert [clip.name for clip in loaders.msrvtt(tmp_path, "validation")] == ["video1"]
+    assert [clip.name for clip in loaders.list_msrvtt(tmp_path, "validation")] == ["video1"]
     for wrong in ("{", '{"videos": [], "sentences": 3}', '{"sentences": []}', "[]"):
         (tmp_path / "videodatainfo_2017.json").write_text(wrong)
         with pytest.raises(DataError, match="tables 'videos' and 'sentences'"):
-            loaders.msrvtt(tmp_path, "train")
+            loaders.list_msrvtt(tmp_path, "train")
 
 
 def test_the_split_of_msvd():
     if not (DATA / "msvd_captions").is_dir():
         pytest.skip("needs the captions of MSVD in NEUROFED_DATA")
-    sizes = [len(loaders.msvd(DATA / "msvd_captions", split)) for split in ("train", "validation", "test")]
+    sizes = [len(loaders.list_msvd(DATA / "msvd_captions", split)) for split in ("train", "validation", "test")]
     assert sizes == [1200, 100, 670]
 
 

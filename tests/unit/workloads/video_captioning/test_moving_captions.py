@@ -7,11 +7,20 @@ import numpy as np
 import pytest
 
 from neurofed.errors import ConfigError
-from workloads.video_captioning.clips.moving import MovingCaptions, held_out
-from workloads.video_captioning.clips.regions import looks
-from workloads.video_captioning.graph import trajectories
+from workloads.video_captioning.clips.moving import MovingCaptions, is_compositional
+from workloads.video_captioning.clips.regions import describe_appearance
+from workloads.video_captioning.graph import link_trajectories
 from workloads.video_captioning.settings import Settings
-from workloads.video_captioning.text.rules import ACTIONS, DIGITS, PARAPHRASES, RELATIONS, lexicon, oracle, read, truth
+from workloads.video_captioning.text.rules import (
+    ACTIONS,
+    DIGITS,
+    PARAPHRASES,
+    RELATIONS,
+    extract_facts,
+    list_words,
+    parse_facts,
+    write_oracle_caption,
+)
 
 CLIPS = MovingCaptions(seed=0)
 SPLITS = ("train", "validation", "test", "compositional")
@@ -19,13 +28,13 @@ SPLITS = ("train", "validation", "test", "compositional")
 
 @pytest.mark.parametrize("split", SPLITS)
 def test_every_caption_says_what_is_true(split):
-    words = set(lexicon())
+    words = set(list_words())
     for index in range(120):
         scene = CLIPS.scene(split, index)
         captions = CLIPS.captions(split, index)
         assert len(captions) == PARAPHRASES
-        for caption in (*captions, oracle(scene)):
-            assert read(caption) == truth(scene)
+        for caption in (*captions, write_oracle_caption(scene)):
+            assert parse_facts(caption) == extract_facts(scene)
             assert set(caption) <= words
             assert len(caption) + 2 <= Settings().max_words
 
@@ -40,12 +49,12 @@ def test_every_caption_says_what_is_true(split):
     ],
 )
 def test_reading_back(caption, action, relation):
-    said = read(caption.split())
+    said = parse_facts(caption.split())
     assert (said.actor, said.action, said.relation) == ("seven", action, relation)
 
 
 def test_a_fifth_of_the_pairs_is_held_out_and_every_digit_and_action_is_still_seen():
-    held = {(d, a) for d in range(10) for a in ACTIONS if held_out(d, a)}
+    held = {(d, a) for d in range(10) for a in ACTIONS if is_compositional(d, a)}
     assert len(held) == 12
     for split in SPLITS:
         for index in range(150):
@@ -100,7 +109,9 @@ def test_detections_have_no_order_and_the_graph_finds_it():
     right, unordered = [], []
     for index in range(2, 92, 3):
         made = CLIPS.record("test", index)
-        links = trajectories(made.regions.boxes, made.regions.present, looks(made.frames, made.regions))
+        links = link_trajectories(
+            made.regions.boxes, made.regions.present, describe_appearance(made.frames, made.regions)
+        )
         who = np.take_along_axis(made.identity.T, links, 0)
         right.append((who == who[:, :1])[:, 1:].mean())
         unordered.append((made.identity == made.identity[:1])[1:].mean())
@@ -130,7 +141,7 @@ def test_without_mnist_one_is_told_so(monkeypatch, tmp_path):
 
     monkeypatch.setenv("NEUROFED_DATA", str(tmp_path))
     with pytest.raises(ConfigError, match="setting 'digits': 'mnist' needs"):
-        moving._mnist()
+        moving._read_mnist()
 
 
 def test_digits_are_named():

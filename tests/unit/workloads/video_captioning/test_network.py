@@ -11,10 +11,10 @@ from torch import nn
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.clips.regions import Regions
 from workloads.video_captioning.decoder import Attention, Branch
-from workloads.video_captioning.layout import GEOMETRY, Layout, Stream
+from workloads.video_captioning.layout import GEOMETRY_COLUMNS, BranchInput, Layout
 from workloads.video_captioning.model import build
-from workloads.video_captioning.search import search
-from workloads.video_captioning.streams import streams_of
+from workloads.video_captioning.search import beam_search
+from workloads.video_captioning.streams import build_branch_inputs
 from workloads.video_captioning.text.vocabulary import BEGIN, BLANK, END, UNKNOWN
 from workloads.video_captioning.vlad import GruAssignment, SoftAssignment, Vlad
 
@@ -42,7 +42,7 @@ def encoded(of, clips=2, steps=3, objects=2, absent=()):
     def maps(count):
         return (torch.rand(steps, count, 3, 2, 2, generator=generator) < 0.3).float()
 
-    geometry = torch.rand(steps, clips, objects, GEOMETRY, generator=generator)
+    geometry = torch.rand(steps, clips, objects, GEOMETRY_COLUMNS, generator=generator)
     geometry[..., -1] = 1
     for clip, k in absent:
         geometry[:, clip, k] = 0
@@ -54,7 +54,9 @@ def test_what_is_packed_comes_out_again():
     rng = np.random.default_rng(0)
 
     def stream():
-        return Stream(*(rng.random(shape).astype(np.float32) for shape in ((6, 4, 4), (6, 3, 2, 2), (6, 3, GEOMETRY))))
+        return BranchInput(
+            *(rng.random(shape).astype(np.float32) for shape in ((6, 4, 4), (6, 3, 2, 2), (6, 3, GEOMETRY_COLUMNS)))
+        )
 
     clips = [[stream(), stream()] for _ in range(3)]
     captions = rng.integers(0, 20_000, (3, 2, 5))
@@ -122,10 +124,10 @@ def test_attention_sums_to_one_over_what_is_there():
 def test_what_absent_objects_look_like_does_not_matter():
     of = branch()
     words = torch.tensor([[BEGIN, 5, 6, END], [BEGIN, 7, END, BLANK]])
-    told, attention = of.teach(encoded(of, absent=[(0, 1)]), words)
+    told, attention = of.teacher_force(encoded(of, absent=[(0, 1)]), words)
     other = encoded(of, absent=[(0, 1)])
     other.objects[0, :, 1] = 9
-    again, _ = of.teach(other, words)
+    again, _ = of.teacher_force(other, words)
     assert told.allclose(again)
     assert attention[0, :, 1].abs().max() == 0
     assert attention.sum(2).allclose(torch.ones(2, 3))
@@ -134,7 +136,7 @@ def test_what_absent_objects_look_like_does_not_matter():
 def test_a_clip_without_objects_is_told_from_its_frames():
     of = branch()
     empty = encoded(of, absent=[(0, 0), (0, 1), (1, 0), (1, 1)])
-    told, attention = of.teach(empty, torch.tensor([[BEGIN, 5, END]] * 2))
+    told, attention = of.teacher_force(empty, torch.tensor([[BEGIN, 5, END]] * 2))
     assert torch.isfinite(told).all()
     assert not attention.any()
 
@@ -142,7 +144,7 @@ def test_a_clip_without_objects_is_told_from_its_frames():
 def caption_score(branches, parts, weights, words):
     """Sum of the fused log-probabilities of one clip's caption, divided by their number."""
     numbers = torch.tensor([words])
-    total = sum(w * b.teach(p, numbers)[0] for b, p, w in zip(branches, parts, weights, strict=True))
+    total = sum(w * b.teacher_force(p, numbers)[0] for b, p, w in zip(branches, parts, weights, strict=True))
     chosen = total[0].gather(1, numbers[0, 1:, None]).sum().item()
     return chosen / (len(words) - 1)
 
@@ -157,7 +159,7 @@ def test_a_beam_wide_enough_finds_the_best_caption_of_all(weights, seed):
             one.out.weight.copy_(torch.randn(7, 18, generator=generator) * 3)
     parts = [encoded(one, clips=1) for one in branches]
     with torch.no_grad():
-        found = search(branches, parts, weights, beam=64, max_words=5)[0].tolist()
+        found = beam_search(branches, parts, weights, beam=64, max_words=5)[0].tolist()
         usable = (4, 5, 6)
         captions = [[BEGIN, *words, END] for length in range(4) for words in itertools.product(usable, repeat=length)]
         captions = [words for words in captions if all(a != b for a, b in itertools.pairwise(words))]
@@ -170,9 +172,9 @@ def test_a_beam_wide_enough_finds_the_best_caption_of_all(weights, seed):
 def test_greedy_takes_the_likeliest_word_each_time():
     of = branch()
     part = encoded(of)
-    found = search([of], [part], (1.0,), beam=1, max_words=6)
+    found = beam_search([of], [part], (1.0,), beam=1, max_words=6)
     assert found[:, 0].tolist() == [BEGIN, BEGIN]
-    told, _ = of.teach(part, found)
+    told, _ = of.teacher_force(part, found)
     told[..., [BLANK, BEGIN, UNKNOWN]] = -math.inf
     for clip in range(2):
         words = found[clip].tolist()
@@ -185,10 +187,10 @@ def test_captions_are_those_of_each_clip_alone():
     with torch.no_grad():
         of.out.weight *= 5
         part = encoded(of, clips=3)
-        together = search([of], [part], (1.0,), beam=3, max_words=7)
+        together = beam_search([of], [part], (1.0,), beam=3, max_words=7)
         for n in range(3):
             alone = type(part)(*(tensor[n : n + 1] for tensor in part))
-            assert search([of], [alone], (1.0,), beam=3, max_words=7)[0].tolist() == together[n].tolist()
+            assert beam_search([of], [alone], (1.0,), beam=3, max_words=7)[0].tolist() == together[n].tolist()
 
 
 def shuffled_clip(frames=4, size=48):
@@ -203,18 +205,18 @@ def shuffled_clip(frames=4, size=48):
 
 def test_crops_are_ordered_by_trajectory_before_the_network_sees_them():
     clip, regions = shuffled_clip()
-    ordered = streams_of(clip, regions, settings(order="forward", objects=2))[0]
+    ordered = build_branch_inputs(clip, regions, settings(order="forward", objects=2))[0]
     light = ordered.crops.mean((2, 3))
     assert np.ptp(light, axis=0).max() < 1e-6, "each trajectory keeps to its object"
     assert light[0, 0] == pytest.approx(0.4, abs=0.05), "the forward graph begins with the first frame's first region"
-    raw = streams_of(clip, regions, settings(order="unordered", objects=2))[0]
+    raw = build_branch_inputs(clip, regions, settings(order="unordered", objects=2))[0]
     assert np.ptp(raw.crops.mean((2, 3)), axis=0).max() > 0.1
 
 
 def test_the_backward_stream_begins_with_the_last_frame():
     clip, regions = shuffled_clip()
     clip[:, 0, 0] = np.linspace(0.1, 0.9, 4)
-    forward, backward = streams_of(clip, regions, settings(order="bidirectional", objects=2))
+    forward, backward = build_branch_inputs(clip, regions, settings(order="bidirectional", objects=2))
     assert (backward.frames == forward.frames[::-1]).all()
     # The last frame's first region is the other object.
     assert backward.crops[0, 0].mean() == pytest.approx(forward.crops[0, 1].mean())
@@ -234,7 +236,7 @@ def test_membranes_carry_state_along_an_object():
         nn.init.constant_(model.layers.backbone.conv1.gain, 3.0)
         maps = []
         for shown in (clip, early):
-            stream = streams_of(shown, regions, s)[0]
+            stream = build_branch_inputs(shown, regions, s)[0]
             crops = torch.from_numpy(stream.crops.copy()).unsqueeze(2)
             maps.append(model.layers.backbone.conv1(crops))
         outs[carried] = (maps[0][1:] != maps[1][1:]).any().item()

@@ -213,7 +213,7 @@ def test_another_vocabulary_is_refused_before_the_first_round(tmp_path):
     with pytest.raises(ConfigError, match=r"the federation's vocabulary is .*, the one here is .* \(2 words\)"):
         Trainer(spec.to_run_config(run), "core20_28nm")
     (tmp_path / "v.json").write_text("{}")
-    with pytest.raises(DataError, match="expected a vocabulary"):
+    with pytest.raises(DataError, match="not a vocabulary"):
         prepare(vocabulary=tmp_path / "v.json")
 
 

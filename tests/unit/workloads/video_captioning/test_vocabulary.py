@@ -26,13 +26,13 @@ WORDS = st.text("abcdef", min_size=1, max_size=3)
 
 def test_counts_of_all_workers_decide_which_words_are_kept():
     first, second = count_words([("a", "cat"), ("a", "dog")]), count_words([("a", "cat"), ("ox",)])
-    assert Vocabulary.merged([first, second], min_count=2).words == ("a", "cat")
-    assert Vocabulary.merged([first, second]).words == ("a", "cat", "dog", "ox")
+    assert Vocabulary.from_counts([first, second], min_count=2).words == ("a", "cat")
+    assert Vocabulary.from_counts([first, second]).words == ("a", "cat", "dog", "ox")
 
 
 @given(st.lists(st.dictionaries(WORDS, st.integers(1, 9), max_size=6), min_size=1, max_size=5), st.integers(1, 5))
 def test_the_order_of_the_workers_does_not_matter(counts, least):
-    assert Vocabulary.merged(counts, least) == Vocabulary.merged(counts[::-1], least)
+    assert Vocabulary.from_counts(counts, least) == Vocabulary.from_counts(counts[::-1], least)
 
 
 def test_encoding_by_hand():
@@ -46,15 +46,15 @@ def test_encoding_by_hand():
 
 @given(st.lists(WORDS, min_size=1, max_size=8))
 def test_known_words_come_back(words):
-    vocabulary = Vocabulary.merged([count_words([words])])
+    vocabulary = Vocabulary.from_counts([count_words([words])])
     assert vocabulary.decode(vocabulary.encode(words, len(words) + 2)) == tuple(words)
 
 
 def test_words_that_are_there_twice_or_special_are_refused():
     for words in (("a", "a"), ("<eos>",)):
-        with pytest.raises(DataError, match="expected each word once"):
+        with pytest.raises(DataError, match="more than once"):
             Vocabulary(words)
-    assert Vocabulary.merged([{"<unk>": 9, "a": 1}]).words == ("a",)
+    assert Vocabulary.from_counts([{"<unk>": 9, "a": 1}]).words == ("a",)
 
 
 def test_files_come_back_and_changed_ones_are_refused(tmp_path):
@@ -66,7 +66,7 @@ def test_files_come_back_and_changed_ones_are_refused(tmp_path):
     content = json.loads(path.read_text(encoding="utf-8-sig"))
     content["words"].append("dog")
     path.write_text(json.dumps(content))
-    with pytest.raises(DataError, match="the file was changed: expected words with digest"):
+    with pytest.raises(DataError, match="the file was changed: its words do not match its digest"):
         load_vocabulary(path)
     with pytest.raises(ConfigError, match="setting 'vocabulary'"):
         load_vocabulary(tmp_path / "absent.json")
@@ -76,7 +76,7 @@ def test_files_come_back_and_changed_ones_are_refused(tmp_path):
 def test_what_are_no_counts_is_refused(tmp_path, content):
     path = tmp_path / "counts.json"
     path.write_text(content)
-    with pytest.raises(DataError, match="expected"):
+    with pytest.raises(DataError, match=r"expected|cannot parse JSON"):
         load_counts(path)
 
 
@@ -106,4 +106,4 @@ def test_from_captions_on_two_workers_to_one_vocabulary(tmp_path, capsys):
     assert vocabulary.words == ("a", "cat")
     assert vocabulary.sha256 in capsys.readouterr().out
     assert main(["count", "msvd", str(tmp_path), str(tmp_path / "x.json")]) == ConfigError.exit_code
-    assert "expected sents_train_lc_nopunc.txt" in capsys.readouterr().err
+    assert "has no file sents_train_lc_nopunc.txt" in capsys.readouterr().err
