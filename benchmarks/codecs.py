@@ -41,7 +41,7 @@ from server.rounds.background import BackgroundThread
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.evaluation import Evaluator
 from server.rounds.loop import LoopHooks, RoundLoop
-from server.rounds.model_exchange import Wire
+from server.rounds.model_exchange import ModelExchange
 from server.rounds.strategy import RoundPolicy, RuleStrategy
 from worker.client_app import build_app
 from workloads import registry
@@ -85,7 +85,7 @@ class Federation:
         self._task.calibrate(model)
         run = self._run
         events: list[Payload] = []
-        wire = Wire(run.codec, spec.settings_of(run, "codec"), run.seed, WORKERS, lambda: initial)
+        wire = ModelExchange(run.codec, spec.settings_of(run, "codec"), run.seed, WORKERS, lambda: initial)
         policy, emit = RoundPolicy(partitions=WORKERS, quorum=WORKERS), events.append
         strategy = RuleStrategy(rule(run.strategy), policy, Quarantine(RUN_ID, emit), emit, wire)
         config = ConfigRecord({**spec.to_task_config(run), "num-server-rounds": rounds, BEGUN: 1.0})

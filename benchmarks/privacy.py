@@ -21,8 +21,8 @@ from benchmarks.support.common import finish, must, parse_arguments
 from neurofed.secagg import fixed, messages
 from server.aggregation import rule
 from server.aggregation.base import Model, Rule, Update
-from server.privacy.central import Fixed, private
-from server.privacy.secagg import MaskedSum, mean_of, threshold_for
+from server.privacy.central import DPSettings, add_privacy
+from server.privacy.secagg import MaskedSum, compute_mean, compute_threshold
 from worker.secagg import MaskedWorker
 
 Row = dict[str, Any]
@@ -67,28 +67,28 @@ class _CpuTimer:
 def masked_round(updates: list[Update], gone: int) -> tuple[_CpuTimer, Model, dict[str, int]]:
     """One round of secure aggregation in which the last `gone` workers leave after the letters."""
     clock, count = _CpuTimer(), len(updates)
-    threshold = threshold_for(count)
+    threshold = compute_threshold(count)
     aggregator = MaskedSum(threshold, _SESSION, fixed.count_vector_elements(updates[0].model))
     workers = [MaskedWorker(index, threshold, _SESSION) for index in range(count)]
     for index, worker in enumerate(workers):
         keys = clock.of("keys", worker.keys)
-        clock.of("aggregator", aggregator.admit, index, keys)
-    roster = aggregator.roster()
+        clock.of("aggregator", aggregator.add_keys, index, keys)
+    roster = aggregator.finish_keys()
     for index, worker in enumerate(workers):
         sent = clock.of("letters", worker.letters, roster)
-        clock.of("aggregator", aggregator.relay, index, sent)
-    letters = aggregator.letters()
+        clock.of("aggregator", aggregator.add_letters, index, sent)
+    letters = aggregator.finish_letters()
     for index, worker in enumerate(workers[: count - gone]):
         update = updates[index]
         vector = clock.of("fixed point", fixed.encode_weighted, update.model, update.examples, count)
         masked = clock.of("mask", worker.mask, letters[index], vector)
-        clock.of("aggregator", aggregator.add, index, masked)
-    arrived = aggregator.arrived()
+        clock.of("aggregator", aggregator.add_vector, index, masked)
+    arrived = aggregator.finish_vectors()
     for index in arrived:
         shares = clock.of("shares", workers[index].shares, arrived)
-        clock.of("aggregator", aggregator.open, index, shares)
-    total = clock.of("unmask", aggregator.total)
-    mean, _ = clock.of("aggregator", mean_of, total, updates[0].model, len(arrived))
+        clock.of("aggregator", aggregator.add_shares, index, shares)
+    total = clock.of("unmask", aggregator.unmask)
+    mean, _ = clock.of("aggregator", compute_mean, total, updates[0].model, len(arrived))
     entry = len(messages.pack({0: b""}))
     row = entry + messages.SEALED_BYTES
     sizes = {
@@ -157,7 +157,9 @@ def central_rows(model: Model, turns: int) -> list[Row]:
         spent: dict[str, list[float]] = {"fedavg": [], "dp": []}
         for _ in range(turns):
             spent["fedavg"].append(plain_round(rule("fedavg"), updates, count)[0])
-            spent["dp"].append(plain_round(private(rule("fedavg"), Fixed(noise=1e-3), bytes(32)), updates, count)[0])
+            spent["dp"].append(
+                plain_round(add_privacy(rule("fedavg"), DPSettings(noise=1e-3), bytes(32)), updates, count)[0]
+            )
         plain_s, private_s = (statistics.median(values) for values in spent.values())
         rows.append(
             {

@@ -23,7 +23,7 @@ from benchmarks.support.common import finish
 from benchmarks.support.ledger import Row, in_parallel, make_parser
 from server.aggregation import rule
 from server.privacy import accountant
-from server.privacy.central import Fixed, private
+from server.privacy.central import DPSettings, add_privacy
 
 DELTA = 1e-3
 """Delta of differential privacy. It must be smaller than 1 / number of workers."""
@@ -60,14 +60,14 @@ def accuracy(scale: BenchmarkSize, workers: int, noise: float | None, seed: int)
     )
     strategy = rule("fedavg")
     if noise is not None:
-        strategy = private(strategy, Fixed(clip=scale.clip, noise=noise, delta=DELTA), bytes([seed] * 32))
+        strategy = add_privacy(strategy, DPSettings(clip=scale.clip, noise=noise, delta=DELTA), bytes([seed] * 32))
     value = non_iid.Federation(training, "iid", seed).together(strategy)
     return {"accuracy": value}
 
 
 def make_row(scale: BenchmarkSize, workers: int, noise: float | None, found: Sequence[float]) -> Row:
     """One row of the table, from the accuracies by seed."""
-    epsilon = None if noise is None else accountant.epsilon(noise, scale.training.rounds, DELTA)
+    epsilon = None if noise is None else accountant.compute_epsilon(noise, scale.training.rounds, DELTA)
     return {
         "workers": workers,
         "variant": {None: "fedavg", CLIPPED: "clipped"}.get(noise, "dp"),

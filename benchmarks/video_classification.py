@@ -150,7 +150,7 @@ def measure_costs(preset: str) -> Row:
             few = LocalOptions(work=0.05)
             numbers = federation.trainer.train(
                 dict(arrays), 0, WORKERS, round_number, ignore_progress, options=few
-            ).numbers
+            ).metrics
             clips = numbers[metrics.STEPS] * settings.batch_size
             row[f"chip_uj_a_clip_modelled/{stage}"] = 1e6 * numbers[metrics.ENERGY_J] / clips
             row[f"host_macs_a_clip_counted/{stage}"] = macs[f"{HOST_MACS}/{stage}"]

@@ -102,7 +102,7 @@ class _RelayExecutor:
     """Does one task at a time with the relay's workers, and reports their progress to the upper aggregator."""
 
     def __init__(self, fleet: FleetService, options: RelayOptions) -> None:
-        self.relay = Relay(fleet, options.workers, options.min_workers, moved=self._report_progress)
+        self.relay = Relay(fleet, options.workers, options.min_workers, on_progress=self._report_progress)
         self._running: RunningTask | None = None
         self._events = 0
 
@@ -110,7 +110,7 @@ class _RelayExecutor:
         self._running, self._events = running, 0
         try:
             records = flower.content_to_records(running.task.content, running.blob)
-            return flower.records_to_content(self.relay.do(records, running.task.run_id, running.task.kind))
+            return flower.records_to_content(self.relay.run_task(records, running.task.run_id, running.task.kind))
         except StoppedError:
             raise TaskCancelled(running.task.task_id) from None
         finally:

@@ -17,15 +17,15 @@ from neurofed.v1.monitor_pb2 import DataAgreed
 from workloads import registry
 from workloads.own_data import Layout, OwnData, find_similar_names, format_class_names, list_examples, parse_class_names
 
-CLASSES = "classes"
+CLASSES_SETTING = "classes"
 """The workload's setting for the classes."""
 NON_IID_ADVICE = "--set workload.optimizer=sgd --set workload.lr=0.02"
 """It beats the default in every non-IID setting of `benchmarks.non_iid`. No aggregation rule does."""
-_FEW = 0.8
+_NON_IID_CLASS_FRACTION = 0.8
 """If workers have on average less than this fraction of the classes, their models drift apart."""
 
 
-class Offering(Protocol):
+class DataOwner(Protocol):
     """A worker with private data."""
 
     @property
@@ -50,25 +50,25 @@ class Participants:
     kinds: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, run: RunSpec) -> Participants:
+    def from_run(cls, run: RunSpec) -> Participants:
         """The participants of a run."""
-        return cls(run.data, _layout(run).kinds) if run.data else cls()
+        return cls(run.data, _get_layout(run).kinds) if run.data else cls()
 
-    def include(self, worker: Offering) -> bool:
+    def include(self, worker: DataOwner) -> bool:
         """Whether a worker takes part. The kind of its data is only checked if the worker reports it."""
         offer = worker.data.get(self.data)
         return not self.data or (offer is not None and (not offer.kind or offer.kind in self.kinds))
 
-    def examples(self, workers: Iterable[Offering]) -> dict[str, int]:
+    def count_examples(self, workers: Iterable[DataOwner]) -> dict[str, int]:
         """Number of examples of each worker; 0 if it does not report the number."""
         return {worker.name: worker.data[self.data].examples for worker in workers if self.data in worker.data}
 
 
-def _layout(run: RunSpec) -> Layout:
+def _get_layout(run: RunSpec) -> Layout:
     return registry.find_layout(registry.resolve_settings(run)) or Layout(())
 
 
-def united(name: str, workers: Iterable[Offering]) -> DataOffer:
+def merge_offers(name: str, workers: Iterable[DataOwner]) -> DataOffer:
     """Combine the workers' data sets with this name into a single offer.
 
     If these data sets are of several kinds, only the kind with the most examples counts.
@@ -86,10 +86,10 @@ def united(name: str, workers: Iterable[Offering]) -> DataOffer:
 def lacks_classes(run: RunSpec) -> bool:
     """Whether a run needs class names that are not in its settings."""
     settings = registry.resolve_settings(run)
-    return _layout(run).by_class and hasattr(settings, CLASSES) and not run.settings.get(CLASSES)
+    return _get_layout(run).by_class and hasattr(settings, CLASSES_SETTING) and not run.settings.get(CLASSES_SETTING)
 
 
-def agree(run: RunSpec, workers: Iterable[Offering]) -> DataAgreed:
+def agree_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> DataAgreed:
     """Determine the number of examples and the classes of a run on private data.
 
     The classes are those in the run's settings. Without such settings, they are the classes of all workers together.
@@ -98,9 +98,9 @@ def agree(run: RunSpec, workers: Iterable[Offering]) -> DataAgreed:
         ConfigError: if class names differ only in case or spaces, or if there are too few or too many classes.
     """
     workers = list(workers)
-    agreed = DataAgreed(name=run.data, offers=Participants(run.data).examples(workers))
+    agreed = DataAgreed(name=run.data, offers=Participants(run.data).count_examples(workers))
     if not lacks_classes(run):
-        agreed.classes.extend(parse_class_names(run.settings.get(CLASSES, "")))
+        agreed.classes.extend(parse_class_names(run.settings.get(CLASSES_SETTING, "")))
         return agreed
     owners: dict[str, list[str]] = defaultdict(list)
     for worker in workers:
@@ -114,27 +114,27 @@ def agree(run: RunSpec, workers: Iterable[Offering]) -> DataAgreed:
             "with --set workload.classes=A,B"
         )
     agreed.classes.extend(sorted(owners))
-    agreed.settings[CLASSES] = format_class_names(sorted(owners))
+    agreed.settings[CLASSES_SETTING] = format_class_names(sorted(owners))
     return agreed
 
 
 def _require_distinct(owners: Mapping[str, list[str]]) -> None:
     for names in find_similar_names(owners):
-        whose = " and ".join(f"{name!r} of {', '.join(owners[name][:5])}" for name in names)
+        conflicts = " and ".join(f"{name!r} of {', '.join(owners[name][:5])}" for name in names)
         raise ConfigError(
-            f"classes: expected names that differ not only in case and spaces, got {whose}: rename a folder"
+            f"classes: expected names that differ not only in case and spaces, got {conflicts}: rename a folder"
         )
 
 
-def advice(run: RunSpec, workers: Iterable[Offering]) -> list[str]:
+def advise_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> list[str]:
     """Notes for the user about the workers' data."""
     offers = {worker.name: worker.data[run.data] for worker in workers}
     all_classes = set().union(*(offer.classes for offer in offers.values()))
-    shares = [len(offer.classes) / len(all_classes) for offer in offers.values() if offer.classes]
+    class_fractions = [len(offer.classes) / len(all_classes) for offer in offers.values() if offer.classes]
     notes = []
     if (
-        shares
-        and sum(shares) / len(shares) < _FEW
+        class_fractions
+        and sum(class_fractions) / len(class_fractions) < _NON_IID_CLASS_FRACTION
         and getattr(registry.resolve_settings(run), "optimizer", "") == "adam"
     ):
         notes.append(f"the workers have different classes: in our measurements, {NON_IID_ADVICE} then learned more")
@@ -146,56 +146,56 @@ def advice(run: RunSpec, workers: Iterable[Offering]) -> list[str]:
     return notes
 
 
-def tests_in(folder: Path, run: RunSpec) -> OwnData:
+def load_test_data(folder: Path, run: RunSpec) -> OwnData:
     """The aggregator's test examples. If the folder has subfolders `train` and `test`, only `test` is used.
 
     Raises:
         ConfigError: if there are no examples.
     """
     try:
-        examples = list_examples(folder, _layout(run))
+        examples = list_examples(folder, _get_layout(run))
     except OSError as error:
         raise ConfigError(f"--data: expected a folder of test data, got {folder}: {error.strerror}") from None
-    held = [example for example in examples if example.held_out]
-    whole = not any(example.path.split("/")[0].lower() == "train" and not example.held_out for example in examples)
-    chosen = [example._replace(held_out=True) for example in (examples if whole else held)]
+    held_out = [example for example in examples if example.held_out]
+    use_all = not any(example.path.split("/")[0].lower() == "train" and not example.held_out for example in examples)
+    chosen = [example._replace(held_out=True) for example in (examples if use_all else held_out)]
     if not chosen:
         raise ConfigError(f"--data: expected a folder of test data for {run.workload}, got {folder}, which has none")
     return OwnData(folder, chosen)
 
 
-class Amounts:
+class ImbalanceMonitor:
     """Makes notes for the user if workers have very different numbers of examples. Each kind of note appears once."""
 
     def __init__(self) -> None:
         self._weights: dict[str, int] = {}
-        self._sets: dict[str, int] = {}
+        self._dataset_sizes: dict[str, int] = {}
         self._noted: set[str] = set()
 
-    def learn(self, worker: str, weight: int, numbers: Mapping[str, Any]) -> None:
+    def record_update(self, worker: str, weight: int, worker_metrics: Mapping[str, Any]) -> None:
         """Record an update of this round: its weight and its metrics."""
-        if f"{metrics.OWN}/examples" in numbers:
+        if f"{metrics.OWN}/examples" in worker_metrics:
             self._weights[worker] = weight
-        if isinstance(size := numbers.get(metrics.SET_EXAMPLES), int):
-            self._sets[worker] = size
+        if isinstance(size := worker_metrics.get(metrics.SET_EXAMPLES), int):
+            self._dataset_sizes[worker] = size
 
-    def notes(self) -> list[str]:
+    def pop_notes(self) -> list[str]:
         """The new notes after a round."""
         found = []
-        if len(set(self._sets.values())) > 1:
-            sizes = ", ".join(f"{name} {size}" for name, size in sorted(self._sets.items())[:5])
+        if len(set(self._dataset_sizes.values())) > 1:
+            sizes = ", ".join(f"{name} {size}" for name, size in sorted(self._dataset_sizes.items())[:5])
             found.append(
                 f"the workers have different data ({sizes} examples), but each uses only its numbered part: most "
                 "examples are not used. With --data, each worker uses all its examples"
             )
-        total, (most, heaviest) = (
+        total, (max_weight, heaviest) = (
             sum(self._weights.values()),
             max(((n, w) for w, n in self._weights.items()), default=(0, "")),
         )
-        if len(self._weights) > 2 and most > total / 2:
+        if len(self._weights) > 2 and max_weight > total / 2:
             found.append(
-                f"{heaviest} has {most / total:.0%} of the weight in the model: --equal-weights gives all workers the "
-                "same weight"
+                f"{heaviest} has {max_weight / total:.0%} of the weight in the model: --equal-weights gives all "
+                "workers the same weight"
             )
         self._weights = {}
         new = [text for text in found if text.partition(" ")[0] not in self._noted]

@@ -25,7 +25,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
 from server.aggregation import tree
 from server.fleet.service import FleetService
-from server.own_data import Participants, united
+from server.own_data import Participants, merge_offers
 from server.rounds.evaluation import MIN_WAIT_S, combine_scores
 from server.rounds.grid import FleetGrid
 from server.rounds.strategy import RoundPolicy, RuleStrategy
@@ -34,17 +34,17 @@ from server.runs.outdated import describe_outdated
 
 _LOG = logging.getLogger(__name__)
 _RUN_NUMBER = 1
-_SUM = "sum"
+_SUM_RECORD = "sum"
 """The name of the record with the sum. It differs from the model's name, because a sum has other shapes than the model.
 
 The fleet service refuses a record with the model's name and other shapes.
 """
-_SCORES_TIME = 0.8
+_SCORES_TIME_FRACTION = 0.8
 """The share of a round's time that a relay waits for scores.
 
 The upper aggregator waits as long as its round took. The relay's scores must arrive before that.
 """
-_SUMMED = (
+_SUMMED_METRICS = (
     metrics.ENERGY_J,
     metrics.DRAM_BYTES,
     metrics.OPS_DENSE,
@@ -54,41 +54,43 @@ _SUMMED = (
     metrics.OUTDATED_WORKERS,
 )
 """A relay reports the sum of these metrics over its workers."""
-_LARGEST = (metrics.CHIP_S, metrics.CYCLES)
+_MAX_METRICS = (metrics.CHIP_S, metrics.CYCLES)
 """A relay reports the maximum of these times, because its workers train in parallel."""
 
 
-class _GroupStrategy(RuleStrategy):
+class _RelayStrategy(RuleStrategy):
     """Runs the rounds of a relay's workers."""
 
-    place = (0, 1)
+    position = (0, 1)
     """The number of this relay, from 0, and how many relays there are."""
-    _took_s = 0.0
+    _round_s = 0.0
     """Duration of the newest round."""
 
-    def _assign(self, grid: Grid, among: Container[int] | None = None) -> list[Message]:
-        messages = super()._assign(grid, among)
-        group, groups = self.place
+    def _assign(self, grid: Grid, allowed_nodes: Container[int] | None = None) -> list[Message]:
+        messages = super()._assign(grid, allowed_nodes)
+        relay, relays = self.position
         for message in messages:
             task_config = flower.config_records(message.content)[CONFIG]
-            task_config["partition-id"] = int(str(task_config["partition-id"])) + group * self._orders.parts.count
-            task_config["num-partitions"] = groups * self._orders.parts.count
+            task_config["partition-id"] = (
+                int(str(task_config["partition-id"])) + relay * self._assigner.partitions.count
+            )
+            task_config["num-partitions"] = relays * self._assigner.partitions.count
         return messages
 
-    def sum_of_round(
-        self, number: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
+    def train_round(
+        self, round_number: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> tuple[ArrayRecord, MetricRecord]:
         """Let the workers train, and return the sum of their updates and the means of their metrics."""
         began_s = time.monotonic()
-        tasks = self.configure_train(number, arrays, config, grid)
-        total, means = self.aggregate_train(number, self.send(number, tasks, grid))
-        self._took_s = time.monotonic() - began_s
+        tasks = self.configure_train(round_number, arrays, config, grid)
+        total, means = self.aggregate_train(round_number, self.send(round_number, tasks, grid))
+        self._round_s = time.monotonic() - began_s
         return total, means
 
-    def scores_of_round(self, number: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid) -> MetricRecord:
+    def evaluate_round(self, round_number: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid) -> MetricRecord:
         """The mean score of a round's model on the workers' held-out examples."""
-        limit_s = _SCORES_TIME * max(MIN_WAIT_S, self._took_s)
-        tasks = self.configure_evaluate(number, arrays, config, grid)
+        limit_s = _SCORES_TIME_FRACTION * max(MIN_WAIT_S, self._round_s)
+        tasks = self.configure_evaluate(round_number, arrays, config, grid)
         found = self._read_scores(grid.send_and_receive(tasks, timeout=limit_s)).values()
         means = {k: v for k, v in combine_scores(found).items() if not k.startswith(f"{metrics.WORKERS}/")}
         return MetricRecord({**means, metrics.NUM_EXAMPLES: sum(examples for examples, _ in found)})
@@ -100,26 +102,26 @@ class Relay:
     Args:
         fleet: the relay's workers.
         workers: number of workers to wait for.
-        least: fewest updates that a round needs; 0 means more than half of the workers.
+        min_workers: fewest updates that a round needs; 0 means more than half of the workers.
         join_timeout_s: how long to wait for the workers.
-        moved: called at each event of the workers; can raise an error to end the task.
+        on_progress: called at each event of the workers; can raise an error to end the task.
     """
 
     def __init__(
         self,
         fleet: FleetService,
         workers: int,
-        least: int = 0,
+        min_workers: int = 0,
         join_timeout_s: float = spec.DEFAULT_JOIN_TIMEOUT_S,
-        moved: Callable[[], None] = lambda: None,
+        on_progress: Callable[[], None] = lambda: None,
     ) -> None:
-        self._fleet, self._workers, self._least = fleet, workers, least
-        self._join_timeout_s, self._moved = join_timeout_s, moved
-        self._run_id, self._complete = "", False
+        self._fleet, self._workers, self._min_workers = fleet, workers, min_workers
+        self._join_timeout_s, self._on_progress = join_timeout_s, on_progress
+        self._run_id, self._all_joined = "", False
         self._grid: FleetGrid
-        self._strategy: _GroupStrategy
+        self._strategy: _RelayStrategy
         self._reported: list[Mapping[str, float]] = []
-        fleet.emit = self._note
+        fleet.emit = self._record_event
 
     def stop(self) -> None:
         """Stop the current task. Can be called from any thread."""
@@ -130,11 +132,11 @@ class Relay:
     def offers(self) -> tuple[DataOffer, ...]:
         """The private data of all workers, combined by name. Empty until all expected workers have joined."""
         workers = self._fleet.workers()
-        self._complete = self._complete or len(workers) >= self._workers
-        names = sorted({name for worker in workers for name in worker.data})[:MAX_OFFERS] if self._complete else ()
-        return tuple(limit_offer_size(united(name, workers), len(names)) for name in names)
+        self._all_joined = self._all_joined or len(workers) >= self._workers
+        names = sorted({name for worker in workers for name in worker.data})[:MAX_OFFERS] if self._all_joined else ()
+        return tuple(limit_offer_size(merge_offers(name, workers), len(names)) for name in names)
 
-    def do(self, records: RecordDict, run_id: str, kind: str = MessageType.TRAIN) -> RecordDict:
+    def run_task(self, records: RecordDict, run_id: str, kind: str = MessageType.TRAIN) -> RecordDict:
         """Carry out a task with the relay's workers.
 
         Args:
@@ -162,65 +164,67 @@ class Relay:
         if kind != EVALUATE or run_id != self._run_id:
             self._await_workers()
         if run_id != self._run_id:
-            self._begin(run_id, run)
+            self._begin_run(run_id, run)
         if kind == EVALUATE:
-            number = int(str(config[EVALUATED]))
-            return RecordDict({METRICS: self._strategy.scores_of_round(number, arrays[ARRAYS], config, self._grid)})
-        self._strategy.place = int(str(config["partition-id"])), int(str(config["num-partitions"]))
+            round_number = int(str(config[EVALUATED]))
+            return RecordDict(
+                {METRICS: self._strategy.evaluate_round(round_number, arrays[ARRAYS], config, self._grid)}
+            )
+        self._strategy.position = int(str(config["partition-id"])), int(str(config["num-partitions"]))
         self._reported = []
-        number = int(str(config["server-round"]))
-        total, means = self._strategy.sum_of_round(number, arrays[ARRAYS], config, self._grid)
-        numbers = {**dict(means), **_combined(self._reported)}
+        round_number = int(str(config["server-round"]))
+        total, means = self._strategy.train_round(round_number, arrays[ARRAYS], config, self._grid)
+        task_metrics = {**dict(means), **_combine_metrics(self._reported)}
         if outdated := [text for worker in self._fleet.workers() if (text := describe_outdated(run, worker))]:
             _LOG.warning("%s", "; ".join(outdated))
-            numbers[metrics.OUTDATED_WORKERS] = numbers.get(metrics.OUTDATED_WORKERS, 0) + len(outdated)
-        return RecordDict({_SUM: total, METRICS: MetricRecord(numbers)})
+            task_metrics[metrics.OUTDATED_WORKERS] = task_metrics.get(metrics.OUTDATED_WORKERS, 0) + len(outdated)
+        return RecordDict({_SUM_RECORD: total, METRICS: MetricRecord(task_metrics)})
 
-    def _begin(self, run_id: str, run: RunSpec) -> None:
+    def _begin_run(self, run_id: str, run: RunSpec) -> None:
         flower.set_identity(_RUN_NUMBER, flower.SERVER_NODE_ID)
-        participants = Participants.of(run)
+        participants = Participants.from_run(run)
         self._grid = FleetGrid(self._fleet, run_id, _RUN_NUMBER, takes_part=participants.include)
         members = sum(map(participants.include, self._fleet.workers())) if run.data else self._workers
         policy = RoundPolicy(
             partitions=self._workers,
-            quorum=self._least or members // 2 + 1,
+            quorum=self._min_workers or members // 2 + 1,
             timeout_s=run.round_timeout_s,
             private_data=bool(run.data),
             equal_weights=run.equal_weights,
         )
-        self._strategy = _GroupStrategy(tree.PARTIAL, policy, self._grid.quarantine, self._note)
+        self._strategy = _RelayStrategy(tree.PARTIAL, policy, self._grid.quarantine, self._record_event)
         self._run_id = run_id
 
     def _await_workers(self) -> None:
         def joined() -> list[str]:
-            self._moved()
+            self._on_progress()
             return [worker.name for worker in self._fleet.workers() if worker.connected]
 
-        there = len(await_workers(self._workers, self._join_timeout_s, joined, self._fleet.await_change))
-        if there < min(self._workers, self._least or self._workers // 2 + 1):
-            raise NotEnoughWorkersError(f"expected {self._workers} workers at this relay, got {there}")
+        connected = len(await_workers(self._workers, self._join_timeout_s, joined, self._fleet.await_change))
+        if connected < min(self._workers, self._min_workers or self._workers // 2 + 1):
+            raise NotEnoughWorkersError(f"expected {self._workers} workers at this relay, got {connected}")
 
-    def _note(self, payload: Payload) -> None:
+    def _record_event(self, payload: Payload) -> None:
         if isinstance(payload, monitor_pb2.ResultReceived):
             self._reported.append(dict(payload.metrics))
         try:
-            self._moved()
+            self._on_progress()
         except StoppedError:
             self.stop()
 
 
-def _combined(reported: Iterable[Mapping[str, float]]) -> dict[str, Any]:
+def _combine_metrics(reported: Iterable[Mapping[str, float]]) -> dict[str, Any]:
     """Combine the workers' metrics into those of the relay."""
     found: dict[str, float] = {}
     # Sorted, so that the rounding of a sum does not depend on the order of arrival.
-    for numbers in sorted(reported, key=lambda numbers: sorted(numbers.items())):
-        for name, value in numbers.items():
+    for task_metrics in sorted(reported, key=lambda task_metrics: sorted(task_metrics.items())):
+        for name, value in task_metrics.items():
             kind = name.partition("/")[0]
             if name == metrics.OWN_LIST:
                 found[name] = int(found.get(name, 0)) ^ int(value)  # changes if a worker has other files
-            elif kind in _SUMMED:
+            elif kind in _SUMMED_METRICS:
                 found[name] = found.get(name, 0) + value
-            elif kind in _LARGEST:
+            elif kind in _MAX_METRICS:
                 found[name] = max(found.get(name, 0.0), value)
     if metrics.STEPS in found:
         return {**found, metrics.STEPS: int(found[metrics.STEPS])}

@@ -34,16 +34,17 @@ class Round:
 
     def exchange_keys(self):
         for number in self.still_there("keys"):
-            self.aggregator.admit(number, Keys.from_bytes(self.workers[number].keys().to_bytes()))
-        table = messages.pack({n: keys.to_bytes() for n, keys in self.aggregator.roster().items()})
+            self.aggregator.add_keys(number, Keys.from_bytes(self.workers[number].keys().to_bytes()))
+        table = messages.pack({n: keys.to_bytes() for n, keys in self.aggregator.finish_keys().items()})
         return {n: Keys.from_bytes(data) for n, data in messages.unpack(table, messages.KEYS_BYTES).items()}
 
     def exchange_letters(self, roster):
         for number in self.still_there("letters"):
             sent = messages.pack(self.workers[number].letters(roster))
-            self.aggregator.relay(number, messages.unpack(sent, messages.SEALED_BYTES))
+            self.aggregator.add_letters(number, messages.unpack(sent, messages.SEALED_BYTES))
         return {
-            n: messages.unpack(messages.pack(t), messages.SEALED_BYTES) for n, t in self.aggregator.letters().items()
+            n: messages.unpack(messages.pack(t), messages.SEALED_BYTES)
+            for n, t in self.aggregator.finish_letters().items()
         }
 
     def send_vectors(self, letters):
@@ -51,15 +52,15 @@ class Round:
             model, examples = self.models[number]
             vector = fixed.encode_weighted(model, examples, self.workers[number].workers)
             self.sent[number] = self.workers[number].mask(letters[number], vector).copy()
-            self.aggregator.add(number, self.sent[number].view(np.int64))
-        return self.aggregator.arrived()
+            self.aggregator.add_vector(number, self.sent[number].view(np.int64))
+        return self.aggregator.finish_vectors()
 
     def send_shares(self, arrived):
         for number in self.still_there("shares"):
             shares = self.workers[number].shares(arrived)
-            self.aggregator.open(number, Shares(dict(shares.seeds), dict(shares.keys)))
+            self.aggregator.add_shares(number, Shares(dict(shares.seeds), dict(shares.keys)))
 
     def run(self):
         letters = self.exchange_letters(self.exchange_keys())
         self.send_shares(self.send_vectors(letters))
-        return self.aggregator.total()
+        return self.aggregator.unmask()

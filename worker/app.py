@@ -18,13 +18,13 @@ from neurofed.telemetry.live import trace_work
 from neurofed.v1.fleet_pb2 import Heartbeat
 from worker import board, memory
 from worker.board import Cooling
-from worker.client_app import executor, ignore_model
-from worker.continual.hours import Hours
+from worker.client_app import create_executor, ignore_model
+from worker.continual.hours import TrainingHours
 from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.jobs import Execute
 from worker.offers import Disclosure, FolderWatch
 from worker.state import default_folder
-from worker.trainer import Received, load_chip
+from worker.trainer import ReceivedModel, load_chip
 from workloads import device, registry
 
 
@@ -50,7 +50,7 @@ class WorkerOptions:
         data_tells: what the aggregator learns about the private data.
         serve: `HOST:PORT` that answers predictions with the newest global model; None: no predictions.
         serve_tls_dir: folder with a server certificate for that port; None: the worker's own certificate.
-        hours: the hours in which the board may start to train, see `Hours.of`; empty: always.
+        hours: the hours in which the board may start to train, see `TrainingHours.parse`; empty: always.
     """
 
     address: str
@@ -80,7 +80,7 @@ def main(options: WorkerOptions) -> None:
         NeuroFedError: if it cannot join, or this machine does not have the device.
     """
     memory.reuse_heap()
-    hours, state_dir = Hours.of(options.hours), options.state_dir or default_folder(options.name)
+    hours, state_dir = TrainingHours.parse(options.hours), options.state_dir or default_folder(options.name)
     credentials = options.security.credentials(split_address(options.address)[0])
     import torch
 
@@ -101,7 +101,7 @@ def main(options: WorkerOptions) -> None:
     closing = contextlib.ExitStack()
     take, rest = _start_serving(options, state_dir, cooling, closing)
     execute: Execute = trace_work(
-        executor(options.chip, state_dir, rest, options.data, take),
+        create_executor(options.chip, state_dir, rest, options.data, take),
         options.name,
     )
     if options.memory_limit_mib is not None:
@@ -128,7 +128,7 @@ def main(options: WorkerOptions) -> None:
         asyncio.run(_serve_until_signal(client))
 
 
-def _make_heartbeat(cooling: Cooling, hours: Hours) -> Heartbeat:
+def _make_heartbeat(cooling: Cooling, hours: TrainingHours) -> Heartbeat:
     heartbeat = board.heartbeat(rested_s=cooling.rested_s)
     heartbeat.duty.too_hot, heartbeat.duty.outside_hours = cooling.too_hot, not hours.allow(datetime.now().time())
     return heartbeat
@@ -136,22 +136,22 @@ def _make_heartbeat(cooling: Cooling, hours: Hours) -> Heartbeat:
 
 def _start_serving(
     options: WorkerOptions, state_dir: Path, cooling: Cooling, closing: contextlib.ExitStack
-) -> tuple[Callable[[Received], object], Callable[[Callable[[], bool]], None]]:
-    """Start to answer predictions, if the user wants it. Returns `take` and `rest` of `executor`."""
+) -> tuple[Callable[[ReceivedModel], object], Callable[[Callable[[], bool]], None]]:
+    """Start to answer predictions, if the user wants it. Returns `take` and `rest` of `create_executor`."""
     if not options.serve:
         return ignore_model, cooling.rest
-    from worker.serving.model import ModelAtWork
+    from worker.serving.model import ServedModel
     from worker.serving.ports import serve
 
-    model = ModelAtWork(state_dir)
+    model = ServedModel(state_dir)
     security = Security(options.serve_tls_dir) if options.serve_tls_dir else options.security
     closing.callback(serve(model, options.serve, security).server.stop, None)
 
     def rest(wanted: Callable[[], bool]) -> None:
-        model.give_way()
+        model.yield_to_predictions()
         cooling.rest(wanted)
 
-    return model.take, rest
+    return model.update, rest
 
 
 async def _serve_until_signal(client: FleetClient) -> None:

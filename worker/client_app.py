@@ -44,146 +44,170 @@ from neurofed.v1 import records_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from worker.continual.replay import ReplayMemory
 from worker.disclosure import disclose_scores, disclose_training
-from worker.gradient_correction import Controlled, add_proximal_term
+from worker.gradient_correction import ScaffoldCorrection, add_proximal_term
 from worker.jobs import RunningTask
-from worker.own_data import FOLDER, OwnFolder, own_numbers, private_errors
-from worker.secagg_app import Masking
-from worker.task import Asked, Kept
-from worker.trainer import Arrays, LocalOptions, LocalResult, Received, Report, Trainer, run_key
-from worker.update_codec import Holder, Sender, activity
+from worker.own_data import FOLDER_PREFIX, OwnFolder, compute_data_metrics, hide_private_errors
+from worker.secagg_app import SecAggClient
+from worker.task import RoundState, TaskConfig
+from worker.trainer import Arrays, LocalOptions, LocalResult, ProgressCallback, ReceivedModel, Trainer, run_key
+from worker.update_codec import DownloadDecoder, UpdateEncoder, estimate_activity
 from workloads.own_data import DecodeCache, OwnData
 
-Take = Callable[[Received], object]
+ModelCallback = Callable[[ReceivedModel], object]
 
 
-def _ignore_progress(_done: int, _steps: int, _numbers: Mapping[str, float]) -> None:
+def _ignore_progress(_done: int, _steps: int, _metrics: Mapping[str, float]) -> None:
     pass
 
 
-def ignore_model(_model: Received) -> None:
+def ignore_model(_model: ReceivedModel) -> None:
     """For workers that only train."""
 
 
 def build_app(
-    report: Report = _ignore_progress,
+    report: ProgressCallback = _ignore_progress,
     chip_name: str = spec.DEFAULT_CHIP,
-    take: Take = ignore_model,
+    on_model: ModelCallback = ignore_model,
 ) -> ClientApp:
     """Create the ClientApp.
 
     Args:
         report: called after each training step.
         chip_name: the chip to emulate if the run does not name one.
-        take: called with each global model, before the work on it.
+        on_model: called with each global model, before the work on it.
     """
     app = ClientApp()
-    trainers = _Trainers(chip_name)
-    masking = Masking(app)
+    trainers = _TrainerCache(chip_name)
+    secagg = SecAggClient(app)
 
     @app.train()
     def train(message: Message, context: Context) -> Message:
-        with _private_errors_hidden(message):
-            return _train(message, context, trainers, take, report, masking)
+        with _hide_errors_if_private(message):
+            return _train(message, context, trainers, on_model, report, secagg)
 
     @app.evaluate()
     def evaluate(message: Message, context: Context) -> Message:
-        with _private_errors_hidden(message):
-            return _evaluate(message, context, trainers, take)
+        with _hide_errors_if_private(message):
+            return _evaluate(message, context, trainers, on_model)
 
     return app
 
 
-def _evaluate(message: Message, context: Context, trainers: _Trainers, take: Take) -> Message:
-    received, _, config = _inputs(message)
-    asked = Asked.of(config, context.node_config)
-    trainer, kept = trainers.of(config, context), Kept(context, message, asked)
+def _evaluate(message: Message, context: Context, trainers: _TrainerCache, on_model: ModelCallback) -> Message:
+    received, _, config = _read_inputs(message)
+    task_config = TaskConfig.parse(config, context.node_config)
+    trainer, state = trainers.get(config, context), RoundState(context, message, task_config)
     purpose = config.get(PURPOSE)
-    arrays = received if purpose else _ModelExchange(config, kept, asked).model(received, trainer.shared)
+    arrays = (
+        received
+        if purpose
+        else _ModelExchange(config, state, task_config).decode_model(received, trainer.build_initial_shared)
+    )
     if arrays is None:
-        return _lacks_model(message, asked)
-    personal = kept.load(_PERSONAL) if trainer.initial else {}
+        return _reply_lacks_model(message, task_config)
+    personal = state.load(_PERSONAL) if trainer.initial_personal else {}
     if purpose != CANDIDATE:
-        _hand_over(take, kept, config, trainer, arrays, personal)
+        _pass_on_model(on_model, state, config, trainer, arrays, personal)
     if purpose == HAND_OUT:
         return Message(RecordDict({METRICS: MetricRecord({metrics.NUM_EXAMPLES: 0})}), reply_to=message)
-    own = trainers.use_own_data(trainer, config, context, kept, int(config[EVALUATED]))
-    scores = trainer.evaluate(arrays, personal) if own.test else {}
-    numbers = {name: float(score) for name, score in scores.items() if math.isfinite(score)}
-    table = MetricRecord(dict(disclose_scores(trainer.run, numbers, len(own.test))))
+    own_data = trainers.use_own_data(trainer, config, context, state, int(config[EVALUATED]))
+    scores = trainer.evaluate(arrays, personal) if own_data.test else {}
+    finite_scores = {name: float(score) for name, score in scores.items() if math.isfinite(score)}
+    table = MetricRecord(dict(disclose_scores(trainer.run, finite_scores, len(own_data.test))))
     return Message(RecordDict({METRICS: table}), reply_to=message)
 
 
 def _train(
-    message: Message, context: Context, trainers: _Trainers, take: Take, report: Report, masking: Masking
+    message: Message,
+    context: Context,
+    trainers: _TrainerCache,
+    on_model: ModelCallback,
+    report: ProgressCallback,
+    secagg: SecAggClient,
 ) -> Message:
-    received, control, config = _inputs(message)
-    asked = Asked.of(config, context.node_config)
-    trainer = trainers.of(config, context)
-    run, kept = trainer.run, Kept(context, message, asked)
-    controlled = None if control is None else Controlled(control, kept.load(CONTROL))
-    personal = kept.load(_PERSONAL) if trainer.initial else {}
-    exchange = _ModelExchange(config, kept, asked)
-    arrays = exchange.model(received, trainer.shared)
+    received, control, config = _read_inputs(message)
+    task_config = TaskConfig.parse(config, context.node_config)
+    trainer = trainers.get(config, context)
+    run, state = trainer.run, RoundState(context, message, task_config)
+    scaffold = None if control is None else ScaffoldCorrection(control, state.load(CONTROL))
+    personal = state.load(_PERSONAL) if trainer.initial_personal else {}
+    exchange = _ModelExchange(config, state, task_config)
+    arrays = exchange.decode_model(received, trainer.build_initial_shared)
     if arrays is None:
-        return _lacks_model(message, asked)
-    own = trainers.use_own_data(trainer, config, context, kept, asked.round) if config.get("data") else None
-    if own is not None and not own.train:
+        return _reply_lacks_model(message, task_config)
+    own_data = (
+        trainers.use_own_data(trainer, config, context, state, task_config.round_number) if config.get("data") else None
+    )
+    if own_data is not None and not own_data.train:
         raise PrivateError("expected training examples in the run's classes, this worker has none")
-    _hand_over(take, kept, config, trainer, arrays, personal)
+    _pass_on_model(on_model, state, config, trainer, arrays, personal)
 
     def prepare(network: nn.Module, optimizer: Optimizer) -> None:
-        if controlled:
-            controlled.attach(network, optimizer)
-        add_proximal_term(optimizer, asked.mu)
+        if scaffold:
+            scaffold.attach(network, optimizer)
+        add_proximal_term(optimizer, task_config.mu)
 
-    def report_progress(done: int, steps: int, numbers: Mapping[str, float]) -> None:
-        report(done, steps, disclose_training(run, numbers))
+    def report_progress(done: int, steps: int, task_metrics: Mapping[str, float]) -> None:
+        report(done, steps, disclose_training(run, task_metrics))
 
-    replay = _replay(run, kept, asked)
-    options = LocalOptions(asked.work, personal, replay)
-    result = trainer.train(arrays, asked.part, asked.parts, asked.round, report_progress, prepare, options)
+    replay = _create_replay_memory(run, state, task_config)
+    options = LocalOptions(task_config.work, personal, replay)
+    result = trainer.train(
+        arrays,
+        task_config.partition,
+        task_config.partitions,
+        task_config.round_number,
+        report_progress,
+        prepare,
+        options,
+    )
     if replay:
-        kept.save(_REPLAY, replay.arrays)
-    if own is not None:
-        result.numbers.update(own_numbers(own, kept.store.folder))
+        state.save(_REPLAY, replay.arrays)
+    if own_data is not None:
+        result.metrics.update(compute_data_metrics(own_data, state.store.folder))
     records: dict[str, ArrayRecord | MetricRecord | ConfigRecord]
     if SESSION in config:
-        weight = 1 if run.equal_weights else int(result.numbers[metrics.NUM_EXAMPLES])
-        records = masking.records(config, result.arrays, weight, disclose_training(run, result.numbers))
+        weight = 1 if run.equal_weights else int(result.metrics[metrics.NUM_EXAMPLES])
+        records = secagg.mask_update(config, result.arrays, weight, disclose_training(run, result.metrics))
     else:
-        records = exchange.records(result, arrays)
-    if controlled:
-        change, own_control = controlled.result()
-        kept.save(CONTROL, own_control)
+        records = exchange.encode_update(result, arrays)
+    if scaffold:
+        change, own_control = scaffold.result()
+        state.save(CONTROL, own_control)
         records[CONTROL] = flower.to_record(change)
     if result.personal:
-        kept.save(_PERSONAL, result.personal)
+        state.save(_PERSONAL, result.personal)
     return Message(RecordDict(records), reply_to=message)
 
 
-def _replay(run: RunSpec, kept: Kept, asked: Asked) -> ReplayMemory | None:
+def _create_replay_memory(run: RunSpec, state: RoundState, task_config: TaskConfig) -> ReplayMemory | None:
     if not run.replay:
         return None
-    key = (run.seed, asked.part, asked.round)
-    return ReplayMemory(run.replay, kept.load(_REPLAY), key, replays=asked.round > run.warm_up)
+    key = (run.seed, task_config.partition, task_config.round_number)
+    return ReplayMemory(run.replay, state.load(_REPLAY), key, replays=task_config.round_number > run.warm_up)
 
 
-def _hand_over(
-    take: Take, kept: Kept, config: Mapping[str, Any], trainer: Trainer, arrays: Arrays, personal: Mapping[str, Any]
+def _pass_on_model(
+    on_model: ModelCallback,
+    state: RoundState,
+    config: Mapping[str, Any],
+    trainer: Trainer,
+    arrays: Arrays,
+    personal: Mapping[str, Any],
 ) -> None:
     """Pass the model of a task on for predictions, unless this worker has not trained its personal parts yet."""
-    if personal or not trainer.initial:
-        model_round = int(config.get(MODEL_ROUND, kept.round - 1))
-        take(Received(kept.run_id, model_round, config, trainer, {**arrays, **personal}))
+    if personal or not trainer.initial_personal:
+        model_round = int(config.get(MODEL_ROUND, state.round_number - 1))
+        on_model(ReceivedModel(state.run_id, model_round, config, trainer, {**arrays, **personal}))
 
 
-def _private_errors_hidden(message: Message) -> AbstractContextManager[None]:
+def _hide_errors_if_private(message: Message) -> AbstractContextManager[None]:
     """Context manager that hides the text of errors if the task uses private data."""
     private = any(config.get("data") for config in flower.config_records(message.content).values())
-    return private_errors() if private else nullcontext()
+    return hide_private_errors() if private else nullcontext()
 
 
-class _Trainers:
+class _TrainerCache:
     """Keeps the trainers (one for each chip) and the decoded private data of a run between its rounds.
 
     Args:
@@ -194,36 +218,36 @@ class _Trainers:
         self._chip_name = chip_name
         self._trainers: dict[tuple[str, str], Trainer] = {}
         self._folders: dict[tuple[str, str], OwnFolder] = {}
-        self._decoded = DecodeCache()  # one cache for all folders: a simulation can have hundreds of them
+        self._decode_cache = DecodeCache()  # one cache for all folders: a simulation can have hundreds of them
 
-    def of(self, config: Mapping[str, Any], context: Context) -> Trainer:
+    def get(self, config: Mapping[str, Any], context: Context) -> Trainer:
         """The trainer for a task. The first task of a run deletes the trainers and the data of the previous run."""
         key = run_key(config), str(context.node_config.get("chip", self._chip_name))
         if key not in self._trainers:
             if all(run != key[0] for run, _ in self._trainers):
                 self._trainers.clear()
                 self._folders.clear()
-                self._decoded = DecodeCache()
+                self._decode_cache = DecodeCache()
             self._trainers[key] = Trainer(config, key[1])
         return self._trainers[key]
 
     def use_own_data(
-        self, trainer: Trainer, config: Mapping[str, Any], context: Context, kept: Kept, number: int
+        self, trainer: Trainer, config: Mapping[str, Any], context: Context, state: RoundState, round_number: int
     ) -> OwnData:
-        """Let `trainer` use the run's private data, with the files that existed when round `number` first began."""
+        """Let `trainer` use the run's private data, with the files that existed when the round first began."""
         name, node = str(config["data"]), context.node_config
-        where = name, str(node.get(f"{FOLDER}{name}"))
-        if where not in self._folders:
-            self._folders[where] = OwnFolder(name, node, self._decoded)
-        own = self._folders[where].of_round(trainer.layout, kept.store, kept.run_id, number)
-        trainer.use(own)
-        return own
+        key = name, str(node.get(f"{FOLDER_PREFIX}{name}"))
+        if key not in self._folders:
+            self._folders[key] = OwnFolder(name, node, self._decode_cache)
+        own_data = self._folders[key].load_round(trainer.layout, state.store, state.run_id, round_number)
+        trainer.use_own_data(own_data)
+        return own_data
 
 
-def _lacks_model(message: Message, asked: Asked) -> Message:
+def _reply_lacks_model(message: Message, task_config: TaskConfig) -> Message:
     """The reply of a worker that received a change of a model, but does not have this model."""
     # The content is the round's number, so that the bytes differ between rounds
-    lacks = {LACKS: np.frombuffer(asked.round.to_bytes(8, "little"), np.uint8)}
+    lacks = {LACKS: np.frombuffer(task_config.round_number.to_bytes(8, "little"), np.uint8)}
     return Message(RecordDict({LACKS: flower.to_record(lacks)}), reply_to=message)
 
 
@@ -236,46 +260,46 @@ class _ModelExchange:
 
     Args:
         config: the task's configuration.
-        kept: stores the last model, and the part of the updates that was not sent.
-        asked: the task's settings.
+        state: stores the last model, and the part of the updates that was not sent.
+        task_config: the task's settings.
     """
 
-    def __init__(self, config: Mapping[str, Any], kept: Kept, asked: Asked) -> None:
-        self._codecs, self._seed = _codecs_and_seed(run_key(config))
-        self._kept, self._round, self._part = kept, asked.round, asked.part
+    def __init__(self, config: Mapping[str, Any], state: RoundState, task_config: TaskConfig) -> None:
+        self._codecs, self._seed = _choose_codecs_and_seed(run_key(config))
+        self._state, self._round_number, self._partition = state, task_config.round_number, task_config.partition
         self._digest = config.get(DIGEST)
 
-    def model(self, received: Arrays, initial: Callable[[], Arrays]) -> Arrays | None:
+    def decode_model(self, received: Arrays, initial: Callable[[], Arrays]) -> Arrays | None:
         """The model to train. None if only a change was received, and the worker does not have its model."""
         if self._codecs.down is None:
             return received
-        holder = Holder(self._codecs.down, self._kept.with_all_rounds(), initial)
+        decoder = DownloadDecoder(self._codecs.down, self._state.with_all_rounds(), initial)
         if not isinstance(self._digest, bytes):
-            holder.keep(received)
+            decoder.save(received)
             return received
         if list(received) != [CHANGE]:
             raise DataError(f"expected an encoded {CHANGE!r}, got {len(received)} tensors")
-        return holder.changed(received[CHANGE], self._round, self._digest)
+        return decoder.decode(received[CHANGE], self._round_number, self._digest)
 
-    def records(self, result: LocalResult, base: Arrays) -> dict[str, ArrayRecord | MetricRecord | ConfigRecord]:
+    def encode_update(self, result: LocalResult, base: Arrays) -> dict[str, ArrayRecord | MetricRecord | ConfigRecord]:
         """The records of the reply: the trained model, encoded, and its metrics."""
         if self._codecs.plain:
-            return {ARRAYS: flower.to_record(result.arrays), METRICS: MetricRecord(dict(result.numbers))}
-        sender = Sender(self._codecs.up, self._codecs.feedback, self._kept)
-        key = (self._seed, self._round, self._part)
-        encoding = Encoding(key, activity(result.numbers, base), turn=self._round + self._part)
-        update = sender.write(result.arrays, base, self._round, encoding)
-        return {UPDATE: flower.to_record({UPDATE: update}), NUMBERS: flower.pack_metrics(result.numbers)}
+            return {ARRAYS: flower.to_record(result.arrays), METRICS: MetricRecord(dict(result.metrics))}
+        encoder = UpdateEncoder(self._codecs.up, self._codecs.feedback, self._state)
+        key = (self._seed, self._round_number, self._partition)
+        encoding = Encoding(key, estimate_activity(result.metrics, base), turn=self._round_number + self._partition)
+        update = encoder.encode(result.arrays, base, self._round_number, encoding)
+        return {UPDATE: flower.to_record({UPDATE: update}), NUMBERS: flower.pack_metrics(result.metrics)}
 
 
 @functools.lru_cache(maxsize=4)
-def _codecs_and_seed(key: str) -> tuple[codecs.Codecs, int]:
+def _choose_codecs_and_seed(key: str) -> tuple[codecs.Codecs, int]:
     """The codecs and the seed of a run. Cached, because a simulation has thousands of clients."""
     run = spec.from_run_config(json.loads(key))
     return codecs.choose(run.codec, spec.settings_of(run, "codec"), run.workers), run.seed
 
 
-def _inputs(message: Message) -> tuple[dict[str, Any], dict[str, Any] | None, Mapping[str, Any]]:
+def _read_inputs(message: Message) -> tuple[dict[str, Any], dict[str, Any] | None, Mapping[str, Any]]:
     """Read a message: the model, SCAFFOLD's control (None for other rules), and the configuration."""
     arrays = flower.array_records(message.content)
     configs = list(flower.config_records(message.content).values())
@@ -286,12 +310,12 @@ def _inputs(message: Message) -> tuple[dict[str, Any], dict[str, Any] | None, Ma
     return flower.to_numpy(model), None if control is None else flower.to_numpy(control), configs[0]
 
 
-def executor(
+def create_executor(
     chip_name: str,
     state_dir: Path,
     rest: Callable[[Callable[[], bool]], None] = lambda _wanted: None,
     data: Mapping[str, Path] = MappingProxyType({}),
-    take: Take = ignore_model,
+    on_model: ModelCallback = ignore_model,
 ) -> Callable[[RunningTask], tuple[records_pb2.Content, Rope]]:
     """Create the function that does a worker's tasks.
 
@@ -303,22 +327,24 @@ def executor(
         rest: called after each training step; it may wait. Its argument is a function that returns False after the task
             was withdrawn.
         data: folders with private data, by the name of the data.
-        take: called with each global model, before the work on it.
+        on_model: called with each global model, before the work on it.
     """
     current: list[RunningTask] = []
 
-    def report(done: int, steps: int, numbers: Mapping[str, float]) -> None:
+    def report(done: int, steps: int, task_metrics: Mapping[str, float]) -> None:
         running = current[0]
-        running.report(done, steps, numbers)
+        running.report(done, steps, task_metrics)
         rest(lambda: not running.cancelled)
 
-    app = build_app(report, chip_name, take)
-    folders = {f"{FOLDER}{name}": str(folder) for name, folder in data.items()}
+    app = build_app(report, chip_name, on_model)
+    folders = {f"{FOLDER_PREFIX}{name}": str(folder) for name, folder in data.items()}
 
     def execute(running: RunningTask) -> tuple[records_pb2.Content, Rope]:
         current[:] = [running]
         try:
-            return flower.records_to_content(app(_message(running), _context(running, state_dir, folders)).content)
+            return flower.records_to_content(
+                app(_create_message(running), _create_context(running, state_dir, folders)).content
+            )
         finally:
             current.clear()  # else the received model stays in memory until the next task
 
@@ -329,7 +355,7 @@ _RUN_NUMBER = 1
 """Flower's number of the run. It can be any number, because the worker calls the app directly."""
 
 
-def _message(running: RunningTask) -> Message:
+def _create_message(running: RunningTask) -> Message:
     task = running.task
     flower.set_identity(_RUN_NUMBER, running.node_id)
     return flower.task_message(
@@ -342,7 +368,7 @@ def _message(running: RunningTask) -> Message:
     )
 
 
-def _context(running: RunningTask, state_dir: Path, folders: Mapping[str, str]) -> Context:
+def _create_context(running: RunningTask, state_dir: Path, folders: Mapping[str, str]) -> Context:
     return Context(
         run_id=_RUN_NUMBER,
         node_id=running.node_id,

@@ -22,8 +22,8 @@ from neurofed.codecs.base import Context, Model
 from neurofed.errors import ConfigError, NeuroFedError
 from neurofed.transport.tensors import Array
 from neurofed.v1.control_pb2 import RunSpec
-from worker.trainer import load_chip, trace_numbers
-from worker.update_codec import Sender, activity
+from worker.trainer import compute_trace_metrics, load_chip
+from worker.update_codec import UpdateEncoder, estimate_activity
 from workloads import registry
 from workloads.optimizers import spare_compiler
 from workloads.parameters import state_arrays
@@ -77,7 +77,9 @@ def estimate(run: RunSpec) -> Estimate:
     if trace is None:
         raise ConfigError(f"cannot estimate workload {run.workload!r}: its model does not count operations")
     cost = group.compute_cost(trace)
-    sent_bytes = _sent_bytes(run, before, _shared_arrays(task, network), activity(trace_numbers(trace), before))
+    sent_bytes = _sent_bytes(
+        run, before, _shared_arrays(task, network), estimate_activity(compute_trace_metrics(trace), before)
+    )
     sizes = task.partition_sizes(run.workers)
     relative = [1.0 if run.local_steps else size / sizes[0] for size in sizes]  # steps, compared with the first worker
     rounds, link = run.rounds or settings.rounds, group.chip.link.bandwidth_bytes_per_s
@@ -113,9 +115,11 @@ def _sent_bytes(run: RunSpec, before: Model, after: Model, rates: Mapping[str, f
     if codecs.plain:
         return 2 * (whole + _ENVELOPE_BYTES)
     context = Context(key=(run.seed, 1, 0), activity=rates)
-    up = Sender(codecs.up, 0.0, _EmptyCodecState()).write(after, before, 1, context).nbytes
+    up = UpdateEncoder(codecs.up, 0.0, _EmptyCodecState()).encode(after, before, 1, context).nbytes
     down = (
-        Sender(codecs.down, 0.0, _EmptyCodecState()).write(after, before, 1, context).nbytes if codecs.down else whole
+        UpdateEncoder(codecs.down, 0.0, _EmptyCodecState()).encode(after, before, 1, context).nbytes
+        if codecs.down
+        else whole
     )
     return down + up + 2 * _ENVELOPE_BYTES
 

@@ -49,17 +49,19 @@ def add_proximal_term(optimizer: Optimizer, mu: float) -> None:
     optimizer.register_step_pre_hook(pull)
 
 
-class Controlled:
+class ScaffoldCorrection:
     """Applies SCAFFOLD's correction in one round, and computes the worker's new control.
 
     Args:
         control: the global control c: an array for each array of the model that is averaged.
-        own: this worker's control c_i after its last round; missing arrays count as zeros.
+        local_control: this worker's control c_i after its last round; missing arrays count as zeros.
     """
 
-    def __init__(self, control: Arrays, own: Arrays) -> None:
-        self._own = {name: _like(array, own.get(name)) for name, array in control.items()}
-        self._correction = {name: torch.from_numpy(array - self._own[name]) for name, array in control.items()}
+    def __init__(self, control: Arrays, local_control: Arrays) -> None:
+        self._local_control = {name: _cast_or_zeros(array, local_control.get(name)) for name, array in control.items()}
+        self._correction = {
+            name: torch.from_numpy(array - self._local_control[name]) for name, array in control.items()
+        }
         self._sums: dict[str, torch.Tensor] = {}
         self._steps = 0
 
@@ -83,15 +85,18 @@ class Controlled:
 
         If no step was done, c_i does not change. Buffers have no gradients, so their control is zero.
         """
-        change, kept = {}, {}
-        for name, own in self._own.items():
-            mean = own
+        change, new_control = {}, {}
+        for name, local_control in self._local_control.items():
+            mean = local_control
             if self._steps and name in self._sums:
                 mean = (self._sums[name] / self._steps).clamp_(-MAX_CONTROL, MAX_CONTROL).cpu().numpy()
-            change[name] = np.asarray(mean - own, own.dtype)
-            kept[name] = own + change[name]  # not `mean`: the aggregator adds the rounded change, too
-        return change, kept
+            change[name] = np.asarray(mean - local_control, local_control.dtype)
+            new_control[name] = local_control + change[name]  # not `mean`: the aggregator adds the rounded change, too
+        return change, new_control
 
 
-def _like(array: npt.NDArray[Any], own: npt.NDArray[Any] | None) -> npt.NDArray[Any]:
-    return np.zeros_like(array) if own is None else np.asarray(own, array.dtype)
+def _cast_or_zeros(array: npt.NDArray[Any], local_control: npt.NDArray[Any] | None) -> npt.NDArray[Any]:
+    return np.zeros_like(array) if local_control is None else np.asarray(local_control, array.dtype)
+
+
+Controlled = ScaffoldCorrection  # its earlier name

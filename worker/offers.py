@@ -14,7 +14,7 @@ from typing import Final, Literal
 
 from neurofed.own_data import is_class_name, limit_offer_size
 from neurofed.v1.fleet_pb2 import DataOffer
-from worker.continual.turnover import Turnover
+from worker.continual.turnover import DeletionCounter
 from workloads.data.private.listing import scan_folder
 from workloads.own_data import FolderSummary
 
@@ -44,7 +44,7 @@ class FolderWatch:
     def __init__(
         self, folders: Mapping[str, Path], disclosure: Disclosure = "classes", state: Path | None = None
     ) -> None:
-        self._turnover = {name: Turnover(state and state / f"files-{name}.safetensors") for name in folders}
+        self._turnover = {name: DeletionCounter(state and state / f"files-{name}.safetensors") for name in folders}
         self._folders, self._disclosure = folders, disclosure
         self._logged: dict[str, str] = {}
         self.offers: tuple[DataOffer, ...] = ()
@@ -77,7 +77,7 @@ class FolderWatch:
             self._log(name, f"data {name}: {folder} has no examples yet")
             return None
         self._log(name, f"data {name}: {found.examples} {found.kind}, {len(found.classes)} classes in {folder}")
-        return self._make_offer(name, found, self._turnover[name].deleted(files))
+        return self._make_offer(name, found, self._turnover[name].count_deleted(files))
 
     def _make_offer(self, name: str, found: FolderSummary, deleted: int) -> DataOffer:
         if self._disclosure == "name":

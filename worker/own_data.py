@@ -28,10 +28,10 @@ from worker.memory import is_shortage
 from worker.state import State, StateStore
 from workloads.own_data import DecodeCache, Example, Layout, OwnData, list_examples
 
-FOLDER: Final = "data-"
+FOLDER_PREFIX: Final = "data-"
 """Prefix in a node's configuration: the value of `data-NAME` is the folder of the data `NAME`."""
 _KEY_FILE, _KEY_BYTES, _DIGEST_BYTES = "own.key", 32, 6  # events store the digest as a double, exact up to 53 bits
-_LIST = "list"
+_FILE_LIST = "list"
 _LOG = logging.getLogger(__name__)
 
 
@@ -41,22 +41,22 @@ class OwnFolder:
     Args:
         name: name of the data.
         node: the node's configuration. It names the folder.
-        decoded: the cache; several folders may share it.
+        cache: the cache; several folders may share it.
 
     Raises:
         PrivateError: if this worker has no data with this name.
     """
 
-    def __init__(self, name: str, node: Mapping[str, Any], decoded: DecodeCache | None = None) -> None:
-        folder = node.get(f"{FOLDER}{name}")
+    def __init__(self, name: str, node: Mapping[str, Any], cache: DecodeCache | None = None) -> None:
+        folder = node.get(f"{FOLDER_PREFIX}{name}")
         if not isinstance(folder, str) or not folder:
             raise PrivateError(
                 f"expected data {name!r} on this worker, got none: start it with --data {name}=FOLDER, "
-                f"or a SuperNode with --node-config '{FOLDER}{name}=\"FOLDER\"'"
+                f"or a SuperNode with --node-config '{FOLDER_PREFIX}{name}=\"FOLDER\"'"
             )
-        self._name, self._folder, self._decoded = name, Path(folder), decoded or DecodeCache()
+        self._name, self._folder, self._cache = name, Path(folder), cache or DecodeCache()
 
-    def of_round(self, layout: Layout, store: StateStore, run_id: str, round_number: int) -> OwnData:
+    def load_round(self, layout: Layout, store: StateStore, run_id: str, round_number: int) -> OwnData:
         """The examples of a round.
 
         The first time, these are all examples in the folder, and their list is stored. If the round is repeated, files
@@ -66,43 +66,46 @@ class OwnFolder:
             examples = list_examples(self._folder, layout)
         except OSError as error:
             raise PrivateError(f"data {self._name!r} cannot be read now: see this worker's log") from error
-        state = store.load(run_id, f"{FOLDER}{self._name}", round_number + 1)
+        state = store.load(run_id, f"{FOLDER_PREFIX}{self._name}", round_number + 1)
         if state is None or state.round_number != round_number:
-            store.save(run_id, f"{FOLDER}{self._name}", State(round_number, {_LIST: _packed(examples)}))
+            store.save(run_id, f"{FOLDER_PREFIX}{self._name}", State(round_number, {_FILE_LIST: _pack_paths(examples)}))
         else:
-            first_paths = _unpacked(state.arrays[_LIST])
+            first_paths = _unpack_paths(state.arrays[_FILE_LIST])
             examples = [example for example in examples if example.path in first_paths]
-        self._decoded.forget_others(self._folder, {self._folder / example.path for example in examples})
-        return OwnData(self._folder, examples, self._decoded)
+        self._cache.forget_others(self._folder, {self._folder / example.path for example in examples})
+        return OwnData(self._folder, examples, self._cache)
 
 
-def own_numbers(own: OwnData, folder: Path) -> dict[str, int]:
+def compute_data_metrics(own_data: OwnData, folder: Path) -> dict[str, int]:
     """The numbers that a worker reports about a task's examples, see `neurofed.metrics.OWN`.
 
     Args:
-        own: the examples.
+        own_data: the examples.
         folder: folder of this worker's key for digests. The key is created if it is missing.
     """
-    numbers = {
-        "examples": len(own.train),
-        "held-out": len(own.test),
-        "unreadable": len(own.unreadable),
-        "other-classes": own.other_classes,
+    counts = {
+        "examples": len(own_data.train),
+        "held-out": len(own_data.test),
+        "unreadable": len(own_data.unreadable),
+        "other-classes": own_data.other_classes,
     }
-    return {**{f"{metrics.OWN}/{name}": n for name, n in numbers.items()}, metrics.OWN_LIST: _digest(own, folder)}
+    return {
+        **{f"{metrics.OWN}/{name}": n for name, n in counts.items()},
+        metrics.OWN_LIST: _hash_file_list(own_data, folder),
+    }
 
 
-def _digest(own: OwnData, folder: Path) -> int:
+def _hash_file_list(own_data: OwnData, folder: Path) -> int:
     """Digest of the paths and sizes of a task's files. Without the worker's key, nobody can test which files it has."""
-    digest = hashlib.blake2b(key=_key(folder / _KEY_FILE), digest_size=_DIGEST_BYTES)
-    for example in (*own.train, *own.test):
+    digest = hashlib.blake2b(key=_load_or_create_key(folder / _KEY_FILE), digest_size=_DIGEST_BYTES)
+    for example in (*own_data.train, *own_data.test):
         with contextlib.suppress(OSError):
-            size_bytes = (own.folder / example.path).stat().st_size
+            size_bytes = (own_data.folder / example.path).stat().st_size
             digest.update(f"{example.path}\0{size_bytes}\0".encode(errors="surrogateescape"))
     return int.from_bytes(digest.digest(), "big")
 
 
-def _key(path: Path) -> bytes:
+def _load_or_create_key(path: Path) -> bytes:
     with contextlib.suppress(FileNotFoundError):
         return path.read_bytes()
     key = secrets.token_bytes(_KEY_BYTES)
@@ -110,17 +113,17 @@ def _key(path: Path) -> bytes:
     return key
 
 
-def _packed(examples: Sequence[Example]) -> np.ndarray[tuple[int], np.dtype[np.uint8]]:
+def _pack_paths(examples: Sequence[Example]) -> np.ndarray[tuple[int], np.dtype[np.uint8]]:
     text = "\0".join(example.path for example in examples)
     return np.frombuffer(zlib.compress(text.encode(errors="surrogateescape"), 1), np.uint8)
 
 
-def _unpacked(packed: Any) -> frozenset[str]:
+def _unpack_paths(packed: Any) -> frozenset[str]:
     return frozenset(zlib.decompress(packed.tobytes()).decode(errors="surrogateescape").split("\0"))
 
 
 @contextlib.contextmanager
-def private_errors() -> Iterator[None]:
+def hide_private_errors() -> Iterator[None]:
     """Context manager that hides the text of errors.
 
     The aggregator gets the text of a task's error, and it may contain names of private files. This worker's log has the

@@ -28,15 +28,15 @@ from neurofed.storage.files import convert_write_errors, remove_temporaries, wri
 from neurofed.storage.folders import state_home
 from neurofed.storage.state_file import Array
 
-KEEP = 4
+KEEP_ROUNDS = 4
 """Number of rounds kept of each state. The aggregator may resume from its oldest checkpoint, so this is one more than
 its number of checkpoints."""
 KEEP_RUNS = 16
 """Number of runs whose states are kept: those with the newest files. If an older run is resumed, it has no state."""
-_BEGUN = "begun"
+_BEGUN_FILE = "begun"
 """File with the time at which the run was submitted."""
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
-_FILE = re.compile(r"round-(\d{6,})\.safetensors")
+_STATE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
+_ROUND_FILE = re.compile(r"round-(\d{6,})\.safetensors")
 _LOG = logging.getLogger(__name__)
 
 
@@ -81,7 +81,7 @@ class StateStore:
             ConfigError: if `run_id` is not a valid folder name.
             StorageError: if the disk is full or cannot be written.
         """
-        path, now = self.folder / require_run_id(run_id) / _BEGUN, repr(begun_unix_s)
+        path, now = self.folder / require_run_id(run_id) / _BEGUN_FILE, repr(begun_unix_s)
         known = path.read_text() if path.exists() else ""
         if begun_unix_s and known != now:
             if known:
@@ -94,13 +94,13 @@ class StateStore:
         Raises:
             ConfigError: if `run_id` or `name` is not a valid folder name.
         """
-        folder = self._folder_of(run_id, name)
+        folder = self._get_folder(run_id, name)
         remove_temporaries(folder)
-        for number, path in _newest_first(folder):
-            if number < before_round:
+        for round_number, path in _list_newest_first(folder):
+            if round_number < before_round:
                 try:
                     arrays, facts = state_file.read(path)
-                    return State(number, arrays, facts)
+                    return State(round_number, arrays, facts)
                 except DataError as error:
                     _LOG.warning("state %r of run %s is skipped: %s", name, run_id, error)
         return None
@@ -121,15 +121,17 @@ class StateStore:
             ConfigError: if `run_id` or `name` is not a valid folder name.
             StorageError: if the disk is full or cannot be written. The earlier states stay.
         """
-        folder = self._folder_of(run_id, name)
+        folder = self._get_folder(run_id, name)
         with convert_write_errors(folder):
             folder.mkdir(parents=True, exist_ok=True)
             os.utime(folder.parent)  # _forget_old_runs sorts the runs by this time
         state_file.write(folder / f"round-{state.round_number:06d}.safetensors", state.arrays, state.facts)
         newest_valid = state.round_number if follows is None else follows
-        files = _newest_first(folder)
-        valid = [path for number, path in files if number == state.round_number or number <= newest_valid]
-        for path in {path for _, path in files}.difference(valid[:KEEP]):
+        files = _list_newest_first(folder)
+        valid = [
+            path for round_number, path in files if round_number == state.round_number or round_number <= newest_valid
+        ]
+        for path in {path for _, path in files}.difference(valid[:KEEP_ROUNDS]):
             path.unlink(missing_ok=True)
         self._forget_old_runs()
 
@@ -143,12 +145,12 @@ class StateStore:
         """Delete all states of a run."""
         shutil.rmtree(self.folder / require_run_id(run_id), ignore_errors=True)
 
-    def _folder_of(self, run_id: str, name: str) -> Path:
-        if not _NAME.fullmatch(name):
+    def _get_folder(self, run_id: str, name: str) -> Path:
+        if not _STATE_NAME.fullmatch(name):
             raise ConfigError(f"state: expected a name of 1 to 100 letters, digits, '.', '_' or '-', got {name!r}")
         return self.folder / require_run_id(run_id) / name
 
 
-def _newest_first(folder: Path) -> list[tuple[int, Path]]:
-    found = [(int(m[1]), path) for path in folder.glob("round-*") if (m := _FILE.fullmatch(path.name))]
+def _list_newest_first(folder: Path) -> list[tuple[int, Path]]:
+    found = [(int(m[1]), path) for path in folder.glob("round-*") if (m := _ROUND_FILE.fullmatch(path.name))]
     return sorted(found, reverse=True)

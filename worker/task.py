@@ -18,32 +18,32 @@ from worker.state import State, StateStore, default_folder
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class TaskConfig:
     """The checked settings of a task.
 
     Attributes:
-        part: number of the worker's part of the data, from 0.
-        parts: number of parts.
-        round: the round.
+        partition: number of the worker's part of the data, from 0.
+        partitions: number of parts.
+        round_number: the round.
         state_round: the task starts from the worker's state after this round.
         work: fraction of the round's training steps to do.
         mu: weight of FedProx's proximal term.
         data: name of the private data; empty if the worker trains on a numbered part.
-        begun: when the run was submitted, in seconds since 1970. It distinguishes runs with the same name. Older
+        begun_unix_s: when the run was submitted, in seconds since 1970. It distinguishes runs with the same name. Older
             aggregators do not send it; then it is 0.
     """
 
-    part: int
-    parts: int
-    round: int
+    partition: int
+    partitions: int
+    round_number: int
     state_round: int
     work: float
     mu: float
     data: str
-    begun: float
+    begun_unix_s: float
 
     @classmethod
-    def of(cls, config: Mapping[str, Any], node: Mapping[str, Any]) -> Asked:
+    def parse(cls, config: Mapping[str, Any], node: Mapping[str, Any]) -> TaskConfig:
         """Read the settings from the task's configuration.
 
         Args:
@@ -53,23 +53,23 @@ class Asked:
         Raises:
             DataError: if a setting is missing or out of range.
         """
-        part, parts = (config.get(name, node.get(name)) for name in ("partition-id", "num-partitions"))
-        if not isinstance(part, int) or not isinstance(parts, int):
+        partition, partitions = (config.get(name, node.get(name)) for name in ("partition-id", "num-partitions"))
+        if not isinstance(partition, int) or not isinstance(partitions, int):
             raise DataError("expected 'partition-id' and 'num-partitions' in the message or the node's configuration")
         work, mu = config.get("work", 1.0), config.get(PROXIMAL_MU, 0.0)
         if not isinstance(work, float) or not 0.0 < work <= 1.0:
             raise DataError(f"work: expected a fraction in (0, 1] of the round's steps, got {work!r}")
         if not isinstance(mu, float) or not 0.0 <= mu < math.inf:
             raise DataError(f"{PROXIMAL_MU}: expected a finite number of at least 0, got {mu!r}")
-        data, begun = str(config.get("data", "")), float(config.get(BEGUN, 0.0))
+        data, begun_unix_s = str(config.get("data", "")), float(config.get(BEGUN, 0.0))
         round_number = int(config["server-round"])
         state_round = config.get(STATE_ROUND, round_number - 1)
         if not isinstance(state_round, int) or not 0 <= state_round <= round_number:
             raise DataError(f"{STATE_ROUND}: expected a round from 0 to {round_number}, got {state_round!r}")
-        return cls(part, parts, round_number, state_round, work, mu, data, begun)
+        return cls(partition, partitions, round_number, state_round, work, mu, data, begun_unix_s)
 
 
-class Kept:
+class RoundState:
     """Stores arrays that a worker needs in later rounds.
 
     They are stored for each run, name, round, and part of the data (or private data set).
@@ -78,37 +78,42 @@ class Kept:
         context: its node configuration names the folder and the run. On Flower's own runtimes these names are missing,
             and Flower's numbers of the node and the run replace them.
         message: the task.
-        asked: the task's settings.
+        task_config: the task's settings.
     """
 
-    def __init__(self, context: Context, message: Message, asked: Asked) -> None:
+    def __init__(self, context: Context, message: Message, task_config: TaskConfig) -> None:
         self._folder, self._node_id = context.node_config.get("state-dir"), message.metadata.dst_node_id
         self.run_id = str(context.node_config.get("run-id", f"flower-{message.metadata.run_id}"))
-        self._begun, self._state_round = asked.begun, asked.state_round
-        self.round, self._of = asked.round, f"own-{asked.data}" if asked.data else f"part-{asked.part:05d}"
+        self._begun_unix_s, self._state_round = task_config.begun_unix_s, task_config.state_round
+        self.round_number, self._suffix = (
+            task_config.round_number,
+            f"own-{task_config.data}" if task_config.data else f"part-{task_config.partition:05d}",
+        )
 
     @functools.cached_property
     def store(self) -> StateStore:
         """The store, opened at its first use: most runs store nothing, and some users have no home folder."""
         folder = Path(str(self._folder)) if self._folder else default_folder(f"flower-node-{self._node_id}")
         store = StateStore(folder)
-        store.begin(self.run_id, self._begun)
+        store.begin(self.run_id, self._begun_unix_s)
         return store
 
     def load(self, name: str) -> Mapping[str, Any]:
         """Load the arrays under `name`, as they were after this worker's last accepted update; empty at first."""
-        state = self.store.load(self.run_id, self._named(name), self._state_round + 1)
+        state = self.store.load(self.run_id, self._add_suffix(name), self._state_round + 1)
         return state.arrays if state else {}
 
     def save(self, name: str, arrays: Mapping[str, Any]) -> None:
         """Save arrays under `name` as the state after this round."""
-        self.store.save(self.run_id, self._named(name), State(self.round, arrays), follows=self._state_round)
+        self.store.save(
+            self.run_id, self._add_suffix(name), State(self.round_number, arrays), follows=self._state_round
+        )
 
-    def with_all_rounds(self) -> Kept:
+    def with_all_rounds(self) -> RoundState:
         """The same store for what does not depend on whether updates were accepted, such as the received model."""
         other = copy.copy(self)
-        other._state_round = self.round - 1
+        other._state_round = self.round_number - 1
         return other
 
-    def _named(self, name: str) -> str:
-        return f"{name}-{self._of}"
+    def _add_suffix(self, name: str) -> str:
+        return f"{name}-{self._suffix}"

@@ -27,19 +27,19 @@ from worker.continual.replay import ReplayMemory
 from worker.cores import core_busy
 from worker.memory import trim_heap
 from workloads import device, registry
-from workloads.late_layers import only_late
+from workloads.late_layers import freeze_early_layers
 from workloads.own_data import Layout, OwnData
 from workloads.parameters import load_state, state_arrays
 from workloads.personal import personal_names
 from workloads.prediction.chip_cost import drop_membrane_writes
 from workloads.task import as_task
 
-Report = Callable[[int, int, Mapping[str, float]], None]
+ProgressCallback = Callable[[int, int, Mapping[str, float]], None]
 """Called after each step with the number of finished steps, the number of all steps, and the current metrics. It may
 raise an exception to end the task."""
 Arrays = dict[str, npt.NDArray[Any]]
 Scores = Mapping[str, float]
-Prepare = Callable[[SpikingNetwork, Optimizer], object]
+PrepareCallback = Callable[[SpikingNetwork, Optimizer], object]
 """Called before the first step with the network and its new optimizer. The network has the values of the global model.
 `worker.gradient_correction` uses this."""
 
@@ -50,12 +50,12 @@ class LocalResult:
 
     Attributes:
         arrays: the trained model without its personal parts.
-        numbers: the metrics to report, by their names in `neurofed.metrics`.
+        metrics: the metrics to report, by their names in `neurofed.metrics`.
         personal: the personal parts of the model. The worker keeps them for its next round.
     """
 
     arrays: Arrays
-    numbers: dict[str, float | int]
+    metrics: dict[str, float | int]
     personal: Arrays = field(default_factory=dict)
 
 
@@ -82,7 +82,7 @@ class Trainer:
         chip_name: the chip to emulate if the run does not name one.
 
     Attributes:
-        initial: the initial values of the model's personal parts; empty if the whole model is shared.
+        initial_personal: the initial values of the model's personal parts; empty if the whole model is shared.
         layout: the kind of private data that the workload uses.
         run: the options of the run.
         task: what is trained.
@@ -103,50 +103,50 @@ class Trainer:
         network = self.task.build_model()
         if not isinstance(network, SpikingNetwork):
             raise ConfigError(f"workload {run.workload!r}: expected a SpikingNetwork, got {type(network).__name__}")
-        self.initial: Arrays = {}
+        self.initial_personal: Arrays = {}
         if names := personal_names(self.task, network):
             self.task.calibrate(network)
-            self.initial = {name: array for name, array in state_arrays(network).items() if name in names}
+            self.initial_personal = {name: array for name, array in state_arrays(network).items() if name in names}
         device.place(network)
         self.chip = load_chip(run.chip or chip_name)
         self._group = CoreGroup(network, self.chip, tracing=run.trace, precision=self.task.precision)
         self._group.micro_batch = self.task.micro_batch
 
-    def use(self, own: OwnData) -> None:
+    def use_own_data(self, own_data: OwnData) -> None:
         """Use this worker's private data for all further training and evaluation.
 
         Raises:
             ConfigError: if the workload does not support private data.
         """
-        self.task.use_own_data(own)
+        self.task.use_own_data(own_data)
 
     def evaluate(self, arrays: Arrays, personal: Mapping[str, npt.NDArray[Any]] = MappingProxyType({})) -> Scores:
         """The scores of the global model on the task's test data."""
         network = self._group.network
-        load_state(network, {**self.initial, **personal, **arrays})
+        load_state(network, {**self.initial_personal, **personal, **arrays})
         return self.task.evaluate(network)
 
-    def shared(self) -> Arrays:
+    def build_initial_shared(self) -> Arrays:
         """The initial model before calibration, without its personal parts."""
         whole = state_arrays(self.task.build_model())
-        return {name: array for name, array in whole.items() if name not in self.initial}
+        return {name: array for name, array in whole.items() if name not in self.initial_personal}
 
     def train(
         self,
         arrays: Arrays,
-        part: int,
-        parts: int,
+        partition: int,
+        partitions: int,
         round_number: int,
-        report: Report,
-        prepare: Prepare = lambda _network, _optimizer: None,
+        report: ProgressCallback,
+        prepare: PrepareCallback = lambda _network, _optimizer: None,
         options: LocalOptions = LocalOptions(),
     ) -> LocalResult:
         """Train the global model on one part of the data.
 
         Args:
             arrays: the global model, by name, without its personal parts.
-            part: number of the part, from 0.
-            parts: number of parts.
+            partition: number of the part, from 0.
+            partitions: number of parts.
             round_number: the round, from 1.
             report: called after each step.
             prepare: called once before the first step.
@@ -160,34 +160,34 @@ class Trainer:
         """
         began_s = time.perf_counter()
         network, task = self._group.network, self.task
-        load_state(network, {**self.initial, **options.personal, **arrays})
+        load_state(network, {**self.initial_personal, **options.personal, **arrays})
         network.train()
         self._group.reset()
         training = task.start_round(
-            network, part, parts, round_number, local_steps=self.run.local_steps, work=options.work
+            network, partition, partitions, round_number, local_steps=self.run.local_steps, work=options.work
         )
         prepare(network, training.optimizer)
-        tally = _Tally()
-        with only_late(network, self.run.late_layers if round_number > self.run.warm_up else 0) as frozen:
+        stats = _TrainingStats()
+        with freeze_early_layers(network, self.run.late_layers if round_number > self.run.warm_up else 0) as frozen:
             for fresh in (batch for batch in training.batches if batch.size):
                 batch = options.replay.mix(fresh) if options.replay else fresh
                 step = self._group.train_step(batch.inputs, batch.targets, training.loss, training.optimizer)
-                tally.add(step.loss, fresh.size, step.trace)
-                report(tally.steps, training.steps, tally.current())
-        if not tally.steps:
-            raise ConfigError(f"expected training examples in part {part} (of {parts}, from 0), got none")
-        sizes = task.partition_sizes(parts)
-        numbers = tally.numbers(self._group, sizes[part], frozen)
+                stats.add(step.loss, fresh.size, step.trace)
+                report(stats.steps, training.steps, stats.compute_progress())
+        if not stats.steps:
+            raise ConfigError(f"expected training examples in part {partition} (of {partitions}, from 0), got none")
+        sizes = task.partition_sizes(partitions)
+        task_metrics = stats.compute_metrics(self._group, sizes[partition], frozen)
         if self._reports_size:
-            numbers[metrics.SET_EXAMPLES] = sum(sizes)
-        numbers[metrics.TRAIN_S] = time.perf_counter() - began_s
+            task_metrics[metrics.SET_EXAMPLES] = sum(sizes)
+        task_metrics[metrics.TRAIN_S] = time.perf_counter() - began_s
         trained = state_arrays(network)
         trim_heap()
-        return LocalResult(trained, numbers, {name: trained.pop(name) for name in self.initial})
+        return LocalResult(trained, task_metrics, {name: trained.pop(name) for name in self.initial_personal})
 
 
 @dataclass(frozen=True, slots=True)
-class Received:
+class ReceivedModel:
     """A global model that this worker has received.
 
     Attributes:
@@ -205,39 +205,42 @@ class Received:
     weights: Mapping[str, npt.NDArray[Any]]
 
 
-class _Tally:
+class _TrainingStats:
     """Adds up loss, examples and traces over the steps of a task."""
 
     def __init__(self) -> None:
-        self.steps = self._seen = 0
+        self.steps = self._examples = 0
         self._loss = 0.0
         self._trace: Trace | None = None
 
     def add(self, loss: float, examples: int, trace: Trace | None) -> None:
         """Add one step."""
         self.steps += 1
-        self._seen += examples
+        self._examples += examples
         self._loss += loss * examples
         if trace is not None:
             self._trace = self._trace or Trace()
             self._trace += trace
 
-    def current(self) -> dict[str, float]:
+    def compute_progress(self) -> dict[str, float]:
         """The metrics shown during training."""
-        numbers = {metrics.LOSS: self._loss / self._seen}
+        task_metrics = {metrics.LOSS: self._loss / self._examples}
         if self._trace is not None:
-            numbers[metrics.SPIKE_RATE] = mean_spike_rate(self._trace)
-        return numbers
+            task_metrics[metrics.SPIKE_RATE] = mean_spike_rate(self._trace)
+        return task_metrics
 
-    def numbers(self, group: CoreGroup, part_size: int, frozen: frozenset[str]) -> dict[str, float | int]:
+    def compute_metrics(self, group: CoreGroup, partition_size: int, frozen: frozenset[str]) -> dict[str, float | int]:
         """The metrics reported with the update. Its weight, `num-examples`, counts each example of the part once."""
-        numbers: dict[str, float | int] = {metrics.NUM_EXAMPLES: min(self._seen, part_size), **self.current()}
-        numbers[metrics.STEPS] = self.steps
+        task_metrics: dict[str, float | int] = {
+            metrics.NUM_EXAMPLES: min(self._examples, partition_size),
+            **self.compute_progress(),
+        }
+        task_metrics[metrics.STEPS] = self.steps
         if self._trace is not None:
-            numbers.update(trace_numbers(self._trace))
-            billed = drop_membrane_writes(self._trace, frozen) if frozen else self._trace
-            numbers.update(cost_numbers(group.compute_cost(billed), group.chip))
-        return numbers
+            task_metrics.update(compute_trace_metrics(self._trace))
+            costed_trace = drop_membrane_writes(self._trace, frozen) if frozen else self._trace
+            task_metrics.update(compute_cost_metrics(group.compute_cost(costed_trace), group.chip))
+        return task_metrics
 
 
 def mean_spike_rate(trace: Trace) -> float:
@@ -247,39 +250,39 @@ def mean_spike_rate(trace: Trace) -> float:
     return sum(s.nonzeros for s in spikes if s) / elements if elements else 0.0
 
 
-def trace_numbers(trace: Trace) -> dict[str, float]:
+def compute_trace_metrics(trace: Trace) -> dict[str, float]:
     """Firing rate and gradient density of each layer, and synaptic operations of each engine; counted."""
-    numbers: dict[str, float] = {}
+    task_metrics: dict[str, float] = {}
     for layer in trace.layers:
         if TensorClass.SPIKES in trace.count(layer, Engine.FP).writes:
-            numbers[f"{metrics.SPIKE_RATE}/{layer}"] = trace.spike_rate(layer)
-        numbers[f"{metrics.GRADIENT_DENSITY}/{layer}"] = trace.gradient_density(layer)
+            task_metrics[f"{metrics.SPIKE_RATE}/{layer}"] = trace.spike_rate(layer)
+        task_metrics[f"{metrics.GRADIENT_DENSITY}/{layer}"] = trace.gradient_density(layer)
     for _, engine, count in trace:
         if engine is not Engine.UPDATE:
             for name, ops in ((metrics.OPS_DENSE, count.dense_ops), (metrics.OPS_EXECUTED, count.executed_ops)):
-                numbers[f"{name}/{engine}"] = numbers.get(f"{name}/{engine}", 0.0) + ops
-    return numbers
+                task_metrics[f"{name}/{engine}"] = task_metrics.get(f"{name}/{engine}", 0.0) + ops
+    return task_metrics
 
 
-def cost_numbers(bill: Cost, chip: Chip) -> dict[str, float]:
+def compute_cost_metrics(cost: Cost, chip: Chip) -> dict[str, float]:
     """Energy, DRAM traffic, cycles and time of the training (modelled), and the chip's values for its network link."""
-    numbers: dict[str, float] = {
-        metrics.ENERGY_J: bill.energy_j,
-        metrics.DRAM_BYTES: float(bill.dram_total_bytes),
-        metrics.CYCLES: float(bill.cycles),
-        metrics.CHIP_S: bill.seconds(chip),
+    task_metrics: dict[str, float] = {
+        metrics.ENERGY_J: cost.energy_j,
+        metrics.DRAM_BYTES: float(cost.dram_total_bytes),
+        metrics.CYCLES: float(cost.cycles),
+        metrics.CHIP_S: cost.seconds(chip),
         metrics.LINK_BYTES_PER_S: chip.link.bandwidth_bytes_per_s,
         metrics.LINK_PJ_PER_BIT: chip.link.energy_pj_per_bit,
     }
-    for (engine, component), picojoules in bill.energy_pj.items():
-        numbers[f"{metrics.ENERGY_J}/{engine}/{component}"] = picojoules * 1e-12
-    for tensor_class, count in bill.dram_bytes.items():
-        numbers[f"{metrics.DRAM_BYTES}/{tensor_class}"] = float(count)
-    for engine, cycles in bill.engine_cycles.items():
-        numbers[f"{metrics.CYCLES}/{engine}"] = float(cycles)
-    for core, busy in enumerate(core_busy(bill, chip)):
-        numbers[f"{metrics.CORE_BUSY}/{core:02}"] = busy
-    return numbers
+    for (engine, component), picojoules in cost.energy_pj.items():
+        task_metrics[f"{metrics.ENERGY_J}/{engine}/{component}"] = picojoules * 1e-12
+    for tensor_class, count in cost.dram_bytes.items():
+        task_metrics[f"{metrics.DRAM_BYTES}/{tensor_class}"] = float(count)
+    for engine, cycles in cost.engine_cycles.items():
+        task_metrics[f"{metrics.CYCLES}/{engine}"] = float(cycles)
+    for core, busy in enumerate(core_busy(cost, chip)):
+        task_metrics[f"{metrics.CORE_BUSY}/{core:02}"] = busy
+    return task_metrics
 
 
 def load_chip(name: str) -> Chip:

@@ -18,14 +18,14 @@ from neurofed.codecs.base import Bytes, Change, Codec, Context, Model, apply_cha
 from neurofed.errors import DataError
 from neurofed.transport.tensors import Array
 
-_REST, _MEMORY = "rest/", "memory/"
+_RESIDUAL_PREFIX, _MEMORY_PREFIX = "rest/", "memory/"
 """Prefixes of stored arrays: the unsent part of the updates, and the codec's own arrays for its next call. No parameter
 has a slash in its name."""
-_UPDATE, _MODEL = "codec-update", "codec-model"
+_UPDATE_STATE, _MODEL_STATE = "codec-update", "codec-model"
 """Names of the stored states."""
 
 
-def activity(numbers: Mapping[str, float], model: Model) -> dict[str, float]:
+def estimate_activity(task_metrics: Mapping[str, float], model: Model) -> dict[str, float]:
     """Estimate how often the elements of each tensor have a non-zero gradient, from the counts of the training.
 
     The gradient of a weight adds up products of an incoming spike and a gradient of the neuron. So its rate is the
@@ -33,21 +33,21 @@ def activity(numbers: Mapping[str, float], model: Model) -> dict[str, float]:
     density alone. A layer whose inputs are not spikes has no count of them; its inputs count as always non-zero.
 
     Args:
-        numbers: the metrics reported with the update, in the order of the layers.
+        task_metrics: the metrics reported with the update, in the order of the layers.
         model: tensors by name. The layer is the last but one part of the name.
 
     Returns:
         A rate for each tensor; empty if nothing was counted.
     """
-    spikes, before, rates = metrics.parts(numbers, metrics.SPIKE_RATE), 1.0, {}
-    for layer, density in metrics.parts(numbers, metrics.GRADIENT_DENSITY).items():
-        rates[layer] = density, density * before
-        before = spikes.get(layer, 1.0)
+    spikes, input_rate, rates = metrics.parts(task_metrics, metrics.SPIKE_RATE), 1.0, {}
+    for layer, density in metrics.parts(task_metrics, metrics.GRADIENT_DENSITY).items():
+        rates[layer] = density, density * input_rate
+        input_rate = spikes.get(layer, 1.0)
     layers = {name: name.rpartition(".")[0].rpartition(".")[2] for name in model}
     return {name: rates[layer][model[name].ndim > 1] for name, layer in layers.items() if layer in rates}
 
 
-class Kept(Protocol):
+class ArrayStore(Protocol):
     """Stores arrays of one run and one part of the data after each round."""
 
     def load(self, name: str) -> Mapping[str, Array]:
@@ -57,19 +57,19 @@ class Kept(Protocol):
         """Save arrays as the state after this round."""
 
 
-class Sender:
+class UpdateEncoder:
     """Encodes the updates of a worker.
 
     Args:
         codec: the codec for updates.
         feedback: fraction of the unsent part that is added to the next update.
-        kept: stores the unsent part.
+        store: stores the unsent part.
     """
 
-    def __init__(self, codec: Codec, feedback: float, kept: Kept) -> None:
-        self._codec, self._feedback, self._kept = codec, feedback, kept
+    def __init__(self, codec: Codec, feedback: float, store: ArrayStore) -> None:
+        self._codec, self._feedback, self._store = codec, feedback, store
 
-    def write(self, model: Model, base: Model, round_number: int, context: Context) -> Bytes:
+    def encode(self, model: Model, base: Model, round_number: int, context: Context) -> Bytes:
         """Encode the change from `base` to `model`, plus the unsent part of earlier updates.
 
         Args:
@@ -82,55 +82,57 @@ class Sender:
             DataError: if the change has infinite or NaN values.
         """
         change = subtract_models(model, base)
-        arrays = self._kept.load(_UPDATE) if not self._codec.lossless else {}
+        arrays = self._store.load(_UPDATE_STATE) if not self._codec.lossless else {}
         if self._feedback:
-            _add(change, _named(arrays, _REST), np.float32(self._feedback))
-        encoded = codecs.write(self._codec, change, round_number, replace(context, memory=_named(arrays, _MEMORY)))
-        state: dict[str, Array] = {_MEMORY + name: array for name, array in encoded.memory.items()}
+            _add_residual(change, _named(arrays, _RESIDUAL_PREFIX), np.float32(self._feedback))
+        encoded = codecs.write(
+            self._codec, change, round_number, replace(context, memory=_named(arrays, _MEMORY_PREFIX))
+        )
+        state: dict[str, Array] = {_MEMORY_PREFIX + name: array for name, array in encoded.memory.items()}
         if self._feedback:
             for name, values in codecs.read(self._codec, encoded.body, base, round_number).items():
-                state[_REST + name] = np.subtract(change[name], values, out=change[name])
+                state[_RESIDUAL_PREFIX + name] = np.subtract(change[name], values, out=change[name])
         if state:
-            self._kept.save(_UPDATE, state)
+            self._store.save(_UPDATE_STATE, state)
         return encoded.body
 
 
-class Holder:
+class DownloadDecoder:
     """Stores the last global model on the worker, so that the aggregator can send changes instead of whole models.
 
     Args:
         codec: the codec for changes of the global model.
-        kept: stores the model.
+        store: stores the model.
         initial: creates the initial model. Each worker can do this by itself, so the first change can refer to it.
     """
 
-    def __init__(self, codec: Codec, kept: Kept, initial: Callable[[], Model]) -> None:
-        self._codec, self._kept, self._initial = codec, kept, initial
+    def __init__(self, codec: Codec, store: ArrayStore, initial: Callable[[], Model]) -> None:
+        self._codec, self._store, self._initial = codec, store, initial
 
-    def keep(self, model: Model) -> None:
+    def save(self, model: Model) -> None:
         """Store a model that was sent whole."""
-        self._kept.save(_MODEL, model)
+        self._store.save(_MODEL_STATE, model)
 
-    def changed(self, change: Bytes, round_number: int, expected: bytes) -> dict[str, Array] | None:
+    def decode(self, change: Bytes, round_number: int, expected_digest: bytes) -> dict[str, Array] | None:
         """Apply a change to the stored model, and store the result.
 
         Args:
             change: the encoded change from the aggregator.
             round_number: the round.
-            expected: digest of the resulting model.
+            expected_digest: digest of the resulting model.
 
         Returns:
             The new model. None if the change belongs to another model than the stored one: then the worker needs the
             whole model.
         """
-        base = self._kept.load(_MODEL) or self._initial()
+        base = self._store.load(_MODEL_STATE) or self._initial()
         try:
             model = apply_change(base, codecs.read(self._codec, change, base, round_number))
         except DataError:  # the change belongs to a model of another shape
             return None
-        if digest(model) != expected:
+        if digest(model) != expected_digest:
             return None
-        self.keep(model)
+        self.save(model)
         return model
 
 
@@ -138,8 +140,8 @@ def _named(arrays: Mapping[str, Array], prefix: str) -> dict[str, Array]:
     return {name.removeprefix(prefix): array for name, array in arrays.items() if name.startswith(prefix)}
 
 
-def _add(change: Change, unsent: Mapping[str, Array], fraction: np.float32) -> None:
+def _add_residual(change: Change, residual: Mapping[str, Array], fraction: np.float32) -> None:
     """Add a fraction of the unsent part of earlier updates to `change`, where the shapes are equal."""
     for name, values in change.items():
-        if name in unsent and unsent[name].shape == values.shape:
-            np.add(values, unsent[name] * fraction, out=values)
+        if name in residual and residual[name].shape == values.shape:
+            np.add(values, residual[name] * fraction, out=values)

@@ -12,7 +12,7 @@ from neuro_engine.network import SpikingNetwork
 
 
 @contextmanager
-def only_late(network: SpikingNetwork, count: int) -> Iterator[frozenset[str]]:
+def freeze_early_layers(network: SpikingNetwork, count: int) -> Iterator[frozenset[str]]:
     """Context manager: freezes all but the last layers. Heads that the host computes are always trained.
 
     Args:
@@ -22,7 +22,7 @@ def only_late(network: SpikingNetwork, count: int) -> Iterator[frozenset[str]]:
     Yields:
         The names that the frozen layers have in a trace.
     """
-    early = _early_layers(network, count)
+    early = _find_early_layers(network, count)
     parameters = [parameter for layer in early for parameter in layer.parameters() if parameter.requires_grad]
     for parameter in parameters:
         parameter.requires_grad_(False)
@@ -38,25 +38,25 @@ def only_late(network: SpikingNetwork, count: int) -> Iterator[frozenset[str]]:
             layer.train()
 
 
-def frozen_names(network: SpikingNetwork, count: int) -> frozenset[str]:
-    """The `state_dict` names of the tensors that `only_late` freezes."""
+def find_frozen_names(network: SpikingNetwork, count: int) -> frozenset[str]:
+    """The `state_dict` names of the tensors that `freeze_early_layers` freezes."""
     early = {
-        id(tensor) for layer in _early_layers(network, count) for tensor in (*layer.parameters(), *layer.buffers())
+        id(tensor) for layer in _find_early_layers(network, count) for tensor in (*layer.parameters(), *layer.buffers())
     }
     return frozenset(name for name, tensor in network.state_dict(keep_vars=True).items() if id(tensor) in early)
 
 
-def _early_layers(network: SpikingNetwork, count: int) -> list[nn.Module]:
-    return [layer for stage in _stages(network.layers)[:-count] for layer in stage] if count else []
+def _find_early_layers(network: SpikingNetwork, count: int) -> list[nn.Module]:
+    return [layer for stage in _list_stages(network.layers)[:-count] for layer in stage] if count else []
 
 
-def _stages(module: nn.Module) -> list[list[nn.Module]]:
+def _list_stages(module: nn.Module) -> list[list[nn.Module]]:
     """The layers with parameters, in the order of their definition. Those of parallel streams share a stage."""
     children = list(module.children())
     if isinstance(module, EngineLayer) or not children:
         return [[module]] if any(parameter.requires_grad for parameter in module.parameters()) else []
-    each = [_stages(child) for child in children]
-    streams = not isinstance(module, Chain | nn.Sequential | nn.ModuleList) and len(set(map(len, each))) == 1
+    child_stages = [_list_stages(child) for child in children]
+    streams = not isinstance(module, Chain | nn.Sequential | nn.ModuleList) and len(set(map(len, child_stages))) == 1
     if streams and all(isinstance(child, Chain) for child in children):
-        return [[layer for stage in stages for layer in stage] for stages in zip(*each, strict=True)]
-    return [stage for stages in each for stage in stages]
+        return [[layer for stage in stages for layer in stage] for stages in zip(*child_stages, strict=True)]
+    return [stage for stages in child_stages for stage in stages]

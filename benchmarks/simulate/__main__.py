@@ -55,7 +55,7 @@ def simulator_rounds_s(folder: Path, net: str, clients: int, rounds: int, *, tra
         rounds,
         tracing,
     )
-    plan = simulation.Plan(clients, [CHIP])
+    plan = simulation.SimulationOptions(clients, [CHIP])
     run = simulation.begin(folder, run_spec, plan)
     stamps: list[float] = []
 

@@ -21,7 +21,7 @@ from neurofed.transport.record_names import PROXIMAL_MU
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import NOTHING, Model, Rule, Update
 from server.aggregation.fedavg import FEDAVG
-from worker.gradient_correction import Controlled, add_proximal_term
+from worker.gradient_correction import ScaffoldCorrection, add_proximal_term
 from worker.trainer import Trainer
 from workloads.base import FederatedTask
 from workloads.parameters import state_arrays
@@ -70,7 +70,7 @@ class LocalFederation(Generic[TaskT]):
             state = rule.init(model, self.workers, memory)
             sent = memory or rule.memory(state)
             for partition in range(self.workers):
-                correction = Controlled(sent, controls[partition]) if rule.sends_memory else None
+                correction = ScaffoldCorrection(sent, controls[partition]) if rule.sends_memory else None
                 prepare = partial(_correct_gradients, correction, rule.client.get(PROXIMAL_MU, 0.0))
                 result = self.trainer.train(
                     dict(model), partition, self.workers, round_number, ignore_progress, prepare=prepare
@@ -78,7 +78,7 @@ class LocalFederation(Generic[TaskT]):
                 change = NOTHING
                 if correction:
                     change, controls[partition] = correction.result()
-                state = rule.add(state, Update(result.arrays, int(result.numbers[metrics.NUM_EXAMPLES]), change))
+                state = rule.add(state, Update(result.arrays, int(result.metrics[metrics.NUM_EXAMPLES]), change))
             model, memory = rule.finish(state), rule.memory(state)
         return model
 
@@ -90,7 +90,9 @@ class LocalFederation(Generic[TaskT]):
         return model
 
 
-def _correct_gradients(correction: Controlled | None, mu: float, network: SpikingNetwork, optimizer: Optimizer) -> None:
+def _correct_gradients(
+    correction: ScaffoldCorrection | None, mu: float, network: SpikingNetwork, optimizer: Optimizer
+) -> None:
     if correction:
         correction.attach(network, optimizer)
     add_proximal_term(optimizer, mu)

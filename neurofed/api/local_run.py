@@ -118,7 +118,7 @@ def _require_examples(data: LocalData, run_spec: RunSpec) -> None:
     from server.own_data import Participants
     from workloads.own_data import summarize_folder
 
-    kinds, unusable = Participants.of(run_spec).kinds, []
+    kinds, unusable = Participants.from_run(run_spec).kinds, []
     for folder in (data.folder / f"worker-{index}" for index in range(run_spec.workers)):
         try:
             content = summarize_folder(folder)

@@ -85,7 +85,7 @@ def simulate(
             per_round = per_round or planned
         run_spec = to_spec(_set_clients(options, clients, per_round))
         validation.check(run_spec, chips)
-        plan = simulation.Plan(
+        plan = simulation.SimulationOptions(
             per_round or run_spec.workers, chips, deadline_s, _read_population(population, run_spec.workers, chips)
         )
         simulation.check(run_spec, plan)

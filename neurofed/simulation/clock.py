@@ -14,7 +14,7 @@ _NAME, _RUN = "simulator", "clock"
 
 
 @dataclass(slots=True)
-class Clock:
+class SimulatedClock:
     """The simulated time, and totals of the clients so far.
 
     Attributes:
@@ -34,7 +34,7 @@ class Clock:
     lost_j: float = 0.0
 
 
-class Clocks:
+class ClockStore:
     """The saved clocks of the newest rounds.
 
     Args:
@@ -44,11 +44,11 @@ class Clocks:
     def __init__(self, folder: Path) -> None:
         self._store = StateStore(folder / "state" / _NAME)
 
-    def load(self, after_round: int) -> Clock:
+    def load(self, after_round: int) -> SimulatedClock:
         """The clock after a round; a new one after round 0."""
         state = self._store.load(_RUN, _NAME, after_round + 1)
-        return Clock(**state.facts) if state else Clock()
+        return SimulatedClock(**state.facts) if state else SimulatedClock()
 
-    def save(self, round_number: int, clock: Clock) -> None:
+    def save(self, round_number: int, clock: SimulatedClock) -> None:
         """Save the clock after a round."""
         self._store.save(_RUN, _NAME, State(round_number, facts=asdict(clock)))

@@ -16,11 +16,11 @@ from flwr.supercore.run import Run as FlowerRun
 
 from neurofed import flower, metrics
 from neurofed.errors import ConfigError, DataError, NotEnoughWorkersError
-from neurofed.simulation.clock import Clock, Clocks
-from neurofed.simulation.pool import Job, Workers
+from neurofed.simulation.clock import ClockStore, SimulatedClock
+from neurofed.simulation.pool import ClientTask, TaskExecutor
 from neurofed.simulation.population import Client, Population
 from neurofed.transport.record_names import EVALUATE, METRICS
-from server.rounds.grid import round_of
+from server.rounds.grid import read_round
 
 
 class SimulatedGrid(Grid):
@@ -28,27 +28,27 @@ class SimulatedGrid(Grid):
 
     Args:
         population: the clients.
-        workers: does the tasks.
-        clocks: saves the simulated time.
+        executor: does the tasks.
+        clock_store: saves the simulated time.
         clock: the time after the last saved round.
-        needed: number of available clients to start a round.
-        enough: number of updates that end a round, in the order of simulated time; 0 means all.
+        min_clients: number of available clients to start a round.
+        target_updates: number of updates that end a round, in the order of simulated time; 0 means all.
         deadline_s: how long a task may take, in simulated time.
     """
 
     def __init__(
         self,
         population: Population,
-        workers: Workers,
-        clocks: Clocks,
-        clock: Clock,
+        executor: TaskExecutor,
+        clock_store: ClockStore,
+        clock: SimulatedClock,
         *,
-        needed: int,
-        enough: int = 0,
+        min_clients: int,
+        target_updates: int = 0,
         deadline_s: float = math.inf,
     ) -> None:
-        self._population, self._workers, self._clocks, self.clock = population, workers, clocks, clock
-        self._needed, self._enough, self._deadline_s = needed, enough, deadline_s
+        self._population, self._executor, self._clock_store, self.clock = population, executor, clock_store, clock
+        self._min_clients, self._target_updates, self._deadline_s = min_clients, target_updates, deadline_s
         self._clients = {client.node_id: client for client in population.clients}
 
     # -- Flower's interface
@@ -73,7 +73,7 @@ class SimulatedGrid(Grid):
 
     def get_nodes(self) -> Iterable[NodeInfo]:
         """The available clients."""
-        return [NodeInfo(node_id=client.node_id, name=client.name) for client in self._there()]
+        return [NodeInfo(node_id=client.node_id, name=client.name) for client in self._list_available()]
 
     def push_messages(self, messages: Iterable[Message]) -> Iterable[str]:
         """Not possible, because simulated rounds do not overlap."""
@@ -87,121 +87,123 @@ class SimulatedGrid(Grid):
         """Simulate the clients. Iterate over the result to get their replies."""
         messages = list(messages)
         scores = all(message.metadata.message_type == EVALUATE for message in messages)
-        return self._scored(messages) if scores else self._exchange(messages)
+        return self._evaluate(messages) if scores else self._train(messages)
 
     # -- time
 
-    def _there(self) -> list[Client]:
+    def _list_available(self) -> list[Client]:
         population = self._population
-        return list(population.clients) if population.always_there else population.present(self.clock.now_s)
+        return list(population.clients) if population.always_available else population.list_available(self.clock.now_s)
 
-    def gather(self) -> None:
+    def await_clients(self) -> None:
         """Before a round, advance the time until enough clients are available.
 
         Raises:
             NotEnoughWorkersError: if no client will come.
         """
         clock, population = self.clock, self._population
-        if population.always_there:
+        if population.always_available:
             return
         horizon_s = clock.now_s + (population.period_s or math.inf)
-        there = population.present(clock.now_s)
-        while len(there) < self._needed:
-            next_s = population.next_arrival_s(clock.now_s)
+        available = population.list_available(clock.now_s)
+        while len(available) < self._min_clients:
+            next_s = population.find_next_arrival_s(clock.now_s)
             if next_s > horizon_s or next_s == math.inf:
                 break
             clock.waited_s += next_s - clock.now_s
             clock.now_s = next_s
-            there = population.present(next_s)
-        if not there:
+            available = population.list_available(next_s)
+        if not available:
             raise NotEnoughWorkersError(
-                f"expected {self._needed} clients after {clock.now_s:g} s of simulated time, but none are "
+                f"expected {self._min_clients} clients after {clock.now_s:g} s of simulated time, but none are "
                 "available, and none will come: change `online` or the trace in the population file"
             )
 
-    def _scored(self, messages: list[Message]) -> Iterator[Message]:
+    def _evaluate(self, messages: list[Message]) -> Iterator[Message]:
         """Scores of a model. They take no simulated time. Clients that have dropped out of the round give none."""
         requests = {message.metadata.dst_node_id: message for message in messages}
-        jobs = [
-            Job(client, message.content, EVALUATE, round_of(message))
+        tasks = [
+            ClientTask(client, message.content, EVALUATE, read_round(message))
             for node_id, message in requests.items()
-            if not self._population.drops_out(client := self._clients[node_id], round_of(message))
+            if not self._population.drops_out(client := self._clients[node_id], read_round(message))
         ]
-        for job, outcome in self._workers.each(jobs):
-            request = requests[job.client.node_id]
+        for task, outcome in self._executor.run_tasks(tasks):
+            request = requests[task.client.node_id]
             if isinstance(outcome, str):
                 yield flower.reply_message(request, None, outcome)
             else:
                 yield flower.reply_message(request, flower.unpack_metrics(outcome))
 
-    def _exchange(self, messages: list[Message]) -> Iterator[Message]:
+    def _train(self, messages: list[Message]) -> Iterator[Message]:
         """Replies: with `enough`, in the order of simulated time, else in the order of computation."""
         requests = {message.metadata.dst_node_id: message for message in messages}
-        number, taken_s = round_of(messages[0]), 0.0
-        replies = self._played(requests, number)
+        round_number, taken_s = read_round(messages[0]), 0.0
+        replies = self._simulate_tasks(requests, round_number)
         try:
-            for done_s, reply in sorted(replies, key=_by_time) if self._enough else replies:
+            for done_s, reply in sorted(replies, key=_get_arrival_order) if self._target_updates else replies:
                 taken_s = max(taken_s, done_s)
                 yield reply
         finally:
             self.clock.now_s += taken_s
-            self._clocks.save(number, self.clock)
+            self._clock_store.save(round_number, self.clock)
 
-    def _played(self, requests: dict[int, Message], number: int) -> Iterator[tuple[float, Message]]:
+    def _simulate_tasks(self, requests: dict[int, Message], round_number: int) -> Iterator[tuple[float, Message]]:
         """Each reply with its simulated time. An error comes when the aggregator would notice it."""
-        jobs = []
+        tasks = []
         for node_id, message in requests.items():
             client = self._clients[node_id]
-            if self._population.drops_out(client, number):
+            if self._population.drops_out(client, round_number):
                 self.clock.dropped += 1
-                yield 0.0, _gone(message, "dropped out")
+                yield 0.0, _reply_unavailable(message, "dropped out")
             else:
-                jobs.append(Job(client, message.content, message.metadata.message_type, number))
-        for job, outcome in self._workers.each(jobs):
-            request = requests[job.client.node_id]
+                tasks.append(ClientTask(client, message.content, message.metadata.message_type, round_number))
+        for task, outcome in self._executor.run_tasks(tasks):
+            request = requests[task.client.node_id]
             if isinstance(outcome, str):
                 yield 0.0, flower.reply_message(request, None, outcome)
             else:
-                yield self._timed(request, job.client, _with_link(flower.unpack_metrics(outcome), job.client))
+                yield self._time_reply(
+                    request, task.client, _apply_client_link(flower.unpack_metrics(outcome), task.client)
+                )
 
-    def _timed(self, request: Message, client: Client, records: RecordDict) -> tuple[float, Message]:
+    def _time_reply(self, request: Message, client: Client, records: RecordDict) -> tuple[float, Message]:
         """A result and its time, or the reason why it does not arrive."""
-        numbers = flower.metric_records(records).get(METRICS, MetricRecord())
+        task_metrics = flower.metric_records(records).get(METRICS, MetricRecord())
         moved_bytes = flower.size_bytes(request.content) + flower.size_bytes(records)
-        took_s = _number(numbers, metrics.CHIP_S)
-        if rate := _number(numbers, metrics.LINK_BYTES_PER_S):
+        took_s = _read_metric(task_metrics, metrics.CHIP_S)
+        if rate := _read_metric(task_metrics, metrics.LINK_BYTES_PER_S):
             took_s += moved_bytes / rate
-        stays_s = self._population.stays_s(client, self.clock.now_s)
+        stays_s = self._population.compute_stay_s(client, self.clock.now_s)
         if took_s <= min(stays_s, self._deadline_s):
             return took_s, flower.reply_message(request, records)
-        self.clock.lost_j += _number(numbers, metrics.ENERGY_J)
+        self.clock.lost_j += _read_metric(task_metrics, metrics.ENERGY_J)
         if stays_s < self._deadline_s:
             self.clock.left += 1
-            return stays_s, _gone(request, f"left after {stays_s:g} s, but the task takes {took_s:g} s")
+            return stays_s, _reply_unavailable(request, f"left after {stays_s:g} s, but the task takes {took_s:g} s")
         self.clock.late += 1
         reason = f"missed the deadline of {self._deadline_s:g} s: the task takes {took_s:g} s"
         return self._deadline_s, flower.reply_message(request, None, reason)
 
 
-def _by_time(done: tuple[float, Message]) -> tuple[float, int]:
+def _get_arrival_order(done: tuple[float, Message]) -> tuple[float, int]:
     return done[0], done[1].metadata.src_node_id
 
 
-def _number(numbers: MetricRecord, name: str) -> float:
-    value = numbers.get(name, 0.0)
+def _read_metric(task_metrics: MetricRecord, name: str) -> float:
+    value = task_metrics.get(name, 0.0)
     return float(value) if isinstance(value, int | float) and math.isfinite(value) else 0.0
 
 
-def _with_link(records: RecordDict, client: Client) -> RecordDict:
+def _apply_client_link(records: RecordDict, client: Client) -> RecordDict:
     """The metrics of a client, with its own link instead of its chip's."""
-    numbers = flower.metric_records(records).get(METRICS)
-    if numbers is not None:
+    task_metrics = flower.metric_records(records).get(METRICS)
+    if task_metrics is not None:
         if client.link_bytes_per_s:
-            numbers[metrics.LINK_BYTES_PER_S] = client.link_bytes_per_s
+            task_metrics[metrics.LINK_BYTES_PER_S] = client.link_bytes_per_s
         if client.link_pj_per_bit:
-            numbers[metrics.LINK_PJ_PER_BIT] = client.link_pj_per_bit
+            task_metrics[metrics.LINK_PJ_PER_BIT] = client.link_pj_per_bit
     return records
 
 
-def _gone(request: Message, reason: str) -> Message:
+def _reply_unavailable(request: Message, reason: str) -> Message:
     return flower.reply_message(request, None, reason, flower.ERROR_NODE_UNAVAILABLE)

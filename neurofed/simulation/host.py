@@ -11,7 +11,7 @@ from neurofed import flower
 from neurofed.local_fleet import LocalData
 from neurofed.simulation.population import Client
 from worker.client_app import build_app
-from worker.own_data import FOLDER
+from worker.own_data import FOLDER_PREFIX
 
 _RUN_NUMBER = 1
 """Flower's number of the run. Any number works, because there is only one run in this process."""
@@ -22,7 +22,7 @@ def state_folder(folder: Path, client: Client) -> Path:
     return folder / "state" / client.name
 
 
-class Host:
+class ClientHost:
     """A ClientApp that acts as one client after the other.
 
     Args:
@@ -32,7 +32,7 @@ class Host:
     """
 
     def __init__(self, folder: Path, check: Callable[[], None] = lambda: None, data: LocalData | None = None) -> None:
-        def report(_done: int, _steps: int, _numbers: Mapping[str, float]) -> None:
+        def report(_done: int, _steps: int, _metrics: Mapping[str, float]) -> None:
             check()
 
         self._folder, self._data, self._app = folder, data, build_app(report)
@@ -49,13 +49,13 @@ class Host:
         Returns:
             The reply.
         """
-        place: UserConfig = {
+        node_config: UserConfig = {
             "state-dir": str(state_folder(self._folder, client)),
             "run-id": self._folder.name,
             "chip": client.chip,
         }
         if self._data:
-            place[f"{FOLDER}{self._data.name}"] = str(self._data.folder / client.name)
+            node_config[f"{FOLDER_PREFIX}{self._data.name}"] = str(self._data.folder / client.name)
         flower.set_identity(_RUN_NUMBER, client.node_id)
         try:
             message = flower.task_message(
@@ -66,6 +66,9 @@ class Host:
                 kind=kind,
                 group=str(round_number),
             )
-            return self._app(message, Context(_RUN_NUMBER, client.node_id, place, RecordDict(), {})).content
+            return self._app(message, Context(_RUN_NUMBER, client.node_id, node_config, RecordDict(), {})).content
         finally:
             flower.set_identity(_RUN_NUMBER, flower.SERVER_NODE_ID)
+
+
+Host = ClientHost  # its earlier name

@@ -32,9 +32,9 @@ from neurofed.errors import ConfigError
 from neurofed.storage.text_files import read_numbers, read_toml
 
 Windows = tuple[tuple[float, float], ...]
-_DROPOUT, _SHIFT = 301, 302
+_DROPOUT_STREAM, _SHIFT_STREAM = 301, 302
 """Numbers of the random streams. They follow the seed, so that the streams differ."""
-_GROUP: Mapping[str, Any] = {
+_GROUP_DEFAULTS: Mapping[str, Any] = {
     "count": 1,
     "chip": "",
     "link_bytes_per_s": 0.0,
@@ -52,7 +52,7 @@ class Client:
     """A simulated client.
 
     Attributes:
-        number: its number, from 0.
+        index: its number, from 0.
         chip: the chip it emulates.
         link_bytes_per_s: bandwidth of its link; 0 means the chip's link.
         link_pj_per_bit: energy of its link; 0 means the chip's link.
@@ -60,7 +60,7 @@ class Client:
         windows: when it is available, in seconds of the period; empty means always.
     """
 
-    number: int
+    index: int
     chip: str
     link_bytes_per_s: float = 0.0
     link_pj_per_bit: float = 0.0
@@ -70,12 +70,12 @@ class Client:
     @property
     def name(self) -> str:
         """Its name, the same as of a worker of `neurofed run`."""
-        return f"worker-{self.number}"
+        return f"worker-{self.index}"
 
     @property
     def node_id(self) -> int:
         """Its node id in Flower."""
-        return self.number + _FIRST_NODE_ID
+        return self.index + _FIRST_NODE_ID
 
 
 class Population:
@@ -95,65 +95,65 @@ class Population:
         self, count: int, chips: Sequence[str], seed: int, description: Mapping[str, Any] | None = None
     ) -> None:
         data = dict(description or {})
-        self._seed, self.period_s = seed, _number(data, "period_s", 0.0)
+        self._seed, self.period_s = seed, _read_number(data, "period_s", 0.0)
         self._traces: Mapping[str, Any] = data.get("windows", {})
         _require_known(data, ("period_s", "windows", "clients"))
         tables = data.get("clients", [{}])
         if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
             raise ConfigError(f"population: expected at least one table [[clients]], got clients = {tables!r}")
-        groups = [_group(table) for table in tables]
+        groups = [_parse_group(table) for table in tables]
         turns = [group for group in groups for _ in range(group["count"])]
         self.clients = tuple(
-            self._client(number, turns[number % len(turns)], chips[number % len(chips)]) for number in range(count)
+            self._create_client(index, turns[index % len(turns)], chips[index % len(chips)]) for index in range(count)
         )
 
-    def _client(self, number: int, group: Mapping[str, Any], chip: str) -> Client:
+    def _create_client(self, index: int, group: Mapping[str, Any], chip: str) -> Client:
         shift_s = 0.0
         if group["shift_s"]:
-            shift_s = float(self._rng(_SHIFT, number).uniform(-group["shift_s"], group["shift_s"]))
-        windows = self._traces.get(str(number), group["online"])
+            shift_s = float(self._rng(_SHIFT_STREAM, index).uniform(-group["shift_s"], group["shift_s"]))
+        windows = self._traces.get(str(index), group["online"])
         return Client(
-            number,
+            index,
             group["chip"] or chip,
             group["link_bytes_per_s"],
             group["link_pj_per_bit"],
             group["dropout"],
-            _windows(windows, 0.0 if str(number) in self._traces else shift_s, self.period_s),
+            _parse_windows(windows, 0.0 if str(index) in self._traces else shift_s, self.period_s),
         )
 
     def _rng(self, *position: int) -> np.random.Generator:
         return np.random.default_rng([self._seed, *position])
 
     @property
-    def always_there(self) -> bool:
+    def always_available(self) -> bool:
         """Whether all clients are always available."""
         return not any(client.windows for client in self.clients)
 
     def drops_out(self, client: Client, round_number: int) -> bool:
         """Whether a client does not answer in a round."""
-        return client.dropout > 0 and self._rng(_DROPOUT, round_number, client.number).random() < client.dropout
+        return client.dropout > 0 and self._rng(_DROPOUT_STREAM, round_number, client.index).random() < client.dropout
 
-    def stays_s(self, client: Client, now_s: float) -> float:
+    def compute_stay_s(self, client: Client, now_s: float) -> float:
         """How long a client stays available: 0 if it is not, infinity if it never leaves."""
         if not client.windows:
             return math.inf
-        at_s = self._within(now_s)
+        at_s = self._wrap_to_period(now_s)
         return max((end_s - at_s for begin_s, end_s in client.windows if begin_s <= at_s < end_s), default=0.0)
 
-    def present(self, now_s: float) -> list[Client]:
+    def list_available(self, now_s: float) -> list[Client]:
         """The available clients."""
-        return [client for client in self.clients if self.stays_s(client, now_s) > 0]
+        return [client for client in self.clients if self.compute_stay_s(client, now_s) > 0]
 
-    def next_arrival_s(self, now_s: float) -> float:
+    def find_next_arrival_s(self, now_s: float) -> float:
         """When the next client becomes available; infinity if none will."""
-        at_s = self._within(now_s)
+        at_s = self._wrap_to_period(now_s)
         begins = [begin_s for client in self.clients for begin_s, _ in client.windows]
         later = [begin_s - at_s for begin_s in begins if begin_s > at_s]
         if self.period_s:
             later += [begin_s - at_s + self.period_s for begin_s in begins]
         return now_s + min(later, default=math.inf)
 
-    def _within(self, now_s: float) -> float:
+    def _wrap_to_period(self, now_s: float) -> float:
         return now_s % self.period_s if self.period_s else now_s
 
 
@@ -165,11 +165,11 @@ def read(path: Path) -> dict[str, Any]:
     """
     data = read_toml(path, "a population in TOML")
     if trace := data.pop("trace", None):
-        data["windows"] = _trace(path.parent / str(trace))
+        data["windows"] = _read_trace(path.parent / str(trace))
     return data
 
 
-def _trace(path: Path) -> dict[str, list[list[float]]]:
+def _read_trace(path: Path) -> dict[str, list[list[float]]]:
     windows: dict[str, list[list[float]]] = {}
     for line, row in read_numbers(path, "a trace of lines CLIENT,BEGIN_S,END_S"):
         try:
@@ -180,11 +180,11 @@ def _trace(path: Path) -> dict[str, list[list[float]]]:
     return windows
 
 
-def _group(table: Mapping[str, Any]) -> dict[str, Any]:
-    _require_known(table, tuple(_GROUP))
-    group = {**_GROUP, **table}
+def _parse_group(table: Mapping[str, Any]) -> dict[str, Any]:
+    _require_known(table, tuple(_GROUP_DEFAULTS))
+    group = {**_GROUP_DEFAULTS, **table}
     for name in ("link_bytes_per_s", "link_pj_per_bit", "dropout", "shift_s"):
-        group[name] = _number(group, name, 0.0)
+        group[name] = _read_number(group, name, 0.0)
     if group["dropout"] > 1:
         raise ConfigError(f"dropout: expected a probability from 0 to 1, got {group['dropout']:g}")
     if type(group["count"]) is not int or not 1 <= group["count"] <= _MAX_COUNT:  # `true` is an int in Python
@@ -194,26 +194,26 @@ def _group(table: Mapping[str, Any]) -> dict[str, Any]:
     return group
 
 
-def _windows(pairs: Any, shift_s: float, period_s: float) -> Windows:
+def _parse_windows(pairs: Any, shift_s: float, period_s: float) -> Windows:
     """Shift and sort windows. A window beyond the end of the period continues at its beginning."""
     try:
-        moved = [(float(begin_s) + shift_s, float(end_s) + shift_s) for begin_s, end_s in pairs]
+        shifted = [(float(begin_s) + shift_s, float(end_s) + shift_s) for begin_s, end_s in pairs]
     except (TypeError, ValueError, OverflowError):
         raise ConfigError(f"online: expected pairs [BEGIN_S, END_S], got {pairs!r}") from None
-    if not all(math.isfinite(begin_s) and begin_s < end_s < math.inf for begin_s, end_s in moved):
+    if not all(math.isfinite(begin_s) and begin_s < end_s < math.inf for begin_s, end_s in shifted):
         raise ConfigError(f"online: expected pairs [BEGIN_S, END_S] with BEGIN_S before END_S, got {pairs!r}")
     if not period_s:
-        return tuple(sorted(moved))
-    whole = []
-    for begin_s, end_s in moved:
+        return tuple(sorted(shifted))
+    wrapped = []
+    for begin_s, end_s in shifted:
         length_s, begin_s = min(end_s - begin_s, period_s), begin_s % period_s  # noqa: PLW2901 (time within the period)
-        whole.append((begin_s, min(begin_s + length_s, period_s)))
+        wrapped.append((begin_s, min(begin_s + length_s, period_s)))
         if begin_s + length_s > period_s:
-            whole.append((0.0, begin_s + length_s - period_s))
-    return tuple(sorted(whole))
+            wrapped.append((0.0, begin_s + length_s - period_s))
+    return tuple(sorted(wrapped))
 
 
-def _number(table: Mapping[str, Any], name: str, default: float) -> float:
+def _read_number(table: Mapping[str, Any], name: str, default: float) -> float:
     value = table.get(name, default)
     if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value <= sys.float_info.max:
         raise ConfigError(f"{name}: expected a finite number of at least 0, got {value!r}")

@@ -16,10 +16,10 @@ from typing import Any
 from neurofed.compatibility import RunSetup, require_compatible
 from neurofed.errors import ConfigError, DataError, RunNotFoundError, StoppedError
 from neurofed.local_fleet import LocalData, count_processes_per_device, require_same_data
-from neurofed.simulation.clock import Clock, Clocks
+from neurofed.simulation.clock import ClockStore, SimulatedClock
 from neurofed.simulation.grid import SimulatedGrid
-from neurofed.simulation.own_data import agreed_on
-from neurofed.simulation.pool import Here, Pool, Workers
+from neurofed.simulation.own_data import _describe_data
+from neurofed.simulation.pool import InProcessExecutor, ProcessExecutor, TaskExecutor
 from neurofed.simulation.population import Population
 from neurofed.storage.files import write_atomically
 from neurofed.v1.control_pb2 import RunSpec
@@ -32,15 +32,15 @@ from server.runs.joining import describe_device_change
 from server.runs.run import Run
 from workloads import device
 
-__all__ = ["Plan", "Run", "begin", "check", "most_processes", "resume", "train"]
+__all__ = ["Run", "SimulationOptions", "begin", "check", "most_processes", "resume", "train"]
 
-FILE = "simulation.json"
+SIMULATION_FILE = "simulation.json"
 _RUN_NUMBER = 1
 _CLIENTS = "the simulation"
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class SimulationOptions:
     """The options of a simulation, besides those of the run.
 
     Attributes:
@@ -56,23 +56,23 @@ class Plan:
     population: Mapping[str, Any] = field(default_factory=dict)
 
 
-def check(wish: RunSpec, plan: Plan) -> None:
+def check(spec: RunSpec, options: SimulationOptions) -> None:
     """Check the options before any file is read or written.
 
     Raises:
         ConfigError: if an option works only with real clients, or the population is wrong.
     """
-    require_compatible(wish, RunSetup(engine="simulation"))
-    _population(wish, plan)
+    require_compatible(spec, RunSetup(engine="simulation"))
+    _create_population(spec, options)
 
 
-def begin(folder: Path, wish: RunSpec, plan: Plan, data: LocalData | None = None) -> Run:
+def begin(folder: Path, spec: RunSpec, options: SimulationOptions, data: LocalData | None = None) -> Run:
     """Start a new run.
 
     Args:
         folder: folder of the run.
-        wish: what to train.
-        plan: options of the simulation.
+        spec: what to train.
+        options: options of the simulation.
         data: the clients' private data; None means the workload's public data.
 
     Raises:
@@ -80,16 +80,16 @@ def begin(folder: Path, wish: RunSpec, plan: Plan, data: LocalData | None = None
         RunStateError: if a run with this name exists.
         StorageError: if the folder cannot be written.
     """
-    check(wish, plan)
-    agreed = agreed_on(wish, data, _population(wish, plan).clients) if data else []
-    run = new_run(folder, wish, data.tests if data else {})
+    check(spec, options)
+    agreed = _describe_data(spec, data, _create_population(spec, options).clients) if data else []
+    run = new_run(folder, spec, data.tests if data else {})
     for payload in agreed:
         run.log.emit(payload)
-    _write(folder, {"plan": asdict(plan)})
+    _write(folder, {"plan": asdict(options)})
     return run
 
 
-def resume(folder: Path, data: LocalData | None = None) -> tuple[Run, Plan]:
+def resume(folder: Path, data: LocalData | None = None) -> tuple[Run, SimulationOptions]:
     """Continue a run from its newest checkpoint.
 
     Args:
@@ -103,25 +103,27 @@ def resume(folder: Path, data: LocalData | None = None) -> tuple[Run, Plan]:
         RunStateError: if another process is writing to the run.
     """
     try:
-        plan = Plan(**json.loads((folder / FILE).read_text())["plan"])
+        options = SimulationOptions(**json.loads((folder / SIMULATION_FILE).read_text())["plan"])
     except FileNotFoundError:
-        raise RunNotFoundError(f"expected a simulated run in {folder}, got no {FILE}") from None
+        raise RunNotFoundError(f"expected a simulated run in {folder}, got no {SIMULATION_FILE}") from None
     except (OSError, ValueError, KeyError, TypeError) as error:
-        raise DataError(f"{folder / FILE}: expected a file of `neurofed simulate`, got an error: {error}") from None
+        raise DataError(
+            f"{folder / SIMULATION_FILE}: expected a file of `neurofed simulate`, got an error: {error}"
+        ) from None
     run = Run(folder, data.tests if data else {})
     try:
         require_same_data(run.snapshot.spec, data.name if data else "")
     except ConfigError:
         run.log.close()
         raise
-    run.take_up()
+    run.take_over()
     run.resume(training=False)
-    return run, plan
+    return run, options
 
 
 def train(
     run: Run,
-    plan: Plan,
+    options: SimulationOptions,
     processes: int = 1,
     data: LocalData | None = None,
     devices: Sequence[str] = ("cpu",),
@@ -130,7 +132,7 @@ def train(
 
     Args:
         run: from `begin` or `resume`.
-        plan: options of the simulation.
+        options: options of the simulation.
         processes: number of processes for training; 1 means this process.
         data: the clients' private data.
         devices: the device of each process, in turn; the aggregator evaluates on the first.
@@ -147,44 +149,44 @@ def train(
 
     torch.set_num_threads(1)
     spare_compiler()
-    on_first = count_processes_per_device(devices, processes)[devices[0]] if processes > 1 else 1
-    used = device.use(devices[0], on_first)
-    _compare_devices(run, used)
-    wish = run.snapshot.spec
-    population = _population(wish, plan)
-    clocks = Clocks(run.folder)
-    safe = CheckpointStore(run.folder / "checkpoints").newest()
-    clock = clocks.load(safe.round_number if safe else 0)
-    del safe
+    processes_on_first = count_processes_per_device(devices, processes)[devices[0]] if processes > 1 else 1
+    device_name = device.use(devices[0], processes_on_first)
+    _compare_devices(run, device_name)
+    spec = run.snapshot.spec
+    population = _create_population(spec, options)
+    clock_store = ClockStore(run.folder)
+    checkpoint = CheckpointStore(run.folder / "checkpoints").newest()
+    clock = clock_store.load(checkpoint.round_number if checkpoint else 0)
+    del checkpoint
 
     def work() -> None:
-        workers = _workers(run, population, processes, data, devices)
+        executor = _create_executor(run, population, processes, data, devices)
         try:
             grid = SimulatedGrid(
                 population,
-                workers,
-                clocks,
+                executor,
+                clock_store,
                 clock,
-                needed=plan.per_round,
-                enough=wish.updates,
-                deadline_s=plan.deadline_s or math.inf,
+                min_clients=options.per_round,
+                target_updates=spec.updates,
+                deadline_s=options.deadline_s or math.inf,
             )
             chips = {client.name: client.chip for client in population.clients}
             services = run.services
 
             def between_rounds() -> None:
                 services.between_rounds()
-                grid.gather()
+                grid.await_clients()
 
-            grid.gather()
+            grid.await_clients()
             observed = ObservedGrid(grid, run.log.emit, chips)
-            run_app(replace(services, between_rounds=between_rounds), observed, wish, _RUN_NUMBER)
+            run_app(replace(services, between_rounds=between_rounds), observed, spec, _RUN_NUMBER)
         finally:
-            workers.close()
+            executor.close()
 
-    run.carry_out(work)
-    outcome = {"processes": processes, **_told(clock)}
-    _write(run.folder, {"plan": asdict(plan), "device": used, "outcome": outcome})
+    run.train_with(work)
+    outcome = {"processes": processes, **_summarize_clock(clock)}
+    _write(run.folder, {"plan": asdict(options), "device": device_name, "outcome": outcome})
     return outcome
 
 
@@ -194,16 +196,16 @@ def most_processes(per_round: int, devices: Sequence[str] = ("cpu",)) -> int:
     return max(1, min(fitting, per_round))
 
 
-def _workers(
+def _create_executor(
     run: Run, population: Population, processes: int, data: LocalData | None, devices: Sequence[str]
-) -> Workers:
-    check = _stopper(run)
+) -> TaskExecutor:
+    check = _create_stop_check(run)
     if processes == 1:
-        return Here(run.folder, check, data)
-    return Pool(run.folder, population, processes, check, data, devices)
+        return InProcessExecutor(run.folder, check, data)
+    return ProcessExecutor(run.folder, population, processes, check, data, devices)
 
 
-def _stopper(run: Run) -> Callable[[], None]:
+def _create_stop_check(run: Run) -> Callable[[], None]:
     def check() -> None:
         if run.stopping:
             raise StoppedError("the run was stopped")
@@ -211,22 +213,24 @@ def _stopper(run: Run) -> Callable[[], None]:
     return check
 
 
-def _compare_devices(run: Run, used: str) -> None:
+def _compare_devices(run: Run, device_name: str) -> None:
     """Store the device of the simulation. Tell the user if earlier rounds ran on another one."""
-    told = json.loads((run.folder / FILE).read_text())
-    if run.snapshot.rounds and (text := describe_device_change({_CLIENTS: told.get("device", "")}, {_CLIENTS: used})):
+    stored = json.loads((run.folder / SIMULATION_FILE).read_text())
+    if run.snapshot.rounds and (
+        text := describe_device_change({_CLIENTS: stored.get("device", "")}, {_CLIENTS: device_name})
+    ):
         run.log.emit(RunNoted(text=text))
-    _write(run.folder, {**told, "device": used})
+    _write(run.folder, {**stored, "device": device_name})
 
 
-def _population(wish: RunSpec, plan: Plan) -> Population:
-    return Population(wish.workers, plan.chips, wish.seed, plan.population)
+def _create_population(spec: RunSpec, options: SimulationOptions) -> Population:
+    return Population(spec.workers, options.chips, spec.seed, options.population)
 
 
-def _told(clock: Clock) -> dict[str, Any]:
+def _summarize_clock(clock: SimulatedClock) -> dict[str, Any]:
     """The results on the clock, all modelled."""
     return {f"{key}_modelled" if key.endswith(("_s", "_j")) else key: value for key, value in asdict(clock).items()}
 
 
 def _write(folder: Path, data: Mapping[str, Any]) -> None:
-    write_atomically(folder / FILE, (json.dumps(data, indent=1) + "\n").encode())
+    write_atomically(folder / SIMULATION_FILE, (json.dumps(data, indent=1) + "\n").encode())

@@ -20,18 +20,18 @@ ROUND_STATE = "round-state/1"
 """The worker continues from the state that a task names. `server.runs.outdated` lists what else came with this."""
 CAPABILITIES = frozenset({NUMERICS, OWN_DATA, ROUND_STATE, *(f"codec/{name}" for name in spec.CODECS)})
 REQUIRED = frozenset({NUMERICS})
-_MAX_SHOWN = 40
+_MAX_CHARS = 40
 
 
 @dataclass(frozen=True, slots=True)
-class Agreement:
+class ProtocolAgreement:
     """The newest protocol revision that both sides support, and the capabilities that both have."""
 
     protocol: int
     capabilities: tuple[str, ...]
 
 
-def agree(request: fleet_pb2.JoinRequest) -> Agreement:
+def negotiate(request: fleet_pb2.JoinRequest) -> ProtocolAgreement:
     """Choose, as the aggregator, the protocol and the capabilities for a worker.
 
     Raises:
@@ -41,11 +41,13 @@ def agree(request: fleet_pb2.JoinRequest) -> Agreement:
     newest, oldest = request.newest_protocol, request.oldest_protocol or request.newest_protocol
     common = min(newest, NEWEST)
     if not max(oldest, OLDEST) <= common:
-        raise _mismatch(request, f"protocol {_span(OLDEST, NEWEST)}", f"protocol {_span(oldest, newest)}")
+        raise _create_mismatch_error(
+            request, f"protocol {_format_range(OLDEST, NEWEST)}", f"protocol {_format_range(oldest, newest)}"
+        )
     capabilities = CAPABILITIES.intersection(request.capabilities)
     if missing := sorted(REQUIRED - capabilities):
-        raise _mismatch(request, f"capability {missing[0]}", _shown(request.capabilities))
-    return Agreement(common, tuple(sorted(capabilities)))
+        raise _create_mismatch_error(request, f"capability {missing[0]}", _format_names(request.capabilities))
+    return ProtocolAgreement(common, tuple(sorted(capabilities)))
 
 
 def check(response: fleet_pb2.JoinResponse) -> None:
@@ -56,21 +58,21 @@ def check(response: fleet_pb2.JoinResponse) -> None:
     """
     if not OLDEST <= response.protocol <= NEWEST:
         raise VersionMismatchError(
-            f"expected an aggregator that chooses protocol {_span(OLDEST, NEWEST)} (this worker is neurofed "
-            f"{__version__}), got protocol {response.protocol} of neurofed {response.version[:_MAX_SHOWN]!r}"
+            f"expected an aggregator that chooses protocol {_format_range(OLDEST, NEWEST)} (this worker is neurofed "
+            f"{__version__}), got protocol {response.protocol} of neurofed {response.version[:_MAX_CHARS]!r}"
         )
 
 
-def _mismatch(request: fleet_pb2.JoinRequest, expected: str, got: str) -> VersionMismatchError:
+def _create_mismatch_error(request: fleet_pb2.JoinRequest, expected: str, got: str) -> VersionMismatchError:
     return VersionMismatchError(
         f"expected a worker with {expected} (the aggregator is neurofed {__version__}), got {got} of neurofed "
-        f"{request.version[:_MAX_SHOWN]!r}: install neurofed=={__version__} on the worker, or update the aggregator"
+        f"{request.version[:_MAX_CHARS]!r}: install neurofed=={__version__} on the worker, or update the aggregator"
     )
 
 
-def _span(oldest: int, newest: int) -> str:
+def _format_range(oldest: int, newest: int) -> str:
     return str(newest) if oldest == newest else f"{oldest} to {newest}"
 
 
-def _shown(names: Iterable[str]) -> str:
-    return (", ".join(name[:_MAX_SHOWN] for name in sorted(names)[:8]) or "none") + " only"
+def _format_names(names: Iterable[str]) -> str:
+    return (", ".join(name[:_MAX_CHARS] for name in sorted(names)[:8]) or "none") + " only"

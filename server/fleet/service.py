@@ -141,7 +141,7 @@ class FleetService(FleetServiceServicer):
     ) -> fleet_pb2.JoinResponse:
         """Admit a worker. `fleet.proto` describes the call."""
         try:
-            agreement = protocol.agree(request)
+            agreement = protocol.negotiate(request)
         except VersionMismatchError as error:
             await context.abort(StatusCode.FAILED_PRECONDITION, str(error))
         if not WORKER_NAME.fullmatch(request.name):

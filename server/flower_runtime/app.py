@@ -27,14 +27,14 @@ from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from server.flower_runtime.grid import ObservedGrid
 from server.flower_runtime.monitor import serve_monitor
-from server.own_data import agree, lacks_classes
+from server.own_data import agree_on_data, lacks_classes
 from server.rounds.initial import check_initial, import_initial
-from server.rounds.server_app import Services, build_app, run_app
+from server.rounds.server_app import AppServices, build_app, run_app
 from server.runs import validation
 from server.runs.joining import await_run
 from server.runs.run import Run
 
-__all__ = ["Services", "app", "build_app", "new_run", "run_alone", "run_app"]
+__all__ = ["AppServices", "app", "build_app", "new_run", "run_alone", "run_app"]
 app = ServerApp()
 RUNS_VARIABLE, LISTEN_VARIABLE = "NEUROFED_RUNS", "NEUROFED_LISTEN"
 """Environment variables: the folder of the runs, and the `HOST:PORT` for `neurofed monitor`."""
@@ -86,7 +86,7 @@ def run_alone(grid: Grid, context: Context) -> None:
 
     listen = os.environ.get(LISTEN_VARIABLE)
     with serve_monitor(run, listen) if listen else contextlib.nullcontext():
-        run.carry_out(work)
+        run.train_with(work)
     if run.snapshot.exit_code:
         raise _as_error(run.snapshot)
 
@@ -110,4 +110,4 @@ def _agree_on_data(run: Run) -> None:
             "Flower's nodes do not report their classes; name them in the run's settings: "
             """settings='{"classes": "A,B"}'"""
         )
-    run.log.emit(agree(run_spec, ()))
+    run.log.emit(agree_on_data(run_spec, ()))

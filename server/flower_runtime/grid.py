@@ -15,7 +15,7 @@ from neurofed.errors import DataError
 from neurofed.events.summary import one_line
 from neurofed.transport.record_names import EVALUATE
 from neurofed.v1 import monitor_pb2
-from server.rounds.grid import received_event, round_of
+from server.rounds.grid import create_received_event, read_round
 
 
 class ObservedGrid(Grid):
@@ -86,7 +86,7 @@ class ObservedGrid(Grid):
             self._emit(
                 monitor_pb2.TaskSent(
                     worker=self._worker_name(message.metadata.dst_node_id),
-                    round=round_of(message),
+                    round=read_round(message),
                     kind=message.metadata.message_type,
                     bytes_down=flower.size_bytes(message.content),
                 )
@@ -111,10 +111,10 @@ class ObservedGrid(Grid):
             reason = "no answer within the round's time limit"
             is_evaluation = request.metadata.message_type == EVALUATE  # missing scores are no failure
             event = monitor_pb2.TaskWithdrawn if is_evaluation else monitor_pb2.TaskFailed
-            self._emit(event(worker=self._worker_name(node_id), round=round_of(request), reason=reason))
+            self._emit(event(worker=self._worker_name(node_id), round=read_round(request), reason=reason))
 
     def _emit_reply(self, request: Message, reply: Message) -> None:
-        worker, round_number = self._worker_name(request.metadata.dst_node_id), round_of(request)
+        worker, round_number = self._worker_name(request.metadata.dst_node_id), read_round(request)
         try:
             if reply.has_error():
                 raise DataError(reply.error.reason or f"error {reply.error.code}")
@@ -122,7 +122,7 @@ class ObservedGrid(Grid):
         except DataError as error:
             self._emit(monitor_pb2.TaskFailed(worker=worker, round=round_number, reason=one_line(str(error))))
             return
-        self._emit(received_event(request, worker, flower.size_bytes(reply.content), records))
+        self._emit(create_received_event(request, worker, flower.size_bytes(reply.content), records))
 
     def _worker_name(self, node_id: int) -> str:
         return self._names.get(node_id, f"node-{node_id}")

@@ -19,11 +19,11 @@ from neurofed.settings import Range, override
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import Rule
 from server.privacy import noise, secagg
-from server.privacy.central import Adaptive, Fixed, calibrated, private
+from server.privacy.central import AdaptiveDPSettings, DPSettings, add_privacy, calibrate_noise
 
 
 @dataclass(frozen=True)
-class Masked:
+class SecAggSettings:
     """Settings of secure aggregation.
 
     Attributes:
@@ -34,14 +34,18 @@ class Masked:
     threshold: Annotated[int, Range(0)] = 0
 
 
-Protection = Fixed | Masked | None
+Protection = DPSettings | SecAggSettings | None
 """The protection of a run: settings of differential privacy or of secure aggregation, or None."""
 
-DEFAULTS: Mapping[str, Fixed | Masked] = {"dp": Fixed(), "dp-adaptive": Adaptive(), "secure-aggregation": Masked()}
+DEFAULTS: Mapping[str, DPSettings | SecAggSettings] = {
+    "dp": DPSettings(),
+    "dp-adaptive": AdaptiveDPSettings(),
+    "secure-aggregation": SecAggSettings(),
+}
 """Default settings of each protection."""
 
 
-def protection(name: str, settings: Mapping[str, object]) -> Protection:
+def find_protection(name: str, settings: Mapping[str, object]) -> Protection:
     """Find a protection by its name.
 
     Args:
@@ -62,7 +66,7 @@ def protection(name: str, settings: Mapping[str, object]) -> Protection:
     return override(DEFAULTS[name], settings)
 
 
-def protection_of(run: RunSpec, rounds: int, spent: float = 0.0) -> Protection:
+def resolve_protection(run: RunSpec, rounds: int, spent: float = 0.0) -> Protection:
     """The protection of a run, with its noise or its threshold computed.
 
     Args:
@@ -73,27 +77,27 @@ def protection_of(run: RunSpec, rounds: int, spent: float = 0.0) -> Protection:
     Raises:
         ConfigError: if its settings do not fit the number of workers or rounds.
     """
-    chosen = protection(run.privacy or "none", spec.settings_of(run, "privacy"))
-    if isinstance(chosen, Masked):
-        return Masked(secagg.threshold_for(run.workers, chosen.threshold))
-    return calibrated(chosen, rounds, run.workers, spent) if chosen else None
+    protection = find_protection(run.privacy or "none", spec.settings_of(run, "privacy"))
+    if isinstance(protection, SecAggSettings):
+        return SecAggSettings(secagg.compute_threshold(run.workers, protection.threshold))
+    return calibrate_noise(protection, rounds, run.workers, spent) if protection else None
 
 
-def protected(rule: Rule[Any], chosen: Protection, checkpoints: Path, spent: float = 0.0) -> Rule[Any]:
+def protect_rule(rule: Rule[Any], protection: Protection, checkpoints: Path, spent: float = 0.0) -> Rule[Any]:
     """Add differential privacy to an aggregation rule, if chosen.
 
     Args:
         rule: the aggregation rule.
-        chosen: the result of `protection_of`.
+        protection: the result of `resolve_protection`.
         checkpoints: the folder of the run's checkpoints. The key of the noise is next to it.
-        spent: as for `protection_of`.
+        spent: as for `resolve_protection`.
 
     Raises:
         ConfigError: if the rule does not use only the mean.
         CredentialsError: if a resumed run has no key.
         StorageError: if a new key cannot be written.
     """
-    if not isinstance(chosen, Fixed):
+    if not isinstance(protection, DPSettings):
         return rule
-    key = noise.run_key(checkpoints.parent, resumed=any(checkpoints.glob("round-*")))
-    return private(rule, chosen, key, spent)
+    key = noise.load_or_create_key(checkpoints.parent, resumed=any(checkpoints.glob("round-*")))
+    return add_privacy(rule, protection, key, spent)

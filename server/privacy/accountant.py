@@ -23,7 +23,7 @@ MIN_NOISE = 1e-3
 """Smallest noise multiplier. With less noise, epsilon is above 10^5 and protects nothing."""
 
 
-def epsilon(noise: float, rounds: int, delta: float, spent: float = 0.0) -> float:
+def compute_epsilon(noise: float, rounds: int, delta: float, spent: float = 0.0) -> float:
     """Epsilon after a number of rounds; infinite without noise.
 
     Args:
@@ -36,22 +36,24 @@ def epsilon(noise: float, rounds: int, delta: float, spent: float = 0.0) -> floa
         ConfigError: if the package is not installed.
     """
     all_rounds = rounds + spent * noise**2
-    return float(_library().get_epsilon_gaussian(noise / math.sqrt(all_rounds), delta)) if all_rounds else 0.0
+    return (
+        float(_import_dp_accounting().get_epsilon_gaussian(noise / math.sqrt(all_rounds), delta)) if all_rounds else 0.0
+    )
 
 
-def noise_for(target: float, rounds: int, delta: float, spent: float = 0.0) -> float:
+def compute_noise(target: float, rounds: int, delta: float, spent: float = 0.0) -> float:
     """The smallest noise multiplier that keeps epsilon at most at the target.
 
     Raises:
         ConfigError: if the target needs too much noise, or the package is not installed.
     """
-    one_round = float(_library().get_sigma_gaussian(target, delta))
-    if (left := 1 - spent * one_round**2) <= (one_round / MAX_NOISE) ** 2 and spent:
+    one_round_noise = float(_import_dp_accounting().get_sigma_gaussian(target, delta))
+    if (budget_left := 1 - spent * one_round_noise**2) <= (one_round_noise / MAX_NOISE) ** 2 and spent:
         raise ConfigError(
-            f"privacy.epsilon: the initial model has already spent {epsilon(1.0, 0, delta, spent):.3g} of {target:g} "
-            "on these data: raise privacy.epsilon, or leave out --initial"
+            f"privacy.epsilon: the initial model has already spent {compute_epsilon(1.0, 0, delta, spent):.3g} "
+            f"of {target:g} on these data: raise privacy.epsilon, or leave out --initial"
         )
-    noise = one_round * math.sqrt(rounds / left)
+    noise = one_round_noise * math.sqrt(rounds / budget_left)
     noise *= 1 + 1e-9  # the result of the bisection can be slightly too small
     if noise > MAX_NOISE:
         raise ConfigError(
@@ -61,12 +63,14 @@ def noise_for(target: float, rounds: int, delta: float, spent: float = 0.0) -> f
     return noise
 
 
-def most_rounds(noise: float, target: float, delta: float, spent: float = 0.0) -> int:
+def compute_max_rounds(noise: float, target: float, delta: float, spent: float = 0.0) -> int:
     """The largest number of rounds that keep epsilon at most at the target."""
-    return max(0, int((noise / float(_library().get_sigma_gaussian(target, delta))) ** 2 - spent * noise**2))
+    return max(
+        0, int((noise / float(_import_dp_accounting().get_sigma_gaussian(target, delta))) ** 2 - spent * noise**2)
+    )
 
 
-def _library() -> Any:
+def _import_dp_accounting() -> Any:
     try:
         import dp_accounting
     except ImportError as error:

@@ -46,21 +46,21 @@ from neurofed.transport.tensors import select_float_tensors
 from server.aggregation.base import NOTHING, Memory, Model, Rule, Update, pieces, require_fit
 from server.aggregation.exact import FRACTION_BITS
 from server.privacy import accountant
-from server.privacy.noise import Noise
+from server.privacy.noise import NoiseStream
 
-ROUNDS, CLIP = "privacy/rounds", "privacy/clip"
+ROUNDS_KEY, CLIP_KEY = "privacy/rounds", "privacy/clip"
 """State besides the rule's own state."""
 MAX_CLIP, MIN_CLIP = 64.0, 1e-6
-_TAIL = 10.0
-"""Largest magnitude of a number of `Noise`."""
-_MARGIN = 1e-9
+_MAX_NOISE_SAMPLE = 10.0
+"""Largest magnitude of a number of `NoiseStream`."""
+_NORM_MARGIN = 1e-9
 """Upper limit of the rounding error of a norm in 64 bits."""
 
 Sums = dict[str, npt.NDArray[np.int64]]
 
 
 @dataclass(frozen=True)
-class Fixed:
+class DPSettings:
     """Settings of differential privacy.
 
     Attributes:
@@ -77,7 +77,7 @@ class Fixed:
 
 
 @dataclass(frozen=True)
-class Adaptive(Fixed):
+class AdaptiveDPSettings(DPSettings):
     """Settings of differential privacy with adaptive clipping. `clip` is the first clipping norm.
 
     Attributes:
@@ -92,7 +92,7 @@ class Adaptive(Fixed):
     count_noise: Annotated[float, Range(0.0)] = 0.0
 
 
-def calibrated(settings: Fixed, rounds: int, workers: int, spent: float = 0.0) -> Fixed:
+def calibrate_noise(settings: DPSettings, rounds: int, workers: int, spent: float = 0.0) -> DPSettings:
     """Compute the noise of a run before it starts.
 
     Args:
@@ -117,29 +117,29 @@ def calibrated(settings: Fixed, rounds: int, workers: int, spent: float = 0.0) -
     if 0 < settings.noise < accountant.MIN_NOISE:
         raise ConfigError(f"privacy.noise: expected 0, or at least {accountant.MIN_NOISE:g}, got {settings.noise:g}")
     if not settings.noise:
-        noise = accountant.noise_for(settings.epsilon, rounds, settings.delta, spent)
+        noise = accountant.compute_noise(settings.epsilon, rounds, settings.delta, spent)
         settings = replace(settings, noise=noise)
-    cost = accountant.epsilon(settings.noise, rounds, settings.delta, spent)  # also needs the package
+    cost = accountant.compute_epsilon(settings.noise, rounds, settings.delta, spent)  # also needs the package
     if settings.epsilon and cost > settings.epsilon:
-        most = accountant.most_rounds(settings.noise, settings.epsilon, settings.delta, spent)
-        least = accountant.noise_for(settings.epsilon, rounds, settings.delta, spent)
-        fewer = f"use at most {most} rounds, or " if most else ""
+        max_rounds = accountant.compute_max_rounds(settings.noise, settings.epsilon, settings.delta, spent)
+        min_noise = accountant.compute_noise(settings.epsilon, rounds, settings.delta, spent)
+        fewer = f"use at most {max_rounds} rounds, or " if max_rounds else ""
         raise ConfigError(
             f"privacy.epsilon: expected at most {settings.epsilon:g} at delta {settings.delta:g}, got {cost:.3g} after "
-            f"{rounds} rounds with noise {settings.noise:g}: {fewer}set privacy.noise to {least:.4g}"
+            f"{rounds} rounds with noise {settings.noise:g}: {fewer}set privacy.noise to {min_noise:.4g}"
         )
-    if isinstance(settings, Adaptive):
-        sum_noise(settings, workers)
+    if isinstance(settings, AdaptiveDPSettings):
+        split_noise(settings, workers)
     return settings
 
 
-def sum_noise(settings: Fixed, workers: int) -> tuple[float, float]:
+def split_noise(settings: DPSettings, workers: int) -> tuple[float, float]:
     """Standard deviations of the noise of the sum, in units of the clipping norm, and of the count (0 without a count).
 
     Raises:
         ConfigError: if the noise of the count is too small.
     """
-    if not isinstance(settings, Adaptive):
+    if not isinstance(settings, AdaptiveDPSettings):
         return settings.noise, 0.0
     count = settings.count_noise or max(workers / 20, settings.noise)
     if 2 * count <= settings.noise:
@@ -150,7 +150,7 @@ def sum_noise(settings: Fixed, workers: int) -> tuple[float, float]:
 
 
 @dataclass(slots=True)
-class Private:
+class DPRoundState:
     """State of a round.
 
     Attributes:
@@ -161,7 +161,7 @@ class Private:
         memory: the rule's state.
         sums: sums of clipped changes, in fixed point.
         count: number of added updates.
-        within: number of unclipped updates.
+        unclipped: number of unclipped updates.
     """
 
     model: Model
@@ -171,16 +171,16 @@ class Private:
     memory: Memory
     sums: Sums
     count: int = 0
-    within: int = 0
+    unclipped: int = 0
 
 
-def private(rule: Rule[Any], settings: Fixed, key: bytes, spent: float = 0.0) -> Rule[Private]:
+def add_privacy(rule: Rule[Any], settings: DPSettings, key: bytes, spent: float = 0.0) -> Rule[DPRoundState]:
     """Add differential privacy to an aggregation rule.
 
     Args:
         rule: one of `MEAN_RULES`.
-        settings: the result of `calibrated`.
-        key: key of the noise, see `noise.run_key`.
+        settings: the result of `calibrate_noise`.
+        key: key of the noise, see `noise.load_or_create_key`.
         spent: what earlier runs have spent, see `accountant`.
 
     Raises:
@@ -196,44 +196,44 @@ def private(rule: Rule[Any], settings: Fixed, key: bytes, spent: float = 0.0) ->
         partial(_init, settings),
         _add,
         partial(_finish, rule, settings, key),
-        _memory,
+        _get_memory,
         client=rule.client,
-        numbers=partial(_numbers, settings, spent),
+        numbers=partial(_compute_metrics, settings, spent),
         bounded=True,
     )
 
 
-def _init(settings: Fixed, model: Model, workers: int, memory: Memory = NOTHING) -> Private:
-    clip = float(memory.get(CLIP, np.float64(settings.clip)))
-    spread, _ = sum_noise(settings, workers)
-    if (workers + _TAIL * spread) * clip >= 2.0 ** (63 - FRACTION_BITS):
+def _init(settings: DPSettings, model: Model, workers: int, memory: Memory = NOTHING) -> DPRoundState:
+    clip = float(memory.get(CLIP_KEY, np.float64(settings.clip)))
+    sum_noise, _ = split_noise(settings, workers)
+    if (workers + _MAX_NOISE_SAMPLE * sum_noise) * clip >= 2.0 ** (63 - FRACTION_BITS):
         raise ConfigError(
             f"privacy: expected a clipping norm whose sum fits into 64 bits, got {clip:g} for {workers} workers"
         )
-    inner = {name: array for name, array in memory.items() if name not in (ROUNDS, CLIP)}
+    inner = {name: array for name, array in memory.items() if name not in (ROUNDS_KEY, CLIP_KEY)}
     # In alphabetical order, because noise and norms depend on the order, which differs in a checkpoint.
     sums = {name: np.zeros(array.size, np.int64) for name, array in sorted(select_float_tensors(model).items())}
-    return Private(model, workers, clip, int(memory.get(ROUNDS, 0)), inner, sums)
+    return DPRoundState(model, workers, clip, int(memory.get(ROUNDS_KEY, 0)), inner, sums)
 
 
-def _add(state: Private, update: Update) -> Private:
+def _add(state: DPRoundState, update: Update) -> DPRoundState:
     require_fit(update, state.model, state.workers)
     if state.count == state.workers:
         raise UpdateError(f"expected updates of at most {state.workers} workers, got more")
-    length = math.sqrt(sum(float(np.vdot(d, d)) for _, _, d in _differences(state, update)))
-    if not math.isfinite(length):
+    norm = math.sqrt(sum(float(np.vdot(d, d)) for _, _, d in _iterate_differences(state, update)))
+    if not math.isfinite(norm):
         raise UpdateError("expected an update with finite values, got NaN or infinity")
     size = sum(array.size for array in state.sums.values())
-    limit = state.clip * (1 - _MARGIN) - math.sqrt(size) * 2.0 ** -(FRACTION_BITS + 1)
-    unit = 2.0**FRACTION_BITS * min(1.0, limit / max(length, limit))
-    for name, piece, difference in _differences(state, update):
+    limit = state.clip * (1 - _NORM_MARGIN) - math.sqrt(size) * 2.0 ** -(FRACTION_BITS + 1)
+    unit = 2.0**FRACTION_BITS * min(1.0, limit / max(norm, limit))
+    for name, piece, difference in _iterate_differences(state, update):
         state.sums[name][piece] += np.rint(difference * unit).astype(np.int64)
     state.count += 1
-    state.within += length <= state.clip
+    state.unclipped += norm <= state.clip
     return state
 
 
-def _differences(state: Private, update: Update) -> Iterator[tuple[str, slice, npt.NDArray[np.float64]]]:
+def _iterate_differences(state: DPRoundState, update: Update) -> Iterator[tuple[str, slice, npt.NDArray[np.float64]]]:
     """The difference between an update and the global model, in pieces."""
     with np.errstate(all="ignore"):  # NaN makes the norm NaN
         for name in state.sums:
@@ -242,28 +242,31 @@ def _differences(state: Private, update: Update) -> Iterator[tuple[str, slice, n
                 yield name, piece, new[piece].astype(np.float64) - old[piece].astype(np.float64)
 
 
-def _finish(rule: Rule[Any], settings: Fixed, key: bytes, state: Private) -> Model:
+def _finish(rule: Rule[Any], settings: DPSettings, key: bytes, state: DPRoundState) -> Model:
     if not state.count:
         raise UpdateError("expected at least one update, got none")
-    spread, count_spread = sum_noise(settings, state.workers)
-    noise, deviation = Noise(key, _facts(state, spread)), spread * state.clip * 2.0**FRACTION_BITS
+    sum_noise, count_noise = split_noise(settings, state.workers)
+    noise, deviation = (
+        NoiseStream(key, _iterate_noise_inputs(state, sum_noise)),
+        sum_noise * state.clip * 2.0**FRACTION_BITS,
+    )
     noisy = dict(state.model)
     for name, sums in state.sums.items():
-        like = state.model[name]
-        flat, old = np.empty(like.size, like.dtype), like.reshape(-1)
-        for piece in pieces(like.size):
+        tensor = state.model[name]
+        flat, old = np.empty(tensor.size, tensor.dtype), tensor.reshape(-1)
+        for piece in pieces(tensor.size):
             total = sums[piece] + np.rint(deviation * noise.normal(sums[piece].size)).astype(np.int64)
             flat[piece] = old[piece].astype(np.float64) + total * (2.0**-FRACTION_BITS / state.count)
-        noisy[name] = flat.reshape(like.shape)
-    if isinstance(settings, Adaptive):
-        share = (state.within + count_spread * float(noise.normal(1)[0])) / state.count
-        clip = state.clip * math.exp(-settings.rate * (min(max(share, 0.0), 1.0) - settings.quantile))
+        noisy[name] = flat.reshape(tensor.shape)
+    if isinstance(settings, AdaptiveDPSettings):
+        unclipped_fraction = (state.unclipped + count_noise * float(noise.normal(1)[0])) / state.count
+        clip = state.clip * math.exp(-settings.rate * (min(max(unclipped_fraction, 0.0), 1.0) - settings.quantile))
         state.clip = min(max(clip, MIN_CLIP), MAX_CLIP)
     state.rounds += 1
-    return _through(rule, state, noisy)
+    return _apply_rule(rule, state, noisy)
 
 
-def _through(rule: Rule[Any], state: Private, noisy: Model) -> Model:
+def _apply_rule(rule: Rule[Any], state: DPRoundState, noisy: Model) -> Model:
     """Apply the rule to the noisy mean, as the model of a single worker."""
     inner = rule.init(state.model, 1, state.memory)
     try:
@@ -277,25 +280,25 @@ def _through(rule: Rule[Any], state: Private, noisy: Model) -> Model:
     return model
 
 
-def _facts(state: Private, spread: float) -> Iterator[Buffer]:
+def _iterate_noise_inputs(state: DPRoundState, sum_noise: float) -> Iterator[Buffer]:
     """All values that the noise is added to."""
-    yield np.array([state.rounds, state.count, state.within], "<i8").tobytes()
-    yield np.array([state.clip, spread], "<f8").tobytes()
+    yield np.array([state.rounds, state.count, state.unclipped], "<i8").tobytes()
+    yield np.array([state.clip, sum_noise], "<f8").tobytes()
     for name, sums in state.sums.items():
         yield name.encode()
         yield sums.data
 
 
-def rolled_back(older: Memory, newest: Memory) -> Memory:
+def roll_back_memory(older: Memory, newest: Memory) -> Memory:
     """A rule's memory when a run goes back to an older model. The rounds since then have still spent privacy."""
-    return {**older, ROUNDS: newest[ROUNDS]} if ROUNDS in newest else older
+    return {**older, ROUNDS_KEY: newest[ROUNDS_KEY]} if ROUNDS_KEY in newest else older
 
 
-def _memory(state: Private) -> Memory:
-    own = {ROUNDS: np.array(state.rounds, np.int64), CLIP: np.array(state.clip, np.float64)}
-    return {**state.memory, **own}
+def _get_memory(state: DPRoundState) -> Memory:
+    privacy_memory = {ROUNDS_KEY: np.array(state.rounds, np.int64), CLIP_KEY: np.array(state.clip, np.float64)}
+    return {**state.memory, **privacy_memory}
 
 
-def _numbers(settings: Fixed, spent: float, state: Private) -> dict[str, float]:
-    epsilon = accountant.epsilon(settings.noise, state.rounds, settings.delta, spent)
+def _compute_metrics(settings: DPSettings, spent: float, state: DPRoundState) -> dict[str, float]:
+    epsilon = accountant.compute_epsilon(settings.noise, state.rounds, settings.delta, spent)
     return {metrics.EPSILON: epsilon, metrics.DELTA: settings.delta, metrics.CLIP: state.clip}

@@ -26,7 +26,7 @@ from neurofed.transport.buffers import Buffer
 KEY_FILE = "privacy.key"
 
 
-def run_key(folder: Path, *, resumed: bool) -> bytes:
+def load_or_create_key(folder: Path, *, resumed: bool) -> bytes:
     """The key of a run. A new run gets a new key.
 
     Args:
@@ -52,18 +52,18 @@ def run_key(folder: Path, *, resumed: bool) -> bytes:
     return key
 
 
-class Noise:
+class NoiseStream:
     """A stream of standard normal numbers.
 
     Args:
         key: the run's key.
-        about: the values that the noise will be added to.
+        inputs: the values that the noise will be added to.
     """
 
-    def __init__(self, key: bytes, about: Iterable[Buffer]) -> None:
+    def __init__(self, key: bytes, inputs: Iterable[Buffer]) -> None:
         digest = hmac.new(key, b"neurofed noise 1", "sha256")
-        for part in about:
-            digest.update(part)
+        for buffer in inputs:
+            digest.update(buffer)
         self._stream = Keystream(digest.digest())
 
     def normal(self, count: int) -> npt.NDArray[np.float64]:

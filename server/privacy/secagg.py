@@ -25,13 +25,13 @@ from neurofed.secagg.shamir import ShareCombiner, parse_share
 from neurofed.transport.tensors import select_float_tensors, value_limit
 from server.aggregation.base import MAX_EXAMPLES, Array, Model
 from server.aggregation.exact import FRACTION_BITS
-from server.rounds.collection import too_few
+from server.rounds.collection import create_quorum_error
 
 MIN_WORKERS = 3
 """With two workers, each could compute the other's update from the sum."""
 
 
-def threshold_for(workers: int, wanted: int = 0) -> int:
+def compute_threshold(workers: int, wanted: int = 0) -> int:
     """Number of workers that are needed for a sum, and to compute the secret of a lost worker.
 
     Args:
@@ -54,7 +54,7 @@ class MaskedSum:
     """The sum of one round.
 
     Args:
-        threshold: result of `threshold_for`.
+        threshold: result of `compute_threshold`.
         session: identifies run and round, the same as on the workers.
         size: number of elements of a vector.
         failures: reasons of the workers' failures, one line each; the list can grow.
@@ -71,7 +71,7 @@ class MaskedSum:
 
     # -- data from workers
 
-    def admit(self, worker: int, keys: Keys) -> None:
+    def add_keys(self, worker: int, keys: Keys) -> None:
         """Add a worker's keys.
 
         Raises:
@@ -88,7 +88,7 @@ class MaskedSum:
             )
         self._keys[worker] = keys
 
-    def relay(self, worker: int, letters: Table) -> None:
+    def add_letters(self, worker: int, letters: Table) -> None:
         """Add a worker's letters.
 
         Raises:
@@ -103,7 +103,7 @@ class MaskedSum:
             )
         self._letters[worker] = letters
 
-    def add(self, worker: int, vector: Array) -> None:
+    def add_vector(self, worker: int, vector: Array) -> None:
         """Add a masked vector.
 
         Raises:
@@ -118,7 +118,7 @@ class MaskedSum:
         self._sum += np.ascontiguousarray(vector).view(np.uint64)
         self._arrived.add(worker)
 
-    def open(self, worker: int, shares: Shares) -> None:
+    def add_shares(self, worker: int, shares: Shares) -> None:
         """Add a worker's shares.
 
         Raises:
@@ -140,80 +140,82 @@ class MaskedSum:
 
     # -- data for workers; each method ends a step
 
-    def roster(self) -> Mapping[int, Keys]:
+    def finish_keys(self) -> Mapping[int, Keys]:
         """The keys of all workers, for all workers.
 
         Raises:
             NotEnoughWorkersError: if there are fewer than the threshold.
         """
-        self._close(0, len(self._keys), "sent keys")
+        self._finish_step(0, len(self._keys), "sent keys")
         return self._keys
 
-    def letters(self) -> Mapping[int, Table]:
+    def finish_letters(self) -> Mapping[int, Table]:
         """The letters by recipient and sender. Only workers that sent letters get letters.
 
         Raises:
             NotEnoughWorkersError: if there are fewer than the threshold.
         """
-        self._close(1, len(self._letters), "sent letters")
+        self._finish_step(1, len(self._letters), "sent letters")
         return {
             recipient: {sender: sent[recipient] for sender, sent in self._letters.items() if sender != recipient}
             for recipient in self._letters
         }
 
-    def arrived(self) -> list[int]:
+    def finish_vectors(self) -> list[int]:
         """The workers whose vectors are in the sum.
 
         Raises:
             NotEnoughWorkersError: if there are fewer than the threshold.
         """
-        self._close(2, len(self._arrived), "sent an update")
+        self._finish_step(2, len(self._arrived), "sent an update")
         return sorted(self._arrived)
 
-    def total(self) -> Words:
+    def unmask(self) -> Words:
         """The sum, without masks.
 
         Raises:
             NotEnoughWorkersError: if fewer than the threshold have sent shares.
             UpdateError: if shares are wrong.
         """
-        self._close(3, len(self._shares), "sent shares")
-        places = {worker: place for place, worker in enumerate(sorted(self._keys), 1)}
+        self._finish_step(3, len(self._shares), "sent shares")
+        positions = {worker: position for position, worker in enumerate(sorted(self._keys), 1)}
         holders = sorted(self._shares)[: self._threshold]
-        joiner = ShareCombiner([places[holder] for holder in holders])
+        combiner = ShareCombiner([positions[holder] for holder in holders])
 
         def secret(kind: str, worker: int) -> bytes:
-            return joiner.secret({places[holder]: getattr(self._shares[holder], kind)[worker] for holder in holders})
+            return combiner.secret(
+                {positions[holder]: getattr(self._shares[holder], kind)[worker] for holder in holders}
+            )
 
         for worker in self._arrived:
             seed = secret("seeds", worker)
-            _require_true(hashlib.sha256(seed).digest() == self._keys[worker].commitment, worker)
+            _require_correct_shares(hashlib.sha256(seed).digest() == self._keys[worker].commitment, worker)
             Keystream(seed).mask(self._sum, -1)
-        for gone in self._letters.keys() - self._arrived:
-            private = secret("keys", gone)
-            _require_true(crypto.derive_public_key(private) == self._keys[gone].masking, gone)
+        for lost_worker in self._letters.keys() - self._arrived:
+            private = secret("keys", lost_worker)
+            _require_correct_shares(crypto.derive_public_key(private) == self._keys[lost_worker].masking, lost_worker)
             for worker in self._arrived:
-                key = crypto.mask_key(private, self._keys[worker].masking, self._session, gone, worker)
-                Keystream(key).mask(self._sum, -1 if worker < gone else 1)
+                key = crypto.mask_key(private, self._keys[worker].masking, self._session, lost_worker, worker)
+                Keystream(key).mask(self._sum, -1 if worker < lost_worker else 1)
         return self._sum
 
-    def _close(self, step: int, count: int, what: str) -> None:
+    def _finish_step(self, step: int, count: int, what: str) -> None:
         if self._step != step:
             raise UpdateError(f"secure aggregation: expected step {step + 1}, got step {self._step + 1}")
         if count < self._threshold:
-            missing = f"secure aggregation: expected at least {self._threshold} workers, but only {count} {what}"
-            raise too_few(missing, self._failures, "privacy.threshold")
+            problem = f"secure aggregation: expected at least {self._threshold} workers, but only {count} {what}"
+            raise create_quorum_error(problem, self._failures, "privacy.threshold")
         self._step += 1
 
 
-def _require_true(holds: bool, worker: int) -> None:
-    if not holds:
+def _require_correct_shares(correct: bool, worker: int) -> None:
+    if not correct:
         raise UpdateError(
             f"secure aggregation: expected correct shares of worker {worker}'s secret, got false ones from some worker"
         )
 
 
-def mean_of(total: Words, model: Model, workers: int) -> tuple[Model, int]:
+def compute_mean(total: Words, model: Model, workers: int) -> tuple[Model, int]:
     """The mean model of a sum, the same, bit for bit, as without masks, and its number of examples.
 
     Args:
@@ -228,14 +230,14 @@ def mean_of(total: Words, model: Model, workers: int) -> tuple[Model, int]:
     if not workers <= examples <= MAX_EXAMPLES:
         raise UpdateError(f"secure aggregation: expected {workers} to {MAX_EXAMPLES} examples in total, got {examples}")
     result, start = dict(model), 0
-    for name, like in sorted(select_float_tensors(model).items()):
-        own, limit = sums[start : start + like.size], int(value_limit(name))
-        if max(int(own.max(initial=0)), -int(own.min(initial=0))) > (limit << FRACTION_BITS) * examples:
+    for name, tensor in sorted(select_float_tensors(model).items()):
+        tensor_sums, limit = sums[start : start + tensor.size], int(value_limit(name))
+        if max(int(tensor_sums.max(initial=0)), -int(tensor_sums.min(initial=0))) > (limit << FRACTION_BITS) * examples:
             raise UpdateError(
                 f"secure aggregation: expected mean values of at most {limit}, got larger ones: an update was wrong"
             )
-        mean = own.astype(np.float64)
+        mean = tensor_sums.astype(np.float64)
         mean *= 2.0**-FRACTION_BITS / examples
-        result[name] = mean.astype(like.dtype).reshape(like.shape)
-        start += like.size
+        result[name] = mean.astype(tensor.dtype).reshape(tensor.shape)
+        start += tensor.size
     return result, examples

@@ -21,32 +21,32 @@ from server.aggregation import native
 from server.aggregation.base import Model, pieces
 
 _Array = npt.NDArray[Any]
-_BLOCK = 1 << 18
+_BLOCK_ELEMENTS = 1 << 18
 
-FACTOR = 10.0
-"""The limit is this factor times `NormScreen.typical`. In the first round, it is this factor times the model's norm."""
+LIMIT_FACTOR = 10.0
+"""The limit is this factor times `NormScreen.typical_distance`, or in the first round times the model's norm."""
 
 
 class NormScreen:
     """Refuses updates that lie too far from the global model.
 
     Attributes:
-        typical: the largest median distance of a round's updates so far. 0 before the first round.
-        inherited: `typical` of the run that trained the first model. Updates of a trained model are small until the
-            data change, so they alone would set a limit that honest workers exceed.
+        typical_distance: the largest median distance of a round's updates so far. 0 before the first round.
+        inherited_distance: `typical_distance` of the run that trained the first model. Updates of a trained model are
+            small until the data change, so they alone would set a limit that honest workers exceed.
     """
 
     def __init__(self) -> None:
-        self.typical = self.inherited = 0.0
+        self.typical_distance = self.inherited_distance = 0.0
 
-    def distance(self, model: Model, update: Model) -> float:
+    def check_distance(self, model: Model, update: Model) -> float:
         """Compute the distance of an update from the global model, and check it.
 
         Raises:
             UpdateError: if the distance is above the limit, or the update has NaN or infinite values.
         """
-        distance = _norm(model, update)
-        limit = FACTOR * (self.typical or _norm(model, {}))
+        distance = _compute_distance(model, update)
+        limit = LIMIT_FACTOR * (self.typical_distance or _compute_distance(model, {}))
         if not math.isfinite(distance):
             raise UpdateError("expected finite values, got NaN or infinity")
         if limit and distance > limit:
@@ -56,13 +56,13 @@ class NormScreen:
             )
         return distance
 
-    def learn(self, distances: Sequence[float]) -> None:
+    def record_distances(self, distances: Sequence[float]) -> None:
         """Record the distances of a round's aggregated updates."""
         if distances:
-            self.typical = max(self.typical, self.inherited, statistics.median(distances))
+            self.typical_distance = max(self.typical_distance, self.inherited_distance, statistics.median(distances))
 
 
-def _norm(model: Model, other: Model) -> float:
+def _compute_distance(model: Model, other: Model) -> float:
     """The Euclidean norm of `other - model` over the averaged tensors. Tensors that `other` lacks count as zeros."""
     total = 0.0
     for name, array in model.items():
@@ -70,17 +70,23 @@ def _norm(model: Model, other: Model) -> float:
             fits = name in other and other[name].shape == array.shape
             pair = array, other[name] if fits else np.broadcast_to(array.dtype.type(0), array.shape)
             # Statistics of batch norms grow by factors, and would hide all weights
-            total += _squared(*map(np.arcsinh, pair)) if is_statistic(name) else _squared(*pair)
+            total += (
+                _sum_squared_differences(*map(np.arcsinh, pair))
+                if is_statistic(name)
+                else _sum_squared_differences(*pair)
+            )
     return math.sqrt(total) if math.isfinite(total) else math.inf
 
 
-def _squared(ours: _Array, theirs: _Array) -> float:
+def _sum_squared_differences(first: _Array, second: _Array) -> float:
     """The sum of the squared differences of two tensors."""
-    if (total := native.squared_distance(ours, theirs)) is not None:
+    if (total := native.squared_distance(first, second)) is not None:
         return total
-    flat, other, total = ours.reshape(-1), theirs.reshape(-1), 0.0
+    flat, other, total = first.reshape(-1), second.reshape(-1), 0.0
     with np.errstate(all="ignore"):
-        for piece in pieces(flat.size, _BLOCK):  # in pieces, because float64 copies of all values need much memory
+        for piece in pieces(
+            flat.size, _BLOCK_ELEMENTS
+        ):  # in pieces, because float64 copies of all values need much memory
             delta = flat[piece].astype(np.float64) - other[piece]
             total += float(np.square(delta, out=delta).sum())
     return total

@@ -19,17 +19,17 @@ from neurofed.storage import state_file
 from neurofed.storage.files import convert_write_errors, remove_temporaries, write_atomically
 from neurofed.transport.tensors import Array
 
-KEEP = 3
+KEEP_CHECKPOINTS = 3
 """The number of checkpoints that stay on disk. The older ones are used if the newest is damaged."""
-_MEMORY = "rule/"
+_MEMORY_PREFIX = "rule/"
 """The prefix of the names in `Checkpoint.memory`. It has a slash, because names of parameters never have one."""
-_NAME = re.compile(r"round-(\d{6,})\.safetensors")
-_REPLACED = re.compile(r"replaced-(\d{6,})\.safetensors")
+_ROUND_FILE = re.compile(r"round-(\d{6,})\.safetensors")
+_REPLACED_FILE = re.compile(r"replaced-(\d{6,})\.safetensors")
 """Names of checkpoints that `CheckpointStore.replace` has replaced."""
 KEEP_BURSTS = 10
 """The number of bursts of a standing run whose last model stays on disk, so that the user can go back to it."""
-_KEPT = re.compile(r"kept-(\d{6,})\.safetensors")
-MODEL_OF: Final = "model-of"
+_KEPT_FILE = re.compile(r"kept-(\d{6,})\.safetensors")
+MODEL_ROUND_KEY: Final = "model-of"
 """In the state of a checkpoint: the round whose model it has, if that is an earlier one."""
 
 
@@ -52,10 +52,10 @@ class Checkpoint:
     @property
     def model_round(self) -> int:
         """The round in which the model was made. It is an earlier one if the run went back to an older model."""
-        return int(self.state.get(MODEL_OF, self.round_number))
+        return int(self.state.get(MODEL_ROUND_KEY, self.round_number))
 
 
-def _ignore(_file: Path, _reason: str) -> None:
+def _ignore_skipped(_file: Path, _reason: str) -> None:
     """The default for `skipped`: damaged checkpoints are not reported."""
 
 
@@ -75,13 +75,13 @@ class CheckpointStore:
         """
         remove_temporaries(self.folder)
         path = self.folder / f"round-{checkpoint.round_number:06d}.safetensors"
-        facts = {"round": checkpoint.round_number, "state": checkpoint.state}
-        remembered = {_MEMORY + name: array for name, array in checkpoint.memory.items()}
-        state_file.write(path, {**checkpoint.model, **remembered}, facts)
-        for old in self._paths()[KEEP:]:
+        metadata = {"round": checkpoint.round_number, "state": checkpoint.state}
+        memory = {_MEMORY_PREFIX + name: array for name, array in checkpoint.memory.items()}
+        state_file.write(path, {**checkpoint.model, **memory}, metadata)
+        for old in self._list_files()[KEEP_CHECKPOINTS:]:
             old.unlink(missing_ok=True)
-        for old in self._paths(_REPLACED):
-            if int(old.stem.partition("-")[2]) <= checkpoint.round_number - KEEP:
+        for old in self._list_files(_REPLACED_FILE):
+            if int(old.stem.partition("-")[2]) <= checkpoint.round_number - KEEP_CHECKPOINTS:
                 old.unlink(missing_ok=True)
         return path
 
@@ -91,17 +91,17 @@ class CheckpointStore:
         Raises:
             StorageError: if the file cannot be written.
         """
-        ending, kept = f"{saved.round_number:06d}.safetensors", self._paths(_KEPT)
+        suffix, kept = f"{saved.round_number:06d}.safetensors", self._list_files(_KEPT_FILE)
         if kept and saved.model_round <= int(kept[0].stem.partition("-")[2]) < saved.round_number:
             return
-        path = self.folder / f"kept-{ending}"
+        path = self.folder / f"kept-{suffix}"
         with convert_write_errors(path):
-            write_atomically(path, (self.folder / f"round-{ending}").read_bytes())
-        for old in self._paths(_KEPT)[KEEP_BURSTS:]:
+            write_atomically(path, (self.folder / f"round-{suffix}").read_bytes())
+        for old in self._list_files(_KEPT_FILE)[KEEP_BURSTS:]:
             old.unlink(missing_ok=True)
 
     def replace(self, newer: Checkpoint) -> None:
-        """Replace the checkpoint of the same round. `stored` still returns the replaced one, until it is old.
+        """Replace the checkpoint of the same round. `load_all` still returns the replaced one, until it is old.
 
         Raises:
             StorageError: if the file cannot be written. The checkpoint is then unchanged.
@@ -113,48 +113,48 @@ class CheckpointStore:
                 os.link(path, replaced)
         self.save(newer)
 
-    def stored(self) -> list[Checkpoint]:
+    def load_all(self) -> list[Checkpoint]:
         """All valid checkpoints: the newest first, and the replaced and kept ones last."""
         found = []
-        for path in (*self._paths(), *self._paths(_REPLACED), *self._paths(_KEPT)):
+        for path in (*self._list_files(), *self._list_files(_REPLACED_FILE), *self._list_files(_KEPT_FILE)):
             with contextlib.suppress(DataError, ValueError, KeyError, TypeError):
                 found.append(_load(path))
         return found
 
-    def newest(self, skipped: Callable[[Path, str], object] = _ignore) -> Checkpoint | None:
+    def newest(self, on_skipped: Callable[[Path, str], object] = _ignore_skipped) -> Checkpoint | None:
         """Load the newest valid checkpoint. Returns None if the run has no checkpoints.
 
         This only reads files, so it is safe while the run continues.
 
         Args:
-            skipped: called for each newer checkpoint that is damaged, with its path and the reason.
+            on_skipped: called for each newer checkpoint that is damaged, with its path and the reason.
 
         Raises:
             CheckpointError: if the run has checkpoints, but all are damaged.
         """
-        faults = []
-        for path in self._paths():
+        errors = []
+        for path in self._list_files():
             try:
                 return _load(path)
             except (DataError, ValueError, KeyError, TypeError) as error:
-                faults.append(f"{path.name}: {error}")
-                skipped(path, str(error))
-        if faults:
-            raise CheckpointError(f"no checkpoint in {self.folder} can be read: {'; '.join(faults)}")
+                errors.append(f"{path.name}: {error}")
+                on_skipped(path, str(error))
+        if errors:
+            raise CheckpointError(f"no checkpoint in {self.folder} can be read: {'; '.join(errors)}")
         return None
 
-    def _paths(self, names: re.Pattern[str] = _NAME) -> list[Path]:
+    def _list_files(self, pattern: re.Pattern[str] = _ROUND_FILE) -> list[Path]:
         """Checkpoint files, newest round first."""
         if not self.folder.is_dir():
             return []
-        found = {int(m[1]): p for p in self.folder.iterdir() if (m := names.fullmatch(p.name))}
-        return [found[number] for number in sorted(found, reverse=True)]
+        found = {int(m[1]): p for p in self.folder.iterdir() if (m := pattern.fullmatch(p.name))}
+        return [found[round_number] for round_number in sorted(found, reverse=True)]
 
 
 def _load(path: Path) -> Checkpoint:
-    arrays, facts = state_file.read(path)
-    if path.name.partition("-")[2] != f"{facts['round']:06d}.safetensors":
-        raise ValueError(f"it holds round {facts['round']}")
-    model = {name: array for name, array in arrays.items() if not name.startswith(_MEMORY)}
-    memory = {name.removeprefix(_MEMORY): array for name, array in arrays.items() if name not in model}
-    return Checkpoint(facts["round"], model, facts["state"], memory)
+    arrays, metadata = state_file.read(path)
+    if path.name.partition("-")[2] != f"{metadata['round']:06d}.safetensors":
+        raise ValueError(f"it holds round {metadata['round']}")
+    model = {name: array for name, array in arrays.items() if not name.startswith(_MEMORY_PREFIX)}
+    memory = {name.removeprefix(_MEMORY_PREFIX): array for name, array in arrays.items() if name not in model}
+    return Checkpoint(metadata["round"], model, metadata["state"], memory)

@@ -17,39 +17,39 @@ from neurofed.v1 import monitor_pb2
 from server.aggregation.base import Memory, Model, Rule
 from server.aggregation.tree import is_sum
 from server.fleet.quarantine import Quarantine
-from server.own_data import Amounts
+from server.own_data import ImbalanceMonitor
 from server.rounds import late_updates
 from server.rounds.admission import NormScreen
-from server.rounds.assignments import Orders
-from server.rounds.model_exchange import Wire, update_of
+from server.rounds.assignments import TaskAssigner
+from server.rounds.model_exchange import ModelExchange, read_update
 
-_AVERAGED = (metrics.LOSS, metrics.ACCURACY, metrics.SPIKE_RATE, metrics.GRADIENT_DENSITY)
+_AVERAGED_METRICS = (metrics.LOSS, metrics.ACCURACY, metrics.SPIKE_RATE, metrics.GRADIENT_DENSITY)
 
 
 @dataclass(frozen=True, slots=True)
-class Round:
+class RoundInputs:
     """What the collector needs to know about a round.
 
     Attributes:
-        number: the round's number.
+        round_number: the round's number.
         models: the global models from which updates may start, by round.
-        enough: the number of updates that completes the round.
-        most: the largest number of updates that can arrive.
-        quorum: the smallest number of updates, see `Orders.needed`.
-        beside: the names of the array records that each reply has besides the model.
+        target_updates: the number of updates that completes the round.
+        max_updates: the largest number of updates that can arrive.
+        quorum: the smallest number of updates, see `TaskAssigner.count_needed_updates`.
+        extra_records: the names of the array records that each reply has besides the model.
         memory: the rule's state from earlier rounds.
     """
 
-    number: int
+    round_number: int
     models: Mapping[int, Model]
-    enough: int
-    most: int
+    target_updates: int
+    max_updates: int
     quorum: int
-    beside: Collection[str]
+    extra_records: Collection[str]
     memory: Memory
 
 
-class Aggregate(NamedTuple):
+class RoundResult(NamedTuple):
     """The result of a round.
 
     Attributes:
@@ -67,15 +67,15 @@ class Aggregate(NamedTuple):
     examples: int
 
 
-class Collector:
+class UpdateCollector:
     """Combines the replies of a round into the new global model. It keeps at most one update in memory.
 
     A worker that sends an unacceptable update goes into quarantine.
 
     Args:
         rule: the aggregation rule.
-        orders: the tasks of the round.
-        wire: decodes updates.
+        assigner: the tasks of the round.
+        exchange: decodes updates.
         quarantine: the workers that get no more tasks.
         emit: writes an event to the run's log.
         equal_weights: whether all updates have the same weight.
@@ -87,41 +87,53 @@ class Collector:
     def __init__(
         self,
         rule: Rule[Any],
-        orders: Orders,
-        wire: Wire,
+        assigner: TaskAssigner,
+        exchange: ModelExchange,
         quarantine: Quarantine,
         emit: Callable[[Payload], object],
         *,
         equal_weights: bool,
     ) -> None:
-        self._rule, self._orders, self._wire, self._quarantine, self._emit = rule, orders, wire, quarantine, emit
-        self._equal_weights, self._amounts = equal_weights, Amounts()
+        self._rule, self._assigner, self._exchange, self._quarantine, self._emit = (
+            rule,
+            assigner,
+            exchange,
+            quarantine,
+            emit,
+        )
+        self._equal_weights, self._imbalance = equal_weights, ImbalanceMonitor()
         self.screen = NormScreen()
 
-    def collect(self, current: Round, replies: Iterable[Message]) -> Aggregate:
+    def collect(self, current: RoundInputs, replies: Iterable[Message]) -> RoundResult:
         """Add updates in the order of their arrival until there are enough.
 
         Raises:
             NotEnoughWorkersError: if fewer updates than the quorum could be added.
         """
-        total = _Total(self._rule.init(current.models[current.number], current.most, current.memory))
+        total = _RoundAccumulator(
+            self._rule.init(current.models[current.round_number], current.max_updates, current.memory)
+        )
         for reply in replies:
             node_id = reply.metadata.src_node_id
-            worker, start_round = self._orders.name(node_id), self._orders.landed(node_id)
+            worker, start_round = self._assigner.worker_name(node_id), self._assigner.close_task(node_id)
             if reply.has_error():
-                total.fail(worker, flower.get_failure_reason(reply))
-            elif not self._orders.lacks_model(reply):
+                total.record_failure(worker, flower.get_failure_reason(reply))
+            elif not self._assigner.lacks_model(reply):
                 try:
-                    self._add(total, current, worker, current.number if start_round is None else start_round, reply)
+                    self._add(
+                        total, current, worker, current.round_number if start_round is None else start_round, reply
+                    )
                 except UpdateError as error:
-                    self._refuse(total, current.number, worker, one_line(str(error)))
-            if total.count >= current.enough:
+                    self._refuse(total, current.round_number, worker, one_line(str(error)))
+            if total.count >= current.target_updates:
                 break
         if isinstance(replies, Generator):
             replies.close()  # the other replies are not needed
         return self._finish(total, current)
 
-    def _add(self, total: _Total, current: Round, worker: str, start_round: int, reply: Message) -> None:
+    def _add(
+        self, total: _RoundAccumulator, current: RoundInputs, worker: str, start_round: int, reply: Message
+    ) -> None:
         """Decode an update, check it, and add it to the total.
 
         Args:
@@ -134,43 +146,43 @@ class Collector:
         Raises:
             UpdateError: if the update is unacceptable.
         """
-        start, staleness = current.models[start_round], current.number - start_round
-        update, numbers = update_of(reply.content, current.beside)
-        update = self._wire.decoded(update, start, start_round, current.enough)
+        start, staleness = current.models[start_round], current.round_number - start_round
+        update, worker_metrics = read_update(reply.content, current.extra_records)
+        update = self._exchange.decode_update(update, start, start_round, current.target_updates)
         # The sum of a relay keeps its number of examples: its workers already have equal weights.
         if self._equal_weights and update.examples > 0 and not is_sum(update.model):
             update = replace(update, examples=1)
-        distance = 0.0 if self._rule.bounded else self.screen.distance(start, self._rule.seen(update, start))
-        model = late_updates.brought_up_to_date(update.model, start, current.models[current.number], staleness)
+        distance = 0.0 if self._rule.bounded else self.screen.check_distance(start, self._rule.seen(update, start))
+        model = late_updates.rebase_update(update.model, start, current.models[current.round_number], staleness)
         total.state = self._rule.add(total.state, replace(update, model=model))
-        total.learn(numbers, distance, staleness)
-        self._wire.learn(worker, start_round)
-        self._amounts.learn(worker, update.examples, numbers)
-        self._orders.learn(current.number, worker, numbers, start_round)
+        total.record_update(worker_metrics, distance, staleness)
+        self._exchange.record_model(worker, start_round)
+        self._imbalance.record_update(worker, update.examples, worker_metrics)
+        self._assigner.record_update(current.round_number, worker, worker_metrics, start_round)
 
-    def _refuse(self, total: _Total, number: int, worker: str, reason: str) -> None:
-        total.fail(worker, reason)
-        self._emit(monitor_pb2.ResultRejected(worker=worker, round=number, reason=reason))
-        self._quarantine.add(worker, number, reason)
+    def _refuse(self, total: _RoundAccumulator, round_number: int, worker: str, reason: str) -> None:
+        total.record_failure(worker, reason)
+        self._emit(monitor_pb2.ResultRejected(worker=worker, round=round_number, reason=reason))
+        self._quarantine.add(worker, round_number, reason)
 
-    def _finish(self, total: _Total, current: Round) -> Aggregate:
-        quorum = self._orders.needed(current.quorum)
+    def _finish(self, total: _RoundAccumulator, current: RoundInputs) -> RoundResult:
+        quorum = self._assigner.count_needed_updates(current.quorum)
         if total.count < quorum:
-            missing = f"round {current.number}: expected updates of at least {quorum} workers, got {total.count}"
-            raise too_few(missing, total.failures)
-        self.screen.learn(total.distances)
+            problem = f"round {current.round_number}: expected updates of at least {quorum} workers, got {total.count}"
+            raise create_quorum_error(problem, total.failures)
+        self.screen.record_distances(total.distances)
         model = self._rule.finish(total.state)
-        means = {**weighted_means(total.reported), **self._rule.numbers(total.state)}
+        means = {**average_metrics(total.reported), **self._rule.numbers(total.state)}
         if any(total.staleness):
             means[metrics.STALENESS] = sum(total.staleness) / total.count
-        for text in self._amounts.notes():
+        for text in self._imbalance.pop_notes():
             self._emit(monitor_pb2.RunNoted(text=text))
-        examples = sum(int(numbers[metrics.NUM_EXAMPLES]) for numbers in total.reported)
-        return Aggregate(model, self._rule.memory(total.state), means, total.count, examples)
+        examples = sum(int(worker_metrics[metrics.NUM_EXAMPLES]) for worker_metrics in total.reported)
+        return RoundResult(model, self._rule.memory(total.state), means, total.count, examples)
 
 
 @dataclass(slots=True)
-class _Total:
+class _RoundAccumulator:
     """The updates of a round so far.
 
     Attributes:
@@ -192,35 +204,37 @@ class _Total:
         """The number of updates so far."""
         return len(self.reported)
 
-    def learn(self, numbers: Mapping[str, Any], distance: float, staleness: int) -> None:
+    def record_update(self, worker_metrics: Mapping[str, Any], distance: float, staleness: int) -> None:
         """Record an update that was added."""
-        self.reported.append(numbers)
+        self.reported.append(worker_metrics)
         self.distances.append(distance)
         self.staleness.append(staleness)
 
-    def fail(self, worker: str, reason: str) -> None:
+    def record_failure(self, worker: str, reason: str) -> None:
         """Record why a worker sent no acceptable update. The reason is empty for a worker that is lost."""
         if reason:
             self.failures.append(one_line(f"{worker}: {reason}"))
 
 
-def too_few(missing: str, failures: Sequence[str], option: str = "--min-workers") -> NotEnoughWorkersError:
+def create_quorum_error(problem: str, failures: Sequence[str], option: str = "--min-workers") -> NotEnoughWorkersError:
     """The error for a round with too few updates. It gives the first failure, or advice if the workers are away.
 
     Args:
-        missing: the expected and the actual number of updates.
+        problem: the expected and the actual number of updates.
         failures: why workers sent no acceptable update, one line each.
         option: the option that the user can lower.
     """
     if failures:
-        return NotEnoughWorkersError(f"{missing}, {len(failures)} failed: {failures[0]}")
-    return NotEnoughWorkersError(f"{missing}: bring the workers back and resume, or lower {option}")
+        return NotEnoughWorkersError(f"{problem}, {len(failures)} failed: {failures[0]}")
+    return NotEnoughWorkersError(f"{problem}: bring the workers back and resume, or lower {option}")
 
 
-def weighted_means(reported: list[Mapping[str, Any]]) -> dict[str, float]:
+def average_metrics(reported: list[Mapping[str, Any]]) -> dict[str, float]:
     """The means of metrics such as the loss, weighted by examples. They do not depend on the order of arrival."""
     means = {}
-    for name in sorted({n for numbers in reported for n in numbers if n.partition("/")[0] in _AVERAGED}):
+    for name in sorted(
+        {n for worker_metrics in reported for n in worker_metrics if n.partition("/")[0] in _AVERAGED_METRICS}
+    ):
         pairs = sorted((float(n[name]), int(n[metrics.NUM_EXAMPLES])) for n in reported if _is_finite(n.get(name)))
         if not pairs:
             continue

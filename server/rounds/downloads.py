@@ -26,15 +26,15 @@ from neurofed import codecs
 from neurofed.codecs.base import Bytes, Codec, Context, Model, apply_change, digest, subtract_models
 from neurofed.transport.tensors import Array, repair_variances
 
-PREFIX = "sent/"
+SENT_PREFIX = "sent/"
 """The prefix of the sent model's names in a checkpoint."""
-_NOBODYS = -2
+_UNSENT_ROUND = -2
 """The round of a sent model that no worker has. It differs from the -1 of a worker that has lost its model."""
-_KEY = 7001
+_RANDOM_STREAM = 7001
 """Part of the seed of the aggregator's random numbers. Workers have the number of their part in this place."""
 
 
-class Downloads:
+class DownloadEncoder:
     """The sent model, its last change, and which worker has which sent model.
 
     Args:
@@ -56,11 +56,11 @@ class Downloads:
         self.change: Bytes = np.empty(0, np.uint8)
         self.digest = b""
         self._memory: Mapping[str, Array] = {}
-        self._holders: dict[str, int] = {}
+        self._worker_rounds: dict[str, int] = {}
 
     def start_from(self, model: Model) -> None:
         """Begin with a model that the workers cannot compute, so that each of them first gets the whole model."""
-        self.model, self.round_number = model, _NOBODYS
+        self.model, self.round_number = model, _UNSENT_ROUND
 
     def advance(self, model: Model, round_number: int) -> None:
         """Make the sent model of a round.
@@ -69,46 +69,46 @@ class Downloads:
             model: the global model.
             round_number: the round that starts from it.
         """
-        context = Context((self._seed, round_number, _KEY, 0), memory=self._memory)
+        context = Context((self._seed, round_number, _RANDOM_STREAM, 0), memory=self._memory)
         encoded = codecs.write(self._codec, subtract_models(model, self.model), round_number, context)
         self.change, self._memory = encoded.body, encoded.memory
         sent = apply_change(self.model, codecs.read(self._codec, self.change, self.model, round_number))
         repaired = repair_variances(sent, model)  # no worker can compute this, so all then get the whole model
         self.model = {**sent, **repaired}
-        self.base_round, self.round_number = _NOBODYS if repaired else self.round_number, round_number
+        self.base_round, self.round_number = _UNSENT_ROUND if repaired else self.round_number, round_number
         self.digest = digest(self.model)
 
-    def may_change(self, worker: str) -> bool:
+    def has_base_model(self, worker: str) -> bool:
         """Whether a worker should have the previous sent model, so that the change is enough for it."""
-        return self._holders.get(worker, 0) == self.base_round
+        return self._worker_rounds.get(worker, 0) == self.base_round
 
-    def learn(self, worker: str, round_number: int) -> None:
+    def record_model(self, worker: str, round_number: int) -> None:
         """Record that a worker has trained from a round's sent model."""
-        self._holders[worker] = round_number
+        self._worker_rounds[worker] = round_number
 
-    def forget(self, worker: str) -> None:
+    def record_lost_model(self, worker: str) -> None:
         """Record that a worker has lost its sent model."""
-        self._holders[worker] = -1
+        self._worker_rounds[worker] = -1
 
     # -- state across a restart
 
     @property
     def state(self) -> dict[str, Any]:
         """The round of each worker's sent model, for the checkpoint. JSON-serialisable."""
-        return {"round": self.round_number, "holders": self._holders}
+        return {"round": self.round_number, "holders": self._worker_rounds}
 
     @property
     def arrays(self) -> dict[str, Array]:
         """The sent model and the codec's state, for the checkpoint."""
-        remembered = {f"{PREFIX}memory/{name}": array for name, array in self._memory.items()}
-        return {**{f"{PREFIX}model/{name}": array for name, array in self.model.items()}, **remembered}
+        memory = {f"{SENT_PREFIX}memory/{name}": array for name, array in self._memory.items()}
+        return {**{f"{SENT_PREFIX}model/{name}": array for name, array in self.model.items()}, **memory}
 
     def restore(self, state: Mapping[str, Any], arrays: Mapping[str, Array]) -> None:
         """Load the state from a checkpoint."""
         self.round_number = int(state["round"])
-        self._holders = {str(name): int(number) for name, number in state["holders"].items()}
-        self.model = _named(arrays, f"{PREFIX}model/")
-        self._memory = _named(arrays, f"{PREFIX}memory/")
+        self._worker_rounds = {str(name): int(round_number) for name, round_number in state["holders"].items()}
+        self.model = _named(arrays, f"{SENT_PREFIX}model/")
+        self._memory = _named(arrays, f"{SENT_PREFIX}memory/")
 
 
 def _named(arrays: Mapping[str, Array], prefix: str) -> dict[str, Array]:

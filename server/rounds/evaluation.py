@@ -63,7 +63,7 @@ class Evaluator:
             began_s = time.monotonic()
             scores, evaluation_s = self._score_once(model), time.monotonic() - began_s
             wall_s = round_s if model.round_number else evaluation_s
-            self._emit(evaluated_event(model.round_number, scores, wall_s, evaluation_s))
+            self._emit(create_evaluated_event(model.round_number, scores, wall_s, evaluation_s))
 
         if self.has_test_data:
             self.thread.submit(work)
@@ -77,10 +77,10 @@ class Evaluator:
         return scores
 
 
-def evaluated_event(round_number: int, scores: Scores, wall_s: float, evaluation_s: float) -> Payload:
+def create_evaluated_event(round_number: int, scores: Scores, wall_s: float, evaluation_s: float) -> Payload:
     """The event with the scores of a model."""
-    numbers = {name: float(score) for name, score in scores.items() if isinstance(score, int | float)}
-    return monitor_pb2.ModelEvaluated(round=round_number, metrics=numbers, wall_s=wall_s, evaluation_s=evaluation_s)
+    values = {name: float(score) for name, score in scores.items() if isinstance(score, int | float)}
+    return monitor_pb2.ModelEvaluated(round=round_number, metrics=values, wall_s=wall_s, evaluation_s=evaluation_s)
 
 
 class WorkerScores(NamedTuple):

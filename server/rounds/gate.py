@@ -16,27 +16,27 @@ from neurofed.transport.record_names import CANDIDATE, IN_USE
 from neurofed.v1.control_pb2 import RunSpec
 from server.rounds.evaluation import Evaluator, GlobalModel, Scores, WorkerScores, combine_scores
 
-Trial = Callable[[GlobalModel, str], Mapping[int, WorkerScores]]
+ScoreAtWorkers = Callable[[GlobalModel, str], Mapping[int, WorkerScores]]
 """Lets the workers of the round score a model for a purpose, such as `CANDIDATE`. Returns the scores by node."""
 
 
-class Comparison(NamedTuple):
+class ScoreComparison(NamedTuple):
     """The scores of the model in use and of a candidate, on the same examples."""
 
     in_use: Scores
     candidate: Scores
 
     @property
-    def possible(self) -> bool:
+    def has_both_scores(self) -> bool:
         """Whether both models have a score."""
-        return math.isfinite(_merit(self.in_use)) and bool({metrics.ACCURACY, metrics.LOSS} & set(self.candidate))
+        return math.isfinite(_rate_scores(self.in_use)) and bool({metrics.ACCURACY, metrics.LOSS} & set(self.candidate))
 
     def is_worse(self, max_drop: float) -> bool:
         """Whether the candidate has lost more accuracy than this, or else has gained more loss. NaN is worse."""
-        return self.possible and not _merit(self.candidate) >= _merit(self.in_use) - max_drop
+        return self.has_both_scores and not _rate_scores(self.candidate) >= _rate_scores(self.in_use) - max_drop
 
 
-def _merit(scores: Scores) -> float:
+def _rate_scores(scores: Scores) -> float:
     return float(scores[metrics.ACCURACY] if metrics.ACCURACY in scores else -scores.get(metrics.LOSS, math.nan))
 
 
@@ -47,20 +47,27 @@ class ModelGate:
     """
 
     def __init__(
-        self, run: RunSpec, round_number: int, in_use: GlobalModel, evaluator: Evaluator, trial: Trial
+        self,
+        run: RunSpec,
+        round_number: int,
+        in_use: GlobalModel,
+        evaluator: Evaluator,
+        score_at_workers: ScoreAtWorkers,
     ) -> None:
-        self._in_use, self._evaluator, self._trial = in_use, evaluator, trial
-        self._guards = bool(run.max_drop and (round_number > 1 or run.initial))  # not a model of random weights
+        self._in_use, self._evaluator, self._score_at_workers = in_use, evaluator, score_at_workers
+        self._enabled = bool(run.max_drop and (round_number > 1 or run.initial))  # not a model of random weights
         shows_drift = run.data and not run.buffer and ends_burst(run, round_number - 1)
-        asks_workers = shows_drift or (self._guards and not evaluator.has_test_data)
-        self._worker_scores = trial(in_use, IN_USE) if asks_workers else {}
+        asks_workers = shows_drift or (self._enabled and not evaluator.has_test_data)
+        self._worker_scores = score_at_workers(in_use, IN_USE) if asks_workers else {}
 
-    def compare(self, candidate: GlobalModel) -> Comparison | None:
+    def compare(self, candidate: GlobalModel) -> ScoreComparison | None:
         """Score both models. None if every model is accepted."""
-        if not self._guards:
+        if not self._enabled:
             return None
         if self._evaluator.has_test_data:
-            return Comparison(self._evaluator.score(self._in_use), self._evaluator.score(candidate))
+            return ScoreComparison(self._evaluator.score(self._in_use), self._evaluator.score(candidate))
         old = self._worker_scores
-        new = self._trial(candidate, CANDIDATE) if old else {}
-        return Comparison(*(combine_scores(found[node] for node in old.keys() & new.keys()) for found in (old, new)))
+        new = self._score_at_workers(candidate, CANDIDATE) if old else {}
+        return ScoreComparison(
+            *(combine_scores(found[node] for node in old.keys() & new.keys()) for found in (old, new))
+        )

@@ -55,7 +55,7 @@ class FleetGrid(Grid):
         run_id: the run. It is part of each task's name.
         run_number: Flower's number for the run.
         stall_timeout_s: the limit for the time without progress. Infinity means no limit.
-        begun: how often each round was started before and interrupted, by round.
+        earlier_attempts: how often each round was started before and interrupted, by round.
         takes_part: returns whether a worker gets tasks of this run.
         may_train: returns whether such a worker can start to train now.
     """
@@ -67,25 +67,30 @@ class FleetGrid(Grid):
         run_number: int,
         *,
         stall_timeout_s: float = math.inf,
-        begun: Mapping[int, int] = MappingProxyType({}),
+        earlier_attempts: Mapping[int, int] = MappingProxyType({}),
         takes_part: Callable[[Worker], bool] = lambda _worker: True,
         may_train: Callable[[Worker], bool] = lambda worker: not worker.heartbeat.duty.outside_hours,
     ) -> None:
-        self._fleet, self._run_id, self._run_number, self._begun = fleet, run_id, run_number, begun
+        self._fleet, self._run_id, self._run_number, self._earlier_attempts = (
+            fleet,
+            run_id,
+            run_number,
+            earlier_attempts,
+        )
         self._takes_part, self._may_train = takes_part, may_train
         self._stall_timeout_s = stall_timeout_s
         self.quarantine = fleet.start_run(run_id)
         self._outcomes: queue.SimpleQueue[TaskOutcome | None] = queue.SimpleQueue()
         self._open: dict[str, _OpenTask] = {}
         self._replies: dict[str, Message] = {}
-        self._alarm_s = math.inf
+        self._next_check_s = math.inf
         """No open task reaches a time limit before this time. Progress can only move the limits to later times."""
 
     def stop(self) -> None:
         """Stop the run: waiting for replies raises `StoppedError`. Thread-safe."""
         self._outcomes.put(None)
 
-    def off_duty(self) -> set[str]:
+    def list_off_duty(self) -> set[str]:
         """The workers that only evaluate for now."""
         return {worker.name for worker in self._fleet.workers() if not self._may_train(worker)}
 
@@ -128,27 +133,27 @@ class FleetGrid(Grid):
 
     def _push(self, messages: Iterable[Message], timeout_s: float) -> list[str]:
         names = {worker.node_id: worker.name for worker in self._fleet.workers()}
-        shared: _Shared = {}
+        shared: _SerializedArrays = {}
         task_ids = []
         for message in messages:
             node_id = message.metadata.dst_node_id
             name = names.get(node_id, f"node-{node_id}")
-            round_number = round_of(message)
-            task_id = f"{self._run_id}/{round_number}/{_purpose(message) or message.metadata.message_type}/{name}"
-            content, parcel = _content_of(message.content, shared)
+            round_number = read_round(message)
+            task_id = f"{self._run_id}/{round_number}/{_read_purpose(message) or message.metadata.message_type}/{name}"
+            content, shared_blob = _serialize_records(message.content, shared)
             task = fleet_pb2.Task(
                 task_id=task_id,
                 run_id=self._run_id,
                 round=round_number,
                 kind=message.metadata.message_type,
                 content=content,
-                begun_before=self._begun.get(round_number, 0),
+                begun_before=self._earlier_attempts.get(round_number, 0),
             )
             message.metadata.__dict__["_message_id"] = task_id
             now_s, limit_s = time.monotonic(), min(timeout_s, message.metadata.ttl)
-            assignment = Assignment(task, parcel, self._outcomes.put, moved_s=now_s)
+            assignment = Assignment(task, shared_blob, self._outcomes.put, moved_s=now_s)
             self._open[task_id] = task_sent = _OpenTask(message, name, assignment, limit_s, now_s + limit_s)
-            self._alarm_s = min(self._alarm_s, self._due_s(task_sent))
+            self._next_check_s = min(self._next_check_s, self._compute_expiry_s(task_sent))
             self._fleet.assign(node_id, assignment)
             task_ids.append(task_id)
         return task_ids
@@ -156,7 +161,7 @@ class FleetGrid(Grid):
     def pull_messages(self, message_ids: Iterable[str]) -> Iterable[Message]:
         """Return the replies to these tasks that have already arrived."""
         while not self._outcomes.empty():
-            self._settle(self._outcomes.get())
+            self._handle_outcome(self._outcomes.get())
         return [self._replies.pop(i) for i in list(message_ids) if i in self._replies]
 
     def send_and_receive(self, messages: Iterable[Message], *, timeout: float | None = None) -> Iterable[Message]:
@@ -165,9 +170,9 @@ class FleetGrid(Grid):
         After `timeout` seconds, open tasks are withdrawn, and an error takes the place of each reply. If the caller
         closes the iterator early, open tasks are withdrawn without a reply.
         """
-        return self._exchange(set(self._push(messages, math.inf if timeout is None else timeout)))
+        return self._yield_replies(set(self._push(messages, math.inf if timeout is None else timeout)))
 
-    # -- for overlapping rounds, see `assignments.Mailbox`
+    # -- for overlapping rounds, see `assignments.AsyncGrid`
 
     def receive(self) -> Message | None:
         """Wait for the next reply to any message. Returns None if all messages have replies."""
@@ -188,12 +193,12 @@ class FleetGrid(Grid):
             self._replies.pop(task_id, None)
             if task := self._open.pop(task_id, None):
                 self._fleet.cancel(task_id)
-                event = monitor_pb2.TaskWithdrawn(worker=task.worker, round=round_of(task.message), reason=reason)
+                event = monitor_pb2.TaskWithdrawn(worker=task.worker, round=read_round(task.message), reason=reason)
                 self._fleet.emit(event)
 
     # -- outcomes become replies and events
 
-    def _exchange(self, waiting: set[str]) -> Iterator[Message]:
+    def _yield_replies(self, waiting: set[str]) -> Iterator[Message]:
         try:
             while waiting:
                 self._wait()
@@ -205,26 +210,26 @@ class FleetGrid(Grid):
 
     def _wait(self) -> None:
         """Wait until a task ends or reaches a time limit. A result that has already arrived still counts."""
-        remaining_s = None if self._alarm_s == math.inf else max(0.0, self._alarm_s - time.monotonic())
+        remaining_s = None if self._next_check_s == math.inf else max(0.0, self._next_check_s - time.monotonic())
         try:
-            self._settle(self._outcomes.get(timeout=remaining_s))
+            self._handle_outcome(self._outcomes.get(timeout=remaining_s))
         except queue.Empty:
-            self._give_up(time.monotonic())
+            self._expire_tasks(time.monotonic())
 
-    def _give_up(self, now_s: float) -> None:
+    def _expire_tasks(self, now_s: float) -> None:
         """Withdraw the tasks that have reached a time limit, and compute when to check the others."""
         for task_id, task in sorted(self._open.items(), key=lambda item: item[0]):
-            if self._due_s(task) <= now_s:
+            if self._compute_expiry_s(task) <= now_s:
                 late = task.deadline_s <= now_s
                 slow, stuck = f"no result within {task.timeout_s:g} s", f"no progress for {self._stall_timeout_s:g} s"
                 self._fleet.cancel(task_id)
-                self._settle(TaskOutcome(task_id, error=slow if late else stuck, late=late))
-        self._alarm_s = min(map(self._due_s, self._open.values()), default=math.inf)
+                self._handle_outcome(TaskOutcome(task_id, error=slow if late else stuck, late=late))
+        self._next_check_s = min(map(self._compute_expiry_s, self._open.values()), default=math.inf)
 
-    def _due_s(self, task: _OpenTask) -> float:
+    def _compute_expiry_s(self, task: _OpenTask) -> float:
         return min(task.deadline_s, task.assignment.moved_s + self._stall_timeout_s)
 
-    def _settle(self, outcome: TaskOutcome | None) -> None:
+    def _handle_outcome(self, outcome: TaskOutcome | None) -> None:
         if outcome is None:
             for task_id in list(self._open):
                 self._fleet.cancel(task_id)
@@ -236,7 +241,7 @@ class FleetGrid(Grid):
             raise outcome.fault
         task = self._open.pop(outcome.task_id)
         message, worker = task.message, task.worker
-        round_number = round_of(message)
+        round_number = read_round(message)
         records: RecordDict | None = None
         reason, rejected = outcome.error, outcome.rejected
         if outcome.content is not None:
@@ -246,7 +251,7 @@ class FleetGrid(Grid):
                 reason, rejected = one_line(str(error)), True
                 self.quarantine.add(worker, round_number, reason)
         if records is not None:
-            self._fleet.emit(received_event(message, worker, outcome.bytes_up, records))
+            self._fleet.emit(create_received_event(message, worker, outcome.bytes_up, records))
         elif rejected:
             self._fleet.emit(monitor_pb2.ResultRejected(worker=worker, round=round_number, reason=reason))
         elif outcome.late and message.metadata.message_type == EVALUATE:  # a missing score is no failure
@@ -257,7 +262,7 @@ class FleetGrid(Grid):
         self._replies[outcome.task_id] = flower.reply_message(message, records, reason, code)
 
 
-def round_of(message: Message) -> int:
+def read_round(message: Message) -> int:
     """The round of a message.
 
     It is the message's group if that is a number. Otherwise it is the round in the configuration, where Flower's
@@ -269,40 +274,40 @@ def round_of(message: Message) -> int:
     if message.metadata.group_id.isdecimal():
         return int(message.metadata.group_id)
     for config in flower.config_records(message.content).values():
-        if isinstance(number := config.get("server-round"), int):
-            return number
+        if isinstance(round_number := config.get("server-round"), int):
+            return round_number
     return 0
 
 
-def _purpose(message: Message) -> str:
+def _read_purpose(message: Message) -> str:
     """The purpose of an evaluation; empty for other tasks. A round can have an evaluation for each purpose."""
     return next((str(config.get(PURPOSE, "")) for config in flower.config_records(message.content).values()), "")
 
 
-_Shared = dict[tuple[int, ...], tuple[list[ArrayRecord], records_pb2.Content, SharedBlob]]
+_SerializedArrays = dict[tuple[int, ...], tuple[list[ArrayRecord], records_pb2.Content, SharedBlob]]
 """Serialised array records, by the `id` of each record.
 
 It also keeps the records themselves. Python could otherwise give a new record the `id` of a deleted one.
 """
 
 
-def _content_of(records: RecordDict, shared: _Shared) -> tuple[records_pb2.Content, SharedBlob]:
+def _serialize_records(records: RecordDict, shared: _SerializedArrays) -> tuple[records_pb2.Content, SharedBlob]:
     """Serialise a message into a header and a blob. Arrays for several workers are serialised once."""
     arrays = flower.array_records(records)
     key = tuple(map(id, arrays.values()))
     if key not in shared:
         content, blob = flower.records_to_content(RecordDict(dict(arrays)))
         shared[key] = (list(arrays.values()), content, SharedBlob(blob))
-    _, common, parcel = shared[key]
+    _, common, shared_blob = shared[key]
     content, _ = flower.records_to_content(RecordDict({k: v for k, v in records.items() if k not in arrays}))
     for name in common.array_order:
         content.arrays[name].CopyFrom(common.arrays[name])
         content.array_order.append(name)
     content.blob.CopyFrom(common.blob)
-    return content, parcel
+    return content, shared_blob
 
 
-def received_event(
+def create_received_event(
     request: Message, worker: str, bytes_up: int, records: RecordDict
 ) -> monitor_pb2.ResultReceived | monitor_pb2.ScoresReceived:
     """The event for a reply, with the numbers that the worker has reported.
@@ -316,17 +321,17 @@ def received_event(
     Returns:
         `ScoresReceived` after an evaluation, otherwise `ResultReceived`.
     """
-    numbers: dict[str, float | int] = {}
+    worker_metrics: dict[str, float | int] = {}
     for record in flower.metric_records(records).values():
-        numbers.update({k: v for k, v in record.items() if isinstance(v, int | float)})
-    examples = numbers.get(metrics.NUM_EXAMPLES)
+        worker_metrics.update({k: v for k, v in record.items() if isinstance(v, int | float)})
+    examples = worker_metrics.get(metrics.NUM_EXAMPLES)
     common: dict[str, Any] = {
         "worker": worker,
-        "round": round_of(request),
+        "round": read_round(request),
         "bytes_up": bytes_up,
         "examples": examples if isinstance(examples, int) else 0,
     }
     if request.metadata.message_type != EVALUATE:
-        return monitor_pb2.ResultReceived(**common, metrics=numbers)
-    numbers.pop(metrics.NUM_EXAMPLES, None)
-    return monitor_pb2.ScoresReceived(**common, metrics=numbers, purpose=_purpose(request))
+        return monitor_pb2.ResultReceived(**common, metrics=worker_metrics)
+    worker_metrics.pop(metrics.NUM_EXAMPLES, None)
+    return monitor_pb2.ScoresReceived(**common, metrics=worker_metrics, purpose=_read_purpose(request))

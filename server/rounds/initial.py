@@ -18,9 +18,9 @@ from neurofed.events.log import fold_beginning
 from neurofed.storage.files import make_folder, write_atomically
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import Array, Model
-from server.privacy import protection_of
+from server.privacy import resolve_protection
 from server.rounds.checkpoint import CheckpointStore
-from server.rounds.lineage import UNKNOWN_DATA, Lineage, PrivacySpent, data_key
+from server.rounds.lineage import UNKNOWN_DATA, Lineage, PrivacySpent, get_data_key
 from workloads import registry
 from workloads.own_data import names_of
 from workloads.task import as_task
@@ -134,10 +134,10 @@ def check_initial(runs: Path, run: RunSpec, rounds: int) -> None:
         ConfigError: if not.
     """
     if run.initial:
-        protection_of(run, rounds, load_initial(runs, run.initial).privacy_spent.get(data_key(run)) or 0.0)
+        resolve_protection(run, rounds, load_initial(runs, run.initial).privacy_spent.get(get_data_key(run)) or 0.0)
 
 
-class Transfer(NamedTuple):
+class TransferResult(NamedTuple):
     """The first model of a run, what the user is told about it, and whether its last layer is untrained."""
 
     model: Model
@@ -145,7 +145,9 @@ class Transfer(NamedTuple):
     random_head: bool
 
 
-def transfer_weights(new: Model, classes: Sequence[str], heads: Collection[str], initial: InitialModel) -> Transfer:
+def transfer_weights(
+    new: Model, classes: Sequence[str], heads: Collection[str], initial: InitialModel
+) -> TransferResult:
     """Replace the arrays of a new model by those of a trained one. Classes keep their weights by name.
 
     A new class gets the mean weights of the others, so it is not predicted before it is trained. If no class is known
@@ -161,24 +163,24 @@ def transfer_weights(new: Model, classes: Sequence[str], heads: Collection[str],
         ConfigError: if other tensors differ in shape.
     """
     trained, note = initial.weights, f"starts with the weights of {initial.title}"
-    last_layer = _layer_of(next(reversed(list(new))))
-    heads = heads or [name for name in {**new, **trained} if _layer_of(name) == last_layer]
+    last_layer = _get_layer_name(next(reversed(list(new))))
+    heads = heads or [name for name in {**new, **trained} if _get_layer_name(name) == last_layer]
     _require_same_body(new, trained, heads)
     body = {name: array if name in heads else trained[name] for name, array in new.items()}
     named = _has_rows(new, heads, classes) and _has_rows(trained, heads, initial.classes)
-    if not named and all(_shape(new, name) == _shape(trained, name) for name in heads):
+    if not named and all(_get_shape(new, name) == _get_shape(trained, name) for name in heads):
         unchecked = "; its class names are not known, so the classes must be in the same order" * bool(classes)
-        return Transfer({name: trained[name] for name in new}, note + unchecked, initial.random_head)
+        return TransferResult({name: trained[name] for name in new}, note + unchecked, initial.random_head)
     rows = {name: row for row, name in enumerate(initial.classes) if name in classes} if named else {}
     if not rows or any(new[name].shape[1:] != trained[name].shape[1:] for name in heads):
         reason = "none of its classes is left" if named and not rows else "its shape differs"
-        layers = ", ".join(dict.fromkeys(map(_layer_of, heads)))
-        return Transfer(body, f"{note}; {layers} is new, as {reason}", True)
+        layers = ", ".join(dict.fromkeys(map(_get_layer_name, heads)))
+        return TransferResult(body, f"{note}; {layers} is new, as {reason}", True)
     added, dropped = [c for c in classes if c not in rows], [c for c in initial.classes if c not in rows]
     for kind, names in (("new classes", added), ("classes left out", dropped)):
         if names:
             note += f"; {kind}: {', '.join(names[:_SHOWN_CLASSES])}{', ...' * (len(names) > _SHOWN_CLASSES)}"
-    return Transfer(
+    return TransferResult(
         body | {name: _arrange_rows(trained[name], rows, classes) for name in heads}, note, initial.random_head
     )
 
@@ -191,10 +193,10 @@ def _arrange_rows(head: Array, rows: Mapping[str, int], classes: Sequence[str]) 
 
 def _require_same_body(new: Model, trained: Model, heads: Collection[str]) -> None:
     for name in {**new, **trained}:
-        if name not in heads and _shape(new, name) != _shape(trained, name):
+        if name not in heads and _get_shape(new, name) != _get_shape(trained, name):
             raise ConfigError(
-                f"--initial: expected {name} with the shape {_shape(new, name)}, got {_shape(trained, name)}: only the "
-                "last layer may differ, so use the workload and the model settings of that model"
+                f"--initial: expected {name} with the shape {_get_shape(new, name)}, got {_get_shape(trained, name)}: "
+                "only the last layer may differ, so use the workload and the model settings of that model"
             )
 
 
@@ -202,10 +204,10 @@ def _has_rows(model: Model, heads: Collection[str], classes: Sequence[str]) -> b
     return bool(classes) and all(name in model and model[name].shape[:1] == (len(classes),) for name in heads)
 
 
-def _shape(model: Model, name: str) -> tuple[int, ...] | str:
+def _get_shape(model: Model, name: str) -> tuple[int, ...] | str:
     return model[name].shape if name in model else "none"
 
 
-def _layer_of(name: str) -> str:
+def _get_layer_name(name: str) -> str:
     """The layer of a parameter: `layers.readout` of `layers.readout.weight`."""
     return name.rpartition(".")[0]

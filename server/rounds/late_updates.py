@@ -17,12 +17,12 @@ from neurofed.transport.tensors import is_floating
 from server.aggregation.base import Model
 
 
-def weight(staleness: int) -> float:
+def compute_staleness_weight(staleness: int) -> float:
     """The weight of an update that is `staleness` rounds late: 1 / sqrt(1 + staleness)."""
     return 1.0 / math.sqrt(1.0 + staleness)
 
 
-def brought_up_to_date(update: Model, base: Model, model: Model, staleness: int) -> Model:
+def rebase_update(update: Model, base: Model, model: Model, staleness: int) -> Model:
     """Convert an update that started from `base` into one that starts from `model`.
 
     Args:
@@ -37,10 +37,13 @@ def brought_up_to_date(update: Model, base: Model, model: Model, staleness: int)
     """
     if staleness == 0:
         return update
-    return {name: _moved(array, base, model, name, weight(staleness)) for name, array in update.items()}
+    return {
+        name: _rebase_tensor(array, base, model, name, compute_staleness_weight(staleness))
+        for name, array in update.items()
+    }
 
 
-def _moved(array: npt.NDArray[Any], base: Model, model: Model, name: str, factor: float) -> npt.NDArray[Any]:
+def _rebase_tensor(array: npt.NDArray[Any], base: Model, model: Model, name: str, factor: float) -> npt.NDArray[Any]:
     current = model.get(name)
     if current is None or not is_floating(current) or (array.shape, array.dtype) != (current.shape, current.dtype):
         return array

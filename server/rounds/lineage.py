@@ -11,15 +11,15 @@ from neurofed import spec
 from neurofed.errors import ConfigError
 from neurofed.transport.record_names import BEGUN
 from neurofed.v1.control_pb2 import RunSpec
-from server.privacy import protection_of
-from server.privacy.central import ROUNDS, Fixed
+from server.privacy import resolve_protection
+from server.privacy.central import ROUNDS_KEY, DPSettings
 from server.rounds.checkpoint import Checkpoint
 
-_KEY: Final = "lineage"
+_STATE_KEY: Final = "lineage"
 UNKNOWN_DATA: Final = "*"
 """In `PrivacySpent`: the model has learned from data of which there is no record."""
 PrivacySpent = Mapping[str, float | None]
-"""By `data_key`: the sum of rounds / noise^2 over the runs that trained a model. None if one of them had no noise."""
+"""By `get_data_key`: the sum of rounds / noise^2 over the runs that trained a model. None if one had no noise."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,31 +41,33 @@ class Lineage:
     @classmethod
     def read(cls, run: RunSpec, checkpoint: Checkpoint) -> Lineage:
         """The lineage in a checkpoint. Checkpoints of 0.2.0 and earlier have none, so it comes from the run."""
-        if stored := checkpoint.state.get(_KEY):
+        if stored := checkpoint.state.get(_STATE_KEY):
             return cls(tuple(stored["classes"]), stored["random_head"], stored["inherited_privacy"], stored["noise"])
         noise = 0.0
         with contextlib.suppress(ConfigError):  # without the extra `privacy`, the noise is not known
-            noise = chosen.noise if isinstance(chosen := protection_of(run, run.rounds), Fixed) else 0.0
+            noise = (
+                protection.noise if isinstance(protection := resolve_protection(run, run.rounds), DPSettings) else 0.0
+            )
         return cls(inherited_privacy={UNKNOWN_DATA: None} if run.initial else {}, noise=noise)
 
     @property
     def state(self) -> dict[str, Any]:
         """The entry of a checkpoint's state."""
-        return {_KEY: asdict(self)}
+        return {_STATE_KEY: asdict(self)}
 
     @staticmethod
     def is_untrained(checkpoint: Checkpoint) -> bool:
         """Whether the model of a checkpoint still has its random last layer."""
-        return not checkpoint.model_round and bool(checkpoint.state.get(_KEY, {}).get("random_head"))
+        return not checkpoint.model_round and bool(checkpoint.state.get(_STATE_KEY, {}).get("random_head"))
 
     def inherited_cost(self, run: RunSpec) -> float:
         """What the runs before have spent on this run's data; 0 if that cannot be counted."""
-        return self.inherited_privacy.get(data_key(run)) or 0.0
+        return self.inherited_privacy.get(get_data_key(run)) or 0.0
 
     def describe_privacy(self, run: RunSpec) -> list[str]:
         """Notes on what the epsilon of a run covers."""
         notes = ["epsilon includes what the initial model has spent on the same data"] * bool(self.inherited_cost(run))
-        if self.inherited_privacy.get(data_key(run), 0.0) is None:
+        if self.inherited_privacy.get(get_data_key(run), 0.0) is None:
             notes.append("the initial model has learned from data of the same name without noise: epsilon omits that")
         elif UNKNOWN_DATA in self.inherited_privacy:
             notes.append("there is no full record of how the initial model was trained: epsilon may omit some of it")
@@ -73,12 +75,15 @@ class Lineage:
 
     def privacy_spent(self, run: RunSpec, checkpoint: Checkpoint) -> PrivacySpent:
         """What this run has spent until a checkpoint, with the runs before it."""
-        before = self.inherited_privacy.get(data_key(run), 0.0)
+        before = self.inherited_privacy.get(get_data_key(run), 0.0)
         if not checkpoint.round_number:
             return self.inherited_privacy
         if before is None or not self.noise:
-            return {**self.inherited_privacy, data_key(run): None}
-        return {**self.inherited_privacy, data_key(run): before + int(checkpoint.memory[ROUNDS]) / self.noise**2}
+            return {**self.inherited_privacy, get_data_key(run): None}
+        return {
+            **self.inherited_privacy,
+            get_data_key(run): before + int(checkpoint.memory[ROUNDS_KEY]) / self.noise**2,
+        }
 
     def task_config(self, run: RunSpec, begun_unix_s: float) -> dict[str, Any]:
         """The configuration that each task of the run carries."""
@@ -86,6 +91,6 @@ class Lineage:
         return {**spec.to_task_config(run), BEGUN: begun_unix_s, **({"initial": ""} if self.random_head else {})}
 
 
-def data_key(run: RunSpec) -> str:
+def get_data_key(run: RunSpec) -> str:
     """The name under which a run spends privacy: that of its private data, or of its workload's own data."""
     return run.data or f"workload/{run.workload}"

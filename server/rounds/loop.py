@@ -15,9 +15,9 @@ from neurofed import flower
 from neurofed.transport.record_names import MODEL_ROUND, PURPOSE
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunNoted
-from server.rounds.checkpoint import MODEL_OF, Checkpoint
-from server.rounds.evaluation import MIN_WAIT_S, Evaluator, GlobalModel, Scores, WorkerScores, evaluated_event
-from server.rounds.gate import Comparison, ModelGate
+from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint
+from server.rounds.evaluation import MIN_WAIT_S, Evaluator, GlobalModel, Scores, WorkerScores, create_evaluated_event
+from server.rounds.gate import ModelGate, ScoreComparison
 from server.rounds.strategy import RuleStrategy
 
 
@@ -83,7 +83,9 @@ class RoundLoop:
     def _run_round(self, round_number: int) -> None:
         began_s, strategy, grid = time.monotonic(), self._strategy, self._grid
         # Train
-        tasks = strategy.configure_train(round_number, self._in_use.arrays, self._train_config(round_number), grid)
+        tasks = strategy.configure_train(
+            round_number, self._in_use.arrays, self._create_train_config(round_number), grid
+        )
         gate = self._create_gate(round_number)
         replies = strategy.send(round_number, tasks, grid)
         # Aggregate
@@ -97,36 +99,36 @@ class RoundLoop:
             self._accept(candidate, comparison, began_s)
         round_s = time.monotonic() - began_s
         # Checkpoint
-        older = {} if self._in_use.round_number == round_number else {MODEL_OF: self._in_use.round_number}
+        older = {} if self._in_use.round_number == round_number else {MODEL_ROUND_KEY: self._in_use.round_number}
         model = flower.to_numpy(self._in_use.arrays)
         self._hooks.save(Checkpoint(round_number, model, {**strategy.state, **older}, strategy.arrays))
         # Publish
         self._publish(round_number, round_s)
 
-    def _train_config(self, round_number: int) -> ConfigRecord:
+    def _create_train_config(self, round_number: int) -> ConfigRecord:
         model_round = self._in_use.round_number
         return ConfigRecord({**self._config, **({} if model_round == round_number - 1 else {MODEL_ROUND: model_round})})
 
     def _create_gate(self, round_number: int) -> ModelGate:
-        def trial(model: GlobalModel, purpose: str) -> Mapping[int, WorkerScores]:
+        def score_at_workers(model: GlobalModel, purpose: str) -> Mapping[int, WorkerScores]:
             config = {**self._config, PURPOSE: purpose, MODEL_ROUND: model.round_number}
-            return self._strategy.try_at_workers(round_number, model.arrays, config, self._grid)
+            return self._strategy.score_at_workers(round_number, model.arrays, config, self._grid)
 
-        return ModelGate(self._run, round_number, self._in_use, self._evaluator, trial)
+        return ModelGate(self._run, round_number, self._in_use, self._evaluator, score_at_workers)
 
-    def _refuse(self, round_number: int, comparison: Comparison, began_s: float) -> None:
+    def _refuse(self, round_number: int, comparison: ScoreComparison, began_s: float) -> None:
         """Keep the model in use. The log gets the scores of the refused one, and the reason."""
-        self._strategy.take_back()
-        self._hooks.emit(evaluated_event(round_number, comparison.candidate, time.monotonic() - began_s, 0.0))
+        self._strategy.roll_back_round()
+        self._hooks.emit(create_evaluated_event(round_number, comparison.candidate, time.monotonic() - began_s, 0.0))
         self._published_round = round_number
         older = self._in_use.round_number
-        self._note(round_number, f"its model is worse, so the run continues from that of round {older}")
+        self._emit_note(round_number, f"its model is worse, so the run continues from that of round {older}")
 
-    def _accept(self, model: GlobalModel, comparison: Comparison | None, began_s: float) -> None:
+    def _accept(self, model: GlobalModel, comparison: ScoreComparison | None, began_s: float) -> None:
         """Use the new model. With private data the workers score it now, as they cannot while they train."""
         self._in_use, round_number = model, model.round_number
-        if comparison and not comparison.possible:
-            self._note(round_number, "--max-drop cannot judge its model, because no held-out example was scored")
+        if comparison and not comparison.has_both_scores:
+            self._emit_note(round_number, "--max-drop cannot judge its model, because no held-out example was scored")
         if not self._strategy.workers_evaluate:
             return
         evaluating_s = time.monotonic()
@@ -137,7 +139,7 @@ class RoundLoop:
         workers = self._strategy.aggregate_evaluate(round_number, self._grid.send_and_receive(tasks, timeout=limit_s))
         scores = {**cast(Scores, workers), **self._evaluator.score(model)}
         now_s = time.monotonic()
-        self._hooks.emit(evaluated_event(round_number, scores, now_s - began_s, now_s - evaluating_s))
+        self._hooks.emit(create_evaluated_event(round_number, scores, now_s - began_s, now_s - evaluating_s))
         self._published_round = round_number
 
     def _publish(self, round_number: int, round_s: float) -> None:
@@ -145,5 +147,5 @@ class RoundLoop:
         if self._published_round < round_number == self._in_use.round_number:
             self._evaluator.publish(self._in_use, round_s)
 
-    def _note(self, round_number: int, text: str) -> None:
+    def _emit_note(self, round_number: int, text: str) -> None:
         self._hooks.emit(RunNoted(text=f"round {round_number}: {text}"))

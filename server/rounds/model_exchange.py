@@ -15,13 +15,13 @@ from neurofed.errors import DataError, UpdateError
 from neurofed.transport.record_names import ARRAYS, CHANGE, DIGEST, LACKS, MODEL_BYTES, UPDATE
 from neurofed.transport.tensors import Array
 from server.aggregation.base import Update
-from server.rounds.downloads import PREFIX, Downloads
+from server.rounds.downloads import SENT_PREFIX, DownloadEncoder
 
 Records = dict[str, Any]
 """Flower's array records by name."""
 
 
-class Wire:
+class ModelExchange:
     """Encodes models and decodes updates at the aggregator.
 
     Args:
@@ -42,9 +42,9 @@ class Wire:
     ) -> None:
         self._codecs = choose(codec, settings or {}, workers)
         down = self._codecs.down
-        self._downloads = Downloads(down, seed, initial()) if down else None
-        self._whole: Records = {}
-        self._change: Records = {}
+        self._downloads = DownloadEncoder(down, seed, initial()) if down else None
+        self._model_records: Records = {}
+        self._change_records: Records = {}
         self._sent_change: set[str] = set()
         self._prepared_round = 0
         self._state_before: tuple[dict[str, Any], dict[str, Array]] | None = None
@@ -56,55 +56,55 @@ class Wire:
         if self._downloads:
             self._downloads.start_from(model)
 
-    def look_ahead(self, number: int, model: Model, record: Any) -> None:
+    def prepare_next_round(self, round_number: int, model: Model, record: Any) -> None:
         """Prepare the next round's model early. Workers evaluate it, and need not get it again for that round.
 
-        Until `begin` is called for that round, `state` and `arrays` stay as they were. So a checkpoint belongs to the
-        current round.
+        Until `begin_round` is called for that round, `state` and `arrays` stay as they were. So a checkpoint belongs
+        to the current round.
         """
         state_before = self.state, self.arrays
-        self.begin(number, model, record)
-        self._prepared_round, self._state_before = number, state_before
+        self.begin_round(round_number, model, record)
+        self._prepared_round, self._state_before = round_number, state_before
 
-    def begin(self, number: int, model: Model, record: Any) -> None:
+    def begin_round(self, round_number: int, model: Model, record: Any) -> None:
         """Start a round.
 
         Args:
-            number: the round.
+            round_number: the round.
             model: the global model.
             record: the same model as a Flower record.
         """
         prepared, self._prepared_round, self._state_before = self._prepared_round, 0, None
         if self._downloads is None:
-            self._whole = {ARRAYS: record}
-        elif prepared != number:
-            self._downloads.advance(model, number)
-            self._whole = {ARRAYS: flower.to_record(self._downloads.model)}
-            self._change = {CHANGE: flower.to_record({CHANGE: self._downloads.change})}
+            self._model_records = {ARRAYS: record}
+        elif prepared != round_number:
+            self._downloads.advance(model, round_number)
+            self._model_records = {ARRAYS: flower.to_record(self._downloads.model)}
+            self._change_records = {CHANGE: flower.to_record({CHANGE: self._downloads.change})}
 
-    def sent_to(self, worker: str) -> tuple[Records, dict[str, Any]]:
+    def encode_for(self, worker: str) -> tuple[Records, dict[str, Any]]:
         """What a worker gets: the model or its last change as records, and entries for the task's configuration."""
         downloads = self._downloads
         self._sent_change.discard(worker)
-        if downloads is None or not downloads.may_change(worker):
-            return self._whole, {}
+        if downloads is None or not downloads.has_base_model(worker):
+            return self._model_records, {}
         self._sent_change.add(worker)
         model_bytes = sum(array.nbytes for array in downloads.model.values())
-        return self._change, {DIGEST: downloads.digest, MODEL_BYTES: model_bytes}
+        return self._change_records, {DIGEST: downloads.digest, MODEL_BYTES: model_bytes}
 
-    def lacks(self, worker: str, reply: Container[str]) -> bool:
+    def lacks_model(self, worker: str, reply: Container[str]) -> bool:
         """Whether a worker replies that it cannot use the change, because it has lost the previous model.
 
         The worker then gets the whole model with its next task.
         """
         if LACKS not in reply or self._downloads is None or worker not in self._sent_change:
             return False
-        self._downloads.forget(worker)
+        self._downloads.record_lost_model(worker)
         return True
 
     # -- updates from workers
 
-    def decoded(self, update: Update, base: Model, start_round: int, updates: int) -> Update:
+    def decode_update(self, update: Update, base: Model, start_round: int, updates: int) -> Update:
         """Decode an update.
 
         Args:
@@ -129,10 +129,10 @@ class Wire:
             change = {name: values * np.float32(updates) for name, values in change.items()}
         return replace(update, model=apply_change(base, change))
 
-    def learn(self, worker: str, start_round: int) -> None:
+    def record_model(self, worker: str, start_round: int) -> None:
         """Record that a worker has trained from the model of a round."""
         if self._downloads:
-            self._downloads.learn(worker, start_round)
+            self._downloads.record_model(worker, start_round)
 
     # -- state across a restart
 
@@ -150,27 +150,27 @@ class Wire:
             return self._state_before[1]
         return self._downloads.arrays if self._downloads else {}
 
-    def restore(self, state: Mapping[str, Any], kept: Mapping[str, Array]) -> dict[str, Array]:
+    def restore(self, state: Mapping[str, Any], arrays: Mapping[str, Array]) -> dict[str, Array]:
         """Load the state from a checkpoint.
 
         Args:
             state: the saved `state`.
-            kept: the saved `arrays`, together with the memory of the aggregation rule.
+            arrays: the saved `arrays`, together with the memory of the aggregation rule.
 
         Returns:
             The memory of the aggregation rule.
         """
         if self._downloads and state:
-            self._downloads.restore(state, kept)
-        return {name: array for name, array in kept.items() if not name.startswith(PREFIX)}
+            self._downloads.restore(state, arrays)
+        return {name: array for name, array in arrays.items() if not name.startswith(SENT_PREFIX)}
 
 
-def update_of(records: Any, beside: Iterable[str]) -> tuple[Update, Mapping[str, Any]]:
+def read_update(records: Any, extra_records: Iterable[str]) -> tuple[Update, Mapping[str, Any]]:
     """Read a worker's reply.
 
     Args:
         records: the reply.
-        beside: the names of the array records that must be there besides the model.
+        extra_records: the names of the array records that must be there besides the model.
 
     Returns:
         The update, and the numbers that the worker has reported with it.
@@ -182,14 +182,14 @@ def update_of(records: Any, beside: Iterable[str]) -> tuple[Update, Mapping[str,
         records = flower.unpack_metrics(records)
     except DataError as error:
         raise UpdateError(str(error)) from error
-    arrays, tables = flower.array_records(records), list(flower.metric_records(records).values())
-    if missing := [name for name in beside if name not in arrays]:
+    arrays, metric_records = flower.array_records(records), list(flower.metric_records(records).values())
+    if missing := [name for name in extra_records if name not in arrays]:
         raise UpdateError(f"expected an array record {missing[0]!r} beside the model, got none")
-    extra = {k: v for name in beside for k, v in flower.to_numpy(arrays.pop(name)).items()}
-    if len(arrays) != 1 or len(tables) != 1:
-        raise UpdateError(f"expected one array and one metric record, got {len(arrays)} and {len(tables)}")
-    examples = tables[0].get(metrics.NUM_EXAMPLES)
+    extra = {k: v for name in extra_records for k, v in flower.to_numpy(arrays.pop(name)).items()}
+    if len(arrays) != 1 or len(metric_records) != 1:
+        raise UpdateError(f"expected one array and one metric record, got {len(arrays)} and {len(metric_records)}")
+    examples = metric_records[0].get(metrics.NUM_EXAMPLES)
     if not isinstance(examples, int):
         raise UpdateError(f"expected a whole number {metrics.NUM_EXAMPLES!r}, got {examples!r}")
     (model,) = arrays.values()
-    return Update(flower.to_numpy(model), examples, extra), tables[0]
+    return Update(flower.to_numpy(model), examples, extra), metric_records[0]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 
-class Parts:
+class FixedPartitions:
     """Assigns the parts of a workload's data set.
 
     A worker keeps its part while it is connected at the start of each round. If all parts are taken, a new worker is in
@@ -17,54 +17,54 @@ class Parts:
         count: the number of parts.
 
     Attributes:
-        holders: the part of each worker, by name. A resumed run restores it from its checkpoint.
+        by_worker: the part of each worker, by name. A resumed run restores it from its checkpoint.
     """
 
     def __init__(self, count: int) -> None:
         self.count = count
-        self.holders: dict[str, int] = {}
+        self.by_worker: dict[str, int] = {}
 
-    def give(self, present: Iterable[str]) -> dict[str, int]:
+    def assign(self, connected: Iterable[str]) -> dict[str, int]:
         """Assign parts to the connected workers.
 
         Args:
-            present: the unique names of the connected workers, without those in quarantine.
+            connected: the unique names of the connected workers, without those in quarantine.
 
         Returns:
             The part of each worker, by name. Workers in standby are not included.
         """
-        present = dict.fromkeys(sorted(present))  # a dictionary, because look-ups in a list of thousands are slow
-        free = sorted(set(range(self.count)) - set(self.holders.values()))
-        abandoned = sorted((part, name) for name, part in self.holders.items() if name not in present)
-        for newcomer in [name for name in present if name not in self.holders]:
+        connected = dict.fromkeys(sorted(connected))  # a dictionary, because look-ups in a list of thousands are slow
+        free = sorted(set(range(self.count)) - set(self.by_worker.values()))
+        abandoned = sorted((partition, name) for name, partition in self.by_worker.items() if name not in connected)
+        for newcomer in [name for name in connected if name not in self.by_worker]:
             if free:
-                self.holders[newcomer] = free.pop(0)
+                self.by_worker[newcomer] = free.pop(0)
             elif abandoned:
-                part, absent = abandoned.pop(0)
-                del self.holders[absent]
-                self.holders[newcomer] = part
-        return {name: self.holders[name] for name in present if name in self.holders}
+                partition, absent = abandoned.pop(0)
+                del self.by_worker[absent]
+                self.by_worker[newcomer] = partition
+        return {name: self.by_worker[name] for name in connected if name in self.by_worker}
 
 
-class Members:
+class GrowingPartitions:
     """Numbers the workers of a run on private data. Any number of workers can join, and each keeps its number.
 
     Attributes:
-        holders: the number of each worker, by name. A resumed run restores it from its checkpoint.
+        by_worker: the number of each worker, by name. A resumed run restores it from its checkpoint.
     """
 
     def __init__(self) -> None:
-        self.holders: dict[str, int] = {}
+        self.by_worker: dict[str, int] = {}
 
     @property
     def count(self) -> int:
         """The number of workers that have ever joined the run."""
-        return len(self.holders)
+        return len(self.by_worker)
 
-    def give(self, present: Iterable[str]) -> dict[str, int]:
+    def assign(self, connected: Iterable[str]) -> dict[str, int]:
         """The number of each connected worker, by name. New workers get the next free numbers.
 
         Args:
-            present: the unique names of the connected workers, without those in quarantine.
+            connected: the unique names of the connected workers, without those in quarantine.
         """
-        return {name: self.holders.setdefault(name, len(self.holders)) for name in sorted(present)}
+        return {name: self.by_worker.setdefault(name, len(self.by_worker)) for name in sorted(connected)}

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from torch import nn
 
 _LOG = logging.getLogger(__name__)
-FOLDER: Final = "samples"
-NAME: Final = re.compile(r"[0-9]{6,9}-[0-9]\.(png|webp)")
+SAMPLES_FOLDER: Final = "samples"
+SAMPLE_FILE: Final = re.compile(r"[0-9]{6,9}-[0-9]\.(png|webp)")
 """The name of a picture: the round and the picture's number."""
 KEPT_ROUNDS: Final = 8
 """The number of rounds whose pictures are kept, because a page may request a picture some rounds later."""
@@ -53,21 +53,21 @@ def publish_samples(
 
 
 def _write(samples: Sequence[Sample], round_number: int, folder: Path) -> list[monitor_pb2.Sample]:
-    make_folder(folder / FOLDER)
+    make_folder(folder / SAMPLES_FOLDER)
     written = []
-    for number, sample in enumerate(samples):
-        ending, content = encoded(sample.picture)
+    for index, sample in enumerate(samples):
+        suffix, content = encoded(sample.picture)
         if len(content) > MAX_PICTURE_BYTES:
             _LOG.warning("skipped a sample: expected at most %d bytes, got %d", MAX_PICTURE_BYTES, len(content))
             continue
-        file = f"{FOLDER}/{round_number:06}-{number}.{ending}"
+        file = f"{SAMPLES_FOLDER}/{round_number:06}-{index}.{suffix}"
         write_atomically(folder / file, content)
         written.append(monitor_pb2.Sample(file=file, caption=one_line(sample.caption, MAX_CAPTION_CHARS)))
-    _delete_until(folder / FOLDER, round_number - KEPT_ROUNDS)
+    _delete_until(folder / SAMPLES_FOLDER, round_number - KEPT_ROUNDS)
     return written
 
 
 def _delete_until(folder: Path, last_round: int) -> None:
     for path in folder.iterdir():
-        if NAME.fullmatch(path.name) and int(path.name.partition("-")[0]) <= last_round:
+        if SAMPLE_FILE.fullmatch(path.name) and int(path.name.partition("-")[0]) <= last_round:
             path.unlink(missing_ok=True)

@@ -28,7 +28,7 @@ from server.aggregation import NoSettings
 
 Vector = npt.NDArray[np.float64]
 
-_CUTOFF = 0.95
+_UTILITY_CUTOFF = 0.95
 """A constant of Oort. If k workers are needed, all with at least 0.95 times the k-th highest utility can be drawn."""
 _CLIP_PERCENTILE = 95
 """A constant of Oort. Values of examples * loss above this percentile are lowered to it."""
@@ -38,7 +38,7 @@ _MAX_REPORTED = 1e30
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class WorkerStats:
     """What a worker has reported.
 
     Attributes:
@@ -63,15 +63,15 @@ class Candidate:
     Attributes:
         name: its name.
         examples: its number of examples.
-        seen: what it has reported, or None if it has not sent an update yet.
+        stats: what it has reported, or None if it has not sent an update yet.
     """
 
     name: str
     examples: int
-    seen: Seen | None = None
+    stats: WorkerStats | None = None
 
 
-Pick = Callable[[Sequence[Candidate], int, int, np.random.Generator], Sequence[str]]
+SelectFunction = Callable[[Sequence[Candidate], int, int, np.random.Generator], Sequence[str]]
 """A way to select workers. Returns their names.
 
 The arguments are the candidates sorted by name, the largest number of workers, the round, and a random generator.
@@ -79,7 +79,7 @@ The arguments are the candidates sorted by name, the largest number of workers, 
 
 
 @dataclass(frozen=True)
-class Share:
+class SelectionSettings:
     """Settings of all selections.
 
     Attributes:
@@ -90,7 +90,7 @@ class Share:
 
 
 @dataclass(frozen=True)
-class Budget(Share):
+class EnergySettings(SelectionSettings):
     """Settings of `energy`.
 
     Attributes:
@@ -101,7 +101,7 @@ class Budget(Share):
 
 
 @dataclass(frozen=True)
-class Utility(Share):
+class UtilitySettings(SelectionSettings):
     """Settings of `utility`. The defaults are Oort's.
 
     Attributes:
@@ -120,18 +120,20 @@ class Utility(Share):
     least_exploration: Annotated[float, Range(0.0, 1.0)] = 0.2
 
 
-def uniform(candidates: Sequence[Candidate], count: int, _round: int, rng: np.random.Generator) -> list[str]:
+def select_uniformly(candidates: Sequence[Candidate], count: int, _round: int, rng: np.random.Generator) -> list[str]:
     """Select workers at random, all with the same probability."""
-    return _drawn(candidates, np.ones(len(candidates)), count, rng)
+    return _draw_weighted(candidates, np.ones(len(candidates)), count, rng)
 
 
-def by_data_size(candidates: Sequence[Candidate], count: int, _round: int, rng: np.random.Generator) -> list[str]:
+def select_by_data_size(
+    candidates: Sequence[Candidate], count: int, _round: int, rng: np.random.Generator
+) -> list[str]:
     """Select workers at random, with probabilities proportional to their numbers of examples."""
-    return _drawn(candidates, np.array([c.examples for c in candidates], np.float64), count, rng)
+    return _draw_weighted(candidates, np.array([c.examples for c in candidates], np.float64), count, rng)
 
 
-def by_energy(
-    settings: Budget, candidates: Sequence[Candidate], count: int, round_number: int, rng: np.random.Generator
+def select_by_energy(
+    settings: EnergySettings, candidates: Sequence[Candidate], count: int, round_number: int, rng: np.random.Generator
 ) -> list[str]:
     """Select the workers that have used the least energy.
 
@@ -141,38 +143,38 @@ def by_energy(
         NotEnoughWorkersError: if all workers are left out.
     """
     shuffled = [candidates[i] for i in rng.permutation(len(candidates))]
-    spent = {c.name: c.seen.spent_j if c.seen else 0.0 for c in shuffled}
-    after = {c.name: spent[c.name] + (c.seen.energy_j if c.seen else 0.0) for c in shuffled}
-    able = [name for name in spent if not settings.budget_j or after[name] <= settings.budget_j]
-    if not able:
+    spent = {c.name: c.stats.spent_j if c.stats else 0.0 for c in shuffled}
+    after = {c.name: spent[c.name] + (c.stats.energy_j if c.stats else 0.0) for c in shuffled}
+    within_budget = [name for name in spent if not settings.budget_j or after[name] <= settings.budget_j]
+    if not within_budget:
         raise NotEnoughWorkersError(
             f"round {round_number}: expected a worker that can do another task within {settings.budget_j:g} J, got "
             f"none of {len(candidates)}: what is trained so far is kept; a higher selection.budget_j trains longer"
         )
-    return sorted(able, key=spent.__getitem__)[:count]
+    return sorted(within_budget, key=spent.__getitem__)[:count]
 
 
-def by_utility(
-    settings: Utility, candidates: Sequence[Candidate], count: int, round_number: int, rng: np.random.Generator
+def select_by_utility(
+    settings: UtilitySettings, candidates: Sequence[Candidate], count: int, round_number: int, rng: np.random.Generator
 ) -> list[str]:
     """Select some new workers at random, and fill up with known workers of high utility.
 
     The known workers are drawn at random, with probabilities proportional to their utility.
     """
-    share = max(settings.least_exploration, settings.exploration * settings.decay ** (round_number - 1))
-    known, new = [c for c in candidates if c.seen], [c for c in candidates if not c.seen]
-    explored = min(len(new), max(round(share * count), count - len(known)))
-    chosen = uniform(new, explored, round_number, rng)
-    left = min(len(known), count - explored)
-    if left > 0:
-        scores = utilities(settings, known, round_number)
-        threshold = _CUTOFF * np.sort(scores)[-left]
+    exploration = max(settings.least_exploration, settings.exploration * settings.decay ** (round_number - 1))
+    known, new = [c for c in candidates if c.stats], [c for c in candidates if not c.stats]
+    explored = min(len(new), max(round(exploration * count), count - len(known)))
+    chosen = select_uniformly(new, explored, round_number, rng)
+    remaining = min(len(known), count - explored)
+    if remaining > 0:
+        scores = compute_utilities(settings, known, round_number)
+        threshold = _UTILITY_CUTOFF * np.sort(scores)[-remaining]
         best = [(c, score) for c, score in zip(known, scores, strict=True) if score >= threshold]
-        chosen += _drawn([c for c, _ in best], np.array([score for _, score in best]), left, rng)
+        chosen += _draw_weighted([c for c, _ in best], np.array([score for _, score in best]), remaining, rng)
     return chosen
 
 
-def utilities(settings: Utility, known: Sequence[Candidate], round_number: int) -> Vector:
+def compute_utilities(settings: UtilitySettings, known: Sequence[Candidate], round_number: int) -> Vector:
     """Oort's utility of each worker: an estimate of how useful its next update is.
 
     It is (examples * loss + sqrt(0.1 ln R / L)) * (T / t)^alpha, where
@@ -191,18 +193,18 @@ def utilities(settings: Utility, known: Sequence[Candidate], round_number: int) 
         known: the workers that have sent an update.
         round_number: R, from 1.
     """
-    seen = [c.seen or Seen() for c in known]
-    worth = np.array([c.examples * max(s.loss, 0.0) for c, s in zip(known, seen, strict=True)], np.float64)
-    worth = np.minimum(worth, np.percentile(worth, _CLIP_PERCENTILE))
-    worth /= worth.max() or 1.0
-    worth += np.sqrt(0.1 * math.log(round_number) / np.array([max(s.round_number, 1) for s in seen]))
-    times = np.array([s.chip_s for s in seen])
+    stats = [c.stats or WorkerStats() for c in known]
+    utility = np.array([c.examples * max(s.loss, 0.0) for c, s in zip(known, stats, strict=True)], np.float64)
+    utility = np.minimum(utility, np.percentile(utility, _CLIP_PERCENTILE))
+    utility /= utility.max() or 1.0
+    utility += np.sqrt(0.1 * math.log(round_number) / np.array([max(s.round_number, 1) for s in stats]))
+    times = np.array([s.chip_s for s in stats])
     limit = settings.round_s or float(np.median(times))
     slowness = np.divide(limit, times, out=np.ones(len(times)), where=times > limit)
-    return np.asarray(worth * slowness**settings.alpha, np.float64)
+    return np.asarray(utility * slowness**settings.alpha, np.float64)
 
 
-def _drawn(candidates: Sequence[Candidate], weights: Vector, count: int, rng: np.random.Generator) -> list[str]:
+def _draw_weighted(candidates: Sequence[Candidate], weights: Vector, count: int, rng: np.random.Generator) -> list[str]:
     """Draw `count` candidates without replacement, with probabilities proportional to their weights."""
     count = min(count, len(candidates))
     if not count:
@@ -218,21 +220,21 @@ class Selection:
 
     name: str
     fraction: float
-    pick: Pick
+    pick: SelectFunction
 
 
-_MAKERS: Mapping[str, tuple[Callable[[Any], Pick], Share]] = {
-    "uniform": (lambda _: uniform, Share()),
-    "data-size": (lambda _: by_data_size, Share()),
-    "energy": (lambda s: lambda *given: by_energy(s, *given), Budget()),
-    "utility": (lambda s: lambda *given: by_utility(s, *given), Utility()),
+_SELECTIONS: Mapping[str, tuple[Callable[[Any], SelectFunction], SelectionSettings]] = {
+    "uniform": (lambda _: select_uniformly, SelectionSettings()),
+    "data-size": (lambda _: select_by_data_size, SelectionSettings()),
+    "energy": (lambda s: lambda *arguments: select_by_energy(s, *arguments), EnergySettings()),
+    "utility": (lambda s: lambda *arguments: select_by_utility(s, *arguments), UtilitySettings()),
 }
 ALL = "all"
-DEFAULTS: Mapping[str, Share] = {name: defaults for name, (_, defaults) in _MAKERS.items()}
+DEFAULTS: Mapping[str, SelectionSettings] = {name: defaults for name, (_, defaults) in _SELECTIONS.items()}
 """The default settings of each way to select workers."""
 
 
-def selection(name: str, settings: Mapping[str, object] | None = None) -> Selection | None:
+def find_selection(name: str, settings: Mapping[str, object] | None = None) -> Selection | None:
     """Find a way to select workers by its name. Returns None for `all`.
 
     Raises:
@@ -243,73 +245,78 @@ def selection(name: str, settings: Mapping[str, object] | None = None) -> Select
     if name == ALL:
         override(NoSettings(), settings or {})
         return None
-    if name not in _MAKERS:
-        raise UnknownNameError(f"no selection {name!r}: {nearest(name, [ALL, *_MAKERS])}")
-    make, defaults = _MAKERS[name]
+    if name not in _SELECTIONS:
+        raise UnknownNameError(f"no selection {name!r}: {nearest(name, [ALL, *_SELECTIONS])}")
+    make, defaults = _SELECTIONS[name]
     chosen = override(defaults, settings or {})
     return Selection(name, chosen.fraction, make(chosen))
 
 
-class Selector:
+class WorkerSelector:
     """Selects the workers of each round of a run.
 
     Args:
         selection: the way to select workers.
         seed: the seed of the run.
         sizes: the number of examples of each part of the data. In a run on private data, that of each worker by name.
-        least: the smallest number of workers to select, whatever the fraction is. A round needs this many updates.
+        min_workers: the smallest number of workers to select, whatever the fraction. A round needs as many updates.
 
     Attributes:
-        seen: what each worker has reported, by name. A resumed run restores it from its checkpoint.
+        stats: what each worker has reported, by name. A resumed run restores it from its checkpoint.
     """
 
     def __init__(
-        self, selection: Selection, seed: int, sizes: Sequence[int] | Mapping[str, int], least: int = 0
+        self, selection: Selection, seed: int, sizes: Sequence[int] | Mapping[str, int], min_workers: int = 0
     ) -> None:
-        self._selection, self._seed, self._sizes, self.least = selection, seed, sizes, least
-        self.seen: dict[str, Seen] = {}
+        self._selection, self._seed, self._sizes, self.min_workers = selection, seed, sizes, min_workers
+        self.stats: dict[str, WorkerStats] = {}
         self._chosen: tuple[int, frozenset[str]] = (0, frozenset())
 
-    def choose(self, round_number: int, parts: Mapping[str, int]) -> frozenset[str]:
+    def choose(self, round_number: int, partitions: Mapping[str, int]) -> frozenset[str]:
         """Select the workers of a round. Later calls for the same round return the same workers.
 
         Args:
             round_number: the round, from 1.
-            parts: the workers that can be selected, with the part of each.
+            partitions: the workers that can be selected, with the part of each.
         """
         if self._chosen[0] == round_number:
             return self._chosen[1]
-        candidates = [Candidate(name, self._examples(name, part), self.seen.get(name)) for name, part in parts.items()]
+        candidates = [
+            Candidate(name, self._count_examples(name, partition), self.stats.get(name))
+            for name, partition in partitions.items()
+        ]
         candidates.sort(key=lambda candidate: candidate.name)
-        count = max(1, self.least, math.ceil(self._selection.fraction * len(candidates) - 1e-9))
+        count = max(1, self.min_workers, math.ceil(self._selection.fraction * len(candidates) - 1e-9))
         rng = np.random.default_rng([self._seed, round_number])
         picked = self._selection.pick(candidates, min(count, len(candidates)), round_number, rng) if candidates else ()
         self._chosen = round_number, frozenset(picked)
         return self._chosen[1]
 
-    def _examples(self, name: str, part: int) -> int:
+    def _count_examples(self, name: str, partition: int) -> int:
         """The number of examples of a worker. If it is not known, the mean of the other workers is used."""
         if not isinstance(self._sizes, Mapping):
-            return self._sizes[part]
+            return self._sizes[partition]
         return self._sizes.get(name, 0) or round(sum(self._sizes.values()) / max(1, len(self._sizes))) or 1
 
-    def learn(self, round_number: int, name: str, numbers: Mapping[str, Any]) -> None:
+    def record_update(self, round_number: int, name: str, worker_metrics: Mapping[str, Any]) -> None:
         """Record what a worker has reported with an accepted update. Missing and invalid numbers count as 0."""
-        loss, chip_s, energy_j = (_number(numbers.get(key)) for key in (metrics.LOSS, metrics.CHIP_S, metrics.ENERGY_J))
-        spent_j = self.seen.get(name, Seen()).spent_j + energy_j
-        self.seen[name] = Seen(round_number, loss, chip_s, energy_j, spent_j)
+        loss, chip_s, energy_j = (
+            _sanitize_metric(worker_metrics.get(key)) for key in (metrics.LOSS, metrics.CHIP_S, metrics.ENERGY_J)
+        )
+        spent_j = self.stats.get(name, WorkerStats()).spent_j + energy_j
+        self.stats[name] = WorkerStats(round_number, loss, chip_s, energy_j, spent_j)
 
     @property
     def state(self) -> dict[str, dict[str, Any]]:
         """The workers' reports, for the checkpoint. JSON-serialisable."""
-        return {name: asdict(seen) for name, seen in sorted(self.seen.items())}
+        return {name: asdict(stats) for name, stats in sorted(self.stats.items())}
 
     def restore(self, state: Mapping[str, Mapping[str, Any]]) -> None:
         """Load the state from a checkpoint."""
-        self.seen = {name: Seen(**seen) for name, seen in state.items()}
+        self.stats = {name: WorkerStats(**stats) for name, stats in state.items()}
 
 
-def _number(value: object) -> float:
+def _sanitize_metric(value: object) -> float:
     return (
         min(max(float(value), 0.0), _MAX_REPORTED) if isinstance(value, int | float) and math.isfinite(value) else 0.0
     )

@@ -23,23 +23,23 @@ from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import rule
 from server.aggregation.base import Model
 from server.fleet.quarantine import Quarantine
-from server.own_data import tests_in
-from server.privacy import Masked, protected, protection_of
-from server.privacy.central import Fixed
+from server.own_data import load_test_data
+from server.privacy import SecAggSettings, protect_rule, resolve_protection
+from server.privacy.central import DPSettings
 from server.rounds.background import BackgroundThread
-from server.rounds.checkpoint import MODEL_OF, Checkpoint, CheckpointStore
+from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
 from server.rounds.evaluation import Evaluator, GlobalModel, Scores
 from server.rounds.grid import FleetGrid
 from server.rounds.initial import load_initial, transfer_weights
 from server.rounds.lineage import Lineage
 from server.rounds.loop import LoopHooks, RoundLoop
-from server.rounds.model_exchange import Wire
+from server.rounds.model_exchange import ModelExchange
 from server.rounds.samples import publish_samples
-from server.rounds.secagg_strategy import MaskedStrategy
-from server.rounds.selection import Selector, selection
+from server.rounds.secagg_strategy import SecAggStrategy
+from server.rounds.selection import WorkerSelector, find_selection
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
 from workloads import device, registry
-from workloads.late_layers import frozen_names
+from workloads.late_layers import find_frozen_names
 from workloads.parameters import loaded_state, release, state_arrays
 from workloads.personal import personal_names
 from workloads.task import AnyTask, as_task
@@ -49,16 +49,16 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Services:
+class AppServices:
     """The services that the app needs from its process.
 
     Attributes:
         emit: writes an event to the run's log.
         checkpoints: the checkpoints of the run.
         between_rounds: called after each checkpoint except the last. It raises an error if the run must stop or pause.
-        tests: the aggregator's folder of test data in a run on private data. With None, only the workers evaluate.
-        offered: the number of examples of each worker in a run on private data, by worker name.
-        evaluated: the newest round whose model was evaluated before a restart; -1 if there is none.
+        test_folder: the aggregator's test data in a run on private data. With None, only the workers evaluate.
+        worker_examples: the number of examples of each worker in a run on private data, by worker name.
+        evaluated_round: the newest round whose model was evaluated before a restart; -1 if there is none.
         evaluation_thread: evaluates during the next round. Wait for it before the run pauses.
         begun_unix_s: when the run was submitted. It distinguishes the run from an earlier one with the same name.
     """
@@ -66,14 +66,14 @@ class Services:
     emit: Callable[[Payload], object]
     checkpoints: CheckpointStore
     between_rounds: Callable[[], None] = lambda: None
-    tests: Path | None = None
-    offered: Mapping[str, int] = field(default_factory=dict)
+    test_folder: Path | None = None
+    worker_examples: Mapping[str, int] = field(default_factory=dict)
     begun_unix_s: float = 0.0
-    evaluated: int = -1
+    evaluated_round: int = -1
     evaluation_thread: BackgroundThread = field(default_factory=BackgroundThread)
 
 
-def build_app(services: Services) -> ServerApp:
+def build_app(services: AppServices) -> ServerApp:
     """Create the ServerApp for one run."""
     app = ServerApp()
 
@@ -84,7 +84,7 @@ def build_app(services: Services) -> ServerApp:
     return app
 
 
-def run_app(services: Services, grid: Grid, run: RunSpec, run_number: int) -> None:
+def run_app(services: AppServices, grid: Grid, run: RunSpec, run_number: int) -> None:
     """Run the app in this process, without one of Flower's engines."""
     flower.set_identity(run_number, flower.SERVER_NODE_ID)
     context = Context(
@@ -97,32 +97,32 @@ def run_app(services: Services, grid: Grid, run: RunSpec, run_number: int) -> No
     build_app(services)(grid, context)
 
 
-def _run(grid: Grid, run: RunSpec, services: Services) -> None:
+def _run(grid: Grid, run: RunSpec, services: AppServices) -> None:
     settings = registry.resolve_settings(run)
     task = as_task(registry.load(run.workload).prepare(settings, run.seed))
-    if run.data and services.tests and task.takes_own_data:
-        task.use_own_data(tests_in(services.tests, run))
+    if run.data and services.test_folder and task.takes_own_data:
+        task.use_own_data(load_test_data(services.test_folder, run))
     rounds = run.rounds or settings.rounds
     _create_loop(grid, run, task, rounds, services).run(rounds)
 
 
-def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, rounds: int, services: Services) -> RoundLoop:
+def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, rounds: int, services: AppServices) -> RoundLoop:
     """Prepare the rounds after the newest checkpoint. The first model's arrays are freed on return."""
     network = task.build_model()
     start = services.checkpoints.newest(
-        lambda path, reason: services.emit(monitor_pb2.CheckpointSkipped(file=_within_run(path), reason=reason))
+        lambda path, reason: services.emit(monitor_pb2.CheckpointSkipped(file=_format_run_path(path), reason=reason))
     )
     is_new = start is None
-    start = start or _first_checkpoint(run, task, network, rounds, services)
+    start = start or _create_first_checkpoint(run, task, network, rounds, services)
     lineage = Lineage.read(run, start)
     personal = {name: start.model[name] for name in sorted(personal_names(task, network))}
     shared = {name: array for name, array in start.model.items() if name not in personal}
-    frozen = frozen_names(network, run.late_layers).intersection(shared)
-    strategy = _create_strategy(grid, run, task, _policy_of(run, task, services, frozen), rounds, lineage, services)
+    frozen = find_frozen_names(network, run.late_layers).intersection(shared)
+    strategy = _create_strategy(grid, run, task, _create_policy(run, task, services, frozen), rounds, lineage, services)
 
     def save(checkpoint: Checkpoint) -> None:
         whole = replace(checkpoint, model={**checkpoint.model, **personal}, state={**checkpoint.state, **lineage.state})
-        _save(whole, run, services)
+        _save_checkpoint(whole, run, services)
 
     def test(model: GlobalModel) -> Scores:
         with loaded_state(network, {**flower.to_numpy(model.arrays), **personal}):
@@ -137,16 +137,18 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, rounds: int, services:
         services.checkpoints.save(start)
     release(network)
     device.place(network)
-    evaluator = Evaluator(test if services.tests or not run.data else None, services.emit, services.evaluation_thread)
+    evaluator = Evaluator(
+        test if services.test_folder or not run.data else None, services.emit, services.evaluation_thread
+    )
     config = {**lineage.task_config(run, services.begun_unix_s), "num-server-rounds": rounds}
     loop = RoundLoop(run, config, strategy, grid, evaluator, LoopHooks(services.emit, save, services.between_rounds))
-    loop.start_at(replace(start, model=shared), services.evaluated)
-    services.emit(_started_event(grid, shared, start.round_number + 1))
+    loop.start_at(replace(start, model=shared), services.evaluated_round)
+    services.emit(_create_started_event(grid, shared, start.round_number + 1))
     return loop
 
 
-def _first_checkpoint(
-    run: RunSpec, task: AnyTask, network: SpikingNetwork, rounds: int, services: Services
+def _create_first_checkpoint(
+    run: RunSpec, task: AnyTask, network: SpikingNetwork, rounds: int, services: AppServices
 ) -> Checkpoint:
     """Round 0: the calibrated network, or the weights of `--initial`. The user gets the notes about the options."""
     notes = find_conflicts(run, RunSetup(), refused=False)
@@ -159,76 +161,86 @@ def _first_checkpoint(
         lineage = Lineage(task.classes, random_head, initial.privacy_spent)
         state = {"inherited": initial.typical_distance}
         notes.append(note)
-    if isinstance(chosen := protection_of(run, rounds, lineage.inherited_cost(run)), Fixed):
-        lineage = replace(lineage, noise=chosen.noise)
+    if isinstance(protection := resolve_protection(run, rounds, lineage.inherited_cost(run)), DPSettings):
+        lineage = replace(lineage, noise=protection.noise)
         notes.extend(lineage.describe_privacy(run))
     for text in notes:
         services.emit(monitor_pb2.RunNoted(text=text))
     return Checkpoint(0, model, {**state, **lineage.state})
 
 
-def _policy_of(run: RunSpec, task: AnyTask, services: Services, frozen: frozenset[str]) -> RoundPolicy:
+def _create_policy(run: RunSpec, task: AnyTask, services: AppServices, frozen: frozenset[str]) -> RoundPolicy:
     takes_turns = choose(run.codec, spec.settings_of(run, "codec"), run.workers).up.turns > 1
     return RoundPolicy(
         partitions=run.workers,
         quorum=spec.quorum(run),
-        enough=run.updates or run.buffer,
+        target_updates=run.updates or run.buffer,
         max_staleness=run.max_staleness,
         timeout_s=run.round_timeout_s,
         private_data=bool(run.data),
         fixed_workers=takes_turns or run.privacy not in ("", "none"),
         equal_weights=run.equal_weights,
         scale_work=run.scale_work,
-        selector=_selector(run, task, services.offered),
+        selector=_create_selector(run, task, services.worker_examples),
         frozen=frozen,
         warm_up=run.warm_up,
     )
 
 
 def _create_strategy(
-    grid: Grid, run: RunSpec, task: AnyTask, policy: RoundPolicy, rounds: int, lineage: Lineage, services: Services
+    grid: Grid, run: RunSpec, task: AnyTask, policy: RoundPolicy, rounds: int, lineage: Lineage, services: AppServices
 ) -> RuleStrategy:
     """Create the strategy with the run's aggregation rule, privacy and codec."""
     spent = lineage.inherited_cost(run)
-    chosen = protection_of(run, rounds, spent)
-    made = protected(rule(run.strategy, spec.settings_of(run, "strategy")), chosen, services.checkpoints.folder, spent)
+    protection = resolve_protection(run, rounds, spent)
+    protected_rule = protect_rule(
+        rule(run.strategy, spec.settings_of(run, "strategy")), protection, services.checkpoints.folder, spent
+    )
     quarantine = grid.quarantine if isinstance(grid, FleetGrid) else Quarantine("", services.emit)
-    if isinstance(chosen, Masked):
-        return MaskedStrategy(chosen.threshold, made, policy, quarantine, services.emit)
-    wire = Wire(run.codec, spec.settings_of(run, "codec"), run.seed, run.workers, lambda: _initial_parameters(task))
-    return (BufferedStrategy if run.buffer else RuleStrategy)(made, policy, quarantine, services.emit, wire)
+    if isinstance(protection, SecAggSettings):
+        return SecAggStrategy(protection.threshold, protected_rule, policy, quarantine, services.emit)
+    exchange = ModelExchange(
+        run.codec, spec.settings_of(run, "codec"), run.seed, run.workers, lambda: _build_initial_parameters(task)
+    )
+    return (BufferedStrategy if run.buffer else RuleStrategy)(
+        protected_rule, policy, quarantine, services.emit, exchange
+    )
 
 
-def _selector(run: RunSpec, task: AnyTask, offered: Mapping[str, int]) -> Selector | None:
-    chosen = selection(run.selection, spec.settings_of(run, "selection"))
-    if chosen is None:
+def _create_selector(run: RunSpec, task: AnyTask, worker_examples: Mapping[str, int]) -> WorkerSelector | None:
+    selection = find_selection(run.selection, spec.settings_of(run, "selection"))
+    if selection is None:
         return None
-    return Selector(chosen, run.seed, offered if run.data else task.partition_sizes(run.workers), run.min_workers)
+    return WorkerSelector(
+        selection, run.seed, worker_examples if run.data else task.partition_sizes(run.workers), run.min_workers
+    )
 
 
-def _initial_parameters(task: AnyTask) -> Model:
+def _build_initial_parameters(task: AnyTask) -> Model:
     """The network's initial parameters, before calibration and without personal parts."""
     model = task.build_model()
     personal = personal_names(task, model)
     return {name: array for name, array in state_arrays(model).items() if name not in personal}
 
 
-def _save(checkpoint: Checkpoint, run: RunSpec, services: Services) -> None:
+def _save_checkpoint(checkpoint: Checkpoint, run: RunSpec, services: AppServices) -> None:
     path = services.checkpoints.save(checkpoint)
     if ends_burst(run, checkpoint.round_number):
         services.checkpoints.keep(checkpoint)
-    older = checkpoint.state.get(MODEL_OF)
+    model_round = checkpoint.state.get(MODEL_ROUND_KEY)
     services.emit(
-        monitor_pb2.CheckpointWritten(round=checkpoint.round_number, file=_within_run(path), model_round=older)
+        monitor_pb2.CheckpointWritten(
+            round=checkpoint.round_number, file=_format_run_path(path), model_round=model_round
+        )
     )
 
 
-def _within_run(path: Path) -> str:
+def _format_run_path(path: Path) -> str:
     """The path of a checkpoint within the run's folder."""
     return f"{path.parent.name}/{path.name}"
 
 
-def _started_event(grid: Grid, model: Model, first_round: int) -> monitor_pb2.RunStarted:
+def _create_started_event(grid: Grid, model: Model, first_round: int) -> monitor_pb2.RunStarted:
     return monitor_pb2.RunStarted(
         first_round=first_round,
         model_bytes=sum(array.nbytes for array in model.values()),

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping
 from neurofed import metrics
 
 
-class Speeds:
+class StepTimeScaler:
     """Compares the workers' times for one training step.
 
     Attributes:
@@ -23,15 +23,15 @@ class Speeds:
     def __init__(self) -> None:
         self.step_s: dict[str, float] = {}
 
-    def learn(self, worker: str, numbers: Mapping[str, float | int]) -> None:
+    def record_time(self, worker: str, worker_metrics: Mapping[str, float | int]) -> None:
         """Record the speed that a worker has reported with its update. Invalid numbers are ignored."""
-        chip_s, steps = numbers.get(metrics.CHIP_S), numbers.get(metrics.STEPS)
+        chip_s, steps = worker_metrics.get(metrics.CHIP_S), worker_metrics.get(metrics.STEPS)
         if isinstance(chip_s, int | float) and isinstance(steps, int) and chip_s > 0 and steps > 0:
             step_s = chip_s / steps
             if 0 < step_s < math.inf:
                 self.step_s[worker] = step_s
 
-    def work(self, workers: Iterable[str]) -> dict[str, float]:
+    def compute_fractions(self, workers: Iterable[str]) -> dict[str, float]:
         """The fraction of its steps that each worker does. It is 1 for the fastest, and 0.5 for a chip half as fast.
 
         It is also 1 for a worker whose speed is not known yet.
@@ -41,7 +41,7 @@ class Speeds:
         return {name: fastest_s / self.step_s[name] if name in self.step_s else 1.0 for name in workers}
 
 
-class PassTimes(Speeds):
+class EpochTimeScaler(StepTimeScaler):
     """Compares the workers' times for a whole pass over their private data, which differs in size.
 
     No worker trains longer than the median worker needs for a pass. Here, `step_s` has the time of a whole pass. If the
@@ -52,13 +52,13 @@ class PassTimes(Speeds):
         super().__init__()
         self._fractions: dict[str, float] = {}
 
-    def learn(self, worker: str, numbers: Mapping[str, float | int]) -> None:
+    def record_time(self, worker: str, worker_metrics: Mapping[str, float | int]) -> None:
         """Record the time that a worker has reported with its update. Invalid numbers are ignored."""
-        chip_s = numbers.get(metrics.CHIP_S)
+        chip_s = worker_metrics.get(metrics.CHIP_S)
         if isinstance(chip_s, int | float) and 0 < chip_s < math.inf:
             self.step_s[worker] = chip_s / self._fractions.get(worker, 1.0)
 
-    def work(self, workers: Iterable[str]) -> dict[str, float]:
+    def compute_fractions(self, workers: Iterable[str]) -> dict[str, float]:
         """The fraction of its steps that each worker does. It is 1 for a worker whose time is not known yet."""
         workers = list(workers)
         known = [self.step_s[name] for name in workers if name in self.step_s]

@@ -21,13 +21,13 @@ from neurofed.transport.record_names import CONTROL
 from neurofed.v1 import monitor_pb2
 from server.aggregation.base import NOTHING, Memory, Model, Rule
 from server.fleet.quarantine import Quarantine
-from server.privacy.central import rolled_back
-from server.rounds.assignments import Mailbox, Order, Orders, lifetime_s, replies
-from server.rounds.collection import Aggregate, Collector, Round
+from server.privacy.central import roll_back_memory
+from server.rounds.assignments import AsyncGrid, TaskAssigner, TaskContent, compute_ttl_s, exchange_messages
+from server.rounds.collection import RoundInputs, RoundResult, UpdateCollector
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
-from server.rounds.model_exchange import Wire
-from server.rounds.parts import Members, Parts
-from server.rounds.selection import Selector
+from server.rounds.model_exchange import ModelExchange
+from server.rounds.parts import FixedPartitions, GrowingPartitions
+from server.rounds.selection import WorkerSelector
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,7 +37,7 @@ class RoundPolicy:
     Attributes:
         partitions: the number of partitions of the training data.
         quorum: the number of updates that a round needs.
-        enough: the number of updates that completes a round. 0 means those of all workers with a task.
+        target_updates: the number of updates that completes a round. 0 means those of all workers with a task.
         max_staleness: how many rounds late an update can be, if rounds overlap.
         timeout_s: the time limit of a task.
         private_data: whether each worker has its own data. Then any number of workers can join, and they evaluate too.
@@ -52,19 +52,19 @@ class RoundPolicy:
 
     partitions: int
     quorum: int
-    enough: int = 0
+    target_updates: int = 0
     max_staleness: int = 0
     timeout_s: float = 3600.0
     private_data: bool = False
     fixed_workers: bool = False
     equal_weights: bool = False
     scale_work: bool = False
-    selector: Selector | None = None
+    selector: WorkerSelector | None = None
     frozen: frozenset[str] = frozenset()
     warm_up: int = 0
 
 
-class _Undo(NamedTuple):
+class _RollbackState(NamedTuple):
     """What the aggregation of a round changes, as it was before."""
 
     memory: Memory
@@ -80,7 +80,7 @@ class RuleStrategy(Strategy):
         policy: the options of the rounds.
         quarantine: the workers that get no more tasks.
         emit: writes an event to the run's log.
-        wire: encodes models and decodes updates. None sends them as they are.
+        exchange: encodes models and decodes updates. None sends them as they are.
 
     Attributes:
         memory: the rule's state from earlier rounds.
@@ -92,22 +92,28 @@ class RuleStrategy(Strategy):
         policy: RoundPolicy,
         quarantine: Quarantine,
         emit: Callable[[Payload], object],
-        wire: Wire | None = None,
+        exchange: ModelExchange | None = None,
     ) -> None:
         self._rule, self._policy, self._quarantine, self._emit = rule, policy, quarantine, emit
-        self._wire = wire or Wire()
-        parts = Members() if policy.private_data and not policy.fixed_workers else Parts(policy.partitions)
-        self._orders = Orders(parts, quarantine, self._wire, policy.selector, scale_work=policy.scale_work)
-        self._orders.ttl_s = lifetime_s(policy.timeout_s)
-        self._collector = Collector(
-            rule, self._orders, self._wire, quarantine, emit, equal_weights=policy.equal_weights
+        self._exchange = exchange or ModelExchange()
+        partitions = (
+            GrowingPartitions()
+            if policy.private_data and not policy.fixed_workers
+            else FixedPartitions(policy.partitions)
+        )
+        self._assigner = TaskAssigner(
+            partitions, quarantine, self._exchange, policy.selector, scale_work=policy.scale_work
+        )
+        self._assigner.ttl_s = compute_ttl_s(policy.timeout_s)
+        self._collector = UpdateCollector(
+            rule, self._assigner, self._exchange, quarantine, emit, equal_weights=policy.equal_weights
         )
         self._models: dict[int, Model] = {}
         """The global models that workers train, by round."""
-        self._order = Order(0, {}, {})
+        self._task_content = TaskContent(0, {}, {})
         self._standby: set[str] = set()
-        self._undo = _Undo(NOTHING, 0.0, {})
-        self._memory_workers = parts.count
+        self._rollback_state = _RollbackState(NOTHING, 0.0, {})
+        self._memory_workers = partitions.count
         """The rule's memory is a mean over this many workers."""
         self.memory: Memory = NOTHING
 
@@ -117,31 +123,31 @@ class RuleStrategy(Strategy):
     def state(self) -> dict[str, Any]:
         """The state for the checkpoint, such as the workers' partitions, speeds and quarantine. JSON-serialisable."""
         return {
-            **self._orders.state,
-            "typical": self._collector.screen.typical,
-            **({"inherited": inherited} if (inherited := self._collector.screen.inherited) else {}),
+            **self._assigner.state,
+            "typical": self._collector.screen.typical_distance,
+            **({"inherited": inherited} if (inherited := self._collector.screen.inherited_distance) else {}),
             "quarantined": self._quarantine.reasons,
             "remembered-of": self._memory_workers,
-            **({"wire": wire} if (wire := self._wire.state) else {}),
+            **({"wire": exchange} if (exchange := self._exchange.state) else {}),
         }
 
     @property
     def arrays(self) -> Memory:
         """The arrays for the checkpoint, besides the model: the rule's memory, and the model that workers have."""
-        return {**self.memory, **self._wire.arrays}
+        return {**self.memory, **self._exchange.arrays}
 
     def restore(self, state: Mapping[str, Any], arrays: Memory = NOTHING) -> None:
         """Load `state` and `arrays` from a checkpoint. What they lack starts anew."""
-        self.memory = self._wire.restore(state.get("wire", {}), arrays)
-        self._orders.restore(state)
-        self._memory_workers = int(state.get("remembered-of", self._orders.parts.count))
-        self._collector.screen.typical = float(state.get("typical", 0.0))
-        self._collector.screen.inherited = float(state.get("inherited", 0.0))
+        self.memory = self._exchange.restore(state.get("wire", {}), arrays)
+        self._assigner.restore(state)
+        self._memory_workers = int(state.get("remembered-of", self._assigner.partitions.count))
+        self._collector.screen.typical_distance = float(state.get("typical", 0.0))
+        self._collector.screen.inherited_distance = float(state.get("inherited", 0.0))
         self._quarantine.restore(state.get("quarantined", {}))
 
     def start_from(self, model: Model) -> None:
         """Begin with a trained model, which the workers cannot compute themselves."""
-        self._wire.start_from(model)
+        self._exchange.start_from(model)
 
     # -- training
 
@@ -153,24 +159,26 @@ class RuleStrategy(Strategy):
     ) -> list[Message]:
         """Make the training tasks of a round: the global model, the configuration, and each worker's partition."""
         self._end_open_tasks(server_round, grid)
-        self._orders.begin()
-        in_use = self._orders.in_use
+        self._assigner.begin_round()
+        in_use = self._assigner.open_rounds
         self._models = {round_number: model for round_number, model in self._models.items() if round_number in in_use}
         self._models[server_round] = model = flower.to_numpy(arrays)
-        self._wire.begin(server_round, model, arrays)
-        nodes, parts = self._orders.present(grid)
+        self._exchange.begin_round(server_round, model, arrays)
+        nodes, partitions = self._assigner.assign_partitions(grid)
         if self._policy.private_data:
-            self._note_standby(name for name in nodes if name not in parts and name not in self._quarantine)
-        self._order = Order(server_round, {**config, **self._rule.client}, self._memory_to_send(model))
+            self._note_standby(name for name in nodes if name not in partitions and name not in self._quarantine)
+        self._task_content = TaskContent(
+            server_round, {**config, **self._rule.client}, self._create_memory_records(model)
+        )
         tasks = self._assign(grid)
-        workers = [self._orders.name(task.metadata.dst_node_id) for task in tasks]
+        workers = [self._assigner.worker_name(task.metadata.dst_node_id) for task in tasks]
         self._emit(monitor_pb2.RoundStarted(round=server_round, workers=workers))
         return tasks
 
     def send(self, round_number: int, tasks: Iterable[Message], grid: Grid) -> Iterable[Message]:
         """Send the training tasks of a round. Returns an iterator over the replies."""
-        asked = frozenset(self._orders.asked)
-        return replies(grid, tasks, lambda: self._assign(grid, asked), self._policy.timeout_s)
+        assigned = frozenset(self._assigner.assigned_nodes)
+        return exchange_messages(grid, tasks, lambda: self._assign(grid, assigned), self._policy.timeout_s)
 
     def aggregate_train(self, server_round: int, replies: Iterable[Message]) -> tuple[ArrayRecord, MetricRecord]:
         """Combine the updates into the new global model.
@@ -178,52 +186,62 @@ class RuleStrategy(Strategy):
         Raises:
             NotEnoughWorkersError: if there are fewer acceptable updates than the quorum.
         """
-        self._undo = _Undo(self.memory, self._collector.screen.typical, dict(self._orders.state_rounds))
-        aggregate, previous = self._combine(server_round, replies), self._models[server_round]
+        self._rollback_state = _RollbackState(
+            self.memory, self._collector.screen.typical_distance, dict(self._assigner.state_rounds)
+        )
+        result, previous = self._combine(server_round, replies), self._models[server_round]
         # Momentum, noise and error feedback would move frozen tensors, though no worker has changed them
         frozen = self._policy.frozen if server_round > self._policy.warm_up else ()
-        model = {**aggregate.model, **{name: previous[name] for name in frozen}}
+        model = {**result.model, **{name: previous[name] for name in frozen}}
         model |= tensors.repair_variances(model, previous)
-        self.memory = aggregate.memory
+        self.memory = result.memory
         self._emit(
             monitor_pb2.RoundAggregated(
                 round=server_round,
-                updates=aggregate.updates,
-                examples=aggregate.examples,
+                updates=result.updates,
+                examples=result.examples,
                 model_sha256=tensors.model_digest(model),
-                train_metrics=aggregate.means,
+                train_metrics=result.means,
             )
         )
-        return flower.to_record(model), MetricRecord(dict(aggregate.means))
+        return flower.to_record(model), MetricRecord(dict(result.means))
 
-    def take_back(self) -> None:
+    def roll_back_round(self) -> None:
         """Forget the round that was aggregated last. The workers forget it with their next task.
 
         Spent privacy and energy still count, and workers in quarantine stay there.
         """
-        self.memory = rolled_back(self._undo.memory, self.memory)
-        self._collector.screen.typical = self._undo.typical_distance
-        self._orders.state_rounds = self._undo.state_rounds
+        self.memory = roll_back_memory(self._rollback_state.memory, self.memory)
+        self._collector.screen.typical_distance = self._rollback_state.typical_distance
+        self._assigner.state_rounds = self._rollback_state.state_rounds
 
     def close(self, grid: Grid) -> None:
         """End the tasks that are still open after the last round. There are none unless rounds overlap."""
 
     def _end_open_tasks(self, round_number: int, grid: Grid) -> None:
-        self._orders.forget()
+        self._assigner.forget_open_tasks()
 
-    def _assign(self, grid: Grid, among: Container[int] | None = None) -> list[Message]:
-        return self._orders.ask(self._order, grid, among)
+    def _assign(self, grid: Grid, allowed_nodes: Container[int] | None = None) -> list[Message]:
+        return self._assigner.create_training_tasks(self._task_content, grid, allowed_nodes)
 
-    def _enough(self) -> int:
+    def _count_target_updates(self) -> int:
         """The number of updates that completes this round."""
-        asked = len(self._orders.asked)
-        return min(self._policy.enough or asked, asked)
+        assigned = len(self._assigner.assigned_nodes)
+        return min(self._policy.target_updates or assigned, assigned)
 
-    def _combine(self, round_number: int, replies: Iterable[Message]) -> Aggregate:
-        enough = self._enough()
+    def _combine(self, round_number: int, replies: Iterable[Message]) -> RoundResult:
+        target_updates = self._count_target_updates()
         # If workers get the rule's memory, it is a mean over all workers, not only over those with a task.
-        most = self._orders.parts.count if self._rule.sends_memory else enough
-        current = Round(round_number, self._models, enough, most, self._policy.quorum, self._order.beside, self.memory)
+        max_updates = self._assigner.partitions.count if self._rule.sends_memory else target_updates
+        current = RoundInputs(
+            round_number,
+            self._models,
+            target_updates,
+            max_updates,
+            self._policy.quorum,
+            self._task_content.extra_records,
+            self.memory,
+        )
         return self._collector.collect(current, replies)
 
     def _note_standby(self, workers: Iterable[str]) -> None:
@@ -234,15 +252,15 @@ class RuleStrategy(Strategy):
                 text = f"{name} stands by, and its data are not used: this run has a fixed number of workers"
                 self._emit(monitor_pb2.RunNoted(text=text))
 
-    def _memory_to_send(self, model: Model) -> dict[str, ArrayRecord]:
+    def _create_memory_records(self, model: Model) -> dict[str, ArrayRecord]:
         """The rule's memory as records for the workers, such as SCAFFOLD's control. Empty for most rules.
 
         The memory is a mean over all workers, and new workers start with zero. So it gets smaller when workers join.
         """
-        rule, workers = self._rule, self._orders.parts.count
+        rule, workers = self._rule, self._assigner.partitions.count
         if rule.sends_memory and self._memory_workers < workers:
-            share = self._memory_workers / workers
-            self.memory = {name: np.asarray(array * share, array.dtype) for name, array in self.memory.items()}
+            fraction = self._memory_workers / workers
+            self.memory = {name: np.asarray(array * fraction, array.dtype) for name, array in self.memory.items()}
             self._memory_workers = workers
         return {CONTROL: flower.to_record(self.memory or rule.memory(rule.init(model, 1)))} if rule.sends_memory else {}
 
@@ -260,35 +278,37 @@ class RuleStrategy(Strategy):
         if not self.workers_evaluate:
             return []
         model = flower.to_numpy(arrays)
-        self._wire.look_ahead(server_round + 1, model, arrays)
-        order = Order(server_round + 1, config, self._memory_to_send(model))
-        among = frozenset(self._orders.asked) if self._policy.selector else None
-        return self._orders.ask_for_scores(order, grid, server_round, among)
+        self._exchange.prepare_next_round(server_round + 1, model, arrays)
+        content = TaskContent(server_round + 1, config, self._create_memory_records(model))
+        allowed_nodes = frozenset(self._assigner.assigned_nodes) if self._policy.selector else None
+        return self._assigner.create_evaluation_tasks(content, grid, server_round, allowed_nodes)
 
     def aggregate_evaluate(self, server_round: int, replies: Iterable[Message]) -> MetricRecord:
         """The workers' mean scores."""
         return MetricRecord(dict(combine_scores(self._read_scores(replies).values())))
 
-    def try_at_workers(
+    def score_at_workers(
         self, round_number: int, arrays: ArrayRecord, config: Mapping[str, Any], grid: Grid
     ) -> dict[int, WorkerScores]:
         """Let the workers of the round score a model, which is sent without a codec. Returns the scores by node."""
-        order = Order(round_number, config, {}, arrays)
-        tasks = self._orders.ask_for_scores(order, grid, round_number, frozenset(self._orders.asked))
+        content = TaskContent(round_number, config, {}, arrays)
+        tasks = self._assigner.create_evaluation_tasks(
+            content, grid, round_number, frozenset(self._assigner.assigned_nodes)
+        )
         return self._read_scores(grid.send_and_receive(tasks, timeout=self._policy.timeout_s))
 
     def _read_scores(self, replies: Iterable[Message]) -> dict[int, WorkerScores]:
         return {
             reply.metadata.src_node_id: scores
             for reply in replies
-            if not reply.has_error() and not self._orders.lacks_model(reply)
+            if not reply.has_error() and not self._assigner.lacks_model(reply)
             for reported in flower.metric_records(reply.content).values()
             if (scores := read_scores(reported))
         }
 
 
 class BufferedStrategy(RuleStrategy):
-    """Lets rounds overlap (FedBuff). Its grid must be a `Mailbox`.
+    """Lets rounds overlap (FedBuff). Its grid must be a `AsyncGrid`.
 
     A round is complete after `enough` updates, and the other workers continue. Their updates count in a later round,
     with a smaller weight. When a worker has finished, it gets the newest model. It gets each model only once, because
@@ -302,15 +322,15 @@ class BufferedStrategy(RuleStrategy):
 
     def send(self, round_number: int, tasks: Iterable[Message], grid: Grid) -> Iterable[Message]:
         """Send the tasks, and another one whenever a worker is free. Returns an iterator over all replies."""
-        return self._orders.keep_busy(grid, tasks, lambda: self._assign(grid))
+        return self._assigner.stream_replies(grid, tasks, lambda: self._assign(grid))
 
     def close(self, grid: Grid) -> None:
         """Withdraw the tasks that are still open."""
-        self._orders.drop_all(cast(Mailbox, grid))
+        self._assigner.withdraw_all(cast(AsyncGrid, grid))
 
     def _end_open_tasks(self, round_number: int, grid: Grid) -> None:
-        self._orders.ttl_s = self._policy.timeout_s  # nobody else watches the time of a task
-        self._orders.drop_stale(round_number, self._policy.max_staleness, cast(Mailbox, grid))
+        self._assigner.ttl_s = self._policy.timeout_s  # nobody else watches the time of a task
+        self._assigner.withdraw_stale(round_number, self._policy.max_staleness, cast(AsyncGrid, grid))
 
-    def _enough(self) -> int:
-        return self._policy.enough
+    def _count_target_updates(self) -> int:
+        return self._policy.target_updates

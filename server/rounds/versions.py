@@ -8,35 +8,35 @@ from neurofed.events.log import EventLog
 from neurofed.v1.control_pb2 import ModelEntry
 from neurofed.v1.monitor_pb2 import ModelChosen, Snapshot
 from server.aggregation import rule
-from server.privacy.central import rolled_back
-from server.rounds.checkpoint import MODEL_OF, Checkpoint, CheckpointStore
-from server.rounds.downloads import PREFIX
+from server.privacy.central import roll_back_memory
+from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
+from server.rounds.downloads import SENT_PREFIX
 
 
-def versions(store: CheckpointStore) -> dict[int, Checkpoint]:
+def load_versions(store: CheckpointStore) -> dict[int, Checkpoint]:
     """A checkpoint with each stored model, by the model's round. The model in use is the first."""
     found: dict[int, Checkpoint] = {}
-    for checkpoint in store.stored():
+    for checkpoint in store.load_all():
         found.setdefault(checkpoint.model_round, checkpoint)
     return found
 
 
-def entries(store: CheckpointStore, snapshot: Snapshot) -> list[ModelEntry]:
+def list_versions(store: CheckpointStore, snapshot: Snapshot) -> list[ModelEntry]:
     """The stored models of a run with their scores, newest first."""
-    stored = list(versions(store))
+    stored = list(load_versions(store))
     scores = {0: snapshot.initial_metrics, **{view.round: view.metrics for view in snapshot.rounds}}
     return [ModelEntry(round=n, in_use=n == stored[0], metrics=scores.get(n)) for n in sorted(stored, reverse=True)]
 
 
-def choose(store: CheckpointStore, log: EventLog, model_round: int) -> None:
-    """Do `go_back`, and record it in the run's log."""
+def choose_version(store: CheckpointStore, log: EventLog, model_round: int) -> None:
+    """Do `roll_back`, and record it in the run's log."""
     run = log.summary()[0].spec
     shared = rule(run.strategy, spec.settings_of(run, "strategy")).sends_memory
-    go_back(store, model_round, keep_memory=shared)
+    roll_back(store, model_round, keep_memory=shared)
     log.emit(ModelChosen(model_round=model_round))
 
 
-def go_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = False) -> None:
+def roll_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = False) -> None:
     """Let a run continue from the model of another round. No other process may train the run.
 
     The run repeats no round: its next one starts from this model, and uses the examples that are new. The workers
@@ -51,7 +51,7 @@ def go_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = Fal
         CheckpointError: if this model is not stored.
         StorageError: if the disk is full. The run is then unchanged.
     """
-    stored = versions(store)
+    stored = load_versions(store)
     if model_round not in stored:
         known = ", ".join(map(str, stored)) or "none"
         raise CheckpointError(f"expected a round whose model is stored ({known}), got {model_round}")
@@ -59,8 +59,8 @@ def go_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = Fal
     if newest is chosen:
         return
     # The workers still have the newest model, and the parts of the data that belong to the newest round
-    sent = {name: array for name, array in newest.memory.items() if name.startswith(PREFIX)}
-    older = {name: array for name, array in chosen.memory.items() if not name.startswith(PREFIX)}
-    memory = newest.memory if keep_memory else {**rolled_back(older, newest.memory), **sent}
-    state = {**newest.state, MODEL_OF: model_round}
+    sent = {name: array for name, array in newest.memory.items() if name.startswith(SENT_PREFIX)}
+    older = {name: array for name, array in chosen.memory.items() if not name.startswith(SENT_PREFIX)}
+    memory = newest.memory if keep_memory else {**roll_back_memory(older, newest.memory), **sent}
+    state = {**newest.state, MODEL_ROUND_KEY: model_round}
     store.replace(Checkpoint(newest.round_number, chosen.model, state, memory))

@@ -14,7 +14,7 @@ def _is_masked(run: RunSpec) -> bool:
     return run.privacy == "secure-aggregation"
 
 
-_NEEDS: Final[tuple[tuple[str, Callable[[RunSpec], object], str], ...]] = (
+_REQUIREMENTS: Final[tuple[tuple[str, Callable[[RunSpec], object], str], ...]] = (
     (OWN_DATA, lambda run: run.local_steps, "ignores --local-steps"),
     (OWN_DATA, lambda run: run.late_layers, "ignores --late-layers"),
     (OWN_DATA, lambda run: run.replay, "ignores --replay"),
@@ -37,5 +37,7 @@ _NEEDS: Final[tuple[tuple[str, Callable[[RunSpec], object], str], ...]] = (
 
 def describe_outdated(run: RunSpec, worker: Worker) -> str:
     """A line for the user that names the worker and what it does wrong in this run; empty if it is new enough."""
-    faults = [fault for capability, needed, fault in _NEEDS if capability not in worker.capabilities and needed(run)]
+    faults = [
+        fault for capability, needed, fault in _REQUIREMENTS if capability not in worker.capabilities and needed(run)
+    ]
     return f"{worker.name} has neurofed {worker.version}, which {' and '.join(faults)}: update it" if faults else ""

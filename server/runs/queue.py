@@ -25,11 +25,11 @@ from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunEntry, RunSpec, RunState
 from server.fleet.service import FleetService
 from server.rounds.initial import check_initial, store_model_file
-from server.rounds.versions import choose
+from server.rounds.versions import choose_version
 from server.runs import validation
 from server.runs.index import EVENTS_FILE, RunStore, make_entry
 from server.runs.run import Run
-from server.standing.hand_out import HandOut
+from server.standing.hand_out import ModelDistributor
 
 _LOG = logging.getLogger(__name__)
 _INDEXED_EVENTS = frozenset(
@@ -69,7 +69,7 @@ class RunManager:
         """One lock for each run, held while its log is read, which can take minutes. Acquire it before `_changed`."""
         self._training: Run | None = None
         self._closing = False
-        self._hand_out = HandOut(fleet)
+        self._hand_out = ModelDistributor(fleet)
         self._latest: Run | None = None
         """The run that has trained last, or whose model the user has chosen."""
         self._thread = threading.Thread(target=self._train_queued_runs, name="runs", daemon=True)
@@ -190,7 +190,7 @@ class RunManager:
             if ended := run.log.closed:
                 run = self._open(run_id)
             try:
-                choose(run.checkpoints, run.log, model_round)
+                choose_version(run.checkpoints, run.log, model_round)
             finally:
                 if ended:
                     run.log.close()
@@ -260,7 +260,7 @@ class RunManager:
                     _LOG.info("run %s %s", run_id, line)
 
         run.log.subscribe(index)
-        run.take_up()
+        run.take_over()
         return run
 
     def _finish_untrained(self, run: Run) -> None:
@@ -279,7 +279,7 @@ class RunManager:
             with self._changed:
                 self._training, self._latest = None, run
                 self._changed.notify_all()
-                if run.stop_unheard and not run.log.closed:
+                if run.stop_came_too_late and not run.log.closed:
                     self._finish_untrained(run)
 
     def _await_next_run(self) -> tuple[Run, int] | None:
@@ -297,7 +297,7 @@ class RunManager:
 
     def _handle_idle(self) -> None:
         """Continue the runs whose wait is over. If there is none, hand out the model in use, and wait a little."""
-        waiting = [run for run in self._runs.values() if run.waits]
+        waiting = [run for run in self._runs.values() if run.is_waiting]
         awake = [run for run in waiting if self._resume_if_due(run)]
         if awake:
             return
@@ -305,18 +305,18 @@ class RunManager:
         source = waiting[-1] if waiting and self._latest not in waiting else self._latest
         serving = any(worker.serves for worker in self._fleet.roster())
         if source and serving:
-            self._hand_out.give(source.recent, source.checkpoints)
-        due_s = [left_s for run in waiting if (left_s := run.recent.until_unix_s - time.time()) > 0]
+            self._hand_out.distribute(source.recent_snapshot, source.checkpoints)
+        due_s = [left_s for run in waiting if (left_s := run.recent_snapshot.until_unix_s - time.time()) > 0]
         self._changed.wait(min([_POLL_S, *due_s]) if waiting or serving else None)
 
     def _resume_if_due(self, run: Run) -> bool:
         """Continue a run if its wait is over. A full disk or a missing workload must not end the queue's thread."""
         try:
-            if run.wakes(self._fleet):
+            if run.is_wait_over(self._fleet):
                 run.resume(training=False)
         except NeuroFedError as error:
             _LOG.warning("cannot continue run %s: %s", run.run_id, error)
-        return not run.waits
+        return not run.is_waiting
 
 
 def _describe_event(event: monitor_pb2.Event) -> str:

@@ -34,11 +34,11 @@ from server.own_data import Participants
 from server.rounds.background import BackgroundThread
 from server.rounds.checkpoint import CheckpointStore
 from server.rounds.grid import FleetGrid
-from server.rounds.server_app import Services, run_app
+from server.rounds.server_app import AppServices, run_app
 from server.runs.index import EVENTS_FILE
 from server.runs.joining import await_run, describe_device_change
-from server.runs.run_data import RunData
-from server.standing.waiting import Waiting
+from server.runs.run_data import RunDataTracker
+from server.standing.waiting import WaitPolicy
 
 _LOG = logging.getLogger(__name__)
 _REPORTED_ROUNDS = 32
@@ -68,14 +68,14 @@ class Run:
         self.log = EventLog(folder / EVENTS_FILE)
         trace_run(self.log)
         self._lock = threading.RLock()
-        self._halting = threading.Event()
+        self._stop_requested = threading.Event()
         self._suspended = False
-        self._fault: StorageError | None = None
+        self._storage_error: StorageError | None = None
         self._grid: FleetGrid | None = None
-        self._tests = tests
-        self._data: RunData | None = None
+        self._test_folders = tests
+        self._data_tracker: RunDataTracker | None = None
         self._evaluation_thread = BackgroundThread()
-        self._waiting: Waiting | None = None
+        self._wait_policy: WaitPolicy | None = None
         self.checkpoints = CheckpointStore(folder / "checkpoints")
 
     @property
@@ -84,17 +84,17 @@ class Run:
         return self.log.snapshot()
 
     @property
-    def recent(self) -> Snapshot:
+    def recent_snapshot(self) -> Snapshot:
         """The current snapshot with its last rounds only. Its cost does not grow with the run."""
         return self.log.summary()[0]
 
     @property
-    def waits(self) -> bool:
+    def is_waiting(self) -> bool:
         """Whether the run is paused, and will continue by itself."""
         return (
             not self.log.closed
             and self.log.state == RunState.RUN_STATE_PAUSED
-            and bool(format_wait_condition(self.recent))
+            and bool(format_wait_condition(self.recent_snapshot))
         )
 
     @property
@@ -105,38 +105,38 @@ class Run:
     @property
     def stopping(self) -> bool:
         """Whether the run will stop or be suspended soon."""
-        return self._halting.is_set()
+        return self._stop_requested.is_set()
 
     @property
-    def services(self) -> Services:
+    def services(self) -> AppServices:
         """The services of this run for the ServerApp."""
-        snapshot, self._evaluation_thread = self.recent, BackgroundThread()
-        return Services(
+        snapshot, self._evaluation_thread = self.recent_snapshot, BackgroundThread()
+        return AppServices(
             self.log.emit,
             self.checkpoints,
             self._after_round,
-            self._tests.get(snapshot.spec.data),
+            self._test_folders.get(snapshot.spec.data),
             dict(snapshot.data.offers),
             snapshot.started_unix_s,
-            _newest_evaluated(snapshot),
+            _find_newest_evaluated(snapshot),
             self._evaluation_thread,
         )
 
     @property
-    def stop_unheard(self) -> bool:
+    def stop_came_too_late(self) -> bool:
         """Whether a request to stop came too late, while the run was pausing."""
-        return self._halting.is_set() and not self._suspended and not self.finished
+        return self._stop_requested.is_set() and not self._suspended and not self.finished
 
     # -- requests, from any thread
 
-    def take_up(self) -> None:
+    def take_over(self) -> None:
         """Continue the run of an earlier aggregator. If a pause was waiting for the interrupted round, pause now."""
         if self.log.state == RunState.RUN_STATE_PAUSING:
             self.log.emit(monitor_pb2.RunPaused())
 
     def stop(self) -> None:
         """Stop a run that is training."""
-        self._halting.set()
+        self._stop_requested.set()
         if self._grid:
             self._grid.stop()
 
@@ -148,7 +148,7 @@ class Run:
     def pause(self, *, training: bool) -> None:
         """Pause the run: at once, or, if it is training, at the end of its round."""
         with self._lock:
-            if self.waits or self.log.state not in (RunState.RUN_STATE_PAUSING, RunState.RUN_STATE_PAUSED):
+            if self.is_waiting or self.log.state not in (RunState.RUN_STATE_PAUSING, RunState.RUN_STATE_PAUSED):
                 self.log.emit(monitor_pb2.PauseRequested() if training else monitor_pb2.RunPaused())
 
     def resume(self, *, training: bool) -> None:
@@ -157,14 +157,14 @@ class Run:
             if self.log.state != (RunState.RUN_STATE_RUNNING if training else RunState.RUN_STATE_WAITING):
                 self.log.emit(monitor_pb2.RunResumed())
 
-    def finish(self, ending: RunFinished) -> None:
+    def finish(self, finished_event: RunFinished) -> None:
         """Write the end of the run to its log, and write the report. Viewers get the end even if the disk fails."""
         with self._lock:  # from here on, a resumed run finds its log closed and opens it again
-            self.log.emit(ending, must_write=False)
+            self.log.emit(finished_event, must_write=False)
             self.log.close()
-        self._report()
+        self._write_report()
 
-    def _report(self) -> None:
+    def _write_report(self) -> None:
         try:
             write_report(self.folder, self.snapshot)
         except StorageError as error:
@@ -181,33 +181,33 @@ class Run:
             fleet: the workers.
             run_number: Flower's number of the run.
         """
-        fleet.emit = self._note
+        fleet.emit = self._record_event
         try:
-            ending = self._outcome(lambda: self._train_on(fleet, run_number))
+            finished_event = self._run_to_end(lambda: self._train_on(fleet, run_number))
         finally:
-            fleet.emit = _nobody
-            self._grid = self._data = None
-        self._conclude(ending)
+            fleet.emit = _ignore_event
+            self._grid = self._data_tracker = None
+        self._conclude(finished_event)
 
-    def carry_out(self, work: Callable[[], None]) -> None:
+    def train_with(self, work: Callable[[], None]) -> None:
         """Train with another engine: do the work in this thread, and record its result."""
-        self._conclude(self._outcome(work))
+        self._conclude(self._run_to_end(work))
 
-    def _conclude(self, ending: RunFinished | None) -> None:
-        if ending:
-            self.finish(ending)
+    def _conclude(self, finished_event: RunFinished | None) -> None:
+        if finished_event:
+            self.finish(finished_event)
             return
-        if not self.waits or all(view.round <= _REPORTED_ROUNDS for view in self.recent.rounds):
-            self._report()
+        if not self.is_waiting or all(view.round <= _REPORTED_ROUNDS for view in self.recent_snapshot.rounds):
+            self._write_report()
         heap.release_free_memory(0)
 
     def _train_on(self, fleet: FleetService, run_number: int) -> None:
         """Train to the end. If a round lacks workers that left for maintenance, wait for them and repeat the round."""
         while True:
             try:
-                return self._train_until_short(fleet, run_number)
+                return self._train_while_quorum(fleet, run_number)
             except NotEnoughWorkersError as error:
-                if wait := self._waiting_on(fleet).after_failure(self.recent):
+                if wait := self._get_wait_policy(fleet).plan_wait_after_failure(self.recent_snapshot):
                     self.log.emit(monitor_pb2.RunNoted(text=f"the round will be repeated: {error}"))
                     self._wait(wait)
                 away = [w.name for w in fleet.roster() if w.leaving and not w.connected]
@@ -215,45 +215,47 @@ class Run:
                     raise
                 self.log.emit(monitor_pb2.RunNoted(text=f"rests until {', '.join(away)} are back: {error}"))
 
-    def _train_until_short(self, fleet: FleetService, run_number: int) -> None:
+    def _train_while_quorum(self, fleet: FleetService, run_number: int) -> None:
         """Train to the end, or until a round has too few workers."""
-        self._data = data = RunData(self.log, fleet)
-        waiting = self._waiting_on(fleet)
-        fleet.absence_s = self.recent.spec.join_timeout_s
+        self._data_tracker = data = RunDataTracker(self.log, fleet)
+        wait_policy = self._get_wait_policy(fleet)
+        fleet.absence_s = self.recent_snapshot.spec.join_timeout_s
         self._await_workers(fleet, data.participants)
-        data.agree()
-        snapshot = self.recent
+        data.agree_on_data()
+        snapshot = self.recent_snapshot
         stall_timeout_s = snapshot.spec.stall_timeout_s or math.inf
-        begun = Counter(view.round for view in (*snapshot.undone, *snapshot.rounds))
+        earlier_attempts = Counter(view.round for view in (*snapshot.undone, *snapshot.rounds))
         self._grid = FleetGrid(
             fleet,
             self.run_id,
             run_number,
             stall_timeout_s=stall_timeout_s,
-            begun=begun,
+            earlier_attempts=earlier_attempts,
             takes_part=data.participants.include,
-            may_train=waiting.may_train,
+            may_train=wait_policy.may_train,
         )
         # A checkpoint has only the failures of complete rounds.
         self._grid.quarantine.restore({w.name: w.quarantined for w in snapshot.workers if w.quarantined})
-        self._between_rounds()
-        self._before_round(waiting)
-        run_app(self.services, self._grid, self.recent.spec, run_number)
+        self._handle_requests()
+        self._before_round(wait_policy)
+        run_app(self.services, self._grid, self.recent_snapshot.spec, run_number)
 
-    def _outcome(self, work: Callable[[], None]) -> RunFinished | None:
+    def _run_to_end(self, work: Callable[[], None]) -> RunFinished | None:
         """Do the work, and return the end of the run; None if the run will continue later."""
         try:
             work()
         except _PausedError:
             return None
         except NeuroFedError as error:
-            return self._ending(self._fault or error)
+            return self._create_finished_event(self._storage_error or error)
         except Exception as error:
             _LOG.exception("run %s failed", self.run_id)
-            return self._ending(self._fault or RunFailedError(f"unexpected {type(error).__name__}: {error}"))
+            return self._create_finished_event(
+                self._storage_error or RunFailedError(f"unexpected {type(error).__name__}: {error}")
+            )
         return RunFinished(state=RunState.RUN_STATE_COMPLETED)
 
-    def _ending(self, error: NeuroFedError) -> RunFinished | None:
+    def _create_finished_event(self, error: NeuroFedError) -> RunFinished | None:
         stopped = isinstance(error, StoppedError)
         if stopped and self._suspended:
             return None
@@ -263,9 +265,9 @@ class Run:
             exit_code=error.exit_code,
         )
 
-    def _between_rounds(self) -> None:
+    def _handle_requests(self) -> None:
         """Between rounds, stop, suspend or pause the run if requested."""
-        if self._halting.is_set():
+        if self._stop_requested.is_set():
             raise StoppedError("the run was stopped")
         if self.log.state != RunState.RUN_STATE_PAUSING:
             return
@@ -277,15 +279,15 @@ class Run:
 
     def _after_round(self) -> None:
         """After a round, stop, suspend or pause the run if requested, or wait until the next one is due."""
-        self._between_rounds()
-        if self._waiting:
-            self._wait(self._waiting.after_round(self.recent))
-            self._before_round(self._waiting)
+        self._handle_requests()
+        if self._wait_policy:
+            self._wait(self._wait_policy.plan_wait_after_round(self.recent_snapshot))
+            self._before_round(self._wait_policy)
 
-    def _before_round(self, waiting: Waiting) -> None:
-        recent = self.recent
-        self._wait(waiting.for_workers(recent))
-        if burst := waiting.burst(recent):
+    def _before_round(self, wait_policy: WaitPolicy) -> None:
+        recent = self.recent_snapshot
+        self._wait(wait_policy.plan_wait_for_workers(recent))
+        if burst := wait_policy.create_burst_event(recent):
             self.log.emit(burst)
 
     def _wait(self, wait: monitor_pb2.RunPaused | None) -> None:
@@ -293,55 +295,55 @@ class Run:
         if wait is not None:
             self._evaluation_thread.wait()
             with self._lock:
-                self._between_rounds()
+                self._handle_requests()
                 self.log.emit(wait)
             raise _PausedError
 
-    def wakes(self, fleet: FleetService) -> bool:
+    def is_wait_over(self, fleet: FleetService) -> bool:
         """Whether all that the run waits for is there."""
-        return self._waiting_on(fleet).is_over(self.recent)
+        return self._get_wait_policy(fleet).is_over(self.recent_snapshot)
 
-    def _waiting_on(self, fleet: FleetService) -> Waiting:
-        self._waiting = self._waiting or Waiting(self.recent.spec, fleet.roster)
-        return self._waiting
+    def _get_wait_policy(self, fleet: FleetService) -> WaitPolicy:
+        self._wait_policy = self._wait_policy or WaitPolicy(self.recent_snapshot.spec, fleet.roster)
+        return self._wait_policy
 
-    def _note(self, payload: Payload) -> None:
+    def _record_event(self, payload: Payload) -> None:
         """Record an event of the workers. A full disk ends the run, but must not break the workers' connections."""
         try:
-            if self._data:
-                self._data.complete(payload)
+            if self._data_tracker:
+                self._data_tracker.annotate_event(payload)
             self.log.emit(payload)
         except StorageError as error:
-            self._fault = self._fault or error
+            self._storage_error = self._storage_error or error
             self.stop()
 
     def _await_workers(self, fleet: FleetService, participants: Participants) -> None:
         """Wait for the run's workers, and record in the log which have joined."""
 
         def joined() -> list[str]:
-            self._between_rounds()
+            self._handle_requests()
             return [w.name for w in fleet.workers() if w.connected and participants.include(w)]
 
-        recent = self.recent
-        before = _devices(recent) if recent.rounds else {}
+        recent = self.recent_snapshot
+        before = _get_devices(recent) if recent.rounds else {}
         await_run(
             self.log, recent.spec, joined, fleet.await_change, begun=fleet.workers_return and recent.parameters > 0
         )
         for worker in fleet.workers():
-            self._note(joined_event(worker, rejoined=False))
-        if text := describe_device_change(before, _devices(self.recent)):
+            self._record_event(joined_event(worker, rejoined=False))
+        if text := describe_device_change(before, _get_devices(self.recent_snapshot)):
             self.log.emit(monitor_pb2.RunNoted(text=text))
 
 
-def _newest_evaluated(snapshot: Snapshot) -> int:
+def _find_newest_evaluated(snapshot: Snapshot) -> int:
     """The newest round whose model was evaluated; 0 for the initial model, and -1 if there is none."""
     finished = (view.round for view in snapshot.rounds if is_finished(view))
     return max(finished, default=0 if snapshot.initial_metrics else -1)
 
 
-def _devices(snapshot: Snapshot) -> dict[str, str]:
+def _get_devices(snapshot: Snapshot) -> dict[str, str]:
     return {worker.name: worker.device for worker in snapshot.workers}
 
 
-def _nobody(_: Payload) -> None:
+def _ignore_event(_: Payload) -> None:
     """Receives the workers' events while no run is training."""

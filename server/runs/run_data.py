@@ -10,11 +10,11 @@ from neurofed.events.summary import one_line
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.fleet.service import FleetService
-from server.own_data import Participants, advice, agree
+from server.own_data import Participants, advise_on_data, agree_on_data
 from server.runs.outdated import describe_outdated
 
 
-class RunData:
+class RunDataTracker:
     """Follows the workers of a run and their private data during training.
 
     Args:
@@ -28,11 +28,11 @@ class RunData:
     def __init__(self, log: EventLog, fleet: FleetService) -> None:
         snapshot, _ = log.summary()
         self._log, self._fleet = log, fleet
-        self.participants = Participants.of(snapshot.spec)
+        self.participants = Participants.from_run(snapshot.spec)
         self._run, self._notes = snapshot.spec, set(snapshot.notes)
-        self._lists = _lists(snapshot)
+        self._file_digests = _read_file_digests(snapshot)
 
-    def agree(self) -> None:
+    def agree_on_data(self) -> None:
         """Agree on the run's data and classes, once for all rounds.
 
         Raises:
@@ -42,11 +42,11 @@ class RunData:
         if not snapshot.spec.data or snapshot.HasField("data"):
             return
         members = [worker for worker in self._fleet.workers() if self.participants.include(worker)]
-        self._log.emit(agree(snapshot.spec, members))
-        for text in advice(snapshot.spec, members):
+        self._log.emit(agree_on_data(snapshot.spec, members))
+        for text in advise_on_data(snapshot.spec, members):
             self._log.emit(monitor_pb2.RunNoted(text=text))
 
-    def complete(self, payload: Payload) -> None:
+    def annotate_event(self, payload: Payload) -> None:
         """Add data to an event: whether a worker lacks the run's data, and whether a repeated round has other files."""
         if isinstance(payload, monitor_pb2.WorkerJoined):
             worker = next((worker for worker in self._fleet.roster() if worker.name == payload.name), None)
@@ -56,7 +56,7 @@ class RunData:
         if isinstance(payload, monitor_pb2.ResultReceived) and payload.metrics.get(metrics.OUTDATED_WORKERS):
             self._note_once(f"the relay {payload.worker} has workers that are too old for this run: its log names them")
         if isinstance(payload, monitor_pb2.ResultReceived) and metrics.OWN_LIST in payload.metrics:
-            earlier = self._lists.pop((payload.round, payload.worker), None)
+            earlier = self._file_digests.pop((payload.round, payload.worker), None)
             if earlier not in (None, payload.metrics[metrics.OWN_LIST]):
                 text = f"round {payload.round} is repeated, but {payload.worker} has other files, so the result differs"
                 self._log.emit(monitor_pb2.RunNoted(text=text))
@@ -67,7 +67,11 @@ class RunData:
             self._log.emit(monitor_pb2.RunNoted(text=text))
 
 
-def _lists(snapshot: Snapshot) -> dict[tuple[int, str], float]:
+def _read_file_digests(snapshot: Snapshot) -> dict[tuple[int, str], float]:
     """Identifiers of each worker's list of files in the known rounds."""
-    parts = ((view.round, part) for view in (*snapshot.undone, *snapshot.rounds) for part in view.workers)
-    return {(n, part.name): part.metrics[metrics.OWN_LIST] for n, part in parts if metrics.OWN_LIST in part.metrics}
+    results = ((view.round, worker) for view in (*snapshot.undone, *snapshot.rounds) for worker in view.workers)
+    return {
+        (n, worker.name): worker.metrics[metrics.OWN_LIST]
+        for n, worker in results
+        if metrics.OWN_LIST in worker.metrics
+    }

@@ -144,7 +144,7 @@ class ControlService(ControlServiceServicer):
     ) -> control_pb2.ListModelsResponse:
         """The stored models of a run."""
         run = await _run_in_thread(context, self._runs.get, request.run_id)
-        models = await _run_in_thread(context, lambda: versions.entries(run.checkpoints, run.snapshot))
+        models = await _run_in_thread(context, lambda: versions.list_versions(run.checkpoints, run.snapshot))
         return control_pb2.ListModelsResponse(models=models)
 
     async def UseModel(  # noqa: N802

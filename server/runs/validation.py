@@ -12,8 +12,8 @@ from neurofed.compatibility import RunSetup, require_compatible
 from neurofed.errors import ConfigError, UnknownChipError, nearest
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import BUILT_IN, rule
-from server.privacy import Masked, protection, protection_of
-from server.rounds.selection import ALL, selection
+from server.privacy import SecAggSettings, find_protection, resolve_protection
+from server.rounds.selection import ALL, find_selection
 from workloads import registry
 from workloads.base import HasRounds
 
@@ -32,7 +32,7 @@ def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup())
     Raises:
         ConfigError: for the first wrong name or setting; the message has valid ones.
     """
-    for kind, make in _MAKERS.items():
+    for kind, make in _FACTORIES.items():
         name = getattr(run, kind) or spec.CHOICES[kind].names[0]
         try:
             make(name, spec.settings_of(run, kind))
@@ -41,8 +41,8 @@ def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup())
     settings: HasRounds = registry.resolve_settings(run)
     takes_turns = choose(run.codec or spec.CODECS[0], spec.settings_of(run, "codec"), run.workers).up.turns > 1
     require_compatible(run, replace(setup, takes_turns=takes_turns))  # before the noise, which needs an extra
-    if isinstance(chosen := protection_of(run, run.rounds or settings.rounds), Masked):
-        require_compatible(run, replace(setup, threshold=chosen.threshold))
+    if isinstance(protection := resolve_protection(run, run.rounds or settings.rounds), SecAggSettings):
+        require_compatible(run, replace(setup, threshold=protection.threshold))
     if run.chip and not run.chip.lower().endswith(".toml") and run.chip not in available():
         raise UnknownChipError(f"unknown chip {run.chip!r}: {nearest(run.chip, available())}")
     for chip in dict.fromkeys(chips):
@@ -57,14 +57,14 @@ def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup())
 def _require_updates(run: RunSpec) -> None:
     """Check that the strategy works with the number of updates that ends a round."""
     if run.strategy in BUILT_IN and run.selection in ("", ALL):  # with other selections, the number of workers can vary
-        made = rule(run.strategy, spec.settings_of(run, "strategy"))
-        made.init({}, run.updates or run.buffer or run.workers)
+        aggregation_rule = rule(run.strategy, spec.settings_of(run, "strategy"))
+        aggregation_rule.init({}, run.updates or run.buffer or run.workers)
 
 
-_MAKERS: Mapping[str, Callable[[str, Mapping[str, str]], object]] = {
+_FACTORIES: Mapping[str, Callable[[str, Mapping[str, str]], object]] = {
     "strategy": rule,
     "codec": choose,
-    "selection": selection,
-    "privacy": protection,
+    "selection": find_selection,
+    "privacy": find_protection,
 }
 """Creates each part of `spec.CHOICES`, except the workload, from its name and settings."""

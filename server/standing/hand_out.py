@@ -23,7 +23,7 @@ from server.rounds.lineage import Lineage
 _LOG = logging.getLogger(__name__)
 
 
-class HandOut:
+class ModelDistributor:
     """Sends each worker's process the model once, and does not wait for it."""
 
     def __init__(self, fleet: FleetService) -> None:
@@ -37,13 +37,13 @@ class HandOut:
             self._fleet.cancel(task_id)
         self._sent.clear()
 
-    def give(self, snapshot: Snapshot, store: CheckpointStore) -> None:
+    def distribute(self, snapshot: Snapshot, store: CheckpointStore) -> None:
         """Send the model of a run to the workers that have not got it. As in a round, they need the run's data."""
-        barred, data = {view.name for view in snapshot.workers if view.quarantined}, snapshot.spec.data
+        quarantined, data = {view.name for view in snapshot.workers if view.quarantined}, snapshot.spec.data
         lacking = [
             worker
             for worker in self._fleet.workers()
-            if worker.serves and worker.connected and not worker.assignment and worker.name not in barred
+            if worker.serves and worker.connected and not worker.assignment and worker.name not in quarantined
             if (not data or data in worker.data) and self._sent.get(worker.name, ("",))[0] != worker.session
         ]
         for worker in lacking:
@@ -55,8 +55,8 @@ class HandOut:
             _LOG.warning("cannot hand out the model of run %s: %s", snapshot.run_id, error)
 
     def _send(self, snapshot: Snapshot, checkpoint: Checkpoint, workers: list[Worker]) -> None:
-        model, number = flower.to_record(checkpoint.model), checkpoint.round_number
-        parts, parcel = checkpoint.state.get("parts", {}), None
+        model, round_number = flower.to_record(checkpoint.model), checkpoint.round_number
+        partitions, shared_blob = checkpoint.state.get("parts", {}), None
         common = Lineage.read(snapshot.spec, checkpoint).task_config(snapshot.spec, snapshot.started_unix_s)
         state_rounds = checkpoint.state.get("state-rounds", {})
         for worker in workers:
@@ -64,13 +64,13 @@ class HandOut:
                 **common,
                 PURPOSE: HAND_OUT,
                 MODEL_ROUND: checkpoint.model_round,
-                STATE_ROUND: state_rounds.get(worker.name, number),
-                "server-round": number + 1,
-                "partition-id": parts.get(worker.name, 0),
+                STATE_ROUND: state_rounds.get(worker.name, round_number),
+                "server-round": round_number + 1,
+                "partition-id": partitions.get(worker.name, 0),
                 "num-partitions": snapshot.spec.workers,
             }
             content, blob = flower.records_to_content(RecordDict({ARRAYS: model, CONFIG: ConfigRecord(config)}))
-            parcel = parcel or SharedBlob(blob)
+            shared_blob = shared_blob or SharedBlob(blob)
             task_id = self._sent[worker.name][1]
             task = Task(task_id=task_id, run_id=snapshot.run_id, kind=EVALUATE, content=content)
-            self._fleet.assign(worker.node_id, Assignment(task, parcel, lambda _outcome: None))
+            self._fleet.assign(worker.node_id, Assignment(task, shared_blob, lambda _outcome: None))

@@ -199,8 +199,8 @@ class _Handlers:
         """An image of a recent evaluation."""
         feed = await self._feeds.get(request.path_params["run_id"])
         name = request.path_params["name"]
-        path = feed.run.folder / samples.FOLDER / name
-        if not samples.NAME.fullmatch(name) or not path.is_file():
+        path = feed.run.folder / samples.SAMPLES_FOLDER / name
+        if not samples.SAMPLE_FILE.fullmatch(name) or not path.is_file():
             return JSONResponse({"error": "no such image in a recent evaluation"}, 404)
         return FileResponse(path, media_type=f"image/{path.suffix[1:]}")
 

@@ -13,8 +13,8 @@ from neurofed.secagg import shamir
 from server.aggregation import rule
 from server.aggregation.base import Update
 from server.aggregation.exact import ExactSum
-from server.privacy.central import Adaptive, Fixed, private
-from server.privacy.secagg import mean_of, threshold_for
+from server.privacy.central import AdaptiveDPSettings, DPSettings, add_privacy
+from server.privacy.secagg import compute_mean, compute_threshold
 
 # A busy machine is no failure.
 untimed = settings(deadline=None, max_examples=20, suppress_health_check=[HealthCheck.too_slow])
@@ -42,7 +42,7 @@ def rounds(draw):
 def test_the_masked_sum_is_the_exact_sum_of_those_who_sent(case):
     given_models, vanish = case
     counted = [n for n in given_models if vanish.get(n, "shares") == "shares"]
-    threshold = threshold_for(len(given_models))
+    threshold = compute_threshold(len(given_models))
     masked = Round(given_models, threshold, vanish)
     if len(given_models) - len(vanish) < threshold:
         with pytest.raises(NotEnoughWorkersError):
@@ -51,7 +51,7 @@ def test_the_masked_sum_is_the_exact_sum_of_those_who_sent(case):
     sums = ExactSum(START)
     for n in counted:
         sums.add(*given_models[n])
-    mean, examples = mean_of(masked.run(), START, len(counted))
+    mean, examples = compute_mean(masked.run(), START, len(counted))
     assert examples == sums.weight
     assert {n: a.tobytes() for n, a in mean.items()} == {n: a.tobytes() for n, a in sums.settle().items()}
 
@@ -76,7 +76,7 @@ def test_the_order_of_arrival_is_without_effect_on_a_private_rule(name, given_up
     results = []
     for _ in range(2):
         shuffler.shuffle(given_updates)
-        dp = private(rule(name), Adaptive(clip=0.5, noise=0.1), bytes(32))
+        dp = add_privacy(rule(name), AdaptiveDPSettings(clip=0.5, noise=0.1), bytes(32))
         state = dp.init(START, 6)
         for update in given_updates:
             state = dp.add(state, update)
@@ -89,7 +89,7 @@ def test_the_order_of_arrival_is_without_effect_on_a_private_rule(name, given_up
 @given(updates, models, st.floats(1e-3, 8.0))
 def test_one_worker_moves_the_sum_by_no_more_than_the_bound(given_updates, other, clip):
     """Sums are whole numbers, so this holds to the last bit."""
-    dp = private(rule("fedavg"), Fixed(clip=clip, noise=1.0), bytes(32))
+    dp = add_privacy(rule("fedavg"), DPSettings(clip=clip, noise=1.0), bytes(32))
     state = dp.init(START, 7)
     for update in given_updates:
         state = dp.add(state, update)
@@ -103,11 +103,11 @@ def test_one_worker_moves_the_sum_by_no_more_than_the_bound(given_updates, other
 @given(st.lists(updates, min_size=2, max_size=3), st.sampled_from(MEAN_RULES))
 def test_a_resumed_run_has_the_same_bits(history, name):
     def run(restarts):
-        dp = private(rule(name), Adaptive(clip=0.5, noise=0.1), bytes(32))
+        dp = add_privacy(rule(name), AdaptiveDPSettings(clip=0.5, noise=0.1), bytes(32))
         model, memory = START, {}
         for given_updates in history:
             if restarts:  # through what a checkpoint keeps
-                dp = private(rule(name), Adaptive(clip=0.5, noise=0.1), bytes(32))
+                dp = add_privacy(rule(name), AdaptiveDPSettings(clip=0.5, noise=0.1), bytes(32))
                 memory = {n: np.frombuffer(a.tobytes(), a.dtype).reshape(a.shape) for n, a in memory.items()}
                 model = dict(reversed(model.items()))
             state = dp.init(model, 6, memory)

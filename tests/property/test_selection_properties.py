@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from neurofed import metrics
-from server.rounds.selection import Selector, selection
+from server.rounds.selection import WorkerSelector, find_selection
 
 NAMES = [f"w{k}" for k in range(12)]
 REPORT = st.fixed_dictionaries(
@@ -20,9 +20,9 @@ CHOSEN = st.tuples(
 
 def _selector(chosen, sizes, history):
     name, fraction, seed = chosen
-    selector = Selector(selection(name, {"fraction": fraction}), seed, sizes)
+    selector = WorkerSelector(find_selection(name, {"fraction": fraction}), seed, sizes)
     for number, worker, numbers in history:
-        selector.learn(number, worker, numbers)
+        selector.record_update(number, worker, numbers)
     return selector
 
 

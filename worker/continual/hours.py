@@ -13,24 +13,24 @@ _SPAN = re.compile(rf"\s*({_TIME})-({_TIME})\s*", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
-class Hours:
+class TrainingHours:
     """Spans of a day, each from a minute up to another. A span may pass midnight. No span means the whole day."""
 
     spans: tuple[tuple[int, int], ...] = ()
 
     @classmethod
-    def of(cls, text: str) -> Hours:
+    def parse(cls, text: str) -> TrainingHours:
         """Read spans such as `22:00-06:00,12-13`.
 
         Raises:
             ConfigError: if a span is malformed or empty.
         """
         spans = []
-        for part in text.split(",") if text else ():
-            found = _SPAN.fullmatch(part)
-            if not found or _minute(found[1]) % (24 * 60) == _minute(found[2]):
-                raise ConfigError(f"--hours: expected spans between two times, such as 22:00-06:00,12-13, got {part!r}")
-            spans.append((_minute(found[1]), _minute(found[2])))
+        for span in text.split(",") if text else ():
+            found = _SPAN.fullmatch(span)
+            if not found or _parse_minute(found[1]) % (24 * 60) == _parse_minute(found[2]):
+                raise ConfigError(f"--hours: expected spans between two times, such as 22:00-06:00,12-13, got {span!r}")
+            spans.append((_parse_minute(found[1]), _parse_minute(found[2])))
         return cls(tuple(spans))
 
     def allow(self, now: dt.time) -> bool:
@@ -40,6 +40,6 @@ class Hours:
         return not self.spans or any(inside)
 
 
-def _minute(text: str) -> int:
+def _parse_minute(text: str) -> int:
     hour, _, minute = text.partition(":")
     return 60 * int(hour) + int(minute or 0)

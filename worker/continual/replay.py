@@ -22,7 +22,7 @@ from workloads.base import Batch
 
 MAX_BYTES: Final = 64 << 20
 """Largest memory. The aggregator chooses the number of examples, and must not be able to fill a board."""
-_STREAM: Final = 801
+_RANDOM_STREAM: Final = 801
 """Separates these random numbers from those of the workloads."""
 _PRIORITY_BYTES: Final = 7
 
@@ -40,13 +40,13 @@ class ReplayMemory:
     def __init__(
         self, capacity: int, stored: Mapping[str, npt.NDArray[Any]], key: tuple[int, int, int], *, replays: bool = True
     ) -> None:
-        self._capacity, self._rng = capacity, np.random.default_rng([_STREAM, *key])
+        self._capacity, self._rng = capacity, np.random.default_rng([_RANDOM_STREAM, *key])
         self._examples: dict[int, tuple[Tensor, Tensor]] = {}
         if stored:
             priorities = stored["priorities"] if "priorities" in stored else self._draw_priorities(stored, key[2])
             examples = zip(torch.tensor(stored["inputs"]), torch.tensor(stored["targets"]), strict=True)
             self._examples = dict(zip(priorities.tolist(), examples, strict=True))
-        self._highest = sorted(-priority for priority in self._examples)
+        self._priority_heap = sorted(-priority for priority in self._examples)
         """A heap of the negated priorities."""
         self._earlier = list(self._examples.values()) if replays else []
 
@@ -55,7 +55,7 @@ class ReplayMemory:
         """The memory for the next round."""
         if not self._examples:
             return {}
-        inputs, targets = (torch.stack(part).numpy() for part in zip(*self._examples.values(), strict=True))
+        inputs, targets = (torch.stack(tensor).numpy() for tensor in zip(*self._examples.values(), strict=True))
         return {"inputs": inputs, "targets": targets, "priorities": np.array(list(self._examples), np.int64)}
 
     def mix(self, batch: Batch) -> Batch:
@@ -64,10 +64,10 @@ class ReplayMemory:
         Raises:
             PrivateError: if examples differ in shape, or the memory would be too large.
         """
-        inputs, originals = _distinct_steps(batch.inputs), batch.without_augmentation()
+        inputs, originals = _drop_repeated_steps(batch.inputs), batch.without_augmentation()
         self._require_fit(inputs[:, 0], batch.targets[0])
         for index in range(batch.size):
-            priority = _hash_example(_distinct_steps(originals.inputs)[:, index], originals.targets[index])
+            priority = _hash_example(_drop_repeated_steps(originals.inputs)[:, index], originals.targets[index])
             self._offer(priority, inputs[:, index], batch.targets[index])
         if not self._earlier:
             return batch
@@ -79,11 +79,11 @@ class ReplayMemory:
 
     def _offer(self, priority: int, inputs: Tensor, target: Tensor) -> None:
         full = len(self._examples) >= self._capacity
-        if priority in self._examples or (full and priority > -self._highest[0]):
+        if priority in self._examples or (full and priority > -self._priority_heap[0]):
             return
         if full:
-            del self._examples[-heapq.heappop(self._highest)]
-        heapq.heappush(self._highest, -priority)
+            del self._examples[-heapq.heappop(self._priority_heap)]
+        heapq.heappush(self._priority_heap, -priority)
         self._examples[priority] = inputs.clone(), target.clone()
 
     def _draw_priorities(self, stored: Mapping[str, npt.NDArray[Any]], round_number: int) -> npt.NDArray[np.int64]:
@@ -93,16 +93,17 @@ class ReplayMemory:
         return self._rng.choice(256**_PRIORITY_BYTES * count // examples, count, replace=False)
 
     def _require_fit(self, inputs: Tensor, target: Tensor) -> None:
-        if self._capacity > (most := MAX_BYTES // (inputs.nbytes + target.nbytes)):
+        if self._capacity > (max_examples := MAX_BYTES // (inputs.nbytes + target.nbytes)):
             raise PrivateError(
-                f"replay: expected at most {most} examples, which fill {MAX_BYTES >> 20} MiB, got {self._capacity}"
+                f"replay: expected at most {max_examples} examples, which fill {MAX_BYTES >> 20} MiB, "
+                f"got {self._capacity}"
             )
         first = next(iter(self._examples.values()), (inputs, target))
-        if [part.shape for part in first] != [inputs.shape, target.shape]:
+        if [tensor.shape for tensor in first] != [inputs.shape, target.shape]:
             raise PrivateError("--replay needs examples of one shape, but this workload has several: leave it out")
 
 
-def _distinct_steps(inputs: Tensor) -> Tensor:
+def _drop_repeated_steps(inputs: Tensor) -> Tensor:
     """An image is the same at all time steps. It must stay so, because the engines then compute it only once."""
     return inputs[:1] if inputs.stride(0) == 0 else inputs
 

@@ -17,7 +17,7 @@ from neurofed.storage import state_file
 _LOG = logging.getLogger(__name__)
 
 
-class Turnover:
+class DeletionCounter:
     """Remembers digests of a folder's file names.
 
     Args:
@@ -25,21 +25,21 @@ class Turnover:
     """
 
     def __init__(self, path: Path | None) -> None:
-        self._path, self._known, self._deleted = path, np.empty(0, np.int64), 0
+        self._path, self._name_digests, self._deleted = path, np.empty(0, np.int64), 0
         if path and path.exists():
             with contextlib.suppress(DataError, KeyError, TypeError):  # the count then starts again
                 arrays, facts = state_file.read(path)
-                self._known, self._deleted = np.array(arrays["names"]), int(facts["deleted"])
+                self._name_digests, self._deleted = np.array(arrays["names"]), int(facts["deleted"])
 
-    def deleted(self, names: Iterable[str]) -> int:
+    def count_deleted(self, names: Iterable[str]) -> int:
         """The number of all files that have disappeared, given those that are there now."""
-        now = np.sort(np.fromiter((xxhash.xxh3_64_intdigest(os.fsencode(name)) >> 1 for name in names), np.int64))
-        if not np.array_equal(now, self._known):
-            self._deleted += len(np.setdiff1d(self._known, now))
-            self._known = now
+        digests = np.sort(np.fromiter((xxhash.xxh3_64_intdigest(os.fsencode(name)) >> 1 for name in names), np.int64))
+        if not np.array_equal(digests, self._name_digests):
+            self._deleted += len(np.setdiff1d(self._name_digests, digests))
+            self._name_digests = digests
             try:
                 if self._path:
-                    state_file.write(self._path, {"names": now}, {"deleted": self._deleted})
+                    state_file.write(self._path, {"names": digests}, {"deleted": self._deleted})
             except StorageError as error:
                 _LOG.warning("the number of deleted examples is not saved: %s", error)
         return self._deleted

@@ -21,7 +21,7 @@ from urllib.parse import parse_qs, urlsplit
 from neurofed.link.addresses import join_address
 from neurofed.security.credentials import Credentials
 from worker.serving import MAX_BYTES
-from worker.serving.model import InUse, ModelAtWork
+from worker.serving.model import ModelInfo, ServedModel
 from worker.serving.requests import TOO_LARGE, Refused, answered, checked_ending
 
 _LOG = logging.getLogger(__name__)
@@ -37,7 +37,7 @@ class _Server(ThreadingTCPServer):
 
     allow_reuse_address = daemon_threads = True
 
-    def __init__(self, host: str, port: int, model: ModelAtWork, tls: ssl.SSLContext | None) -> None:
+    def __init__(self, host: str, port: int, model: ServedModel, tls: ssl.SSLContext | None) -> None:
         self.address_family = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0][0]
         super().__init__((host, port), _Request)
         self.model = model
@@ -79,7 +79,7 @@ class _Request(BaseHTTPRequestHandler):
         elif model := self.server.model.in_use:
             self._answer(HTTPStatus.OK, {"model": _named(model)})
         else:
-            self._answer(HTTPStatus.SERVICE_UNAVAILABLE, {"error": self.server.model.missing})
+            self._answer(HTTPStatus.SERVICE_UNAVAILABLE, {"error": self.server.model.missing_reason})
 
     do_HEAD = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = do_GET  # noqa: N815 (the names that http.server looks for)
 
@@ -165,11 +165,11 @@ class _Request(BaseHTTPRequestHandler):
             self.wfile.write(body)
 
 
-def _named(model: InUse) -> dict[str, Any]:
+def _named(model: ModelInfo) -> dict[str, Any]:
     return {"run": model.run, "round": model.round_number}
 
 
-def start(model: ModelAtWork, host: str, port: int, credentials: Credentials | None) -> str:
+def start(model: ServedModel, host: str, port: int, credentials: Credentials | None) -> str:
     """Answer in background threads. Returns the URL of the port."""
     tls = None
     if credentials and credentials.files:

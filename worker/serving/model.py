@@ -14,23 +14,23 @@ from typing import Final
 from neurofed.codecs.base import digest
 from neurofed.errors import ConfigError, StorageError
 from worker.serving import MAX_REQUESTS
-from worker.trainer import Received, run_key
+from worker.trainer import ReceivedModel, run_key
 from workloads import registry
 from workloads.prediction import Prediction, model_file
 from workloads.prediction.model_file import TrainedModel
 from workloads.prediction.predictor import Predictor
 
 _LOG = logging.getLogger(__name__)
-FILE: Final = "model.safetensors"
+MODEL_FILE: Final = "model.safetensors"
 """The model file in the worker's state folder."""
 _NICENESS: Final = 5
 """With this, the training gets a quarter of a processor on which a prediction is busy."""
-_PATIENCE_S: Final = 0.1
+_MAX_YIELD_S: Final = 0.1
 """The longest time that a training step waits for predictions. So callers cannot stop the training."""
 
 
 @dataclass(frozen=True, slots=True)
-class InUse:
+class ModelInfo:
     """The model that answers.
 
     Attributes:
@@ -44,7 +44,7 @@ class InUse:
     round_number: int
 
 
-class ModelAtWork:
+class ServedModel:
     """Answers for one file at a time.
 
     Args:
@@ -52,20 +52,20 @@ class ModelAtWork:
 
     Attributes:
         in_use: the model that answers; None before there is one.
-        missing: why there is none.
-        places: limits the requests of all ports together.
+        missing_reason: why there is none.
+        request_slots: limits the requests of all ports together.
     """
 
     def __init__(self, folder: Path | None = None) -> None:
-        self.in_use: InUse | None = None
-        self.missing = "this worker has no trained model yet: wait until a run has finished its first round"
-        self.places = threading.BoundedSemaphore(MAX_REQUESTS)
-        self._answering = threading.Lock()
-        self._next: tuple[Predictor, TrainedModel] | None = None  # of the newest run; its weights may not be loaded
+        self.in_use: ModelInfo | None = None
+        self.missing_reason = "this worker has no trained model yet: wait until a run has finished its first round"
+        self.request_slots = threading.BoundedSemaphore(MAX_REQUESTS)
+        self._prediction_lock = threading.Lock()
+        self._newest: tuple[Predictor, TrainedModel] | None = None  # of the newest run; its weights may not be loaded
         self._loaded: TrainedModel | None = None
         self._key, self._version = "", (0, b"")
         self._usable = False
-        self._path = folder / FILE if folder else None
+        self._path = folder / MODEL_FILE if folder else None
         if self._path and self._path.exists():
             try:
                 stored = model_file.read(self._path)
@@ -73,7 +73,7 @@ class ModelAtWork:
             except Exception as error:  # must not keep the worker from joining
                 _LOG.warning("the stored model cannot answer: %s", error)
 
-    def take(self, model: Received) -> None:
+    def update(self, model: ReceivedModel) -> None:
         """Use another model. The training calls this in its own thread, and does not wait for predictions.
 
         Untrained models are not used. The model of an earlier run answers until there is one of the new run.
@@ -83,40 +83,40 @@ class ModelAtWork:
             return
         new_run, self._key, self._version = key != self._key, key, version
         if new_run:
-            self._begin(model)
-        elif self._usable and self._next:
-            predictor, older = self._next
+            self._begin_run(model)
+        elif self._usable and self._newest:
+            predictor, older = self._newest
             self._use(predictor, dataclasses.replace(older, weights=model.weights, round_number=model.round_number))
-        if self._usable and self._next and self._path:
+        if self._usable and self._newest and self._path:
             try:
-                model_file.write(self._next[1], self._path)
+                model_file.write(self._newest[1], self._path)
             except StorageError as error:
                 _LOG.warning("the model is not stored for a restart: %s", error)
 
-    def predict(self, file: Path) -> tuple[Prediction, InUse]:
+    def predict(self, file: Path) -> tuple[Prediction, ModelInfo]:
         """Apply the newest model to a file. The model is returned, too.
 
         Raises:
             ConfigError: if there is no model.
         """
-        with self._answering:
-            if self._next is None:
-                raise ConfigError(self.missing)
-            predictor, model = self._next
+        with self._prediction_lock:
+            if self._newest is None:
+                raise ConfigError(self.missing_reason)
+            predictor, model = self._newest
             if model is not self._loaded:
                 predictor.load_weights(model.weights)
                 self._loaded = model
-            return predictor.predict(file), InUse(predictor, model.run, model.round_number)
+            return predictor.predict(file), ModelInfo(predictor, model.run, model.round_number)
 
-    def give_way(self) -> None:
+    def yield_to_predictions(self) -> None:
         """Let a prediction finish, and lower this thread's priority. The training calls this between its steps."""
         with contextlib.suppress(OSError):
             usual = os.getpriority(os.PRIO_PROCESS, os.getpid())
             os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), usual + _NICENESS)
-        if self._answering.acquire(timeout=_PATIENCE_S):
-            self._answering.release()
+        if self._prediction_lock.acquire(timeout=_MAX_YIELD_S):
+            self._prediction_lock.release()
 
-    def _begin(self, model: Received) -> None:
+    def _begin_run(self, model: ReceivedModel) -> None:
         """Build a network of its own for a run, without the training data.
 
         Torch's random generator belongs to the process, and building uses it. So only the training's thread may do it.
@@ -128,11 +128,14 @@ class ModelAtWork:
             trained = trained.make_standalone(trained.reading(trainer.task))
             predictor = trained.predictor()
         except Exception as error:  # must not fail the training
-            self.missing = f"the model of run {model.run} cannot answer here: {error}"
-            _LOG.warning("%s", self.missing)
+            self.missing_reason = f"the model of run {model.run} cannot answer here: {error}"
+            _LOG.warning("%s", self.missing_reason)
             return
         predictor.chip, self._usable = trainer.chip, True
         self._use(predictor, trained)
 
     def _use(self, predictor: Predictor, model: TrainedModel) -> None:
-        self._next, self.in_use = (predictor, model), InUse(predictor, model.run, model.round_number)
+        self._newest, self.in_use = (predictor, model), ModelInfo(predictor, model.run, model.round_number)
+
+
+ModelAtWork = ServedModel  # its earlier name

@@ -18,7 +18,7 @@ from neurofed.security.options import Security, is_loopback
 from neurofed.v1.predict_pb2 import ClassScore, PredictRequest, PredictResponse
 from neurofed.v1.predict_pb2_grpc import PredictServiceServicer, add_PredictServiceServicer_to_server
 from worker.serving import GRPC_OPTIONS, MAX_BYTES, MAX_REQUESTS, http
-from worker.serving.model import ModelAtWork
+from worker.serving.model import ServedModel
 from worker.serving.requests import TOO_LARGE, Refused, answered, checked_ending
 
 _LOG = logging.getLogger(__name__)
@@ -30,7 +30,7 @@ _STATUS_CODES = {
 
 
 class _PredictService(PredictServiceServicer):
-    def __init__(self, model: ModelAtWork) -> None:
+    def __init__(self, model: ServedModel) -> None:
         self._model = model
 
     def Predict(self, request: PredictRequest, context: grpc.ServicerContext) -> PredictResponse:  # noqa: N802
@@ -54,7 +54,7 @@ class _PredictService(PredictServiceServicer):
         )
 
 
-def _start_grpc(model: ModelAtWork, host: str, port: int, credentials: Credentials | None) -> tuple[grpc.Server, str]:
+def _start_grpc(model: ServedModel, host: str, port: int, credentials: Credentials | None) -> tuple[grpc.Server, str]:
     """Answer in background threads. Returns the server, which ends when it is deleted, and its address."""
     calls = MAX_REQUESTS + 1  # one more, which is told that the worker is busy
     server = grpc.server(ThreadPoolExecutor(calls, "serve"), options=GRPC_OPTIONS, maximum_concurrent_rpcs=calls)
@@ -74,7 +74,7 @@ class ServingPorts(NamedTuple):
     address: str
 
 
-def serve(model: ModelAtWork, listen: str, security: Security) -> ServingPorts:
+def serve(model: ServedModel, listen: str, security: Security) -> ServingPorts:
     """Start background threads that answer predictions.
 
     Args:

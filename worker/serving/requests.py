@@ -11,7 +11,7 @@ from typing import IO
 
 from worker.memory import is_shortage
 from worker.serving import MAX_BYTES, MAX_REQUESTS
-from worker.serving.model import InUse, ModelAtWork
+from worker.serving.model import ModelInfo, ServedModel
 from workloads.prediction import Prediction
 
 _LOG = logging.getLogger(__name__)
@@ -26,14 +26,14 @@ class Refused(Exception):  # noqa: N818 (not an error of this process)
         self.status = status
 
 
-def checked_ending(model: ModelAtWork, ending: str) -> str:
+def checked_ending(model: ServedModel, ending: str) -> str:
     """The ending for a request's file.
 
     Raises:
         Refused: if there is no model, or it does not read such files.
     """
     if model.in_use is None:
-        raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, model.missing)
+        raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, model.missing_reason)
     endings = model.in_use.predictor.reading.endings
     ending = ending.lower() or (".mp4" if ".mp4" in endings else "")
     if ending and ending not in endings:
@@ -43,13 +43,13 @@ def checked_ending(model: ModelAtWork, ending: str) -> str:
     return ending
 
 
-def answered(model: ModelAtWork, ending: str, fill: Callable[[IO[bytes]], object]) -> tuple[Prediction, InUse]:
+def answered(model: ServedModel, ending: str, fill: Callable[[IO[bytes]], object]) -> tuple[Prediction, ModelInfo]:
     """The prediction of the file that `fill` writes, and the model that made it.
 
     Raises:
         Refused: if the worker is busy, or cannot read the file.
     """
-    if not model.places.acquire(blocking=False):
+    if not model.request_slots.acquire(blocking=False):
         raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, f"busy with {MAX_REQUESTS} files: try again soon")
     try:
         with tempfile.NamedTemporaryFile(prefix="neurofed-", suffix=ending) as file:
@@ -57,13 +57,13 @@ def answered(model: ModelAtWork, ending: str, fill: Callable[[IO[bytes]], object
             file.flush()
             prediction, used = _predicted(model, Path(file.name))
     finally:
-        model.places.release()
+        model.request_slots.release()
     if prediction.error:
         raise Refused(HTTPStatus.UNPROCESSABLE_ENTITY, prediction.error)
     return prediction, used
 
 
-def _predicted(model: ModelAtWork, file: Path) -> tuple[Prediction, InUse]:
+def _predicted(model: ServedModel, file: Path) -> tuple[Prediction, ModelInfo]:
     try:
         return model.predict(file)
     except Exception as error:

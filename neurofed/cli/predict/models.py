@@ -81,9 +81,9 @@ def _list_local_models(events: Path, use: int | None) -> list[ModelEntry]:
     if use is not None:
         try:
             with EventLog(events) as log:  # holds the lock of the run
-                versions.choose(store, log, use)
+                versions.choose_version(store, log, use)
         except RunStateError:
             raise RunStateError(
                 f"a running aggregator has the run {events.parent.name!r} open: add its --address HOST:PORT"
             ) from None
-    return versions.entries(store, fold_log(events))
+    return versions.list_versions(store, fold_log(events))

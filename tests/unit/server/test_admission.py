@@ -7,7 +7,7 @@ from neurofed.errors import NotEnoughWorkersError, UpdateError
 from neurofed.v1 import monitor_pb2
 from server.aggregation.fedavg import FEDAVG
 from server.fleet.quarantine import Quarantine
-from server.rounds.admission import FACTOR, NormScreen
+from server.rounds.admission import LIMIT_FACTOR, NormScreen
 from server.rounds.strategy import RoundPolicy, RuleStrategy
 
 MODEL = {"w": np.full((3, 4), 0.5, np.float32), "b": np.zeros(4, np.float32), "steps": np.array([7], np.int64)}
@@ -23,29 +23,29 @@ def _moved(by, **others):
 
 def test_in_the_first_round_an_update_may_be_some_lengths_of_the_model_away():
     screen = NormScreen()
-    assert screen.distance(MODEL, _moved(1.0)) == pytest.approx(1.0, rel=1e-6)
-    screen.distance(MODEL, _moved(FACTOR * LENGTH * 0.99))
+    assert screen.check_distance(MODEL, _moved(1.0)) == pytest.approx(1.0, rel=1e-6)
+    screen.check_distance(MODEL, _moved(LIMIT_FACTOR * LENGTH * 0.99))
     with pytest.raises(UpdateError, match=r"global model by at most 17\.3"):
-        screen.distance(MODEL, _moved(FACTOR * LENGTH * 1.01))
+        screen.check_distance(MODEL, _moved(LIMIT_FACTOR * LENGTH * 1.01))
 
 
 def test_later_the_typical_distance_decides_and_it_never_shrinks():
     screen = NormScreen()
-    screen.learn([0.1, 0.2, 5.0])
-    assert screen.typical == 0.2
-    screen.learn([])
-    screen.learn([0.01])
-    assert screen.typical == 0.2
-    screen.distance(MODEL, _moved(1.9))
+    screen.record_distances([0.1, 0.2, 5.0])
+    assert screen.typical_distance == 0.2
+    screen.record_distances([])
+    screen.record_distances([0.01])
+    assert screen.typical_distance == 0.2
+    screen.check_distance(MODEL, _moved(1.9))
     with pytest.raises(UpdateError):
-        screen.distance(MODEL, _moved(2.1))
+        screen.check_distance(MODEL, _moved(2.1))
 
 
 def test_small_updates_of_a_trained_model_do_not_lower_the_limit_of_its_run():
     screen = NormScreen()
-    screen.inherited = 0.2
-    screen.learn([0.001])
-    assert screen.distance(MODEL, _moved(1.9)) == pytest.approx(1.9)
+    screen.inherited_distance = 0.2
+    screen.record_distances([0.001])
+    assert screen.check_distance(MODEL, _moved(1.9)) == pytest.approx(1.9)
 
 
 @pytest.mark.parametrize("value", [np.nan, np.inf, -np.inf])
@@ -53,24 +53,24 @@ def test_what_is_not_finite_is_refused(value):
     weights = MODEL["w"].copy()
     weights[1, 2] = value
     with pytest.raises(UpdateError, match="finite"):
-        NormScreen().distance(MODEL, _moved(0, w=weights))
+        NormScreen().check_distance(MODEL, _moved(0, w=weights))
 
 
 def test_only_averaged_tensors_count():
-    assert NormScreen().distance(MODEL, _moved(0, steps=np.array([10**12]))) == 0
+    assert NormScreen().check_distance(MODEL, _moved(0, steps=np.array([10**12]))) == 0
 
 
 def test_a_model_of_zeros_bounds_nothing_and_an_empty_one_neither():
     zeros = {"w": np.zeros(3, np.float32)}
-    assert NormScreen().distance(zeros, {"w": np.full(3, 9.0, np.float32)}) > 15
-    assert NormScreen().distance({}, {}) == 0
+    assert NormScreen().check_distance(zeros, {"w": np.full(3, 9.0, np.float32)}) > 15
+    assert NormScreen().check_distance({}, {}) == 0
 
 
 def test_pieces_add_up_to_the_whole():
     rng = np.random.default_rng(1)
     model, update = ({"w": rng.normal(size=600_001).astype(np.float32)} for _ in range(2))
     whole = np.linalg.norm(update["w"].astype(np.float64) - model["w"])
-    assert NormScreen().distance(model, update) == pytest.approx(whole, rel=1e-12)
+    assert NormScreen().check_distance(model, update) == pytest.approx(whole, rel=1e-12)
 
 
 # -- the strategy

@@ -11,7 +11,7 @@ from server.aggregation import rule
 from server.aggregation.base import Update
 from server.aggregation.fedavg import FEDAVG
 from server.aggregation.tree import PARTIAL, TREE
-from server.privacy.secagg import mean_of
+from server.privacy.secagg import compute_mean
 from server.rounds.admission import NormScreen
 
 
@@ -42,7 +42,7 @@ def test_relays_and_masks_give_the_same_bits():
     flat = of(FEDAVG, UPDATES)
     np.testing.assert_equal(of(TREE, [UPDATES[0], Update(of(PARTIAL, UPDATES[1:]), 300)]), flat)
     total = sum(encode_weighted(update.model, update.examples, 3) for update in UPDATES)
-    np.testing.assert_equal(mean_of(total, model(1.0), 3)[0], flat)
+    np.testing.assert_equal(compute_mean(total, model(1.0), 3)[0], flat)
 
 
 def test_the_largest_statistics_overflow_nowhere():
@@ -66,6 +66,6 @@ def test_a_refused_update_leaves_nothing_behind(name, bad):
 
 def test_growing_statistics_are_admitted_and_hide_no_weights():
     screen = NormScreen()
-    screen.learn([screen.distance(model(1.0), model(900.0))])
+    screen.record_distances([screen.check_distance(model(1.0), model(900.0))])
     with pytest.raises(UpdateError, match="differs from the global model"):
-        screen.distance(model(900.0), model(900.0, weight=60.0))
+        screen.check_distance(model(900.0), model(900.0, weight=60.0))

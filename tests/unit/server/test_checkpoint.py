@@ -2,7 +2,7 @@ import numpy as np
 import pytest
 
 from neurofed.errors import CheckpointError, StorageError
-from server.rounds.checkpoint import KEEP, Checkpoint, CheckpointStore
+from server.rounds.checkpoint import KEEP_CHECKPOINTS, Checkpoint, CheckpointStore
 
 STATE = {"best": 0.1 + 0.2, "seed": 7, "history": [1, 2.5, None, "ü"], "nested": {"a": True}}
 
@@ -76,10 +76,10 @@ def test_what_a_crash_left_half_written_goes_with_the_next_checkpoint(store):
 
 
 def test_only_the_newest_stay(store):
-    for number in range(KEEP + 4):
+    for number in range(KEEP_CHECKPOINTS + 4):
         store.save(_checkpoint(number))
     names = sorted(p.name for p in store.folder.iterdir())
-    assert names == [f"round-{n:06d}.safetensors" for n in range(4, KEEP + 4)]
+    assert names == [f"round-{n:06d}.safetensors" for n in range(4, KEEP_CHECKPOINTS + 4)]
 
 
 def test_the_newest_is_the_highest_round_not_the_last_name(store):

@@ -8,9 +8,9 @@ from neurofed import flower
 from neurofed.v1 import monitor_pb2
 from server.fleet.quarantine import Quarantine
 from server.flower_runtime.grid import ObservedGrid
-from server.rounds.assignments import Order, Orders
-from server.rounds.model_exchange import Wire
-from server.rounds.parts import Parts
+from server.rounds.assignments import TaskAssigner, TaskContent
+from server.rounds.model_exchange import ModelExchange
+from server.rounds.parts import FixedPartitions
 
 
 class Engine:
@@ -107,10 +107,10 @@ def test_nodes_that_share_a_name_are_told_apart():
 
 def test_nodes_that_share_a_name_train_on_parts_of_their_own():
     flower.set_identity(1, flower.SERVER_NODE_ID)
-    wire, model = Wire(), {"w": np.zeros(1, np.float32)}
-    wire.begin(1, model, flower.to_record(model))
-    orders = Orders(Parts(3), Quarantine("run", lambda _: None), wire, None, scale_work=False)
-    asked = orders.ask(Order(1, {}, {}), ObservedGrid(Lab(7, 3, 5), lambda _: None))
+    wire, model = ModelExchange(), {"w": np.zeros(1, np.float32)}
+    wire.begin_round(1, model, flower.to_record(model))
+    orders = TaskAssigner(FixedPartitions(3), Quarantine("run", lambda _: None), wire, None, scale_work=False)
+    asked = orders.create_training_tasks(TaskContent(1, {}, {}), ObservedGrid(Lab(7, 3, 5), lambda _: None))
     parts = {message.metadata.dst_node_id: message.content["config"]["partition-id"] for message in asked}
     assert parts.keys() == {3, 5, 7}
     assert sorted(parts.values()) == [0, 1, 2]

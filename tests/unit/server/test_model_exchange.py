@@ -19,10 +19,10 @@ from server.aggregation.fedavg import FEDAVG
 from server.fleet.quarantine import Quarantine
 from server.fleet.uploads import max_result_bytes
 from server.rounds.checkpoint import Checkpoint
-from server.rounds.downloads import Downloads
-from server.rounds.model_exchange import Wire
+from server.rounds.downloads import DownloadEncoder
+from server.rounds.model_exchange import ModelExchange
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
-from worker.update_codec import Holder, Sender, activity
+from worker.update_codec import DownloadDecoder, UpdateEncoder, estimate_activity
 
 TOP_K = {"down": "top-k", "down-fraction": "0.25", "down-whole": "0"}
 
@@ -32,7 +32,7 @@ def model_of(*values):
 
 
 def chain(initial=None):
-    return Downloads(codecs.choose("dense", TOP_K).down, 1, initial or model_of(0, 0, 0, 0))
+    return DownloadEncoder(codecs.choose("dense", TOP_K).down, 1, initial or model_of(0, 0, 0, 0))
 
 
 def test_what_a_change_leaves_out_is_in_the_next():
@@ -50,12 +50,12 @@ def test_what_a_change_leaves_out_is_in_the_next():
 def test_who_was_not_there_in_the_last_round_is_sent_all_of_it():
     downloads = chain()
     downloads.advance(model_of(1, 2, 3, 4), 1)
-    assert downloads.may_change("a"), "before the first round all hold the initial model"
-    downloads.learn("a", 1)
+    assert downloads.has_base_model("a"), "before the first round all hold the initial model"
+    downloads.record_model("a", 1)
     downloads.advance(model_of(1, 2, 3, 4), 2)
-    assert [downloads.may_change(name) for name in "ab"] == [True, False]
-    downloads.forget("a")
-    assert not downloads.may_change("a")
+    assert [downloads.has_base_model(name) for name in "ab"] == [True, False]
+    downloads.record_lost_model("a")
+    assert not downloads.has_base_model("a")
 
 
 def test_a_model_that_no_worker_can_compute_is_first_sent_whole():
@@ -65,12 +65,12 @@ def test_a_model_that_no_worker_can_compute_is_first_sent_whole():
     for each in (downloads, resumed):
         each.advance(model_of(1, 2, 3, 4), 1)
         assert each.model["w"].tolist() == [1, 2, 3, 4]
-        assert not each.may_change("a")
-        each.forget("a")
-        assert not each.may_change("a")
-        each.learn("a", 1)
+        assert not each.has_base_model("a")
+        each.record_lost_model("a")
+        assert not each.has_base_model("a")
+        each.record_model("a", 1)
         each.advance(model_of(1, 2, 3, 5), 2)
-        assert each.may_change("a")
+        assert each.has_base_model("a")
 
 
 def test_a_resumed_chain_has_the_same_links():
@@ -82,7 +82,7 @@ def test_a_resumed_chain_has_the_same_links():
         if number == 3:
             for early, link in enumerate(models[:3], 1):
                 cut.advance(link, early)
-            cut.learn("a", 3)
+            cut.record_model("a", 3)
             resumed = chain()
             shuffled = dict(sorted(cut.arrays.items(), reverse=True))
             resumed.restore(json.loads(json.dumps(cut.state)), shuffled)
@@ -105,19 +105,19 @@ class Store(dict):
 
 def test_a_worker_puts_the_same_links_together_and_knows_when_it_cannot():
     downloads, store = chain(), Store()
-    holder = Holder(codecs.choose("dense", TOP_K).down, store, lambda: model_of(0, 0, 0, 0))
+    holder = DownloadDecoder(codecs.choose("dense", TOP_K).down, store, lambda: model_of(0, 0, 0, 0))
     for number in (1, 2):
         downloads.advance(model_of(number, 2, 3, 4), number)
-        model = holder.changed(downloads.change, number, downloads.digest)
+        model = holder.decode(downloads.change, number, downloads.digest)
         assert model["w"].tolist() == downloads.model["w"].tolist()
     store.clear()
     downloads.advance(model_of(9, 2, 3, 4), 3)
-    assert holder.changed(downloads.change, 3, downloads.digest) is None, "its state was lost"
-    holder.keep(downloads.model)
+    assert holder.decode(downloads.change, 3, downloads.digest) is None, "its state was lost"
+    holder.save(downloads.model)
     downloads.advance(model_of(9, 9, 3, 4), 4)
-    assert digest(holder.changed(downloads.change, 4, downloads.digest)) == downloads.digest
-    other = Holder(codecs.choose("dense", TOP_K).down, Store(), lambda: {"v": np.zeros(9, np.float32)})
-    assert other.changed(downloads.change, 4, downloads.digest) is None, "of another model"
+    assert digest(holder.decode(downloads.change, 4, downloads.digest)) == downloads.digest
+    other = DownloadDecoder(codecs.choose("dense", TOP_K).down, Store(), lambda: {"v": np.zeros(9, np.float32)})
+    assert other.decode(downloads.change, 4, downloads.digest) is None, "of another model"
 
 
 @dataclass
@@ -153,12 +153,12 @@ class Grid:
         if (number, name) in self.loses and kind == CHANGE:
             store.clear()
             store.save("codec-model", model_of(7, 7, 7, 7))
-        holder = Holder(self.codecs.down, store, lambda: model_of(0, 0, 0, 0))
+        holder = DownloadDecoder(self.codecs.down, store, lambda: model_of(0, 0, 0, 0))
         if kind == CHANGE and name != self.stubborn:
-            model = holder.changed(got[CHANGE], number, config[DIGEST])
+            model = holder.decode(got[CHANGE], number, config[DIGEST])
         else:
             model = got
-            holder.keep(model)
+            holder.save(model)
         flower.set_identity(1, message.metadata.dst_node_id)
         try:
             if model is None or name == self.stubborn:
@@ -166,7 +166,7 @@ class Grid:
                 return Message(RecordDict({LACKS: flower.to_record(lacks)}), reply_to=message)
             trained = apply_change(model, {"w": np.full(4, self.steps[name], np.float32)})
             context = codecs.Context(turn=number + config["partition-id"])
-            body = Sender(self.codecs.up, 0.0, store).write(trained, model, number, context)
+            body = UpdateEncoder(self.codecs.up, 0.0, store).encode(trained, model, number, context)
             numbers = flower.pack_metrics({metrics.NUM_EXAMPLES: 1})
             return Message(RecordDict({UPDATE: flower.to_record({UPDATE: body}), NUMBERS: numbers}), reply_to=message)
         finally:
@@ -175,7 +175,7 @@ class Grid:
 
 def run(grid, rounds=3, **how):
     events, models = [], []
-    wire = Wire(grid.codec, grid.settings, 1, len(grid.steps), lambda: model_of(0, 0, 0, 0))
+    wire = ModelExchange(grid.codec, grid.settings, 1, len(grid.steps), lambda: model_of(0, 0, 0, 0))
     policy = RoundPolicy(partitions=len(grid.steps), quorum=1, **how)
     kind = BufferedStrategy if "max_staleness" in how else RuleStrategy
     strategy = kind(FEDAVG, policy, Quarantine("run", events.append), events.append, wire)
@@ -266,10 +266,10 @@ def test_where_workers_take_turns_an_element_moves_as_far_as_its_worker_says(wor
 
 
 def test_anything_but_an_encoded_update_is_refused():
-    wire = Wire("fp16")
+    wire = ModelExchange("fp16")
     for model in ({}, {"w": np.zeros(4, np.float32)}, {UPDATE: np.zeros(4, np.float32)}):
         with pytest.raises(UpdateError, match="encoded"):
-            wire.decoded(Update(model, 1), {"w": np.zeros(4, np.float32)}, 1, 1)
+            wire.decode_update(Update(model, 1), {"w": np.zeros(4, np.float32)}, 1, 1)
 
 
 def test_activity_is_gradients_times_the_spikes_that_come_in():
@@ -282,13 +282,13 @@ def test_activity_is_gradients_times_the_spikes_that_come_in():
     }
     names = ("l.one.weight", "l.one.bias", "l.two.weight", "l.two.bias", "other.weight")
     model = {name: np.zeros((2, 2) if name.endswith("weight") else 2) for name in names}
-    assert activity(numbers, model) == {
+    assert estimate_activity(numbers, model) == {
         "l.one.weight": 0.5,
         "l.one.bias": 0.5,
         "l.two.weight": 0.25,
         "l.two.bias": 1.0,
     }
-    assert activity({}, model) == {}
+    assert estimate_activity({}, model) == {}
 
 
 def test_asking_for_the_budget_leaves_the_task_as_it_is() -> None:

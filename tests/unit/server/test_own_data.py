@@ -15,9 +15,9 @@ from neurofed.own_data import limit_offer_size, validate_offers
 from neurofed.v1.fleet_pb2 import DataOffer
 from server.fleet.uploads import UploadReceiver
 from server.fleet.workers import Worker
-from server.own_data import NON_IID_ADVICE, Amounts, Participants, advice, agree, united
+from server.own_data import NON_IID_ADVICE, ImbalanceMonitor, Participants, advise_on_data, agree_on_data, merge_offers
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
-from server.rounds.parts import Members
+from server.rounds.parts import GrowingPartitions
 
 
 def _worker(name, *offers):
@@ -37,7 +37,7 @@ def _run(**changes):
 
 
 def test_those_take_part_that_bring_the_data():
-    members = Participants.of(_run())
+    members = Participants.from_run(_run())
     workers = {
         "camera": _camera("a", "bird cat"),
         "clips": _camera("b", "bird", kind="clips"),
@@ -50,7 +50,7 @@ def test_those_take_part_that_bring_the_data():
 
 
 def test_the_classes_are_those_of_anybody():
-    agreed = agree(_run(), [_camera("a", "cat dog", 7), _camera("b", "bird cat", 5)])
+    agreed = agree_on_data(_run(), [_camera("a", "cat dog", 7), _camera("b", "bird cat", 5)])
     assert list(agreed.classes) == ["bird", "cat", "dog"]
     assert dict(agreed.offers) == {"a": 7, "b": 5}
     assert dict(agreed.settings) == {"classes": "bird,cat,dog"}
@@ -59,7 +59,7 @@ def test_the_classes_are_those_of_anybody():
 def test_classes_that_the_run_names_stay():
     run = _run()
     run.settings["classes"] = "cat,dog"
-    agreed = agree(run, [_camera("a", "bird cat")])
+    agreed = agree_on_data(run, [_camera("a", "bird cat")])
     assert list(agreed.classes) == ["cat", "dog"]
     assert not agreed.settings
 
@@ -75,14 +75,14 @@ def test_classes_that_the_run_names_stay():
 )
 def test_classes_that_cannot_be_used_are_named_with_their_workers(workers, said):
     with pytest.raises(ConfigError, match=said):
-        agree(_run(), [_camera(*worker) for worker in workers])
+        agree_on_data(_run(), [_camera(*worker) for worker in workers])
 
 
 def test_workers_with_different_classes_are_advised_sgd():
     alike, different = [_camera("a", "x y"), _camera("b", "x y")], [_camera("a", "x"), _camera("b", "y z")]
     (with_sgd := _run()).settings["optimizer"] = "sgd"
-    assert advice(_run(), alike) == advice(with_sgd, different) == []
-    (note,) = advice(_run(), different)
+    assert advise_on_data(_run(), alike) == advise_on_data(with_sgd, different) == []
+    (note,) = advise_on_data(_run(), different)
     assert NON_IID_ADVICE in note
 
 
@@ -98,7 +98,7 @@ def test_the_advice_wins_in_every_measured_non_iid_setting():
 
 def test_workers_that_told_their_size_are_named_under_secure_aggregation():
     workers = [_camera("a", "x y"), _worker("b", DataOffer(name="camera"))]
-    (note,) = advice(_run(privacy="secure-aggregation"), workers)
+    (note,) = advise_on_data(_run(privacy="secure-aggregation"), workers)
     assert note.startswith("a told")
 
 
@@ -122,17 +122,17 @@ def test_an_offer_that_no_worker_makes_is_refused(offer):
 
 def test_a_group_offers_what_its_workers_do_together():
     workers = [_camera("a", "cat dog", 7), _camera("b", "bird cat", 5), _camera("c", "film", 11, kind="clips")]
-    group = united("camera", [*workers, _worker("untold", DataOffer(name="camera")), _worker("nothing")])
+    group = merge_offers("camera", [*workers, _worker("untold", DataOffer(name="camera")), _worker("nothing")])
     assert group == DataOffer(name="camera", kind="images", examples=12, classes=["bird", "cat", "dog"])
     many = DataOffer(name="camera", kind="images", examples=3000, classes=[f"{n:04}" for n in range(1001)])
     assert limit_offer_size(many, 1) == DataOffer(name="camera", kind="images", examples=3000)
 
 
 def test_members_keep_their_numbers():
-    members = Members()
-    assert members.give(["b", "a"]) == {"a": 0, "b": 1}
-    assert members.give(["c", "b"]) == {"b": 1, "c": 2}
-    assert members.give(["a"]) == {"a": 0}
+    members = GrowingPartitions()
+    assert members.assign(["b", "a"]) == {"a": 0, "b": 1}
+    assert members.assign(["c", "b"]) == {"b": 1, "c": 2}
+    assert members.assign(["a"]) == {"a": 0}
     assert members.count == 3
 
 
@@ -149,25 +149,25 @@ def test_scores_are_weighted_by_held_out_examples_in_any_order():
 
 
 def test_folders_that_differ_are_told_once():
-    amounts = Amounts()
+    amounts = ImbalanceMonitor()
     for _ in range(2):
-        amounts.learn("a", 1, {"set-examples": 100})
-        amounts.learn("b", 1, {"set-examples": 60})
-        found = amounts.notes()
+        amounts.record_update("a", 1, {"set-examples": 100})
+        amounts.record_update("b", 1, {"set-examples": 60})
+        found = amounts.pop_notes()
     assert found == []
-    amounts = Amounts()
-    amounts.learn("a", 1, {"set-examples": 100})
-    amounts.learn("b", 1, {"set-examples": 60})
-    assert "--data" in amounts.notes()[0]
-    amounts.learn("a", 1, {"set-examples": 100})
-    assert Amounts().notes() == []
+    amounts = ImbalanceMonitor()
+    amounts.record_update("a", 1, {"set-examples": 100})
+    amounts.record_update("b", 1, {"set-examples": 60})
+    assert "--data" in amounts.pop_notes()[0]
+    amounts.record_update("a", 1, {"set-examples": 100})
+    assert ImbalanceMonitor().pop_notes() == []
 
 
 def test_a_worker_with_most_of_the_weight_is_named():
-    amounts = Amounts()
+    amounts = ImbalanceMonitor()
     for name, examples in (("a", 10), ("b", 12), ("c", 90)):
-        amounts.learn(name, examples, {"own/examples": examples})
-    (text,) = amounts.notes()
+        amounts.record_update(name, examples, {"own/examples": examples})
+    (text,) = amounts.pop_notes()
     assert text.startswith("c has 80%")
     assert "--equal-weights" in text
 

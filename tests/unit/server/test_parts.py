@@ -3,38 +3,38 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from server.rounds.parts import Parts
+from server.rounds.parts import FixedPartitions
 
 
 def _parts(count, **holders):
-    parts = Parts(count)
-    parts.holders = dict(holders)
+    parts = FixedPartitions(count)
+    parts.by_worker = dict(holders)
     return parts
 
 
 def test_parts_are_given_by_name():
-    assert _parts(3).give(["c", "a", "b"]) == {"a": 0, "b": 1, "c": 2}
+    assert _parts(3).assign(["c", "a", "b"]) == {"a": 0, "b": 1, "c": 2}
 
 
 def test_a_worker_keeps_its_part_and_newcomers_take_what_is_free():
-    assert _parts(3, b=2).give(["a", "b", "c", "d"]) == {"a": 0, "b": 2, "c": 1}
+    assert _parts(3, b=2).assign(["a", "b", "c", "d"]) == {"a": 0, "b": 2, "c": 1}
 
 
 def test_nobody_takes_the_part_of_one_that_is_away_while_another_is_free():
-    assert _parts(2, b=0).give(["a"]) == {"a": 1}
+    assert _parts(2, b=0).assign(["a"]) == {"a": 1}
 
 
 def test_one_that_returns_before_anybody_took_its_part_has_it_again():
     parts = _parts(2, a=0, b=1)
-    assert parts.give(["b"]) == {"b": 1}
-    assert parts.give(["a", "b"]) == {"a": 0, "b": 1}
+    assert parts.assign(["b"]) == {"b": 1}
+    assert parts.assign(["a", "b"]) == {"a": 0, "b": 1}
 
 
 def test_one_that_returns_later_stands_by_until_a_part_is_left():
     parts = _parts(2, a=0, b=1)
-    assert parts.give(["b", "c"]) == {"b": 1, "c": 0}
-    assert parts.give(["a", "b", "c"]) == {"b": 1, "c": 0}
-    assert parts.give(["a", "c"]) == {"a": 1, "c": 0}
+    assert parts.assign(["b", "c"]) == {"b": 1, "c": 0}
+    assert parts.assign(["a", "b", "c"]) == {"b": 1, "c": 0}
+    assert parts.assign(["a", "c"]) == {"a": 1, "c": 0}
 
 
 names = st.sampled_from("abcdefgh")
@@ -42,9 +42,9 @@ names = st.sampled_from("abcdefgh")
 
 @given(st.integers(1, 5), st.lists(st.sets(names), max_size=8))
 def test_no_part_is_given_twice_and_none_lies_idle_while_a_worker_does(count, history):
-    parts, before = Parts(count), {}
+    parts, before = FixedPartitions(count), {}
     for present in history:
-        given_now = parts.give(present)
+        given_now = parts.assign(present)
         assert len(set(given_now.values())) == len(given_now) == min(count, len(present))
         assert set(given_now) <= present
         assert set(given_now.values()) <= set(range(count))
@@ -54,8 +54,8 @@ def test_no_part_is_given_twice_and_none_lies_idle_while_a_worker_does(count, hi
 
 @given(st.integers(1, 4), st.lists(st.lists(names, unique=True), max_size=6), st.randoms(use_true_random=False))
 def test_it_is_a_function_of_who_is_there(count, history, shuffler):
-    one, other = Parts(count), Parts(count)
+    one, other = FixedPartitions(count), FixedPartitions(count)
     for present in history:
         shuffled = list(present)
         shuffler.shuffle(shuffled)
-        assert one.give(present) == other.give(shuffled)
+        assert one.assign(present) == other.assign(shuffled)

@@ -12,8 +12,8 @@ from neurofed import flower, spec
 from neurofed.errors import ConfigError
 from neurofed.storage import state_file
 from server.rounds.checkpoint import CheckpointStore
-from server.rounds.server_app import Services, run_app
-from server.rounds.versions import go_back, versions
+from server.rounds.server_app import AppServices, run_app
+from server.rounds.versions import load_versions, roll_back
 from worker.client_app import build_app
 
 WORKERS = 2
@@ -64,7 +64,7 @@ def _trained(folder, rounds, stop_after=0, **chosen):
         if not left[0]:
             raise Enough
 
-    services = Services(lambda _: None, checkpoints, between_rounds)
+    services = AppServices(lambda _: None, checkpoints, between_rounds)
     if stop_after:
         with pytest.raises(Enough):
             run_app(services, grid, run, 1)
@@ -100,8 +100,8 @@ def test_personal_parts_are_never_sent_and_a_resumed_run_has_the_same_bits(with_
 def test_a_run_continues_from_an_older_model(tmp_path):
     _trained(tmp_path, 4, stop_after=3, strategy="fedavgm")
     store = CheckpointStore(tmp_path / "checkpoints")
-    older = versions(store)[1]
-    go_back(store, 1)
+    older = load_versions(store)[1]
+    roll_back(store, 1)
     newest, grid = _trained(tmp_path, 4, strategy="fedavgm")
     assert _bits(grid.first) == _bits(older.model)
     assert (newest.round_number, newest.model_round) == (4, 4)
@@ -112,7 +112,7 @@ def test_a_task_is_made_for_the_rounds_of_its_run(tmp_path):
     run.workload, run.preset, run.rounds = "interpolation", "tiny", 5
     run.settings["dp_noise"] = "1"
     with pytest.raises(ConfigError, match=r"set rounds=1, not 5"):
-        run_app(Services(lambda _: None, CheckpointStore(tmp_path)), LocalGrid(tmp_path), run, 1)
+        run_app(AppServices(lambda _: None, CheckpointStore(tmp_path)), LocalGrid(tmp_path), run, 1)
 
 
 def test_a_run_starts_with_the_weights_of_another_and_keeps_them_for_a_restart(tmp_path):

@@ -17,14 +17,14 @@ from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import rule
 from server.aggregation.fedavg import FEDAVG
 from server.fleet.quarantine import Quarantine
-from server.rounds.assignments import Mailbox
+from server.rounds.assignments import AsyncGrid
 from server.rounds.background import BackgroundThread
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.evaluation import Evaluator
-from server.rounds.gate import Comparison
+from server.rounds.gate import ScoreComparison
 from server.rounds.grid import FleetGrid
 from server.rounds.loop import LoopHooks, RoundLoop
-from server.rounds.selection import Selector, selection
+from server.rounds.selection import WorkerSelector, find_selection
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
 
 STEP = {"a": 1.0, "b": 2.0, "c": 4.0, "d": 8.0}
@@ -163,9 +163,9 @@ def _model(value):
 
 
 def test_the_fleets_grid_is_a_mailbox():
-    assert issubclass(FleetGrid, Mailbox)
-    assert isinstance(OpenGrid("a"), Mailbox)
-    assert not isinstance(FlowerGrid("a"), Mailbox)
+    assert issubclass(FleetGrid, AsyncGrid)
+    assert isinstance(OpenGrid("a"), AsyncGrid)
+    assert not isinstance(FlowerGrid("a"), AsyncGrid)
 
 
 # -- rounds that wait for all, or for enough
@@ -448,7 +448,7 @@ def test_an_update_that_cannot_be_added_takes_its_change_of_control_back():
 
 
 def _selector(name, seed=0, least=0, **settings):
-    return Selector(selection(name, settings), seed, [1, 1, 1, 1], least)
+    return WorkerSelector(find_selection(name, settings), seed, [1, 1, 1, 1], least)
 
 
 def test_only_the_chosen_are_asked_and_half_of_those_are_a_quorum():
@@ -480,7 +480,7 @@ def test_workers_are_spared_once_their_budget_is_spent():
     with pytest.raises(NotEnoughWorkersError, match=r"round 3: expected a worker .* 25 J, got none of 2"):
         Run(grid, 3, selector=selector)
     assert grid.asked == [(1, "a"), (1, "b"), (2, "a"), (2, "b")]
-    assert {name: seen.spent_j for name, seen in selector.seen.items()} == {"a": 20.0, "b": 20.0}
+    assert {name: seen.spent_j for name, seen in selector.stats.items()} == {"a": 20.0, "b": 20.0}
 
 
 # -- models that are worse on the aggregator's test data
@@ -541,8 +541,8 @@ def test_a_gate_without_scores_says_so():
 
 @pytest.mark.parametrize(("loss", "worse"), [(1.05, False), (1.2, True), (math.nan, True), (0.5, False)])
 def test_a_loss_is_worse_if_it_is_higher_or_not_a_number(loss, worse):
-    assert Comparison({"loss": 1.0}, {"loss": loss}).is_worse(0.1) == worse
-    assert not Comparison({}, {"loss": loss}).is_worse(0.1)
+    assert ScoreComparison({"loss": 1.0}, {"loss": loss}).is_worse(0.1) == worse
+    assert not ScoreComparison({}, {"loss": loss}).is_worse(0.1)
 
 
 # -- what a round may change

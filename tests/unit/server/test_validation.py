@@ -16,7 +16,7 @@ def _run(**changes):
 
 
 def test_each_choice_but_the_workload_has_a_maker():
-    assert {*validation._MAKERS, "workload"} == set(spec.CHOICES)
+    assert {*validation._FACTORIES, "workload"} == set(spec.CHOICES)
 
 
 def test_a_run_without_fault_has_its_workloads_settings():

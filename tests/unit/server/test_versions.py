@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 
 from neurofed.errors import CheckpointError
-from server.rounds.checkpoint import KEEP, Checkpoint, CheckpointStore
-from server.rounds.versions import go_back, versions
+from server.rounds.checkpoint import KEEP_CHECKPOINTS, Checkpoint, CheckpointStore
+from server.rounds.versions import load_versions, roll_back
 
 
 def save(store, number):
@@ -22,32 +22,32 @@ def store(tmp_path):
 
 
 def test_a_run_goes_on_with_its_next_round_from_the_older_model(store):
-    assert list(versions(store)) == [5, 4, 3]
-    go_back(store, 3)
+    assert list(load_versions(store)) == [5, 4, 3]
+    roll_back(store, 3)
     newest = store.newest()
     assert (newest.round_number, newest.model_round, newest.model["w"][0]) == (5, 3, 3)
     assert newest.state["speeds"] == 5
     assert {name: array[0] for name, array in newest.memory.items()} == {"momentum/w": 3, "sent/model/w": 50}
-    assert list(versions(store)) == [3, 4, 5]
+    assert list(load_versions(store)) == [3, 4, 5]
 
 
 def test_the_newer_models_stay_until_they_are_old(store):
-    go_back(store, 3)
-    go_back(store, 4)
-    assert list(versions(store)) == [4, 3, 5]
-    go_back(store, 5)
+    roll_back(store, 3)
+    roll_back(store, 4)
+    assert list(load_versions(store)) == [4, 3, 5]
+    roll_back(store, 5)
     assert store.newest().model["w"][0] == 5
-    go_back(store, 3)
-    for number in range(6, 5 + KEEP):
+    roll_back(store, 3)
+    for number in range(6, 5 + KEEP_CHECKPOINTS):
         save(store, number)
-    assert set(versions(store)) == {3, 5, *range(6, 5 + KEEP)}
-    save(store, 5 + KEEP)
-    assert list(versions(store)) == [5 + KEEP - number for number in range(KEEP)]
-    assert len(list(store.folder.iterdir())) == KEEP
+    assert set(load_versions(store)) == {3, 5, *range(6, 5 + KEEP_CHECKPOINTS)}
+    save(store, 5 + KEEP_CHECKPOINTS)
+    assert list(load_versions(store)) == [5 + KEEP_CHECKPOINTS - number for number in range(KEEP_CHECKPOINTS)]
+    assert len(list(store.folder.iterdir())) == KEEP_CHECKPOINTS
 
 
 def test_a_model_that_is_not_stored(store, tmp_path):
     with pytest.raises(CheckpointError, match=r"expected a round whose model is stored \(5, 4, 3\), got 1"):
-        go_back(store, 1)
+        roll_back(store, 1)
     with pytest.raises(CheckpointError, match=r"\(none\), got 1"):
-        go_back(CheckpointStore(tmp_path / "empty"), 1)
+        roll_back(CheckpointStore(tmp_path / "empty"), 1)

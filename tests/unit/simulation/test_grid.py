@@ -9,7 +9,7 @@ from flwr.app import ConfigRecord, Message, MetricRecord, RecordDict
 
 from neurofed import flower, metrics
 from neurofed.errors import NotEnoughWorkersError
-from neurofed.simulation.clock import Clock, Clocks
+from neurofed.simulation.clock import ClockStore, SimulatedClock
 from neurofed.simulation.grid import SimulatedGrid
 from neurofed.simulation.population import Population
 
@@ -22,10 +22,10 @@ class Scripted:
     def __init__(self, chip_s, **numbers):
         self.chip_s, self.numbers, self.played = chip_s, numbers, []
 
-    def each(self, jobs):
+    def run_tasks(self, jobs):
         for job in jobs:
-            self.played.append(job.client.number)
-            entries = {metrics.NUM_EXAMPLES: 1, metrics.CHIP_S: self.chip_s[job.client.number], **self.numbers}
+            self.played.append(job.client.index)
+            entries = {metrics.NUM_EXAMPLES: 1, metrics.CHIP_S: self.chip_s[job.client.index], **self.numbers}
             yield (
                 job,
                 RecordDict(
@@ -39,7 +39,7 @@ class Scripted:
 
 def _grid(tmp_path, population, workers, **options):
     flower.set_identity(1, flower.SERVER_NODE_ID)
-    return SimulatedGrid(population, workers, Clocks(tmp_path), Clock(), **{"needed": 1, **options})
+    return SimulatedGrid(population, workers, ClockStore(tmp_path), SimulatedClock(), **{"needed": 1, **options})
 
 
 def _asked(grid, number=1):
@@ -57,8 +57,8 @@ def test_a_round_takes_as_long_as_its_slowest_client(tmp_path):
     grid = _grid(tmp_path, Population(3, [CHIP], 0), Scripted([2.0, 5.0, 3.0]))
     assert _answered(grid) == [0, 1, 2]
     assert grid.clock.now_s == 5.0
-    assert Clocks(tmp_path).load(1) == grid.clock
-    assert Clocks(tmp_path).load(0) == Clock()
+    assert ClockStore(tmp_path).load(1) == grid.clock
+    assert ClockStore(tmp_path).load(0) == SimulatedClock()
 
 
 def test_bytes_take_time_on_the_clients_own_link(tmp_path):
@@ -109,7 +109,7 @@ def test_who_drops_out_is_not_played(tmp_path):
 def test_time_passes_until_enough_clients_are_there(tmp_path):
     data = {"period_s": 100.0, "clients": [{"online": [[10, 50]]}, {"online": [[30, 60]]}, {"online": [[55, 70]]}]}
     grid = _grid(tmp_path, Population(3, [CHIP], 0, data), Scripted([1.0] * 3), needed=2)
-    grid.gather()
+    grid.await_clients()
     assert [node.name for node in grid.get_nodes()] == ["worker-0", "worker-1"]
     assert (grid.clock.now_s, grid.clock.waited_s) == (30.0, 30.0)
     _answered(grid)
@@ -121,7 +121,7 @@ def test_nobody_there_for_ever_ends_the_run(tmp_path):
     grid = _grid(tmp_path, Population(1, [CHIP], 0, data), Scripted([2.0]))
     grid.clock.now_s = 5.0
     with pytest.raises(NotEnoughWorkersError, match="none will come"):
-        grid.gather()
+        grid.await_clients()
 
 
 def test_numbers_that_make_no_sense_take_no_time(tmp_path):

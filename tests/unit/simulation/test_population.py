@@ -18,8 +18,8 @@ def test_without_a_description_everybody_is_always_there_with_the_chips_in_turn(
     population = Population(3, ["a", "b"], 0)
     assert [client.chip for client in population.clients] == ["a", "b", "a"]
     assert [client.name for client in population.clients] == ["worker-0", "worker-1", "worker-2"]
-    assert population.always_there
-    assert population.stays_s(population.clients[0], 1e9) == math.inf
+    assert population.always_available
+    assert population.compute_stay_s(population.clients[0], 1e9) == math.inf
 
 
 def test_groups_take_turns_by_their_counts():
@@ -32,15 +32,24 @@ def test_windows_repeat_after_a_period_and_go_on_over_its_end():
     population = _of(1, period_s=100.0, clients=[{"online": [[80, 120]]}])
     (client,) = population.clients
     assert client.windows == ((0.0, 20.0), (80.0, 100.0))
-    assert [population.stays_s(client, t) for t in (0, 19, 20, 79, 80, 99, 180, 219)] == [20, 1, 0, 0, 20, 1, 20, 1]
+    assert [population.compute_stay_s(client, t) for t in (0, 19, 20, 79, 80, 99, 180, 219)] == [
+        20,
+        1,
+        0,
+        0,
+        20,
+        1,
+        20,
+        1,
+    ]
 
 
 def test_the_next_arrival_is_in_this_period_or_the_next():
     population = _of(1, period_s=100.0, clients=[{"online": [[30, 40]]}])
-    assert population.next_arrival_s(0) == 30
-    assert population.next_arrival_s(35) == 130
-    assert population.next_arrival_s(230) == 330
-    assert _of(1, clients=[{"online": [[30, 40]]}]).next_arrival_s(30) == math.inf
+    assert population.find_next_arrival_s(0) == 30
+    assert population.find_next_arrival_s(35) == 130
+    assert population.find_next_arrival_s(230) == 330
+    assert _of(1, clients=[{"online": [[30, 40]]}]).find_next_arrival_s(30) == math.inf
 
 
 @given(st.floats(0, 1e5), st.floats(0, 1e4))
@@ -48,7 +57,7 @@ def test_a_shifted_window_is_as_long_as_it_was(now_s, shift_s):
     population = _of(1, period_s=1000.0, clients=[{"online": [[0, 300]], "shift_s": shift_s}])
     (client,) = population.clients
     assert sum(end - begin for begin, end in client.windows) == pytest.approx(300)
-    assert 0 <= population.stays_s(client, now_s) <= 300 + 1e-6
+    assert 0 <= population.compute_stay_s(client, now_s) <= 300 + 1e-6
 
 
 def test_dropouts_depend_on_the_seed_the_round_and_the_client_and_come_as_often_as_said():
@@ -69,7 +78,7 @@ def test_a_file_with_a_trace_is_read(tmp_path):
     ((begin, end),) = population.clients[1].windows
     assert 0.5 <= begin <= 1.5
     assert end - begin == pytest.approx(1)
-    assert [client.number for client in population.present(12)] == [0]
+    assert [client.index for client in population.list_available(12)] == [0]
 
 
 @pytest.mark.parametrize(

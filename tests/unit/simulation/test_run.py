@@ -28,7 +28,7 @@ def _wish(**chosen):
 
 
 def _trained(folder, processes=1, population=None, **chosen):
-    plan = simulation.Plan(1, [CHIP], population=population or {})
+    plan = simulation.SimulationOptions(1, [CHIP], population=population or {})
     run = simulation.begin(folder, _wish(**chosen), plan)
     simulation.train(run, plan, processes)
     return run
@@ -43,7 +43,7 @@ def test_several_processes_train_the_bits_of_one(tmp_path):
     one = _trained(tmp_path / "one", codec="top-k", population=SKEWED)
     two = _trained(tmp_path / "two", processes=2, codec="top-k", population=SKEWED)
     assert _digests(one) == _digests(two)
-    told = [json.loads((run.folder / simulation.FILE).read_text())["outcome"] for run in (one, two)]
+    told = [json.loads((run.folder / simulation.SIMULATION_FILE).read_text())["outcome"] for run in (one, two)]
     assert [t.pop("processes") for t in told] == [1, 2]
     assert told[0] == told[1]
     assert told[0]["dropped"] > 0
@@ -52,7 +52,7 @@ def test_several_processes_train_the_bits_of_one(tmp_path):
 
 def test_a_run_that_was_stopped_goes_on_with_the_same_bits_and_the_same_clock(tmp_path):
     whole = _trained(tmp_path / "whole", codec="top-k", population=SKEWED)
-    plan = simulation.Plan(1, [CHIP], population=SKEWED)
+    plan = simulation.SimulationOptions(1, [CHIP], population=SKEWED)
     run = simulation.begin(tmp_path / "cut", _wish(codec="top-k"), plan)
     run.log.subscribe(lambda event: run.stop() if event.WhichOneof("payload") == "checkpoint_written" else None)
     simulation.train(run, plan)
@@ -62,7 +62,7 @@ def test_a_run_that_was_stopped_goes_on_with_the_same_bits_and_the_same_clock(tm
         assert again == plan
         simulation.train(run, again)
     assert _digests(run) == _digests(whole)
-    told = [json.loads((tmp_path / name / simulation.FILE).read_text()) for name in ("whole", "cut")]
+    told = [json.loads((tmp_path / name / simulation.SIMULATION_FILE).read_text()) for name in ("whole", "cut")]
     assert told[0] == told[1]
 
 
@@ -134,7 +134,7 @@ def uneven(monkeypatch):
 def _uneven(folder, seed):
     wish = spec.default_spec()
     wish.workload, wish.preset, wish.workers, wish.rounds, wish.seed = "uneven", "small", 3, 2, seed
-    plan = simulation.Plan(1, [CHIP])
+    plan = simulation.SimulationOptions(1, [CHIP])
     run = simulation.begin(folder, wish, plan)
     simulation.train(run, plan)
     return run.snapshot
@@ -157,7 +157,7 @@ def test_a_run_without_any_examples_says_so(tmp_path, uneven):
 
 
 def test_a_simulation_that_continues_on_another_device_notes_it(tmp_path, monkeypatch):
-    plan = simulation.Plan(1, [CHIP])
+    plan = simulation.SimulationOptions(1, [CHIP])
     run = simulation.begin(tmp_path / "r", _wish(), plan)
     run.log.subscribe(lambda event: run.stop() if event.WhichOneof("payload") == "checkpoint_written" else None)
     simulation.train(run, plan)

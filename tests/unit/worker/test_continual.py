@@ -12,7 +12,7 @@ from support_pictures import pictures
 from neurofed import spec
 from neurofed.api.options import run_spec
 from neurofed.errors import ConfigError, PrivateError
-from worker.continual.hours import Hours
+from worker.continual.hours import TrainingHours
 from worker.continual.replay import ReplayMemory
 from worker.offers import FolderWatch
 from worker.trainer import LocalOptions, Trainer
@@ -50,7 +50,7 @@ def test_only_late_layers_change_after_the_warm_up_and_cost_less(workload, setti
     layers = [name for name, _ in trainer.task.build_model().engine_layers()]
     trained = sorted(layer for layer in layers if any(name.startswith(f"layers.{layer}.") for name in changed))
     assert all(name.endswith(end) for name, end in zip(trained, late, strict=True))
-    assert part.numbers["dram-bytes/membrane"] < full.numbers["dram-bytes/membrane"]
+    assert part.metrics["dram-bytes/membrane"] < full.metrics["dram-bytes/membrane"]
     np.testing.assert_equal(trainer.train(first, 0, 2, 1, lambda *_: None).arrays, full.arrays)
 
 
@@ -124,13 +124,13 @@ def test_replay_keeps_classes_that_have_disappeared():
     [("", range(24)), ("0-24", range(24)), ("22:00-02:00", [0, 1, 22, 23]), ("8:30-10, 23-0", [9, 23])],
 )
 def test_hours(text, hours):
-    assert [hour for hour in range(24) if Hours.of(text).allow(dt.time(hour))] == list(hours)
+    assert [hour for hour in range(24) if TrainingHours.parse(text).allow(dt.time(hour))] == list(hours)
 
 
 @pytest.mark.parametrize("text", ["night", "8", "8-25", "8-8", "24-0", "8:60-9", "1-2,"])
 def test_wrong_hours(text):
     with pytest.raises(ConfigError, match="--hours: expected"):
-        Hours.of(text)
+        TrainingHours.parse(text)
 
 
 def test_files_that_replace_others_count_also_after_a_restart(tmp_path):

@@ -9,7 +9,7 @@ from neurofed import flower, spec
 from neurofed.v1 import fleet_pb2
 from worker import board
 from worker.board import POLL_S, Cooling
-from worker.client_app import executor
+from worker.client_app import create_executor
 from worker.jobs import RunningTask, TaskCancelled
 from workloads import registry
 from workloads.parameters import state_arrays
@@ -86,7 +86,7 @@ def running():
 
 def test_training_may_rest_after_each_step_as_long_as_the_task_is_wanted(tmp_path, running):
     asked = []
-    executor("core20_28nm", tmp_path, lambda wanted: asked.append(wanted()))(running)
+    create_executor("core20_28nm", tmp_path, lambda wanted: asked.append(wanted()))(running)
     assert asked == [True] * 6, "a step each: two passes in batches of 8"
 
 
@@ -96,5 +96,5 @@ def test_a_task_withdrawn_while_it_rests_ends_at_its_next_step(tmp_path, running
         assert not wanted()
 
     with pytest.raises(TaskCancelled):
-        executor("core20_28nm", tmp_path, withdraw)(running)
+        create_executor("core20_28nm", tmp_path, withdraw)(running)
     assert running.progress.step == 1

@@ -20,13 +20,13 @@ def run(**fields: object) -> RunSpec:
 def test_an_estimate_is_near_what_the_workers_report() -> None:
     found = estimate(run())
     trainer = Trainer(spec.to_run_config(run()), "core20_28nm")
-    results = [trainer.train(trainer.shared(), part, 2, 1, lambda *_: None) for part in range(2)]
-    reported_j = sum(result.numbers[metrics.ENERGY_J] for result in results)
+    results = [trainer.train(trainer.build_initial_shared(), part, 2, 1, lambda *_: None) for part in range(2)]
+    reported_j = sum(result.metrics[metrics.ENERGY_J] for result in results)
     assert found.energy_j == pytest.approx(3 * reported_j, rel=0.3)
     model_bytes = sum(array.nbytes for array in results[0].arrays.values())
     assert (found.model_bytes, found.traffic_bytes) == (model_bytes, 3 * 2 * 2 * (model_bytes + 2000))
-    link_s = 3 * 2 * model_bytes / results[0].numbers[metrics.LINK_BYTES_PER_S]
-    chip_s = 3 * max(result.numbers[metrics.CHIP_S] for result in results)
+    link_s = 3 * 2 * model_bytes / results[0].metrics[metrics.LINK_BYTES_PER_S]
+    chip_s = 3 * max(result.metrics[metrics.CHIP_S] for result in results)
     assert found.emulated_s == pytest.approx(chip_s + link_s, rel=0.3)
 
 

@@ -6,7 +6,7 @@ import torch
 from torch import nn
 
 from neuro_engine.precision import FP16, LossScaler
-from worker.gradient_correction import MAX_CONTROL, Controlled, add_proximal_term
+from worker.gradient_correction import MAX_CONTROL, ScaffoldCorrection, add_proximal_term
 
 
 class Point(nn.Module):
@@ -59,7 +59,7 @@ def test_no_proximal_term_is_no_hook():
 def test_scaffold_steps_along_corrected_gradients_and_keeps_the_mean_of_its_own(scaled):
     point = Point()
     optimizer, scaler = _sgd(point), LossScaler(FP16) if scaled else None
-    controlled = Controlled(_arrays(2.0), _arrays(1.0))
+    controlled = ScaffoldCorrection(_arrays(2.0), _arrays(1.0))
     controlled.attach(point, optimizer)
     assert point.step(optimizer, scaler) == 1.5  # gradient -4, and c - c_i = 1 on top
     assert point.step(optimizer, scaler) == 2.25  # -2.5 + 1
@@ -73,7 +73,7 @@ def test_scaffold_steps_along_corrected_gradients_and_keeps_the_mean_of_its_own(
 
 def test_a_worker_begins_with_no_control_of_its_own():
     point = Point()
-    controlled = Controlled(_arrays(0.0), {})
+    controlled = ScaffoldCorrection(_arrays(0.0), {})
     optimizer = _sgd(point)
     controlled.attach(point, optimizer)
     assert point.step(optimizer) == 2.0
@@ -86,7 +86,7 @@ def test_the_control_is_of_gradients_whatever_the_optimizer(make):
     """With c = c_i nothing is corrected; the optimizer scales its steps, its control is that of the gradients."""
     point, plain = Point(), Point()
     optimizer, other = make(point.parameters(), lr=0.1), make(plain.parameters(), lr=0.1)
-    controlled = Controlled(_arrays(3.0), _arrays(3.0))
+    controlled = ScaffoldCorrection(_arrays(3.0), _arrays(3.0))
     controlled.attach(point, optimizer)
     gradients = []
     for _ in range(3):
@@ -99,7 +99,7 @@ def test_the_control_is_of_gradients_whatever_the_optimizer(make):
 def test_a_step_that_overflows_counts_for_nothing():
     point = Point()
     optimizer, scaler = _sgd(point), LossScaler(FP16)
-    controlled = Controlled(_arrays(0.0), _arrays(1.0))
+    controlled = ScaffoldCorrection(_arrays(0.0), _arrays(1.0))
     controlled.attach(point, optimizer)
     add_proximal_term(optimizer, 0.5)
     optimizer.zero_grad(set_to_none=True)
@@ -111,7 +111,7 @@ def test_a_step_that_overflows_counts_for_nothing():
 
 def test_a_control_is_bounded():
     point = Point(aim=1000.0)
-    controlled = Controlled(_arrays(0.0), _arrays(MAX_CONTROL))
+    controlled = ScaffoldCorrection(_arrays(0.0), _arrays(MAX_CONTROL))
     optimizer = _sgd(point)
     controlled.attach(point, optimizer)
     point.step(optimizer)
@@ -125,7 +125,7 @@ def test_what_is_kept_is_what_the_aggregator_sums_up():
     for aim in rng.normal(size=20):
         point = Point(aim=float(aim))
         optimizer = _sgd(point)
-        controlled = Controlled(_arrays(0.3), own)
+        controlled = ScaffoldCorrection(_arrays(0.3), own)
         controlled.attach(point, optimizer)
         point.step(optimizer)
         change, own = controlled.result()
@@ -138,7 +138,7 @@ def test_a_frozen_parameter_has_no_control():
     point.frozen = nn.Parameter(torch.ones(1), requires_grad=False)
     control = {**_arrays(0.0), "frozen": np.ones(1, np.float32)}
     optimizer = torch.optim.SGD([p for p in point.parameters() if p.requires_grad], lr=0.5)
-    controlled = Controlled(control, {})
+    controlled = ScaffoldCorrection(control, {})
     controlled.attach(point, optimizer)
     point.step(optimizer)
     change, own = controlled.result()

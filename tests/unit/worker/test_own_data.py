@@ -6,7 +6,7 @@ import pytest
 
 from neurofed.errors import PrivateError
 from worker.offers import FolderWatch
-from worker.own_data import OwnFolder, own_numbers, private_errors
+from worker.own_data import OwnFolder, compute_data_metrics, hide_private_errors
 from worker.state import StateStore
 from workloads.own_data import Layout
 
@@ -25,8 +25,8 @@ def _files(own):
 
 
 def _round(folder, store, number):
-    own = OwnFolder("camera", {"data-camera": str(folder)}).of_round(IMAGES, StateStore(store), "run", number)
-    return _files(own), own_numbers(own, store)["own/list"]
+    own = OwnFolder("camera", {"data-camera": str(folder)}).load_round(IMAGES, StateStore(store), "run", number)
+    return _files(own), compute_data_metrics(own, store)["own/list"]
 
 
 def test_a_round_that_is_done_again_takes_the_files_of_the_first_time(tmp_path):
@@ -57,13 +57,13 @@ def test_a_worker_without_the_data_says_how_to_bring_them():
 
 
 def test_errors_tell_nothing_of_the_data(caplog):
-    with pytest.raises(PrivateError) as told, private_errors():
+    with pytest.raises(PrivateError) as told, hide_private_errors():
         raise ValueError("cannot read /srv/camera/anna/birthday.png")
     assert "anna" not in str(told.value)
     assert told.value.__cause__ is None
     assert told.value.__suppress_context__
     assert "anna" in caplog.text
-    with pytest.raises(MemoryError), private_errors():
+    with pytest.raises(MemoryError), hide_private_errors():
         raise MemoryError
 
 

@@ -23,7 +23,7 @@ from neurofed.security.pki import Pki
 from worker import serving
 from worker.client_app import build_app
 from worker.serving import ports
-from worker.serving.model import ModelAtWork
+from worker.serving.model import ServedModel
 from workloads import registry
 from workloads.parameters import state_arrays
 from workloads.prediction.predictor import Predictor
@@ -63,10 +63,10 @@ def board(tmp_path_factory):
     folder = tmp_path_factory.mktemp("board")
     run, node = run_of(), {"data-camera": str(pictures(folder / "data", "blue red", 8)), "state-dir": str(folder)}
     run.data = "camera"
-    model = ModelAtWork(folder)
+    model = ServedModel(folder)
     url, server, address = ports.serve(model, "0", Security())
     early = [ask(url, body=b"x"), ask(url, "GET", "/health")]
-    app = build_app(take=model.take)
+    app = build_app(on_model=model.update)
     first = train(app, run, 1, node)
     early.append(ask(url, "GET", "/health"))
     second = train(app, run, 2, node)
@@ -156,7 +156,7 @@ def test_more_files_at_once_than_allowed_are_refused(board, monkeypatch):
         assert b"100 Continue" in connection.sock.recv(100)
         connection.send(b"x")
         slow.append(connection)
-    while board.model.places._value:  # asking earlier could take the place of a slow request
+    while board.model.request_slots._value:  # asking earlier could take the place of a slow request
         time.sleep(0.01)
     status, answer = ask(board.url, body=b"x")
     assert status == 503
@@ -169,10 +169,10 @@ def test_more_files_at_once_than_allowed_are_refused(board, monkeypatch):
 
 def test_a_model_that_reads_no_files_is_trained_all_the_same(tmp_path, monkeypatch):
     monkeypatch.setattr("workloads.image_classification.task.ImageClassification.file_input", lambda _: None)
-    model = ModelAtWork()
-    assert train(build_app(take=model.take), run_of(settings={}), 2, {"state-dir": str(tmp_path)})
+    model = ServedModel()
+    assert train(build_app(on_model=model.update), run_of(settings={}), 2, {"state-dir": str(tmp_path)})
     assert model.in_use is None
-    assert "a model of 'image-classification' cannot read files" in model.missing
+    assert "a model of 'image-classification' cannot read files" in model.missing_reason
 
 
 def test_grpc_has_the_same_answer_and_reasons(board, tmp_path):
@@ -202,23 +202,23 @@ def test_grpc_with_a_server_certificate_answers_only_its_authority(board, tmp_pa
 
 
 def test_a_restarted_worker_answers_without_the_aggregator(board, tmp_path):
-    prediction, used = ModelAtWork(board.folder).predict(board.picture)
+    prediction, used = ServedModel(board.folder).predict(board.picture)
     assert (prediction, used.run, used.round_number) == (board.model.predict(board.picture)[0], "garden", 1)
     (tmp_path / "model.safetensors").write_bytes(b"damaged")
-    assert ModelAtWork(tmp_path).in_use is None
+    assert ServedModel(tmp_path).in_use is None
 
 
 def test_other_machines_need_tls(board):
     with pytest.raises(ConfigError, match=r"192.* needs TLS"):
-        ports.serve(ModelAtWork(), "192.0.2.1:0", Security())
+        ports.serve(ServedModel(), "192.0.2.1:0", Security())
     with pytest.raises(AddressInUseError, match="--serve"):
-        ports.serve(ModelAtWork(), urlsplit(board.url).netloc, Security())
+        ports.serve(ServedModel(), urlsplit(board.url).netloc, Security())
 
 
 def test_with_tls_only_owners_of_a_certificate_get_an_answer(tmp_path, monkeypatch):
     Pki.create(tmp_path, ["127.0.0.1"], ["board-1", "camera"])
     monkeypatch.setattr(ports, "is_loopback", lambda _host: False)
-    url = ports.serve(ModelAtWork(), "0", Security(tmp_path / "worker-board-1")).url
+    url = ports.serve(ServedModel(), "0", Security(tmp_path / "worker-board-1")).url
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # a worker has no server certificate
     with pytest.raises(OSError):

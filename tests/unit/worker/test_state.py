@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 
 from neurofed.errors import ConfigError, StorageError
-from worker.state import KEEP, KEEP_RUNS, State, StateStore, default_folder
+from worker.state import KEEP_ROUNDS, KEEP_RUNS, State, StateStore, default_folder
 
 
 @pytest.fixture
@@ -84,9 +84,9 @@ def test_states_of_a_lost_future_go(store: StateStore) -> None:
 
 
 def test_the_newest_few_stay(store: StateStore) -> None:
-    for number in range(1, KEEP + 4):
+    for number in range(1, KEEP_ROUNDS + 4):
         store.save("run", "x", _state(number))
-    assert len(list((store.folder / "run" / "x").iterdir())) == KEEP
+    assert len(list((store.folder / "run" / "x").iterdir())) == KEEP_ROUNDS
     _assert_same(store.load("run", "x", before_round=5), _state(4))
 
 

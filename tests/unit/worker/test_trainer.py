@@ -8,7 +8,7 @@ from neuro_engine.cost import Cost
 from neurofed import metrics, spec
 from neurofed.errors import ConfigError, UnknownChipError
 from neurofed.v1.control_pb2 import RunSpec
-from worker.trainer import LocalOptions, Trainer, cost_numbers, load_chip, run_key
+from worker.trainer import LocalOptions, Trainer, compute_cost_metrics, load_chip, run_key
 from workloads import registry
 from workloads.parameters import state_arrays
 
@@ -53,7 +53,7 @@ def test_the_same_task_gives_the_same_bits(arrays):
     again = trainer.train(arrays, 1, PARTS, 1, _quiet)
     fresh = Trainer(_config(), "core20_28nm").train(arrays, 1, PARTS, 1, _quiet)
     assert _bits(first.arrays) == _bits(again.arrays) == _bits(fresh.arrays)
-    assert _repeatable(first.numbers) == _repeatable(again.numbers) == _repeatable(fresh.numbers)
+    assert _repeatable(first.metrics) == _repeatable(again.metrics) == _repeatable(fresh.metrics)
     assert _bits(arrays) == before
     assert list(first.arrays) == list(arrays)
     assert _bits(first.arrays) != before
@@ -71,8 +71,8 @@ def test_tracing_changes_no_bit(arrays):
     traced = Trainer(_config(), "core20_28nm").train(arrays, 0, PARTS, 1, _quiet)
     plain = Trainer(_config(trace=False), "core20_28nm").train(arrays, 0, PARTS, 1, _quiet)
     assert _bits(traced.arrays) == _bits(plain.arrays)
-    assert set(plain.numbers) == {metrics.NUM_EXAMPLES, metrics.STEPS, metrics.LOSS, metrics.TRAIN_S}
-    assert plain.numbers[metrics.LOSS] == traced.numbers[metrics.LOSS]
+    assert set(plain.metrics) == {metrics.NUM_EXAMPLES, metrics.STEPS, metrics.LOSS, metrics.TRAIN_S}
+    assert plain.metrics[metrics.LOSS] == traced.metrics[metrics.LOSS]
 
 
 def test_part_and_round_matter(arrays):
@@ -83,7 +83,7 @@ def test_part_and_round_matter(arrays):
 
 def test_the_parts_of_the_bill_sum_to_their_totals(arrays):
     trainer = Trainer(_config(), "core20_28nm")
-    numbers = trainer.train(arrays, 0, PARTS, 1, _quiet).numbers
+    numbers = trainer.train(arrays, 0, PARTS, 1, _quiet).metrics
     energy = metrics.parts(numbers, metrics.ENERGY_J)
     dram = metrics.parts(numbers, metrics.DRAM_BYTES)
     cycles = metrics.parts(numbers, metrics.CYCLES)
@@ -99,14 +99,14 @@ def test_the_parts_of_the_bill_sum_to_their_totals(arrays):
 
 def test_a_bill_says_how_fast_the_boards_link_is(arrays):
     chip = load_chip("core20_28nm")
-    numbers = Trainer(_config(), chip.name).train(arrays, 0, PARTS, 1, _quiet).numbers
+    numbers = Trainer(_config(), chip.name).train(arrays, 0, PARTS, 1, _quiet).metrics
     assert numbers[metrics.LINK_BYTES_PER_S] == chip.link.bandwidth_bytes_per_s
     slow = chip.override({"link.bandwidth_bytes_per_s": 1e6})
-    assert cost_numbers(Cost(), slow)[metrics.LINK_BYTES_PER_S] == 1e6
+    assert compute_cost_metrics(Cost(), slow)[metrics.LINK_BYTES_PER_S] == 1e6
 
 
 def test_the_counts_are_plausible(arrays):
-    numbers = Trainer(_config(), "core20_28nm").train(arrays, 0, PARTS, 1, _quiet).numbers
+    numbers = Trainer(_config(), "core20_28nm").train(arrays, 0, PARTS, 1, _quiet).metrics
     executed, dense = (metrics.parts(numbers, name) for name in (metrics.OPS_EXECUTED, metrics.OPS_DENSE))
     assert set(executed) == set(dense) == {"fp", "bp", "wg"}
     assert all(0 < executed[engine] < dense[engine] for engine in dense)
@@ -123,8 +123,8 @@ def test_every_step_is_reported(arrays):
     result = Trainer(_config(), "core20_28nm").train(arrays, 0, PARTS, 1, lambda *step: told.append(step))
     assert [done for done, _, _ in told] == list(range(1, len(told) + 1))
     assert {of for _, of, _ in told} == {len(told)}
-    assert told[-1][2][metrics.LOSS] == result.numbers[metrics.LOSS]
-    assert told[-1][2][metrics.SPIKE_RATE] == result.numbers[metrics.SPIKE_RATE]
+    assert told[-1][2][metrics.LOSS] == result.metrics[metrics.LOSS]
+    assert told[-1][2][metrics.SPIKE_RATE] == result.metrics[metrics.SPIKE_RATE]
 
 
 def test_a_report_may_abandon_the_task_and_the_next_is_as_ever(arrays):
@@ -171,15 +171,15 @@ def test_a_fraction_of_the_work_is_the_first_steps_and_weighs_what_was_used(arra
     """What is begun of a step is done as a whole."""
     trainer = Trainer(_config(), "core20_28nm")
     whole = trainer.train(arrays, 0, PARTS, 1, _quiet)
-    steps = whole.numbers[metrics.STEPS]
+    steps = whole.metrics[metrics.STEPS]
     told = []
     half = trainer.train(arrays, 0, PARTS, 1, lambda *step: told.append(step), options=LocalOptions(0.5))
-    assert half.numbers[metrics.STEPS] == len(told) == math.ceil(steps / 2)
+    assert half.metrics[metrics.STEPS] == len(told) == math.ceil(steps / 2)
     assert {of for _, of, _ in told} == {len(told)}
     least = trainer.train(arrays, 0, PARTS, 1, _quiet, options=LocalOptions(1e-9))
-    assert least.numbers[metrics.STEPS] == 1
-    assert 0 < least.numbers[metrics.NUM_EXAMPLES] < whole.numbers[metrics.NUM_EXAMPLES] == 16
-    assert least.numbers[metrics.CHIP_S] < half.numbers[metrics.CHIP_S] < whole.numbers[metrics.CHIP_S]
+    assert least.metrics[metrics.STEPS] == 1
+    assert 0 < least.metrics[metrics.NUM_EXAMPLES] < whole.metrics[metrics.NUM_EXAMPLES] == 16
+    assert least.metrics[metrics.CHIP_S] < half.metrics[metrics.CHIP_S] < whole.metrics[metrics.CHIP_S]
     assert _bits(trainer.train(arrays, 0, PARTS, 1, _quiet, options=LocalOptions(1.0)).arrays) == _bits(whole.arrays)
 
 
@@ -187,7 +187,7 @@ def test_examples_seen_twice_weigh_once(arrays):
     settings = json.dumps({**SETTINGS, "local_epochs": "2"})
     twice = Trainer({**_config(), "settings": settings}, "core20_28nm")
     numbers = [
-        twice.train(arrays, 0, PARTS, 1, _quiet, options=LocalOptions(work)).numbers for work in (1.0, 0.75, 0.25)
+        twice.train(arrays, 0, PARTS, 1, _quiet, options=LocalOptions(work)).metrics for work in (1.0, 0.75, 0.25)
     ]
     assert [n[metrics.NUM_EXAMPLES] for n in numbers][:2] == [16, 16]
     assert numbers[2][metrics.NUM_EXAMPLES] < 16

@@ -6,7 +6,7 @@ import pytest
 from neurofed import codecs
 from neurofed.codecs.base import apply_change, subtract_models
 from worker.state import State, StateStore
-from worker.update_codec import Sender
+from worker.update_codec import UpdateEncoder
 
 
 class Kept:
@@ -26,7 +26,7 @@ class Kept:
 def send(folder, number, step, codec, feedback=1.0, size=8):
     base = {"w": np.zeros((2, size // 2), np.float32)}
     after = apply_change(base, {"w": step.reshape(2, -1)})
-    body = Sender(codec, feedback, Kept(folder, number)).write(
+    body = UpdateEncoder(codec, feedback, Kept(folder, number)).encode(
         after, base, number, codecs.Context((1, number, 0), turn=number)
     )
     return body, codecs.read(codec, body, base, number)["w"].reshape(-1)

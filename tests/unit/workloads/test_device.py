@@ -52,9 +52,9 @@ def _trained(run):
     task.calibrate(model)
     trainer = Trainer(spec.to_run_config(run), "core20_28nm")
     result = trainer.train(state_arrays(model), 0, 2, 1, lambda *_: None)
-    del result.numbers[metrics.TRAIN_S]
+    del result.metrics[metrics.TRAIN_S]
     bits = {name: array.tobytes() for name, array in result.arrays.items()}
-    return bits, result.numbers, trainer.evaluate(result.arrays)
+    return bits, result.metrics, trainer.evaluate(result.arrays)
 
 
 @pytest.mark.parametrize("workload", WORKLOADS)
@@ -73,7 +73,7 @@ def test_the_host_waits_for_the_device_at_most_three_times_in_a_step(monkeypatch
     with pretend() as gpu:
         monkeypatch.setattr(device, "_gpu", [gpu])
         trainer, reads = Trainer(spec.to_run_config(run), "core20_28nm"), []
-        trainer.train(trainer.shared(), 0, 2, 1, lambda *_: reads.append(len(host_reads)))
+        trainer.train(trainer.build_initial_shared(), 0, 2, 1, lambda *_: reads.append(len(host_reads)))
     first, second = reads
     assert second - first == 3, host_reads[first:second]
 

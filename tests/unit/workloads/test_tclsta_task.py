@@ -105,8 +105,8 @@ def test_a_round_changes_what_its_stage_trains_to_the_bit(number, stage):
     assert changed
     assert all(stage in trained_in(name) for name in changed)
     # The core group does nothing backwards for frozen backbones.
-    assert (f"{metrics.OPS_DENSE}/bp" in result.numbers) is stage.trains_backbones
-    assert result.numbers[f"{metrics.OPS_DENSE}/fp"] > 0
+    assert (f"{metrics.OPS_DENSE}/bp" in result.metrics) is stage.trains_backbones
+    assert result.metrics[f"{metrics.OPS_DENSE}/fp"] > 0
 
 
 def test_a_round_is_a_pure_function_of_the_global_model_also_with_dropout():
@@ -239,11 +239,11 @@ def test_batches_drawn_as_needed_give_the_same_weights_in_every_stage():
     at_once.task = as_task(AtOnce(at_once.task))
     assert isinstance(streamed.task, CountsBatches)
     assert at_once.task.batches_in_pass(0, 2) is None
-    arrays = streamed.shared()
+    arrays = streamed.build_initial_shared()
     for number, stage in enumerate((SPATIAL, TEMPORAL, JOINT, COLLABORATION), 1):
         assert stage_in_round(streamed.task.settings, number) is stage
         got, expected = (one.train(arrays, 0, 1, number, quiet) for one in (streamed, at_once))
-        assert got.numbers[metrics.STEPS] == expected.numbers[metrics.STEPS] == 12
+        assert got.metrics[metrics.STEPS] == expected.metrics[metrics.STEPS] == 12
         assert all(np.array_equal(got.arrays[name], array) for name, array in expected.arrays.items())
         assert any(not np.array_equal(arrays[name], array) for name, array in got.arrays.items())
         arrays = got.arrays

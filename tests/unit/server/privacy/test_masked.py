@@ -15,9 +15,9 @@ from server.aggregation import rule
 from server.aggregation.base import Update
 from server.fleet.quarantine import Quarantine
 from server.rounds.checkpoint import Checkpoint
-from server.rounds.secagg_strategy import MaskedStrategy
+from server.rounds.secagg_strategy import SecAggStrategy
 from server.rounds.strategy import RoundPolicy
-from worker.secagg_app import Masking
+from worker.secagg_app import SecAggClient
 
 STEP = {number: 0.1 * number for number in range(1, 6)}
 EXAMPLES = {number: 10 + number for number in STEP}
@@ -30,7 +30,7 @@ def local_model(arrays, number):
 
 def client(number):
     app = ClientApp()
-    masking = Masking(app)
+    masking = SecAggClient(app)
 
     @app.train()
     def train(message, _context):
@@ -38,7 +38,7 @@ def client(number):
         ((_, config),) = flower.config_records(message.content).items()
         numbers = {metrics.LOSS: float(number), metrics.STEPS: 2, metrics.CHIP_S: 2.0 * number}
         model = local_model(flower.to_numpy(arrays), number)
-        return Message(RecordDict(masking.records(config, model, EXAMPLES[number], numbers)), reply_to=message)
+        return Message(RecordDict(masking.mask_update(config, model, EXAMPLES[number], numbers)), reply_to=message)
 
     return app
 
@@ -50,9 +50,11 @@ def workers(fails=(), changes=None):
 class Run:
     def __init__(self, grid, name="fedavg", rounds=1, threshold=4, enough=0, quorum=1, scale_work=False, timeout=600.0):
         self.events, self.models = [], []
-        policy = RoundPolicy(partitions=5, quorum=quorum, enough=enough, scale_work=scale_work, timeout_s=timeout)
+        policy = RoundPolicy(
+            partitions=5, quorum=quorum, target_updates=enough, scale_work=scale_work, timeout_s=timeout
+        )
         emit = self.events.append
-        self.strategy = MaskedStrategy(threshold, rule(name), policy, Quarantine("run", emit), emit)
+        self.strategy = SecAggStrategy(threshold, rule(name), policy, Quarantine("run", emit), emit)
         self.start = {"w": np.linspace(-1, 1, 6, dtype=np.float32).reshape(2, 3), "steps": np.array([3])}
         first = Checkpoint(0, self.start, {})
         run_rounds(self.strategy, grid, first, rounds, emit, lambda saved: self.models.append(saved.model))

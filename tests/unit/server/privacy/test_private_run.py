@@ -14,11 +14,11 @@ from neurofed.report.data import report_data
 from neurofed.report.html import render_html
 from neurofed.v1 import monitor_pb2
 from server.aggregation import rule
-from server.privacy import Masked, protected, protection
-from server.privacy.central import Adaptive, Fixed
+from server.privacy import SecAggSettings, find_protection, protect_rule
+from server.privacy.central import AdaptiveDPSettings, DPSettings
 from server.privacy.noise import KEY_FILE
 from server.rounds.checkpoint import CheckpointStore
-from server.rounds.server_app import Services, run_app
+from server.rounds.server_app import AppServices, run_app
 from server.runs import validation
 from worker.client_app import build_app
 
@@ -48,7 +48,7 @@ def train(folder, run, crash_after=0):
     folder.mkdir(exist_ok=True)
     try:
         grid = AppGrid({number: build_app() for number in range(1, run.workers + 1)})
-        run_app(Services(events.append, store, between_rounds), grid, run, 1)
+        run_app(AppServices(events.append, store, between_rounds), grid, run, 1)
     except CrashError:
         pass
     return events, store.newest()
@@ -158,20 +158,20 @@ def test_without_the_accountant_no_private_run_starts(monkeypatch):
 
 
 def test_settings_by_name():
-    assert protection("none", {}) is None
-    assert protection("dp", {"noise": "2", "clip": 0.5}) == Fixed(clip=0.5, noise=2.0)
-    assert protection("dp-adaptive", {"rate": "0.1"}) == Adaptive(rate=0.1)
-    assert protection("secure-aggregation", {"threshold": "4"}) == Masked(4)
+    assert find_protection("none", {}) is None
+    assert find_protection("dp", {"noise": "2", "clip": 0.5}) == DPSettings(clip=0.5, noise=2.0)
+    assert find_protection("dp-adaptive", {"rate": "0.1"}) == AdaptiveDPSettings(rate=0.1)
+    assert find_protection("secure-aggregation", {"threshold": "4"}) == SecAggSettings(4)
     for name, settings in [("none", {"clip": "1"}), ("dp", {"quantile": "0.5"}), ("dp", {"threshold": "3"})]:
         with pytest.raises(UnknownSettingError):
-            protection(name, settings)
+            find_protection(name, settings)
     for value in ("0", "65", "nan", "-1"):
         with pytest.raises(ConfigError, match="clip"):
-            protection("dp", {"clip": value})
+            find_protection("dp", {"clip": value})
 
 
 def test_without_noise_a_rule_stays_as_it_is(tmp_path):
-    for chosen in (None, Masked()):
+    for chosen in (None, SecAggSettings()):
         krum = rule("krum")
-        assert protected(krum, chosen, tmp_path / "checkpoints") is krum
+        assert protect_rule(krum, chosen, tmp_path / "checkpoints") is krum
     assert not list(tmp_path.iterdir())

@@ -14,7 +14,7 @@ from neurofed.secagg.messages import Keys, Shares
 from server.aggregation import base, exact
 from server.aggregation.base import Update
 from server.aggregation.fedavg import FEDAVG
-from server.privacy.secagg import MaskedSum, mean_of, threshold_for
+from server.privacy.secagg import MaskedSum, compute_mean, compute_threshold
 from worker.secagg import MaskedWorker
 
 rng = np.random.default_rng(3)
@@ -36,7 +36,7 @@ def plain_mean(numbers):
 
 
 def assert_is_the_plain_mean(total, numbers):
-    mean, examples = mean_of(total, model_of(0.0), len(numbers))
+    mean, examples = compute_mean(total, model_of(0.0), len(numbers))
     assert examples == sum(MODELS[n][1] for n in numbers)
     assert {n: a.tobytes() for n, a in mean.items()} == {n: a.tobytes() for n, a in plain_mean(numbers).items()}
 
@@ -80,7 +80,7 @@ def test_the_order_of_tensors_is_without_effect():
     turned = dict(reversed(model.items()))
     vector = fixed.encode_weighted(model, 3, 5)
     np.testing.assert_array_equal(fixed.encode_weighted(turned, 3, 5), vector)
-    mean, _ = mean_of(vector, turned, 1)
+    mean, _ = compute_mean(vector, turned, 1)
     assert {n: mean[n].tobytes() for n in model} == {n: model[n].tobytes() for n in model}
 
 
@@ -212,13 +212,13 @@ def test_a_letter_belongs_to_its_session():
 
 def test_keys_that_are_none_or_of_another_are_refused():
     aggregator, good = MaskedSum(2, SESSION, 3), MaskedWorker(1, 2, SESSION).keys()
-    aggregator.admit(1, good)
+    aggregator.add_keys(1, good)
     with pytest.raises(UpdateError, match="no keys of worker 1"):
-        aggregator.admit(1, MaskedWorker(1, 2, SESSION).keys())
+        aggregator.add_keys(1, MaskedWorker(1, 2, SESSION).keys())
     with pytest.raises(UpdateError, match="expected unique keys"):
-        aggregator.admit(2, good)
+        aggregator.add_keys(2, good)
     with pytest.raises(UpdateError, match="public key is not valid"):
-        aggregator.admit(2, Keys(bytes(32), good.masking, good.commitment))
+        aggregator.add_keys(2, Keys(bytes(32), good.masking, good.commitment))
     with pytest.raises(UpdateError, match="96"):
         Keys.from_bytes(bytes(95))
 
@@ -227,31 +227,31 @@ def test_letters_and_vectors_that_do_not_fit_are_refused_and_the_round_goes_on()
     rounds = Round(MODELS, THRESHOLD)
     roster = rounds.exchange_keys()
     with pytest.raises(UpdateError, match="letters to 4"):
-        rounds.aggregator.relay(1, {2: bytes(messages.SEALED_BYTES)})
+        rounds.aggregator.add_letters(1, {2: bytes(messages.SEALED_BYTES)})
     with pytest.raises(UpdateError, match="letters of 82 bytes"):
-        rounds.aggregator.relay(1, dict.fromkeys((2, 5, 7, 9), b"short"))
+        rounds.aggregator.add_letters(1, dict.fromkeys((2, 5, 7, 9), b"short"))
     with pytest.raises(UpdateError, match="no letters of worker 3"):
-        rounds.aggregator.relay(3, {})
+        rounds.aggregator.add_letters(3, {})
     letters = rounds.exchange_letters(roster)
     for wrong in (np.zeros(6, np.int64), np.zeros(7, np.float64), np.zeros(7, np.int32), np.zeros((7, 1), np.int64)):
         with pytest.raises(UpdateError, match="7 integers of 64 bits"):
-            rounds.aggregator.add(1, wrong)
+            rounds.aggregator.add_vector(1, wrong)
     with pytest.raises(UpdateError, match="no vector of worker 3"):
-        rounds.aggregator.add(3, np.zeros(7, np.int64))
+        rounds.aggregator.add_vector(3, np.zeros(7, np.int64))
     arrived = rounds.send_vectors(letters)
     with pytest.raises(UpdateError, match="of worker 1 in this step"):
-        rounds.aggregator.add(1, np.zeros(7, np.int64))
+        rounds.aggregator.add_vector(1, np.zeros(7, np.int64))
     rounds.send_shares(arrived)
-    assert_is_the_plain_mean(rounds.aggregator.total(), list(MODELS))
+    assert_is_the_plain_mean(rounds.aggregator.unmask(), list(MODELS))
 
 
 def test_a_vector_that_is_sent_twice_counts_once():
     rounds = Round(MODELS, THRESHOLD)
     letters = rounds.exchange_letters(rounds.exchange_keys())
     vector = rounds.workers[1].mask(letters[1], fixed.encode_weighted(*MODELS[1], 5))
-    rounds.aggregator.add(1, vector)
+    rounds.aggregator.add_vector(1, vector)
     with pytest.raises(UpdateError):
-        rounds.aggregator.add(1, vector)
+        rounds.aggregator.add_vector(1, vector)
 
 
 @pytest.mark.parametrize("of", ["seeds", "keys"])
@@ -265,9 +265,9 @@ def test_false_shares_are_found_out(of):
             victim = min(table)
             table[victim] = (shamir.parse_share(table[victim]) ^ 1).to_bytes(shamir.SHARE_BYTES)
         tables = {"seeds": shares.seeds, "keys": shares.keys, of: table}
-        rounds.aggregator.open(number, Shares(**tables))
+        rounds.aggregator.add_shares(number, Shares(**tables))
     with pytest.raises(UpdateError, match=r"false|do not belong to the same secret"):
-        rounds.aggregator.total()
+        rounds.aggregator.unmask()
 
 
 def test_shares_that_were_not_asked_for_are_refused():
@@ -276,16 +276,16 @@ def test_shares_that_were_not_asked_for_are_refused():
     shares = rounds.workers[1].shares(arrived)
     for wrong in (Shares(shares.keys, shares.seeds), Shares(shares.seeds, {}), Shares({}, {})):
         with pytest.raises(UpdateError, match="expected shares of"):
-            rounds.aggregator.open(1, wrong)
+            rounds.aggregator.add_shares(1, wrong)
     with pytest.raises(UpdateError, match="33 bytes"):
-        rounds.aggregator.open(1, Shares(shares.seeds, {5: b"short"}))
+        rounds.aggregator.add_shares(1, Shares(shares.seeds, {5: b"short"}))
     with pytest.raises(UpdateError, match="of worker 5 in this step"):
-        rounds.aggregator.open(5, shares)
+        rounds.aggregator.add_shares(5, shares)
 
 
 def test_steps_of_the_aggregator_come_in_order():
     aggregator = MaskedSum(2, SESSION, 3)
-    for early in (aggregator.letters, aggregator.arrived, aggregator.total):
+    for early in (aggregator.finish_letters, aggregator.finish_vectors, aggregator.unmask):
         with pytest.raises(UpdateError, match=r"expected step [234], got step 1"):
             early()
 
@@ -328,24 +328,24 @@ def test_a_sum_that_cannot_be_one_of_models_is_refused():
     for examples in (0, 2, 2**31):
         none[-1] = examples
         with pytest.raises(UpdateError, match="expected 3 to 2147483647 examples"):
-            mean_of(none, like, 3)
+            compute_mean(none, like, 3)
     none[-1], none[0] = 3, 3 * (64 << 40) + 1
     with pytest.raises(UpdateError, match="mean values of at most 64"):
-        mean_of(none, like, 3)
+        compute_mean(none, like, 3)
     none[0] = 2**64 - 3 * (64 << 40) - 1
     with pytest.raises(UpdateError, match="mean values of at most 64"):
-        mean_of(none, like, 3)
+        compute_mean(none, like, 3)
 
 
 def test_the_threshold():
-    assert [threshold_for(n) for n in (3, 4, 5, 10, 20)] == [3, 3, 4, 7, 14]
-    assert threshold_for(10, 6) == 6
+    assert [compute_threshold(n) for n in (3, 4, 5, 10, 20)] == [3, 3, 4, 7, 14]
+    assert compute_threshold(10, 6) == 6
     for workers in (1, 2):
         with pytest.raises(ConfigError, match="at least 3 workers"):
-            threshold_for(workers)
+            compute_threshold(workers)
     for wanted in (5, 11, -1):
         with pytest.raises(ConfigError, match=r"privacy\.threshold: expected 6 to 10"):
-            threshold_for(10, wanted)
+            compute_threshold(10, wanted)
 
 
 # -- parts

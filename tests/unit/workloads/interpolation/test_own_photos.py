@@ -49,8 +49,8 @@ def trainer(photos, **settings):
 def gathered(photos, **settings):
     """The weights that a worker sends back, and for how many patches."""
     made = trainer(photos, **settings)
-    result = made.train(made.shared(), 0, 1, 1, lambda *_: None)
-    return result.arrays["layers.moments.weight"].astype(np.float64), result.numbers["num-examples"]
+    result = made.train(made.build_initial_shared(), 0, 1, 1, lambda *_: None)
+    return result.arrays["layers.moments.weight"].astype(np.float64), result.metrics["num-examples"]
 
 
 def mean(task):

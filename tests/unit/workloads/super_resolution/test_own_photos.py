@@ -101,8 +101,8 @@ def test_a_round_done_again_has_the_same_bits_and_another_one_other_patches(chec
     for number in (1, 1, 2):
         trainer = Trainer(spec.to_run_config(run), "core20_28nm")
         trainer.task.use_own_data(own(folder))  # type: ignore[attr-defined]
-        result = trainer.train(trainer.shared(), 0, 1, number, lambda *_: None)
-        assert result.numbers["num-examples"] == 12
+        result = trainer.train(trainer.build_initial_shared(), 0, 1, number, lambda *_: None)
+        assert result.metrics["num-examples"] == 12
         trained.append(result.arrays)
     first, again, other = trained
     assert all(np.array_equal(first[name], again[name]) for name in first)

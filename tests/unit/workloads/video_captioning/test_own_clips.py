@@ -150,9 +150,9 @@ def test_a_worker_trains_on_its_clips_and_a_round_done_again_has_the_same_bits(c
     for _ in range(2):
         trainer = Trainer(spec.to_run_config(run), "core20_28nm")
         trainer.task.use_own_data(own(clips))
-        before = trainer.shared()
+        before = trainer.build_initial_shared()
         results.append(trainer.train(before, 0, 1, 1, lambda *_: None))
-    assert results[0].numbers["num-examples"] == 2
+    assert results[0].metrics["num-examples"] == 2
     first, again = (result.arrays for result in results)
     assert all(np.array_equal(first[name], again[name]) for name in first)
     assert any(not np.array_equal(first[name], before[name]) for name in first)

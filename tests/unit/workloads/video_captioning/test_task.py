@@ -108,7 +108,7 @@ def test_every_order_trains_and_is_scored(order):
     unused = ("object", "place_features") if order == "frames" else ()
     expected = {name for name in before if not any(part in name for part in unused)}
     assert expected - changed == set(), "everything learns"
-    assert result.numbers[metrics.ENERGY_J] > 0
+    assert result.metrics[metrics.ENERGY_J] > 0
     scores = task.evaluate(model)
     assert {"bleu-4", "cider", "meteor", "rouge-l", "detail/object", "detail/compositional/cider"} <= set(scores)
     assert all(np.isfinite(value) for value in scores.values())
@@ -127,7 +127,7 @@ def test_the_core_group_runs_the_backbone_and_nothing_else():
     run = spec.default_spec()
     run.MergeFrom(RunSpec(workload="video-captioning", preset="tiny", seed=1))
     trainer = Trainer(spec.to_run_config(run), "core20_28nm")
-    numbers = trainer.train(state_arrays(calibrated(prepare(1))), 0, 4, 1, quiet).numbers
+    numbers = trainer.train(state_arrays(calibrated(prepare(1))), 0, 4, 1, quiet).metrics
     layers = {name.removeprefix("spike-rate/") for name in numbers if name.startswith("spike-rate/")}
     assert layers == {f"backbone.conv{n}" for n in (1, 2, 3)}
     assert all(numbers[f"{metrics.OPS_EXECUTED}/{engine}"] > 0 for engine in (Engine.FP, Engine.BP, Engine.WG))
