@@ -104,7 +104,7 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "workloads.video_captioning.regions": "workloads.video_captioning.clips.regions",
         "workloads.video_captioning.scores": "workloads.video_captioning.text.scores",
         "workloads.video_captioning.sources": "workloads.video_captioning.datasets",
-        "workloads.video_captioning.taught": "workloads.video_captioning.targets",
+        "workloads.video_captioning.taught": "workloads.video_captioning.task",
         "workloads.video_captioning.telling": "workloads.video_captioning.inference",
         "workloads.video_captioning.text.sentences": "workloads.data.captions",
         "workloads.video_captioning.vocabulary": "workloads.video_captioning.text.vocabulary",

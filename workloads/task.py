@@ -13,7 +13,7 @@ import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 
 import numpy as np
 
@@ -301,7 +301,7 @@ class _PluginTask(BaseTask[None, "SpikingNetwork"]):
         super().__init__(None, 0)
         self.plugin = plugin
         for name in _FORWARDED:
-            if method := getattr(plugin, name, None):
+            if callable(method := getattr(plugin, name, None)):
                 setattr(self, name, method)
         self._read_attributes()
 
@@ -360,13 +360,9 @@ class _PluginTask(BaseTask[None, "SpikingNetwork"]):
 
 def as_task(task: FederatedTask | AnyTask) -> AnyTask:
     """The task itself if it is a `BaseTask`, and else an adapter. No other code asks which methods a task has."""
-    kind = type(task)
     # `start_round` would bypass these two methods, so a subclass that replaces them is adapted too.
-    native = issubclass(kind, BaseTask) and (kind.train_batches, kind.optimizer) == (
-        BaseTask.train_batches,
-        BaseTask.optimizer,
-    )
-    return cast(AnyTask, task) if native else _PluginTask(task)
+    inherited = all(getattr(type(task), name, None) is vars(BaseTask)[name] for name in ("train_batches", "optimizer"))
+    return task if isinstance(task, BaseTask) and inherited else _PluginTask(task)
 
 
 @contextlib.contextmanager

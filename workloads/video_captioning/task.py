@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -43,7 +44,6 @@ from workloads.video_captioning.inference import CaptionResult, CaptionWriter, l
 from workloads.video_captioning.model import Captioner, build
 from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.streams import build_branch_inputs
-from workloads.video_captioning.targets import sample_captions
 from workloads.video_captioning.text.ngrams import CaptionCorpus, cider
 from workloads.video_captioning.text.scores import DETAIL, score_captions, score_facts
 from workloads.video_captioning.text.vocabulary import BLANK
@@ -91,7 +91,7 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
     def collate(self, examples: Sequence[CaptionedClip], rng: np.random.Generator | None = None) -> Batch:
         """The inputs of the branches. The targets are random captions of each clip, or without `rng` its first."""
         s = self.settings
-        targets = [sample_captions(clip.captions, s, self.vocabulary, rng) for clip in examples]
+        targets = [self._sample_captions(clip.captions, rng) for clip in examples]
         streams = [build_branch_inputs(clip.frames, clip.regions, s) for clip in examples]
         return Batch(s.layout.pack(streams, targets), torch.tensor(targets))
 
@@ -221,6 +221,12 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
         standalone = replace(s, data="own", folder="", vocabulary="")
         files = {"vocabulary": capture_file(self.vocabulary.save, ".json")}
         return FileAnswer(KINDS["clips"], write_caption, standalone, files, warn)
+
+    def _sample_captions(self, captions: Sequence[Words], rng: np.random.Generator | None) -> list[list[int]]:
+        """Encode R captions of a clip as (R, L): random ones, or without `rng` the first. Too few are repeated."""
+        s, count = self.settings, len(captions)
+        passes = [rng.permutation(count) if rng else np.arange(count) for _ in range(math.ceil(s.captions / count))]
+        return [self.vocabulary.encode(captions[index], s.max_words) for index in np.concatenate(passes)[: s.captions]]
 
     def _branch_weights(self, scores: Mapping[str, float]) -> tuple[float, ...]:
         second = scores.get(FUSION, 0.5)
