@@ -154,6 +154,11 @@ CONFLICTS: Final = (
     Conflict(lambda run, _: run.workload == "interpolation" and run.late_layers,
              "--late-layers has no effect: the model of interpolation has one layer", refused=False),
 
+    # -- tclsta, whose stored models of `conv3` have no batch norm whatever their setting says
+    Conflict(lambda run, _: run.workload == "tclsta" and run.settings.get("norm") == "batch"
+             and run.settings.get("model", "" if run.preset.startswith("fed-") else "conv3") == "conv3",
+             "workload.norm has no effect on the model conv3 of tclsta: choose another workload.model", refused=False),
+
     # -- engines
     Conflict(lambda run, setup: run.buffer and setup.engine != "fleet",
              "--buffer needs NeuroFed's own aggregator, because other engines' rounds do not overlap: use "

@@ -13,6 +13,7 @@ A key may be written with `-` for `_`.
 from __future__ import annotations
 
 import dataclasses
+import functools
 import math
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar, get_args, get_origin, get_type_hints
@@ -62,6 +63,11 @@ def from_preset(presets: Mapping[str, S], preset: str, overrides: Mapping[str, o
     return override(presets[preset], overrides)
 
 
+@functools.cache
+def _read_type_hints(kind: type) -> Mapping[str, Any]:
+    return get_type_hints(kind, include_extras=True)
+
+
 def override(settings: S, overrides: Mapping[str, object]) -> S:
     """Copy `settings` with new values in the given fields.
 
@@ -73,7 +79,7 @@ def override(settings: S, overrides: Mapping[str, object]) -> S:
         UnknownSettingError: if there is no such field.
         ConfigError: if a value has the wrong type or is out of range, or a field is given twice.
     """
-    hints = get_type_hints(type(settings), include_extras=True)
+    hints = _read_type_hints(type(settings))
     types = {field.name: hints[field.name] for field in dataclasses.fields(settings)}  # class variables are no settings
     values: dict[str, Any] = {}
     for key, value in overrides.items():

@@ -86,7 +86,7 @@ def _read_model_file(path: Path) -> InitialModel:
     except DataError as error:
         raise ConfigError(f"--initial: {error}") from None
     spent = {UNKNOWN_DATA: None} if model.privacy_spent is None else model.privacy_spent
-    return InitialModel(f"the model file {path.name}", model.weights, model.classes, spent)
+    return InitialModel(f"the model file {path.name}", model.weights, model.read_output_names(), spent)
 
 
 def _find_classes(run: RunSpec) -> tuple[str, ...]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, fields, replace
+from functools import cache, partial
 
 import numpy as np
 import torch
@@ -15,6 +16,7 @@ from neurofed import metrics
 from workloads.base import Batch, evaluate_classifier
 from workloads.changing_world.changes import add_glare, tilt_camera
 from workloads.changing_world.settings import Settings
+from workloads.dataset_task import AugmentedBatch
 from workloads.image_classification.settings import Settings as ImageSettings
 from workloads.image_classification.task import ImageClassification
 from workloads.prediction import FileInput
@@ -63,19 +65,35 @@ class ChangingWorld(ImageClassification):
 
     def _mix_worlds(self, batches: Iterable[Batch], worlds: Sequence[str], rng: np.random.Generator) -> Iterator[Batch]:
         """The images as they look in some worlds, shuffled into full batches."""
-        changed = [self._change(batch.inputs[0], batch.targets, world, rng) for batch in batches for world in worlds]
-        if not changed:
+        pairs = [(batch, world) for batch in batches for world in worlds]
+        if not pairs:
             return
+        changed = [self._change(batch, world, rng) for batch, world in pairs]
         images, labels = (torch.cat(part) for part in zip(*changed, strict=True))
-        order, size = torch.from_numpy(rng.permutation(len(labels))), self.settings.batch_size
-        for start in range(0, len(order), size):
-            chosen = order[start : start + size]
-            yield Batch(images[chosen].expand(self.settings.steps, -1, -1, -1, -1), labels[chosen])
 
-    def _change(self, images: Tensor, labels: Tensor, world: str, rng: np.random.Generator) -> tuple[Tensor, Tensor]:
-        if self.world.change == "classes":
-            present = (labels >= self._first_new_class) == (world == NEW)
-            return images[present], labels[present]
-        if world == OLD:
+        @cache
+        def originals() -> Tensor:
+            # The offset tells an image of the new world from the same one in the old world
+            stored = ((self._select(batch.without_augmentation(), world), world) for batch, world in pairs)
+            return torch.cat([images + (world == NEW) for (images, _), world in stored])
+
+        def batch_of(images: Tensor, chosen: Tensor) -> Batch:
+            return Batch(images[chosen].expand(self.settings.steps, -1, -1, -1, -1), labels[chosen])
+
+        for chosen in torch.from_numpy(rng.permutation(len(labels))).split(self.settings.batch_size):
+            batch = batch_of(images, chosen)
+            if batch.size:
+                yield AugmentedBatch(batch.inputs, batch.targets, partial(lambda c: batch_of(originals(), c), chosen))
+
+    def _select(self, batch: Batch, world: str) -> tuple[Tensor, Tensor]:
+        """The images and labels of the classes that a world has."""
+        if self.world.change != "classes":
+            return batch.inputs[0], batch.targets
+        present = (batch.targets >= self._first_new_class) == (world == NEW)
+        return batch.inputs[0][present], batch.targets[present]
+
+    def _change(self, batch: Batch, world: str, rng: np.random.Generator) -> tuple[Tensor, Tensor]:
+        images, labels = self._select(batch, world)
+        if world == OLD or self.world.change == "classes":
             return images, labels
         return tilt_camera(images) if self.world.change == "camera" else add_glare(images, rng), labels

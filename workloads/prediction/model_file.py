@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -80,13 +81,24 @@ class TrainedModel:
             if chip:
                 raise UnknownChipError(str(error)) from None
             emulated = Chip.load(spec.DEFAULT_CHIP)  # the run had a file that is not on this machine
+        with self._prepare_task() as task:
+            return Predictor(task, self.reading(task), self.weights, emulated)
+
+    def read_output_names(self) -> tuple[str, ...]:
+        """The classes, or the words of a captioning model. Empty for other models."""
+        if self.classes:
+            return self.classes
+        with self._prepare_task() as task:
+            return as_task(task).classes
+
+    @contextlib.contextmanager
+    def _prepare_task(self) -> Iterator[FederatedTask]:
         with tempfile.TemporaryDirectory(prefix="neurofed-") as folder:
             paths = {name: str(Path(folder, str(index))) for index, name in enumerate(self.files)}
             for name, path in paths.items():
                 Path(path).write_bytes(self.files[name])
             settings = dataclasses.replace(self.settings, **paths) if paths else self.settings
-            task = registry.load(self.workload).prepare(settings, self.seed)
-            return Predictor(task, self.reading(task), self.weights, emulated)
+            yield registry.load(self.workload).prepare(settings, self.seed)
 
     def reading(self, task: FederatedTask) -> FileInput | FileAnswer:
         """How the model of this task reads files.

@@ -87,6 +87,9 @@ class ClipClassifier(ClassificationTask[Settings, M]):
 class Tclsta(ClipClassifier[TwoStreams]):
     """Classifies clips with two streams. Training has stages, see `workloads.tclsta.stages`."""
 
+    _macs: dict[str, int] | None = None
+    """The same in every evaluation, and slow to count."""
+
     def create_model(self) -> TwoStreams:
         """Both backbones and all heads."""
         s = self.settings
@@ -143,9 +146,14 @@ class Tclsta(ClipClassifier[TwoStreams]):
         if not total:
             return {}
         scores = {f"{metrics.ACCURACY}/{name}" if name else metrics.ACCURACY: n / total for name, n in correct.items()}
-        with torch.no_grad():
-            macs = host_macs(model, self.settings.frames, self.settings.size)
-        return {**scores, metrics.LOSS: loss_sum / total, **{f"{HOST_MACS}/{k}": float(v) for k, v in macs.items()}}
+        if self._macs is None:
+            with torch.no_grad():
+                self._macs = host_macs(model, self.settings.frames, self.settings.size)
+        return {
+            **scores,
+            metrics.LOSS: loss_sum / total,
+            **{f"{HOST_MACS}/{k}": float(v) for k, v in self._macs.items()},
+        }
 
     def samples(self, model: TwoStreams) -> list[Sample]:
         """A few test clips with each stream's input and attention, the confusion matrix and the fusion weights."""

@@ -46,7 +46,7 @@ from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.streams import build_branch_inputs
 from workloads.video_captioning.text.ngrams import CaptionCorpus, cider
 from workloads.video_captioning.text.scores import DETAIL, score_captions, score_facts
-from workloads.video_captioning.text.vocabulary import BLANK
+from workloads.video_captioning.text.vocabulary import BLANK, SPECIALS
 
 _CALIBRATION_CLIPS = 48
 _SAMPLES = 6
@@ -98,6 +98,15 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
     def create_model(self) -> Captioner:
         """The backbone, and a decoder for each reading direction."""
         return build(self.settings, len(self.vocabulary))
+
+    @property
+    def classes(self) -> tuple[str, ...]:
+        """The words, so that `--initial` matches two vocabularies by word."""
+        return (*SPECIALS, *self.vocabulary.words)
+
+    def head_names(self, model: Captioner) -> list[str]:
+        """The embeddings and output layers, which have a row for each word."""
+        return [name for name in model.state_dict() if name.split(".")[-2:-1] in (["embedding"], ["out"])]
 
     def calibrate(self, model: Captioner) -> None:
         """Load the pretrained backbone, or set its gains on moving digits that neither training nor test uses.
