@@ -1,0 +1,370 @@
+"""Any two options of a run work together, or are refused: runs of the real apps on a covering array of options.
+
+The workers are in this process, so that the test sees what each has trained. Messages go through their form as bytes.
+"""
+
+import dataclasses
+import random
+import shutil
+import time
+from collections import defaultdict
+from contextlib import contextmanager
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+import torch
+from flwr.app import Context, RecordDict
+from flwr.proto.node_pb2 import NodeInfo
+from support_folders import WRITERS, write_folder, write_parts
+from support_pairs import CLIP, FACTORS, LOCAL_STEPS, REPLAY, ROUNDS, covering_array, to_run
+
+from neuro_engine.core_group import CoreGroup
+from neurofed import flower, metrics
+from neurofed.api import trained_model
+from neurofed.compatibility import MEAN_RULES
+from neurofed.storage import state_file
+from neurofed.v1.control_pb2 import RunState
+from server.aggregation.exact import ExactSum
+from server.flower_runtime.app import new_run, run_app
+from server.rounds import server_app
+from server.rounds.gate import ScoreComparison
+from server.rounds.loop import RoundLoop
+from server.runs.run import Run
+from worker.client_app import build_app
+from worker.trainer import Trainer
+from workloads import registry
+from workloads.late_layers import find_frozen_names
+from workloads.own_data import OwnData, listed
+from workloads.parameters import load_state
+from workloads.task import as_task
+
+QUICK_ROWS, SLOW_GROUPS = 12, 20
+REFUSED_ROUND = 2
+"""With --max-drop, this round's model counts as worse whatever its scores are."""
+_BY_EXAMPLES = (*MEAN_RULES, "scaffold", "tree")
+_PLAIN_MEAN = ("fedavg", "fedprox", "fedavgm", "scaffold", "tree")  # in round 1
+
+
+class Workers:
+    """A grid of ClientApps. Tasks end in a seeded order; with --buffer, the last worker is slow."""
+
+    def __init__(self, run, folder, spy):
+        shared = build_app()  # as in a simulation; but the secrets of secure aggregation are in an app's memory
+        self.apps = {2 + n: build_app() if run.privacy == "secure-aggregation" else shared for n in range(run.workers)}
+        self.folder, self.spy, self.order = folder, spy, random.Random(run.seed)
+        self.open, self.replies = {}, []
+
+    def get_nodes(self):
+        return [NodeInfo(node_id=node, name=f"worker-{node - 2}") for node in self.apps]
+
+    def push_messages(self, messages):
+        tasks = {f"{m.metadata.group_id}/{m.metadata.dst_node_id}": m for m in messages}
+        self.open |= tasks
+        return list(tasks)
+
+    def withdraw(self, task_ids, reason):
+        for task_id in task_ids:
+            self.open.pop(task_id, None)
+
+    def receive(self):
+        if not self.open:
+            return None
+        oldest = min(task.metadata.group_id for task in self.open.values())
+        choices = sorted(name for name, task in self.open.items() if task.metadata.group_id == oldest)
+        return self.answer(self.open.pop(self.order.choice(choices)))
+
+    def send_and_receive(self, messages, *, timeout=None):
+        messages = list(messages)
+        return map(self.answer, self.order.sample(messages, len(messages)))
+
+    def answer(self, message):
+        node, kind, group = message.metadata.dst_node_id, message.metadata.message_type, message.metadata.group_id
+        name = f"worker-{node - 2}"
+        place = {"state-dir": str(self.folder / "state" / name), "run-id": "pairs"}
+        place["data-own"] = str(self.folder / "parts" / name)
+        self.spy.worker, self.spy.round = name, int(group)
+        flower.set_identity(1, node)
+        try:
+            task = flower.task_message(
+                over_the_wire(message.content), task_id=kind, run_number=1, node_id=node, kind=kind, group=group
+            )
+            records = over_the_wire(self.apps[node](task, Context(1, node, place, RecordDict(), {})).content)
+        finally:
+            flower.set_identity(1, flower.SERVER_NODE_ID)
+        config, size = dict(message.content["config"]), flower.size_bytes(records)
+        records = flower.unpack_metrics(records)
+        numbers = {k: v for table in flower.metric_records(records).values() for k, v in table.items()}
+        self.replies.append(
+            SimpleNamespace(worker=name, round=int(group), kind=kind, config=config, size=size, numbers=numbers)
+        )
+        return flower.reply_message(message, records)
+
+
+def over_the_wire(records):
+    content, rope = flower.records_to_content(records)
+    return flower.content_to_records(content, bytes(rope))
+
+
+@pytest.fixture
+def spy(monkeypatch):
+    """Records what is trained and summed. It can delay the aggregator's evaluations, and spoil the refused round."""
+    torch.set_num_threads(1)
+    monkeypatch.setenv("NEUROFED_CROSSOVER", "0.5")
+    seen = SimpleNamespace(worker="", round=0, delays=None, spoils=False)
+    train, step, add, loan = Trainer.train, CoreGroup.train_step, ExactSum.add, server_app.loaded_state
+    is_worse, start_at = ScoreComparison.is_worse, RoundLoop.start_at
+
+    def train_and_record(self, arrays, *arguments, **options):
+        spoiled = seen.spoils and seen.round == REFUSED_ROUND
+        start = {name: a * a.dtype.type(0.99) if spoiled and a.dtype.kind == "f" else a for name, a in arrays.items()}
+        result = train(self, start, *arguments, **options)
+        seen.updates[seen.round][seen.worker] = dict(result.arrays), result.metrics[metrics.NUM_EXAMPLES]
+        return result
+
+    def step_and_record(self, inputs, *arguments):
+        seen.steps[seen.round, seen.worker].append((inputs.shape[1], self.precision.name))
+        return step(self, inputs, *arguments)
+
+    def add_and_record(self, model, weight):
+        seen.weights.add(weight)
+        return add(self, model, weight)
+
+    def start_and_record(self, checkpoint, *arguments):
+        seen.first = checkpoint.model
+        return start_at(self, checkpoint, *arguments)
+
+    @contextmanager
+    def loan_slowly(*arguments):
+        with loan(*arguments):
+            time.sleep(seen.delays.choice((0.0, 0.01, 0.4)) if seen.delays else 0.0)
+            yield
+
+    monkeypatch.setattr(Trainer, "train", train_and_record)
+    monkeypatch.setattr(CoreGroup, "train_step", step_and_record)
+    monkeypatch.setattr(RoundLoop, "start_at", start_and_record)
+    monkeypatch.setattr(ExactSum, "add", add_and_record)
+    monkeypatch.setattr(server_app, "loaded_state", loan_slowly)
+    monkeypatch.setattr(ScoreComparison, "is_worse", lambda *given: seen.round == REFUSED_ROUND or is_worse(*given))
+    return seen
+
+
+def train(run, folder, spy):
+    """Carry out a run, new or resumed. Returns its checkpoints, its snapshot, and what the workers did."""
+    spy.updates, spy.steps, spy.weights, checkpoints = defaultdict(dict), defaultdict(list), set(), {}
+    workers = Workers(run.snapshot.spec, folder, spy)
+
+    def remember(event):
+        if event.WhichOneof("payload") == "checkpoint_written":
+            checkpoints[event.checkpoint_written.round] = run.checkpoints.newest()
+            shutil.copytree(run.checkpoints.folder, folder / "all-checkpoints", dirs_exist_ok=True)
+
+    run.log.subscribe(remember)
+    run.train_with(lambda: run_app(run.services, workers, run.snapshot.spec, 1))
+    snapshot = run.snapshot
+    assert snapshot.state == RunState.RUN_STATE_COMPLETED, snapshot.reason
+    assert not any(worker.quarantined for worker in snapshot.workers), snapshot.notes
+    recorded = {name: getattr(spy, name) for name in ("first", "updates", "steps", "weights")}
+    return SimpleNamespace(checkpoints=checkpoints, snapshot=snapshot, replies=workers.replies, **recorded)
+
+
+def prepare(row, folder):
+    """The run of a row, with its folders. Returns it, and the aggregator's test folders."""
+    run = to_run(row)
+    if run.data:
+        sizes = [2 + 2 * (index % 3) for index in range(run.workers)]
+        write_parts(folder / "parts", WRITERS[run.workload], sizes)
+        if registry.resolve_settings(run).takes.by_class:
+            run.settings["classes"] = "left,right"
+    if row["test data"] == "no":
+        return run, {}
+    write_folder(folder / "test", WRITERS[run.workload], 2, 2, seed=99)
+    return run, {run.data: folder / "test"}
+
+
+@pytest.fixture(scope="module")
+def sources(tmp_path_factory):
+    """Trains the initial model of a row, once for all rows with its network. Its classes are in another order."""
+    made = {}
+
+    def source_of(row, spy):
+        key = tuple(row[factor] for factor in ("workload", "private data", "norm"))
+        if key not in made:
+            folder = tmp_path_factory.mktemp("source")
+            plain = {factor: next(iter(levels)) for factor, levels in FACTORS.items()}
+            run, _ = prepare({**plain, **dict(zip(("workload", "private data", "norm"), key, strict=True))}, folder)
+            run.rounds, run.workers = 1, 1
+            if "classes" in run.settings:
+                run.settings["classes"] = "right,left"
+            made[key] = folder / "runs", train(new_run(folder / "runs" / "source", run), folder, spy).checkpoints[1]
+            trained_model.write(
+                trained_model.load_from_run("source", folder / "runs"), folder / "runs/source.safetensors"
+            )
+        return made[key]
+
+    return source_of
+
+
+def check_row(row, folder, spy, sources, seed):
+    run, tests = prepare(row, folder)
+    spy.spoils, spy.delays, source = False, None, None
+    if run.initial:
+        runs, source = sources(row, spy)
+        shutil.copytree(runs, folder / "runs")
+    spy.delays = random.Random(seed)
+    done = train(new_run(folder / "runs" / "pairs", run, tests), folder, spy)
+    task = as_task(registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed))
+    network = task.build_model()
+    first = done.first
+    models = {0: first, **{number: saved.model for number, saved in done.checkpoints.items()}}
+    assert_valid(row, models)
+    assert_options_took_effect(row, run, done, models, task, network)
+    assert_round_1_is_the_mean(row, run, done, models)
+    if source:
+        heads = task.head_names(network) if "classes" in run.settings else ()
+        np.testing.assert_equal(first, {name: a[::-1] if name in heads else a for name, a in source.model.items()})
+    if run.strategy == "scaffold":
+        assert_control_is_the_mean(run, done, folder)
+    assert_scores_belong_to_their_rounds(row, run, done, models, task, network, folder)
+    assert_resumes_with_the_same_bits(run, tests, done, folder, spy)
+
+
+def assert_valid(row, models):
+    for model in models.values():
+        assert all(np.isfinite(array).all() for array in model.values())
+        variances = [array for name, array in model.items() if name.endswith("running_var")]
+        assert all((variance >= 0).all() for variance in variances)
+        assert bool(variances) == (row["norm"] == "batch")
+
+
+def assert_options_took_effect(row, run, done, models, task, network):
+    trainings = [reply for reply in done.replies if reply.kind == "train"]
+    precision = run.settings.get("precision", task.precision)
+    assert {name for steps in done.steps.values() for _, name in steps} == {precision}
+    if run.local_steps:
+        assert {len(steps) for steps in done.steps.values()} == {LOCAL_STEPS}
+    for (number, worker), steps in done.steps.items():
+        before = done.steps.get((1, worker))
+        if run.replay and number == ROUNDS and before and not run.buffer:
+            assert 0 < steps[0][0] - before[0][0] <= REPLAY, "a batch has earlier examples"
+    frozen = find_frozen_names(network, run.late_layers)
+    assert bool(frozen) == (bool(run.late_layers) and run.workload != "interpolation")
+    assert all(np.array_equal(models[ROUNDS][name], models[1][name]) for name in frozen)
+    if run.strategy in _BY_EXAMPLES and run.privacy == "none":
+        assert (done.weights == {1}) == run.equal_weights
+    assert all(("proximal-mu" in reply.config) == (run.strategy == "fedprox") for reply in trainings)
+    dense_bytes = sum(array.nbytes for array in models[0].values()) * (2 if run.strategy == "scaffold" else 1)
+    assert all((reply.size < dense_bytes) == (run.codec != "dense") for reply in trainings)
+    views = {view.round: view for view in done.snapshot.rounds}
+    assert [view.updates for view in views.values()] == [run.buffer or run.workers] * ROUNDS
+    assert any(metrics.STALENESS in view.train_metrics for view in views.values()) == bool(run.buffer)
+    if run.privacy.startswith("dp"):
+        epsilons = [view.train_metrics[metrics.EPSILON] for view in views.values()]
+        assert epsilons == sorted(set(epsilons)), "refused rounds count too"
+    if run.privacy == "secure-aggregation":
+        assert not any(metrics.NUM_EXAMPLES in reply.numbers for reply in trainings)
+        assert not (run.data and any(name.startswith("ops-") for reply in trainings for name in reply.numbers))
+    if run.max_drop:
+        assert done.checkpoints[REFUSED_ROUND].model_round < REFUSED_ROUND
+        np.testing.assert_equal(models[REFUSED_ROUND], models[REFUSED_ROUND - 1])
+    assert any(reply.kind == "evaluate" for reply in done.replies) == bool(run.data and not run.buffer)
+
+
+def assert_round_1_is_the_mean(row, run, done, models):
+    """Against numpy: closely for plain means, and in its direction for other rules and coarse codecs."""
+    if done.checkpoints[1].model_round != 1:
+        return
+    names = [name for name, array in models[0].items() if array.dtype.kind == "f"]
+
+    def change_of(model):
+        return np.concatenate([(model[name].astype(np.float64) - models[0][name]).ravel() for name in names])
+
+    updates = list(done.updates[1].values())[: run.buffer or run.workers]
+    changes, noisy = [change_of(model) for model, _ in updates], run.privacy.startswith("dp")
+    if noisy:
+        changes = [change * min(1.0, CLIP / np.linalg.norm(change)) for change in changes]
+    equal = run.equal_weights or noisy or run.strategy not in _BY_EXAMPLES
+    expected = np.average(changes, 0, [1 if equal else examples for _, examples in updates])
+    found = change_of(models[1])
+    assert found @ expected > 0
+    if run.strategy in _PLAIN_MEAN and run.codec in ("dense", "fp16"):
+        noise = 2 * 0.001 * CLIP * len(found) ** 0.5 / len(changes) if noisy else 0.0
+        assert np.linalg.norm(found - expected) <= 2e-3 * np.linalg.norm(expected) + noise
+
+
+def assert_control_is_the_mean(run, done, folder):
+    last = done.checkpoints[ROUNDS]
+    controls = [
+        state_file.read(path)[0]
+        for worker, number in last.state["state-rounds"].items()
+        for path in folder.glob(f"state/{worker}/pairs/control-*/round-{number:06}.safetensors")
+    ]
+    assert controls or last.model_round == 0
+    for name in controls[0] if controls else ():
+        mean = np.sum([control[name] for control in controls], 0) / run.workers
+        np.testing.assert_allclose(last.memory[name], mean, atol=1e-5)
+
+
+def assert_scores_belong_to_their_rounds(row, run, done, models, task, network, folder):
+    def loss_on(examples, number):
+        if run.data:
+            task.use_own_data(OwnData(examples, listed(examples, registry.resolve_settings(run).takes)))
+        load_state(network, models[number])
+        return task.evaluate(network)[metrics.LOSS]
+
+    scores = {0: done.snapshot.initial_metrics, **{view.round: view.metrics for view in done.snapshot.rounds}}
+    assert all(np.isfinite(scores[number][metrics.LOSS]) for number in range(1, ROUNDS + 1))
+    accepted = [number for number in models if not number or done.checkpoints[number].model_round == number]
+    if row["test data"] == "yes" or not run.data:
+        assert [scores[number][metrics.LOSS] for number in accepted] == [loss_on(folder / "test", n) for n in accepted]
+    elif "down" not in run.codec_settings:  # else workers have an approximation of the model
+        replies = [
+            r for r in done.replies if (r.worker, r.kind, r.config.get("purpose")) == ("worker-0", "evaluate", None)
+        ]
+        assert [reply.round for reply in replies] == accepted[1:]
+        expected = [loss_on(folder / "parts/worker-0", number) for number in accepted[1:]]
+        digits = 5e-3 if run.privacy == "secure-aggregation" else 0
+        assert [reply.numbers[metrics.LOSS] for reply in replies] == pytest.approx(expected, rel=digits, abs=0)
+
+
+def assert_resumes_with_the_same_bits(run, tests, done, folder, spy):
+    """The aggregator loses its last checkpoints, so the workers are ahead. This time a refused round is spoiled."""
+    last_kept = REFUSED_ROUND - 1 if run.max_drop else ROUNDS - 1
+    spy.spoils, spy.delays = bool(run.max_drop), None
+
+    def resume():
+        checkpoints = folder / "runs/pairs/checkpoints"
+        shutil.rmtree(checkpoints)
+        checkpoints.mkdir()
+        shutil.copy(folder / f"all-checkpoints/round-{last_kept:06}.safetensors", checkpoints)
+        again = Run(folder / "runs/pairs", tests)
+        again.resume(training=False)
+        last = train(again, folder, spy).checkpoints[ROUNDS]
+        return dataclasses.replace(last, state={})
+
+    # Overlapping rounds lose their open tasks in a crash, so only two resumed runs can be equal
+    expected = resume() if run.buffer else done.checkpoints[ROUNDS]
+    found = resume()
+    np.testing.assert_equal((dict(found.model), dict(found.memory)), (dict(expected.model), dict(expected.memory)))
+
+
+def check_rows(indices, tmp_path, spy, sources):
+    for index in indices:
+        row = covering_array().rows[index]
+        try:
+            check_row(row, tmp_path / str(index), spy, sources, index)
+        except Exception as error:
+            error.add_note(f"row {index}: {row}")
+            raise
+
+
+@pytest.mark.parametrize("index", range(QUICK_ROWS))
+def test_the_rows_with_the_most_pairs(index, tmp_path, spy, sources):
+    check_rows([index], tmp_path, spy, sources)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("group", range(SLOW_GROUPS))
+def test_all_other_rows(group, tmp_path, spy, sources):
+    check_rows(range(QUICK_ROWS + group, len(covering_array().rows), SLOW_GROUPS), tmp_path, spy, sources)
