@@ -68,7 +68,7 @@ def _remember_nothing(_state: object) -> Memory:
     return NOTHING
 
 
-def _get_update_model(update: Update, _base: Model) -> Model:
+def _its_model(update: Update, _base: Model) -> Model:
     return update.model
 
 
@@ -103,7 +103,7 @@ class Rule(Generic[State]):
     client: Mapping[str, float] = field(default_factory=dict)
     numbers: Callable[[State], Mapping[str, float]] = _report_nothing
     bounded: bool = False
-    seen: Callable[[Update, Model], Model] = _get_update_model
+    seen: Callable[[Update, Model], Model] = _its_model
 
 
 def pieces(size: int, step: int = _BLOCK) -> Iterator[slice]:
