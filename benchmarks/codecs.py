@@ -37,9 +37,8 @@ from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import rule
 from server.fleet.quarantine import Quarantine
-from server.rounds.background import BackgroundThread
 from server.rounds.checkpoint import Checkpoint
-from server.rounds.evaluation import Evaluator
+from server.rounds.evaluation import BackgroundThread, Evaluator
 from server.rounds.loop import LoopHooks, RoundLoop
 from server.rounds.model_exchange import ModelExchange
 from server.rounds.strategy import RoundPolicy, RuleStrategy

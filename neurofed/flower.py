@@ -34,6 +34,10 @@ ERROR_NODE_UNAVAILABLE = 5
 MAX_LIST_LENGTH = 100_000
 
 
+LOCAL_RUN_NUMBER = 1
+"""Flower's number of a run where we call an app directly. Any number works, because it has one run at a time."""
+
+
 def set_identity(run_number: int, node_id: int) -> None:
     """Set this process's run and node in Flower, whose `Message` constructor reads them."""
     TaskIdentity.run_id, TaskIdentity.task_id, TaskIdentity.node_id = run_number, 1, node_id

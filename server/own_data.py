@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
-from neurofed import metrics
+from neurofed import metrics, spec
 from neurofed.errors import ConfigError
 from neurofed.own_data import MAX_CLASSES
 from neurofed.v1.control_pb2 import RunSpec
@@ -138,7 +138,7 @@ def advise_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> list[str]:
         and getattr(registry.resolve_settings(run), "optimizer", "") == "adam"
     ):
         notes.append(f"the workers have different classes: in our measurements, {NON_IID_ADVICE} then learned more")
-    if run.privacy == "secure-aggregation" and (known := [name for name, offer in offers.items() if offer.examples]):
+    if spec.is_masked(run) and (known := [name for name, offer in offers.items() if offer.examples]):
         notes.append(
             f"{', '.join(known[:5])} told their numbers of examples when they joined: "
             "`neurofed worker join --data-tells name` hides them"
@@ -188,10 +188,8 @@ class ImbalanceMonitor:
                 f"the workers have different data ({sizes} examples), but each uses only its numbered part: most "
                 "examples are not used. With --data, each worker uses all its examples"
             )
-        total, (max_weight, heaviest) = (
-            sum(self._weights.values()),
-            max(((n, w) for w, n in self._weights.items()), default=(0, "")),
-        )
+        total = sum(self._weights.values())
+        max_weight, heaviest = max(((weight, name) for name, weight in self._weights.items()), default=(0, ""))
         if len(self._weights) > 2 and max_weight > total / 2:
             found.append(
                 f"{heaviest} has {max_weight / total:.0%} of the weight in the model: --equal-weights gives all "

@@ -18,6 +18,7 @@ from google.protobuf.message import Message as Payload
 
 from neurofed import flower, metrics, spec
 from neurofed.errors import ConfigError, DataError, NotEnoughWorkersError, StoppedError
+from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.own_data import MAX_OFFERS, limit_offer_size
 from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATE, EVALUATED, METRICS
 from neurofed.v1 import monitor_pb2
@@ -33,7 +34,6 @@ from server.runs.joining import await_workers
 from server.runs.outdated import describe_outdated
 
 _LOG = logging.getLogger(__name__)
-_RUN_NUMBER = 1
 _SUM_RECORD = "sum"
 """The name of the record with the sum. It differs from the model's name, because a sum has other shapes than the model.
 
@@ -68,13 +68,11 @@ class _RelayStrategy(RuleStrategy):
 
     def _assign(self, grid: Grid, allowed_nodes: Container[int] | None = None) -> list[Message]:
         messages = super()._assign(grid, allowed_nodes)
-        relay, relays = self.position
+        (relay, relays), workers = self.position, self._assigner.partitions.count
         for message in messages:
             task_config = flower.config_records(message.content)[CONFIG]
-            task_config["partition-id"] = (
-                int(str(task_config["partition-id"])) + relay * self._assigner.partitions.count
-            )
-            task_config["num-partitions"] = relays * self._assigner.partitions.count
+            task_config["partition-id"] = int(str(task_config["partition-id"])) + relay * workers
+            task_config["num-partitions"] = relays * workers
         return messages
 
     def train_round(
@@ -166,10 +164,8 @@ class Relay:
         if run_id != self._run_id:
             self._begin_run(run_id, run)
         if kind == EVALUATE:
-            round_number = int(str(config[EVALUATED]))
-            return RecordDict(
-                {METRICS: self._strategy.evaluate_round(round_number, arrays[ARRAYS], config, self._grid)}
-            )
+            scores = self._strategy.evaluate_round(int(str(config[EVALUATED])), arrays[ARRAYS], config, self._grid)
+            return RecordDict({METRICS: scores})
         self._strategy.position = int(str(config["partition-id"])), int(str(config["num-partitions"]))
         self._reported = []
         round_number = int(str(config["server-round"]))
@@ -181,9 +177,9 @@ class Relay:
         return RecordDict({_SUM_RECORD: total, METRICS: MetricRecord(task_metrics)})
 
     def _begin_run(self, run_id: str, run: RunSpec) -> None:
-        flower.set_identity(_RUN_NUMBER, flower.SERVER_NODE_ID)
+        flower.set_identity(LOCAL_RUN_NUMBER, flower.SERVER_NODE_ID)
         participants = Participants.from_run(run)
-        self._grid = FleetGrid(self._fleet, run_id, _RUN_NUMBER, takes_part=participants.include)
+        self._grid = FleetGrid(self._fleet, run_id, LOCAL_RUN_NUMBER, takes_part=participants.include)
         members = sum(map(participants.include, self._fleet.workers())) if run.data else self._workers
         policy = RoundPolicy(
             partitions=self._workers,

@@ -1,8 +1,7 @@
 """Rounds of a strategy on a scripted grid."""
 
 from neurofed.v1.control_pb2 import RunSpec
-from server.rounds.background import BackgroundThread
-from server.rounds.evaluation import Evaluator
+from server.rounds.evaluation import BackgroundThread, Evaluator
 from server.rounds.loop import LoopHooks, RoundLoop
 
 

@@ -15,14 +15,16 @@ from types import MappingProxyType
 from typing import Any
 
 import numpy as np
-from flwr.app import ArrayRecord, ConfigRecord, Context, Message, MetricRecord, RecordDict
+from flwr.app import ArrayRecord, ConfigRecord, Context, Message, MetricRecord, RecordDict, UserConfig
 from flwr.clientapp import ClientApp
 from torch import nn
 from torch.optim import Optimizer
 
 from neurofed import codecs, flower, metrics, spec
 from neurofed.codecs import Context as Encoding
+from neurofed.codecs.base import Model
 from neurofed.errors import DataError, PrivateError
+from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.secagg.messages import SESSION
 from neurofed.transport.buffers import Rope
 from neurofed.transport.record_names import (
@@ -54,10 +56,7 @@ from worker.update_codec import DownloadDecoder, UpdateEncoder, estimate_activit
 from workloads.own_data import DecodeCache, OwnData
 
 ModelCallback = Callable[[ReceivedModel], object]
-
-
-def _ignore_progress(_done: int, _steps: int, _metrics: Mapping[str, float]) -> None:
-    pass
+_Config = Mapping[str, Any]
 
 
 def ignore_model(_model: ReceivedModel) -> None:
@@ -65,7 +64,7 @@ def ignore_model(_model: ReceivedModel) -> None:
 
 
 def build_app(
-    report: ProgressCallback = _ignore_progress,
+    report: ProgressCallback = lambda _done, _steps, _metrics: None,
     chip_name: str = spec.DEFAULT_CHIP,
     on_model: ModelCallback = ignore_model,
 ) -> ClientApp:
@@ -95,16 +94,13 @@ def build_app(
 
 def _evaluate(message: Message, context: Context, trainers: _TrainerCache, on_model: ModelCallback) -> Message:
     received, _, config = _read_inputs(message)
-    task_config = TaskConfig.parse(config, context.node_config)
-    trainer, state = trainers.get(config, context), RoundState(context, message, task_config)
+    task = TaskConfig.parse(config, context.node_config)
+    trainer, state = trainers.get(config, context), RoundState(context, message, task)
     purpose = config.get(PURPOSE)
-    arrays = (
-        received
-        if purpose
-        else _ModelExchange(config, state, task_config).decode_model(received, trainer.build_initial_shared)
-    )
+    exchange = None if purpose else _ModelExchange(config, state, task)
+    arrays = exchange.decode_model(received, trainer.build_initial_shared) if exchange else received
     if arrays is None:
-        return _reply_lacks_model(message, task_config)
+        return _reply_lacks_model(message, task)
     personal = state.load(_PERSONAL) if trainer.initial_personal else {}
     if purpose != CANDIDATE:
         _pass_on_model(on_model, state, config, trainer, arrays, personal)
@@ -126,18 +122,16 @@ def _train(
     secagg: SecAggClient,
 ) -> Message:
     received, control, config = _read_inputs(message)
-    task_config = TaskConfig.parse(config, context.node_config)
+    task = TaskConfig.parse(config, context.node_config)
     trainer = trainers.get(config, context)
-    run, state = trainer.run, RoundState(context, message, task_config)
+    run, state = trainer.run, RoundState(context, message, task)
     scaffold = None if control is None else ScaffoldCorrection(control, state.load(CONTROL))
     personal = state.load(_PERSONAL) if trainer.initial_personal else {}
-    exchange = _ModelExchange(config, state, task_config)
+    exchange = _ModelExchange(config, state, task)
     arrays = exchange.decode_model(received, trainer.build_initial_shared)
     if arrays is None:
-        return _reply_lacks_model(message, task_config)
-    own_data = (
-        trainers.use_own_data(trainer, config, context, state, task_config.round_number) if config.get("data") else None
-    )
+        return _reply_lacks_model(message, task)
+    own_data = trainers.use_own_data(trainer, config, context, state, task.round_number) if config.get("data") else None
     if own_data is not None and not own_data.train:
         raise PrivateError("expected training examples in the run's classes, this worker has none")
     _pass_on_model(on_model, state, config, trainer, arrays, personal)
@@ -145,22 +139,14 @@ def _train(
     def prepare(network: nn.Module, optimizer: Optimizer) -> None:
         if scaffold:
             scaffold.attach(network, optimizer)
-        add_proximal_term(optimizer, task_config.mu)
+        add_proximal_term(optimizer, task.mu)
 
-    def report_progress(done: int, steps: int, task_metrics: Mapping[str, float]) -> None:
+    def on_step(done: int, steps: int, task_metrics: Mapping[str, float]) -> None:
         report(done, steps, disclose_training(run, task_metrics))
 
-    replay = _create_replay_memory(run, state, task_config)
-    options = LocalOptions(task_config.work, personal, replay)
-    result = trainer.train(
-        arrays,
-        task_config.partition,
-        task_config.partitions,
-        task_config.round_number,
-        report_progress,
-        prepare,
-        options,
-    )
+    replay = _create_replay_memory(run, state, task)
+    options = LocalOptions(task.work, personal, replay)
+    result = trainer.train(arrays, task.partition, task.partitions, task.round_number, on_step, prepare, options)
     if replay:
         state.save(_REPLAY, replay.arrays)
     if own_data is not None:
@@ -180,20 +166,15 @@ def _train(
     return Message(RecordDict(records), reply_to=message)
 
 
-def _create_replay_memory(run: RunSpec, state: RoundState, task_config: TaskConfig) -> ReplayMemory | None:
+def _create_replay_memory(run: RunSpec, state: RoundState, task: TaskConfig) -> ReplayMemory | None:
     if not run.replay:
         return None
-    key = (run.seed, task_config.partition, task_config.round_number)
-    return ReplayMemory(run.replay, state.load(_REPLAY), key, replays=task_config.round_number > run.warm_up)
+    key = (run.seed, task.partition, task.round_number)
+    return ReplayMemory(run.replay, state.load(_REPLAY), key, replays=task.round_number > run.warm_up)
 
 
 def _pass_on_model(
-    on_model: ModelCallback,
-    state: RoundState,
-    config: Mapping[str, Any],
-    trainer: Trainer,
-    arrays: Arrays,
-    personal: Mapping[str, Any],
+    on_model: ModelCallback, state: RoundState, config: _Config, trainer: Trainer, arrays: Arrays, personal: Model
 ) -> None:
     """Pass the model of a task on for predictions, unless this worker has not trained its personal parts yet."""
     if personal or not trainer.initial_personal:
@@ -220,7 +201,7 @@ class _TrainerCache:
         self._folders: dict[tuple[str, str], OwnFolder] = {}
         self._decode_cache = DecodeCache()  # one cache for all folders: a simulation can have hundreds of them
 
-    def get(self, config: Mapping[str, Any], context: Context) -> Trainer:
+    def get(self, config: _Config, context: Context) -> Trainer:
         """The trainer for a task. The first task of a run deletes the trainers and the data of the previous run."""
         key = run_key(config), str(context.node_config.get("chip", self._chip_name))
         if key not in self._trainers:
@@ -232,7 +213,7 @@ class _TrainerCache:
         return self._trainers[key]
 
     def use_own_data(
-        self, trainer: Trainer, config: Mapping[str, Any], context: Context, state: RoundState, round_number: int
+        self, trainer: Trainer, config: _Config, context: Context, state: RoundState, round_number: int
     ) -> OwnData:
         """Let `trainer` use the run's private data, with the files that existed when the round first began."""
         name, node = str(config["data"]), context.node_config
@@ -244,10 +225,10 @@ class _TrainerCache:
         return own_data
 
 
-def _reply_lacks_model(message: Message, task_config: TaskConfig) -> Message:
+def _reply_lacks_model(message: Message, task: TaskConfig) -> Message:
     """The reply of a worker that received a change of a model, but does not have this model."""
     # The content is the round's number, so that the bytes differ between rounds
-    lacks = {LACKS: np.frombuffer(task_config.round_number.to_bytes(8, "little"), np.uint8)}
+    lacks = {LACKS: np.frombuffer(task.round_number.to_bytes(8, "little"), np.uint8)}
     return Message(RecordDict({LACKS: flower.to_record(lacks)}), reply_to=message)
 
 
@@ -261,12 +242,12 @@ class _ModelExchange:
     Args:
         config: the task's configuration.
         state: stores the last model, and the part of the updates that was not sent.
-        task_config: the task's settings.
+        task: the task's settings.
     """
 
-    def __init__(self, config: Mapping[str, Any], state: RoundState, task_config: TaskConfig) -> None:
+    def __init__(self, config: _Config, state: RoundState, task: TaskConfig) -> None:
         self._codecs, self._seed = _choose_codecs_and_seed(run_key(config))
-        self._state, self._round_number, self._partition = state, task_config.round_number, task_config.partition
+        self._state, self._round_number, self._partition = state, task.round_number, task.partition
         self._digest = config.get(DIGEST)
 
     def decode_model(self, received: Arrays, initial: Callable[[], Arrays]) -> Arrays | None:
@@ -342,39 +323,25 @@ def create_executor(
     def execute(running: RunningTask) -> tuple[records_pb2.Content, Rope]:
         current[:] = [running]
         try:
-            return flower.records_to_content(
-                app(_create_message(running), _create_context(running, state_dir, folders)).content
-            )
+            node_config: UserConfig = {"state-dir": str(state_dir), "run-id": running.task.run_id, **folders}
+            context = Context(LOCAL_RUN_NUMBER, running.node_id, node_config, RecordDict(), {})
+            return flower.records_to_content(app(_create_message(running), context).content)
         finally:
             current.clear()  # else the received model stays in memory until the next task
 
     return execute
 
 
-_RUN_NUMBER = 1
-"""Flower's number of the run. It can be any number, because the worker calls the app directly."""
-
-
 def _create_message(running: RunningTask) -> Message:
     task = running.task
-    flower.set_identity(_RUN_NUMBER, running.node_id)
+    flower.set_identity(LOCAL_RUN_NUMBER, running.node_id)
     return flower.task_message(
         flower.content_to_records(task.content, running.blob),
         task_id=task.task_id,
-        run_number=_RUN_NUMBER,
+        run_number=LOCAL_RUN_NUMBER,
         node_id=running.node_id,
         kind=task.kind,
         group=str(task.round),
-    )
-
-
-def _create_context(running: RunningTask, state_dir: Path, folders: Mapping[str, str]) -> Context:
-    return Context(
-        run_id=_RUN_NUMBER,
-        node_id=running.node_id,
-        node_config={"state-dir": str(state_dir), "run-id": running.task.run_id, **folders},
-        state=RecordDict(),
-        run_config={},
     )
 
 

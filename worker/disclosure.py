@@ -10,36 +10,26 @@ from collections.abc import Mapping
 from typing import Final
 
 from neurofed import metrics
+from neurofed.spec import is_masked
 from neurofed.v1.control_pb2 import RunSpec
 
 _MEAN_DIGITS: Final = 3
-_MEAN_METRICS: Final = (metrics.LOSS, metrics.SPIKE_RATE, metrics.GRADIENT_DENSITY)
+_MEANS: Final = (metrics.LOSS, metrics.SPIKE_RATE, metrics.GRADIENT_DENSITY)
 _EXACT_METRICS: Final = (metrics.STEPS, metrics.OWN_LIST, metrics.LINK_BYTES_PER_S, metrics.LINK_PJ_PER_BIT)
-_COST_METRICS: Final = (metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.CYCLES, metrics.CHIP_S)
+_COSTS: Final = (metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.CYCLES, metrics.CHIP_S)
 """Without `--local-steps`, the number of steps allows an estimate anyway. Then these are reported with one digit."""
 
 
-def is_masked(run: RunSpec) -> bool:
-    """Whether a run uses secure aggregation."""
-    return run.privacy == "secure-aggregation"
-
-
-def disclose_training(run: RunSpec, task_metrics: Mapping[str, float]) -> dict[str, float]:
+def disclose_training(run: RunSpec, values: Mapping[str, float]) -> dict[str, float]:
     """What the aggregator gets of the metrics of a training task, or of its progress."""
     if not is_masked(run):
-        return dict(task_metrics)
+        return dict(values)
     if not run.data:  # the aggregator can compute the partitions itself
-        return {name: value for name, value in task_metrics.items() if name != metrics.NUM_EXAMPLES}
+        return {name: value for name, value in values.items() if name != metrics.NUM_EXAMPLES}
     exact = (*_EXACT_METRICS, metrics.CHIP_S) if run.scale_work else _EXACT_METRICS
-    means = {
-        name: _round(value, _MEAN_DIGITS)
-        for name, value in task_metrics.items()
-        if name.partition("/")[0] in _MEAN_METRICS
-    }
-    costs = {
-        name: _round(value, 1) for name, value in task_metrics.items() if name in _COST_METRICS and not run.local_steps
-    }
-    return means | costs | {name: value for name, value in task_metrics.items() if name in exact}
+    means = {name: _round(value, _MEAN_DIGITS) for name, value in values.items() if name.partition("/")[0] in _MEANS}
+    costs = {name: _round(value, 1) for name, value in values.items() if name in _COSTS and not run.local_steps}
+    return means | costs | {name: value for name, value in values.items() if name in exact}
 
 
 def disclose_scores(run: RunSpec, scores: Mapping[str, float], held_out: int) -> dict[str, float]:

@@ -59,9 +59,7 @@ class ScaffoldCorrection:
 
     def __init__(self, control: Arrays, local_control: Arrays) -> None:
         self._local_control = {name: _cast_or_zeros(array, local_control.get(name)) for name, array in control.items()}
-        self._correction = {
-            name: torch.from_numpy(array - self._local_control[name]) for name, array in control.items()
-        }
+        self._correction = {name: torch.from_numpy(control[name] - c_i) for name, c_i in self._local_control.items()}
         self._sums: dict[str, torch.Tensor] = {}
         self._steps = 0
 

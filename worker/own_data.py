@@ -89,10 +89,8 @@ def compute_data_metrics(own_data: OwnData, folder: Path) -> dict[str, int]:
         "unreadable": len(own_data.unreadable),
         "other-classes": own_data.other_classes,
     }
-    return {
-        **{f"{metrics.OWN}/{name}": n for name, n in counts.items()},
-        metrics.OWN_LIST: _hash_file_list(own_data, folder),
-    }
+    named = {f"{metrics.OWN}/{name}": count for name, count in counts.items()}
+    return {**named, metrics.OWN_LIST: _hash_file_list(own_data, folder)}
 
 
 def _hash_file_list(own_data: OwnData, folder: Path) -> int:

@@ -128,9 +128,7 @@ class StateStore:
         state_file.write(folder / f"round-{state.round_number:06d}.safetensors", state.arrays, state.facts)
         newest_valid = state.round_number if follows is None else follows
         files = _list_newest_first(folder)
-        valid = [
-            path for round_number, path in files if round_number == state.round_number or round_number <= newest_valid
-        ]
+        valid = [path for saved, path in files if saved == state.round_number or saved <= newest_valid]
         for path in {path for _, path in files}.difference(valid[:KEEP_ROUNDS]):
             path.unlink(missing_ok=True)
         self._forget_old_runs()

@@ -85,10 +85,8 @@ class RoundState:
         self._folder, self._node_id = context.node_config.get("state-dir"), message.metadata.dst_node_id
         self.run_id = str(context.node_config.get("run-id", f"flower-{message.metadata.run_id}"))
         self._begun_unix_s, self._state_round = task_config.begun_unix_s, task_config.state_round
-        self.round_number, self._suffix = (
-            task_config.round_number,
-            f"own-{task_config.data}" if task_config.data else f"part-{task_config.partition:05d}",
-        )
+        self.round_number = task_config.round_number
+        self._suffix = f"own-{task_config.data}" if task_config.data else f"part-{task_config.partition:05d}"
 
     @functools.cached_property
     def store(self) -> StateStore:
@@ -105,9 +103,8 @@ class RoundState:
 
     def save(self, name: str, arrays: Mapping[str, Any]) -> None:
         """Save arrays under `name` as the state after this round."""
-        self.store.save(
-            self.run_id, self._add_suffix(name), State(self.round_number, arrays), follows=self._state_round
-        )
+        state = State(self.round_number, arrays)
+        self.store.save(self.run_id, self._add_suffix(name), state, follows=self._state_round)
 
     def with_all_rounds(self) -> RoundState:
         """The same store for what does not depend on whether updates were accepted, such as the received model."""

@@ -231,11 +231,8 @@ class _TrainingStats:
 
     def compute_metrics(self, group: CoreGroup, partition_size: int, frozen: frozenset[str]) -> dict[str, float | int]:
         """The metrics reported with the update. Its weight, `num-examples`, counts each example of the part once."""
-        task_metrics: dict[str, float | int] = {
-            metrics.NUM_EXAMPLES: min(self._examples, partition_size),
-            **self.compute_progress(),
-        }
-        task_metrics[metrics.STEPS] = self.steps
+        examples = min(self._examples, partition_size)
+        task_metrics = {metrics.NUM_EXAMPLES: examples, **self.compute_progress(), metrics.STEPS: self.steps}
         if self._trace is not None:
             task_metrics.update(compute_trace_metrics(self._trace))
             costed_trace = drop_membrane_writes(self._trace, frozen) if frozen else self._trace

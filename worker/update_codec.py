@@ -16,7 +16,7 @@ import numpy as np
 from neurofed import codecs, metrics
 from neurofed.codecs.base import Bytes, Change, Codec, Context, Model, apply_change, digest, subtract_models
 from neurofed.errors import DataError
-from neurofed.transport.tensors import Array
+from neurofed.transport.tensors import Array, select_prefixed
 
 _RESIDUAL_PREFIX, _MEMORY_PREFIX = "rest/", "memory/"
 """Prefixes of stored arrays: the unsent part of the updates, and the codec's own arrays for its next call. No parameter
@@ -84,10 +84,9 @@ class UpdateEncoder:
         change = subtract_models(model, base)
         arrays = self._store.load(_UPDATE_STATE) if not self._codec.lossless else {}
         if self._feedback:
-            _add_residual(change, _named(arrays, _RESIDUAL_PREFIX), np.float32(self._feedback))
-        encoded = codecs.write(
-            self._codec, change, round_number, replace(context, memory=_named(arrays, _MEMORY_PREFIX))
-        )
+            _add_residual(change, select_prefixed(arrays, _RESIDUAL_PREFIX), np.float32(self._feedback))
+        context = replace(context, memory=select_prefixed(arrays, _MEMORY_PREFIX))
+        encoded = codecs.write(self._codec, change, round_number, context)
         state: dict[str, Array] = {_MEMORY_PREFIX + name: array for name, array in encoded.memory.items()}
         if self._feedback:
             for name, values in codecs.read(self._codec, encoded.body, base, round_number).items():
@@ -134,10 +133,6 @@ class DownloadDecoder:
             return None
         self.save(model)
         return model
-
-
-def _named(arrays: Mapping[str, Array], prefix: str) -> dict[str, Array]:
-    return {name.removeprefix(prefix): array for name, array in arrays.items() if name.startswith(prefix)}
 
 
 def _add_residual(change: Change, residual: Mapping[str, Array], fraction: np.float32) -> None:

@@ -11,19 +11,17 @@ from collections.abc import Iterable, Iterator
 
 from flwr.app import Message, MetricRecord, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
-from flwr.serverapp import Grid
-from flwr.supercore.run import Run as FlowerRun
 
 from neurofed import flower, metrics
-from neurofed.errors import ConfigError, DataError, NotEnoughWorkersError
+from neurofed.errors import ConfigError, NotEnoughWorkersError
 from neurofed.simulation.clock import ClockStore, SimulatedClock
 from neurofed.simulation.pool import ClientTask, TaskExecutor
 from neurofed.simulation.population import Client, Population
 from neurofed.transport.record_names import EVALUATE, METRICS
-from server.rounds.grid import read_round
+from server.rounds.grid import BaseGrid, read_round
 
 
-class SimulatedGrid(Grid):
+class SimulatedGrid(BaseGrid):
     """Simulates each client when it gets a task.
 
     Args:
@@ -52,24 +50,6 @@ class SimulatedGrid(Grid):
         self._clients = {client.node_id: client for client in population.clients}
 
     # -- Flower's interface
-
-    def set_run(self, run: FlowerRun) -> None:
-        """Not used."""
-
-    @property
-    def run(self) -> FlowerRun:
-        """Flower's record of the run, which does not exist here."""
-        raise DataError("expected a Flower run record, got none in a simulation: use the event log")
-
-    def create_message(
-        self, content: RecordDict, message_type: str, dst_node_id: int, group_id: str, ttl: float | None = None
-    ) -> Message:
-        """A message to a client."""
-        return Message(content, dst_node_id, message_type, ttl=ttl, group_id=group_id)
-
-    def get_node_ids(self) -> Iterable[int]:
-        """Numbers of the available clients."""
-        return [node.node_id for node in self.get_nodes()]
 
     def get_nodes(self) -> Iterable[NodeInfo]:
         """The available clients."""
@@ -162,9 +142,8 @@ class SimulatedGrid(Grid):
             if isinstance(outcome, str):
                 yield 0.0, flower.reply_message(request, None, outcome)
             else:
-                yield self._time_reply(
-                    request, task.client, _apply_client_link(flower.unpack_metrics(outcome), task.client)
-                )
+                records = _apply_client_link(flower.unpack_metrics(outcome), task.client)
+                yield self._time_reply(request, task.client, records)
 
     def _time_reply(self, request: Message, client: Client, records: RecordDict) -> tuple[float, Message]:
         """A result and its time, or the reason why it does not arrive."""

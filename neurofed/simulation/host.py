@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 
 from flwr.app import Context, RecordDict, UserConfig
 
 from neurofed import flower
+from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.local_fleet import LocalData
 from neurofed.simulation.population import Client
 from worker.client_app import build_app
 from worker.own_data import FOLDER_PREFIX
-
-_RUN_NUMBER = 1
-"""Flower's number of the run. Any number works, because there is only one run in this process."""
 
 
 def state_folder(folder: Path, client: Client) -> Path:
@@ -32,10 +30,7 @@ class ClientHost:
     """
 
     def __init__(self, folder: Path, check: Callable[[], None] = lambda: None, data: LocalData | None = None) -> None:
-        def report(_done: int, _steps: int, _metrics: Mapping[str, float]) -> None:
-            check()
-
-        self._folder, self._data, self._app = folder, data, build_app(report)
+        self._folder, self._data, self._app = folder, data, build_app(lambda _done, _steps, _metrics: check())
 
     def do(self, client: Client, records: RecordDict, kind: str, round_number: int) -> RecordDict:
         """Do a task.
@@ -56,19 +51,19 @@ class ClientHost:
         }
         if self._data:
             node_config[f"{FOLDER_PREFIX}{self._data.name}"] = str(self._data.folder / client.name)
-        flower.set_identity(_RUN_NUMBER, client.node_id)
+        flower.set_identity(LOCAL_RUN_NUMBER, client.node_id)
         try:
             message = flower.task_message(
                 records,
                 task_id=f"{round_number}/{kind}/{client.name}",
-                run_number=_RUN_NUMBER,
+                run_number=LOCAL_RUN_NUMBER,
                 node_id=client.node_id,
                 kind=kind,
                 group=str(round_number),
             )
-            return self._app(message, Context(_RUN_NUMBER, client.node_id, node_config, RecordDict(), {})).content
+            return self._app(message, Context(LOCAL_RUN_NUMBER, client.node_id, node_config, RecordDict(), {})).content
         finally:
-            flower.set_identity(_RUN_NUMBER, flower.SERVER_NODE_ID)
+            flower.set_identity(LOCAL_RUN_NUMBER, flower.SERVER_NODE_ID)
 
 
 Host = ClientHost  # its earlier name

@@ -121,18 +121,17 @@ class ProcessExecutor:
         """Do tasks; each process has one at a time."""
         waiting, running = iter(jobs), dict[Connection, ClientTask]()
         for connection in self._sent_digests:
-            self._send_next(connection, waiting, running)
+            self._send(connection, waiting, running)
         while running:
             for ready in wait(list(running)):
                 assert isinstance(ready, Connection)
                 job = running.pop(ready)
                 result = fleet_pb2.Result.FromString(_receive_bytes(ready))
                 blob = _receive_bytes(ready) if result.HasField("content") else b""
-                self._send_next(ready, waiting, running)  # so the process is busy while this one aggregates
-                reason = result.error.reason
-                yield job, reason if reason else flower.content_to_records(result.content, blob)
+                self._send(ready, waiting, running)  # so the process is busy while this one aggregates
+                yield job, result.error.reason or flower.content_to_records(result.content, blob)
 
-    def _send_next(
+    def _send(
         self, connection: Connection, waiting: Iterator[ClientTask], running: dict[Connection, ClientTask]
     ) -> None:
         if (job := next(waiting, None)) is None:
@@ -205,7 +204,7 @@ def _serve(
             task = fleet_pb2.Task.FromString(connection.recv_bytes())
             if task.content.blob.xxh3_128 != digest:
                 digest, blob = task.content.blob.xxh3_128, connection.recv_bytes()
-            result, rope = _run_serialized_task(host, population.clients[int(task.task_id)], task, blob)
+            result, rope = _run_encoded(host, population.clients[int(task.task_id)], task, blob)
             connection.send_bytes(result.SerializeToString())
             if result.HasField("content"):
                 connection.send_bytes(bytes(rope))
@@ -213,17 +212,14 @@ def _serve(
             return
 
 
-def _run_serialized_task(
-    host: ClientHost, client: Client, task: fleet_pb2.Task, blob: bytes
-) -> tuple[fleet_pb2.Result, Rope]:
+def _run_encoded(host: ClientHost, client: Client, task: fleet_pb2.Task, blob: bytes) -> tuple[fleet_pb2.Result, Rope]:
     try:
         records = host.do(client, flower.content_to_records(task.content, blob), task.kind, task.round)
         content, rope = flower.records_to_content(records)
         return fleet_pb2.Result(task_id=task.task_id, content=content), rope
     except Exception as error:
-        return fleet_pb2.Result(task_id=task.task_id, error=fleet_pb2.TaskError(reason=_describe_failure(error))), Rope(
-            ()
-        )
+        failure = fleet_pb2.TaskError(reason=_describe_failure(error))
+        return fleet_pb2.Result(task_id=task.task_id, error=failure), Rope(())
 
 
 def _describe_failure(error: Exception) -> str:

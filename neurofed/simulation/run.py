@@ -8,34 +8,36 @@ from __future__ import annotations
 import json
 import math
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from neurofed.compatibility import RunSetup, require_compatible
 from neurofed.errors import ConfigError, DataError, RunNotFoundError, StoppedError
+from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.local_fleet import LocalData, count_processes_per_device, require_same_data
 from neurofed.simulation.clock import ClockStore, SimulatedClock
 from neurofed.simulation.grid import SimulatedGrid
-from neurofed.simulation.own_data import _describe_data
 from neurofed.simulation.pool import InProcessExecutor, ProcessExecutor, TaskExecutor
-from neurofed.simulation.population import Population
+from neurofed.simulation.population import Client, Population
 from neurofed.storage.files import write_atomically
 from neurofed.v1.control_pb2 import RunSpec
-from neurofed.v1.monitor_pb2 import RunNoted
+from neurofed.v1.fleet_pb2 import DataOffer
+from neurofed.v1.monitor_pb2 import DataAgreed, RunNoted
 from server.flower_runtime.app import new_run
 from server.flower_runtime.grid import ObservedGrid
+from server.own_data import Participants, advise_on_data, agree_on_data
 from server.rounds.checkpoint import CheckpointStore
 from server.rounds.server_app import run_app
 from server.runs.joining import describe_device_change
 from server.runs.run import Run
+from worker.offers import FolderWatch
 from workloads import device
 
 __all__ = ["Run", "SimulationOptions", "begin", "check", "most_processes", "resume", "train"]
 
 SIMULATION_FILE = "simulation.json"
-_RUN_NUMBER = 1
 _CLIENTS = "the simulation"
 
 
@@ -180,7 +182,7 @@ def train(
 
             grid.await_clients()
             observed = ObservedGrid(grid, run.log.emit, chips)
-            run_app(replace(services, between_rounds=between_rounds), observed, spec, _RUN_NUMBER)
+            run_app(replace(services, between_rounds=between_rounds), observed, spec, LOCAL_RUN_NUMBER)
         finally:
             executor.close()
 
@@ -199,26 +201,20 @@ def most_processes(per_round: int, devices: Sequence[str] = ("cpu",)) -> int:
 def _create_executor(
     run: Run, population: Population, processes: int, data: LocalData | None, devices: Sequence[str]
 ) -> TaskExecutor:
-    check = _create_stop_check(run)
+    def check() -> None:
+        if run.stopping:
+            raise StoppedError("the run was stopped")
+
     if processes == 1:
         return InProcessExecutor(run.folder, check, data)
     return ProcessExecutor(run.folder, population, processes, check, data, devices)
 
 
-def _create_stop_check(run: Run) -> Callable[[], None]:
-    def check() -> None:
-        if run.stopping:
-            raise StoppedError("the run was stopped")
-
-    return check
-
-
 def _compare_devices(run: Run, device_name: str) -> None:
     """Store the device of the simulation. Tell the user if earlier rounds ran on another one."""
     stored = json.loads((run.folder / SIMULATION_FILE).read_text())
-    if run.snapshot.rounds and (
-        text := describe_device_change({_CLIENTS: stored.get("device", "")}, {_CLIENTS: device_name})
-    ):
+    text = describe_device_change({_CLIENTS: stored.get("device", "")}, {_CLIENTS: device_name})
+    if run.snapshot.rounds and text:
         run.log.emit(RunNoted(text=text))
     _write(run.folder, {**stored, "device": device_name})
 
@@ -234,3 +230,33 @@ def _summarize_clock(clock: SimulatedClock) -> dict[str, Any]:
 
 def _write(folder: Path, data: Mapping[str, Any]) -> None:
     write_atomically(folder / SIMULATION_FILE, (json.dumps(data, indent=1) + "\n").encode())
+
+
+@dataclass(frozen=True, slots=True)
+class _ClientData:
+    name: str
+    data: Mapping[str, DataOffer]
+
+
+def _describe_data(run: RunSpec, data: LocalData, clients: Iterable[Client]) -> list[DataAgreed | RunNoted]:
+    """The events that describe the private data of a run: its classes, and notes for the user.
+
+    Raises:
+        ConfigError: if a client has no examples, or the clients' classes do not match.
+    """
+    owners = [_scan_client_data(data, client.name) for client in clients]
+    participants = Participants.from_run(run)
+    for owner in owners:
+        if not participants.include(owner):
+            kinds, folder = " or ".join(participants.kinds), data.folder / owner.name
+            raise ConfigError(
+                f"--data: expected {kinds} in {folder}, got none: each client needs a folder, which "
+                f"`neurofed data split FOLDER PARTS --workers {len(owners)}` can create"
+            )
+    return [agree_on_data(run, owners), *(RunNoted(text=text) for text in advise_on_data(run, owners))]
+
+
+def _scan_client_data(data: LocalData, client: str) -> _ClientData:
+    watch = FolderWatch({data.name: data.folder / client})
+    watch.look()
+    return _ClientData(client, {offer.name: offer for offer in watch.offers})

@@ -51,6 +51,11 @@ def select_float_tensors(model: Mapping[str, Array]) -> dict[str, Array]:
     return {name: array for name, array in model.items() if is_floating(array)}
 
 
+def select_prefixed(arrays: Mapping[str, Array], prefix: str) -> dict[str, Array]:
+    """The arrays whose names have a prefix, by their names without it."""
+    return {name.removeprefix(prefix): array for name, array in arrays.items() if name.startswith(prefix)}
+
+
 def is_statistic(name: str) -> bool:
     """Whether a tensor is a running statistic of a batch norm. It is measured, not trained, and can be large."""
     return name.endswith(("running_mean", "running_var"))

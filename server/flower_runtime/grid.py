@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from flwr.app import Message, RecordDict
+from flwr.app import Message
 from flwr.proto.node_pb2 import NodeInfo
 from flwr.serverapp import Grid
 from flwr.supercore.run import Run as FlowerRun
@@ -15,10 +15,10 @@ from neurofed.errors import DataError
 from neurofed.events.summary import one_line
 from neurofed.transport.record_names import EVALUATE
 from neurofed.v1 import monitor_pb2
-from server.rounds.grid import create_received_event, read_round
+from server.rounds.grid import BaseGrid, create_received_event, read_round
 
 
-class ObservedGrid(Grid):
+class ObservedGrid(BaseGrid):
     """Passes all calls on to the engine's grid, and emits events. It does not support overlapping rounds.
 
     Args:
@@ -41,16 +41,6 @@ class ObservedGrid(Grid):
     def run(self) -> FlowerRun:
         """Flower's record of the run."""
         return self._grid.run
-
-    def create_message(
-        self, content: RecordDict, message_type: str, dst_node_id: int, group_id: str, ttl: float | None = None
-    ) -> Message:
-        """Create a message to a worker."""
-        return Message(content, dst_node_id, message_type, ttl=ttl, group_id=group_id)
-
-    def get_node_ids(self) -> Iterable[int]:
-        """The node numbers of the workers that can get tasks."""
-        return [node.node_id for node in self.get_nodes()]
 
     def get_nodes(self) -> Iterable[NodeInfo]:
         """The workers that can get tasks, each with a unique name. Emits `WorkerJoined` for new workers.

@@ -36,9 +36,7 @@ def compute_epsilon(noise: float, rounds: int, delta: float, spent: float = 0.0)
         ConfigError: if the package is not installed.
     """
     all_rounds = rounds + spent * noise**2
-    return (
-        float(_import_dp_accounting().get_epsilon_gaussian(noise / math.sqrt(all_rounds), delta)) if all_rounds else 0.0
-    )
+    return float(_import_library().get_epsilon_gaussian(noise / math.sqrt(all_rounds), delta)) if all_rounds else 0.0
 
 
 def compute_noise(target: float, rounds: int, delta: float, spent: float = 0.0) -> float:
@@ -47,7 +45,7 @@ def compute_noise(target: float, rounds: int, delta: float, spent: float = 0.0) 
     Raises:
         ConfigError: if the target needs too much noise, or the package is not installed.
     """
-    one_round_noise = float(_import_dp_accounting().get_sigma_gaussian(target, delta))
+    one_round_noise = float(_import_library().get_sigma_gaussian(target, delta))
     if (budget_left := 1 - spent * one_round_noise**2) <= (one_round_noise / MAX_NOISE) ** 2 and spent:
         raise ConfigError(
             f"privacy.epsilon: the initial model has already spent {compute_epsilon(1.0, 0, delta, spent):.3g} "
@@ -65,12 +63,10 @@ def compute_noise(target: float, rounds: int, delta: float, spent: float = 0.0) 
 
 def compute_max_rounds(noise: float, target: float, delta: float, spent: float = 0.0) -> int:
     """The largest number of rounds that keep epsilon at most at the target."""
-    return max(
-        0, int((noise / float(_import_dp_accounting().get_sigma_gaussian(target, delta))) ** 2 - spent * noise**2)
-    )
+    return max(0, int((noise / float(_import_library().get_sigma_gaussian(target, delta))) ** 2 - spent * noise**2))
 
 
-def _import_dp_accounting() -> Any:
+def _import_library() -> Any:
     try:
         import dp_accounting
     except ImportError as error:

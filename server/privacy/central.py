@@ -246,10 +246,8 @@ def _finish(rule: Rule[Any], settings: DPSettings, key: bytes, state: DPRoundSta
     if not state.count:
         raise UpdateError("expected at least one update, got none")
     sum_noise, count_noise = split_noise(settings, state.workers)
-    noise, deviation = (
-        NoiseStream(key, _iterate_noise_inputs(state, sum_noise)),
-        sum_noise * state.clip * 2.0**FRACTION_BITS,
-    )
+    noise = NoiseStream(key, _iterate_noise_inputs(state, sum_noise))
+    deviation = sum_noise * state.clip * 2.0**FRACTION_BITS
     noisy = dict(state.model)
     for name, sums in state.sums.items():
         tensor = state.model[name]

@@ -183,9 +183,8 @@ class MaskedSum:
         combiner = ShareCombiner([positions[holder] for holder in holders])
 
         def secret(kind: str, worker: int) -> bytes:
-            return combiner.secret(
-                {positions[holder]: getattr(self._shares[holder], kind)[worker] for holder in holders}
-            )
+            shares = {positions[holder]: getattr(self._shares[holder], kind)[worker] for holder in holders}
+            return combiner.secret(shares)
 
         for worker in self._arrived:
             seed = secret("seeds", worker)

@@ -70,11 +70,7 @@ def _compute_distance(model: Model, other: Model) -> float:
             fits = name in other and other[name].shape == array.shape
             pair = array, other[name] if fits else np.broadcast_to(array.dtype.type(0), array.shape)
             # Statistics of batch norms grow by factors, and would hide all weights
-            total += (
-                _sum_squared_differences(*map(np.arcsinh, pair))
-                if is_statistic(name)
-                else _sum_squared_differences(*pair)
-            )
+            total += _sum_squared_differences(*(map(np.arcsinh, pair) if is_statistic(name) else pair))
     return math.sqrt(total) if math.isfinite(total) else math.inf
 
 
@@ -84,9 +80,7 @@ def _sum_squared_differences(first: _Array, second: _Array) -> float:
         return total
     flat, other, total = first.reshape(-1), second.reshape(-1), 0.0
     with np.errstate(all="ignore"):
-        for piece in pieces(
-            flat.size, _BLOCK_ELEMENTS
-        ):  # in pieces, because float64 copies of all values need much memory
+        for piece in pieces(flat.size, _BLOCK_ELEMENTS):  # float64 copies of all values would need much memory
             delta = flat[piece].astype(np.float64) - other[piece]
             total += float(np.square(delta, out=delta).sum())
     return total

@@ -16,9 +16,8 @@ from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATED, STATE_ROU
 from server.fleet.quarantine import Quarantine
 from server.rounds.grid import FleetGrid
 from server.rounds.model_exchange import ModelExchange
-from server.rounds.parts import FixedPartitions, GrowingPartitions
+from server.rounds.scheduling import EpochTimeScaler, FixedPartitions, GrowingPartitions, StepTimeScaler
 from server.rounds.selection import WorkerSelector
-from server.rounds.speeds import EpochTimeScaler, StepTimeScaler
 
 
 @runtime_checkable
@@ -93,10 +92,8 @@ class TaskAssigner:
         self.state_rounds: dict[str, int] = {}
         self.ttl_s = float(DEFAULT_TTL)
         self._quarantine, self._exchange, self._selector = quarantine, exchange, selector
-        self._scale_work, self._work_scaler = (
-            scale_work,
-            EpochTimeScaler() if isinstance(partitions, GrowingPartitions) else StepTimeScaler(),
-        )
+        self._scale_work = scale_work
+        self._work_scaler = EpochTimeScaler() if isinstance(partitions, GrowingPartitions) else StepTimeScaler()
         self._names: dict[int, str] = {}
         self._open_tasks: dict[int, _OpenTask] = {}
 
@@ -151,10 +148,8 @@ class TaskAssigner:
         messages = []
         for name, partition in partitions.items():
             if allowed_nodes is None or nodes[name] in allowed_nodes:
-                worker_config = {"partition-id": partition, EVALUATED: round_number}
-                messages.append(
-                    self._create_message(content, name, nodes[name], worker_config, MessageType.EVALUATE, round_number)
-                )
+                config = {"partition-id": partition, EVALUATED: round_number}
+                messages.append(self._create_message(content, name, nodes[name], config, MessageType.EVALUATE))
         return messages
 
     def create_training_tasks(
@@ -189,33 +184,16 @@ class TaskAssigner:
         return messages
 
     def _create_message(
-        self,
-        content: TaskContent,
-        name: str,
-        node_id: int,
-        worker_config: Mapping[str, Any],
-        kind: str = MessageType.TRAIN,
-        group: int | None = None,
+        self, content: TaskContent, name: str, node_id: int, extra: Mapping[str, Any], kind: str = MessageType.TRAIN
     ) -> Message:
-        model_records, codec_config = (
-            self._exchange.encode_for(name) if content.model is None else ({ARRAYS: content.model}, {})
-        )
-        entries = {
-            **content.config,
-            **codec_config,
-            "server-round": content.round_number,
-            "num-partitions": self.partitions.count,
-        }
-        if self.state_rounds.get(name, content.round_number - 1) != content.round_number - 1 or STATE_ROUND in entries:
-            state_round = self.state_rounds.get(name, content.round_number)
-            entries[STATE_ROUND] = min(
-                state_round, entries.get(STATE_ROUND, state_round)
-            )  # a relay gets one with its own task
-        records = RecordDict(
-            {**model_records, **content.extra_records, CONFIG: ConfigRecord({**entries, **worker_config})}
-        )
-        group_id = str(content.round_number if group is None else group)
-        return Message(records, node_id, kind, group_id=group_id, ttl=self.ttl_s)
+        round_number = content.round_number
+        model, codec = self._exchange.encode_for(name) if content.model is None else ({ARRAYS: content.model}, {})
+        config = {**content.config, **codec, "server-round": round_number, "num-partitions": self.partitions.count}
+        if self.state_rounds.get(name, round_number - 1) != round_number - 1 or STATE_ROUND in config:
+            known = self.state_rounds.get(name, round_number)
+            config[STATE_ROUND] = min(known, config.get(STATE_ROUND, known))  # a relay gets one with its own task
+        records = RecordDict({**model, **content.extra_records, CONFIG: ConfigRecord({**config, **extra})})
+        return Message(records, node_id, kind, group_id=str(extra.get(EVALUATED, round_number)), ttl=self.ttl_s)
 
     # -- open tasks
 
@@ -245,7 +223,7 @@ class TaskAssigner:
         """The number of updates that this round needs.
 
         It is `quorum` at most. If a selector chooses the workers, updates from just over half of them are enough, but
-        not fewer than the selector's `least`.
+        not fewer than the selector's `min_workers`.
         """
         if not self._selector:
             return quorum
@@ -256,7 +234,7 @@ class TaskAssigner:
         self._open_tasks.clear()
 
     def withdraw_stale(self, round_number: int, limit: int, grid: AsyncGrid) -> None:
-        """Withdraw the tasks whose updates would be more than `limit` rounds late in round `round_number`."""
+        """Withdraw the tasks whose updates would be more than `limit` rounds late in this round."""
         for node_id, task in list(self._open_tasks.items()):
             if (staleness := round_number - task.round_number) > limit:
                 grid.withdraw(

@@ -17,7 +17,7 @@ from typing import Any, Final
 from neurofed.errors import CheckpointError, DataError
 from neurofed.storage import state_file
 from neurofed.storage.files import convert_write_errors, remove_temporaries, write_atomically
-from neurofed.transport.tensors import Array
+from neurofed.transport.tensors import Array, select_prefixed
 
 KEEP_CHECKPOINTS = 3
 """The number of checkpoints that stay on disk. The older ones are used if the newest is damaged."""
@@ -53,10 +53,6 @@ class Checkpoint:
     def model_round(self) -> int:
         """The round in which the model was made. It is an earlier one if the run went back to an older model."""
         return int(self.state.get(MODEL_ROUND_KEY, self.round_number))
-
-
-def _ignore_skipped(_file: Path, _reason: str) -> None:
-    """The default for `skipped`: damaged checkpoints are not reported."""
 
 
 class CheckpointStore:
@@ -121,7 +117,7 @@ class CheckpointStore:
                 found.append(_load(path))
         return found
 
-    def newest(self, on_skipped: Callable[[Path, str], object] = _ignore_skipped) -> Checkpoint | None:
+    def newest(self, on_skipped: Callable[[Path, str], object] = lambda _path, _reason: None) -> Checkpoint | None:
         """Load the newest valid checkpoint. Returns None if the run has no checkpoints.
 
         This only reads files, so it is safe while the run continues.
@@ -156,5 +152,4 @@ def _load(path: Path) -> Checkpoint:
     if path.name.partition("-")[2] != f"{metadata['round']:06d}.safetensors":
         raise ValueError(f"it holds round {metadata['round']}")
     model = {name: array for name, array in arrays.items() if not name.startswith(_MEMORY_PREFIX)}
-    memory = {name.removeprefix(_MEMORY_PREFIX): array for name, array in arrays.items() if name not in model}
-    return Checkpoint(metadata["round"], model, metadata["state"], memory)
+    return Checkpoint(metadata["round"], model, metadata["state"], select_prefixed(arrays, _MEMORY_PREFIX))

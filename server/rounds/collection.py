@@ -1,4 +1,9 @@
-"""Combines the updates of a round into the new global model. Each update is decoded, checked and added on arrival."""
+"""Combines the updates of a round into the new global model. Each update is decoded, checked and added on arrival.
+
+An update is late if the worker started from the global model of an earlier round (FedBuff, Nguyen et al. 2022). The
+worker's change of that model is scaled down by its age, and added to the current global model. So every aggregation
+rule can use it. An update that is not late stays the same, bit for bit.
+"""
 
 from __future__ import annotations
 
@@ -7,18 +12,19 @@ from collections.abc import Callable, Collection, Generator, Iterable, Mapping, 
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
+import numpy as np
 from flwr.app import Message
 from google.protobuf.message import Message as Payload
 
 from neurofed import flower, metrics
 from neurofed.errors import NotEnoughWorkersError, UpdateError
 from neurofed.events.summary import one_line
+from neurofed.transport.tensors import is_floating
 from neurofed.v1 import monitor_pb2
-from server.aggregation.base import Memory, Model, Rule
+from server.aggregation.base import Array, Memory, Model, Rule
 from server.aggregation.tree import is_sum
 from server.fleet.quarantine import Quarantine
 from server.own_data import ImbalanceMonitor
-from server.rounds import late_updates
 from server.rounds.admission import NormScreen
 from server.rounds.assignments import TaskAssigner
 from server.rounds.model_exchange import ModelExchange, read_update
@@ -91,18 +97,11 @@ class UpdateCollector:
         exchange: ModelExchange,
         quarantine: Quarantine,
         emit: Callable[[Payload], object],
-        *,
         equal_weights: bool,
     ) -> None:
-        self._rule, self._assigner, self._exchange, self._quarantine, self._emit = (
-            rule,
-            assigner,
-            exchange,
-            quarantine,
-            emit,
-        )
-        self._equal_weights, self._imbalance = equal_weights, ImbalanceMonitor()
-        self.screen = NormScreen()
+        self._rule, self._assigner, self._exchange = rule, assigner, exchange
+        self._quarantine, self._emit, self._equal_weights = quarantine, emit, equal_weights
+        self._imbalance, self.screen = ImbalanceMonitor(), NormScreen()
 
     def collect(self, current: RoundInputs, replies: Iterable[Message]) -> RoundResult:
         """Add updates in the order of their arrival until there are enough.
@@ -110,9 +109,8 @@ class UpdateCollector:
         Raises:
             NotEnoughWorkersError: if fewer updates than the quorum could be added.
         """
-        total = _RoundAccumulator(
-            self._rule.init(current.models[current.round_number], current.max_updates, current.memory)
-        )
+        round_number = current.round_number
+        total = _RoundTotal(self._rule.init(current.models[round_number], current.max_updates, current.memory))
         for reply in replies:
             node_id = reply.metadata.src_node_id
             worker, start_round = self._assigner.worker_name(node_id), self._assigner.close_task(node_id)
@@ -120,20 +118,16 @@ class UpdateCollector:
                 total.record_failure(worker, flower.get_failure_reason(reply))
             elif not self._assigner.lacks_model(reply):
                 try:
-                    self._add(
-                        total, current, worker, current.round_number if start_round is None else start_round, reply
-                    )
+                    self._add(total, current, worker, round_number if start_round is None else start_round, reply)
                 except UpdateError as error:
-                    self._refuse(total, current.round_number, worker, one_line(str(error)))
+                    self._refuse(total, round_number, worker, one_line(str(error)))
             if total.count >= current.target_updates:
                 break
         if isinstance(replies, Generator):
             replies.close()  # the other replies are not needed
         return self._finish(total, current)
 
-    def _add(
-        self, total: _RoundAccumulator, current: RoundInputs, worker: str, start_round: int, reply: Message
-    ) -> None:
+    def _add(self, total: _RoundTotal, current: RoundInputs, worker: str, start_round: int, reply: Message) -> None:
         """Decode an update, check it, and add it to the total.
 
         Args:
@@ -153,19 +147,19 @@ class UpdateCollector:
         if self._equal_weights and update.examples > 0 and not is_sum(update.model):
             update = replace(update, examples=1)
         distance = 0.0 if self._rule.bounded else self.screen.check_distance(start, self._rule.seen(update, start))
-        model = late_updates.rebase_update(update.model, start, current.models[current.round_number], staleness)
+        model = rebase_update(update.model, start, current.models[current.round_number], staleness)
         total.state = self._rule.add(total.state, replace(update, model=model))
         total.record_update(worker_metrics, distance, staleness)
         self._exchange.record_model(worker, start_round)
         self._imbalance.record_update(worker, update.examples, worker_metrics)
         self._assigner.record_update(current.round_number, worker, worker_metrics, start_round)
 
-    def _refuse(self, total: _RoundAccumulator, round_number: int, worker: str, reason: str) -> None:
+    def _refuse(self, total: _RoundTotal, round_number: int, worker: str, reason: str) -> None:
         total.record_failure(worker, reason)
         self._emit(monitor_pb2.ResultRejected(worker=worker, round=round_number, reason=reason))
         self._quarantine.add(worker, round_number, reason)
 
-    def _finish(self, total: _RoundAccumulator, current: RoundInputs) -> RoundResult:
+    def _finish(self, total: _RoundTotal, current: RoundInputs) -> RoundResult:
         quorum = self._assigner.count_needed_updates(current.quorum)
         if total.count < quorum:
             problem = f"round {current.round_number}: expected updates of at least {quorum} workers, got {total.count}"
@@ -182,7 +176,7 @@ class UpdateCollector:
 
 
 @dataclass(slots=True)
-class _RoundAccumulator:
+class _RoundTotal:
     """The updates of a round so far.
 
     Attributes:
@@ -232,15 +226,45 @@ def create_quorum_error(problem: str, failures: Sequence[str], option: str = "--
 def average_metrics(reported: list[Mapping[str, Any]]) -> dict[str, float]:
     """The means of metrics such as the loss, weighted by examples. They do not depend on the order of arrival."""
     means = {}
-    for name in sorted(
-        {n for worker_metrics in reported for n in worker_metrics if n.partition("/")[0] in _AVERAGED_METRICS}
-    ):
+    for name in sorted({key for one in reported for key in one if key.partition("/")[0] in _AVERAGED_METRICS}):
         pairs = sorted((float(n[name]), int(n[metrics.NUM_EXAMPLES])) for n in reported if _is_finite(n.get(name)))
-        if not pairs:
-            continue
-        means[name] = sum(value * weight for value, weight in pairs) / sum(weight for _, weight in pairs)
+        if pairs:
+            means[name] = sum(value * weight for value, weight in pairs) / sum(weight for _, weight in pairs)
     return means
 
 
 def _is_finite(value: object) -> bool:
     return isinstance(value, int | float) and math.isfinite(value)
+
+
+def compute_staleness_weight(staleness: int) -> float:
+    """The weight of an update that is `staleness` rounds late: 1 / sqrt(1 + staleness)."""
+    return 1.0 / math.sqrt(1.0 + staleness)
+
+
+def rebase_update(update: Model, base: Model, model: Model, staleness: int) -> Model:
+    """Convert an update that started from `base` into one that starts from `model`.
+
+    Args:
+        update: the worker's model. Tensors with wrong shapes or types are not changed. The aggregation rule refuses
+            them.
+        base: the global model from which the worker started.
+        model: the current global model.
+        staleness: the number of rounds between `base` and `model`.
+
+    Returns:
+        `model + weight * (update - base)` for the averaged tensors, computed in float64 and rounded once.
+    """
+    if staleness == 0:
+        return update
+    weight = compute_staleness_weight(staleness)
+    return {name: _rebase_tensor(array, base, model, name, weight) for name, array in update.items()}
+
+
+def _rebase_tensor(array: Array, base: Model, model: Model, name: str, factor: float) -> Array:
+    current = model.get(name)
+    if current is None or not is_floating(current) or (array.shape, array.dtype) != (current.shape, current.dtype):
+        return array
+    with np.errstate(all="ignore"):  # the aggregation rule refuses NaN and infinity
+        step = (array.astype(np.float64) - base[name]) * factor
+        return (current + step).astype(current.dtype)

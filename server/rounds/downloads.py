@@ -24,7 +24,7 @@ import numpy as np
 
 from neurofed import codecs
 from neurofed.codecs.base import Bytes, Codec, Context, Model, apply_change, digest, subtract_models
-from neurofed.transport.tensors import Array, repair_variances
+from neurofed.transport.tensors import Array, repair_variances, select_prefixed
 
 SENT_PREFIX = "sent/"
 """The prefix of the sent model's names in a checkpoint."""
@@ -107,9 +107,5 @@ class DownloadEncoder:
         """Load the state from a checkpoint."""
         self.round_number = int(state["round"])
         self._worker_rounds = {str(name): int(round_number) for name, round_number in state["holders"].items()}
-        self.model = _named(arrays, f"{SENT_PREFIX}model/")
-        self._memory = _named(arrays, f"{SENT_PREFIX}memory/")
-
-
-def _named(arrays: Mapping[str, Array], prefix: str) -> dict[str, Array]:
-    return {name.removeprefix(prefix): array for name, array in arrays.items() if name.startswith(prefix)}
+        self.model = select_prefixed(arrays, f"{SENT_PREFIX}model/")
+        self._memory = select_prefixed(arrays, f"{SENT_PREFIX}memory/")

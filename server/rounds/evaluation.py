@@ -5,20 +5,22 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from types import TracebackType
+from typing import Any, NamedTuple, Self, TypeVar
 
 from flwr.app import ArrayRecord
 from google.protobuf.message import Message as Payload
 
 from neurofed import metrics
 from neurofed.v1 import monitor_pb2
-from server.rounds.background import BackgroundThread
 
 MIN_WAIT_S = 30.0
 """The aggregator waits for the workers' scores as long as the round's training took, but at least this long."""
 _MAX_SCORES, _MAX_NAME_CHARS = 64, 100
 Scores = Mapping[str, float]
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,3 +119,33 @@ def combine_scores(workers: Iterable[WorkerScores]) -> dict[str, float]:
         ranges[f"{metrics.WORKERS}/{name}/least"] = min(score for _, score in known)
         ranges[f"{metrics.WORKERS}/{name}/most"] = max(score for _, score in known)
     return {**means, **ranges}
+
+
+class BackgroundThread:
+    """Does one piece of work at a time. Leaving the context waits for its end."""
+
+    def __init__(self) -> None:
+        self._executor = ThreadPoolExecutor(1, "background")
+        self._work: Future[Any] | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:
+        try:
+            if error is None:
+                self.wait()
+        finally:
+            self._executor.shutdown()
+
+    def submit(self, work: Callable[[], T]) -> Future[T]:
+        """Start work. If earlier work is not done yet, wait for it first: it must not fall behind the rounds."""
+        self.wait()
+        self._work = future = self._executor.submit(work)
+        return future
+
+    def wait(self) -> None:
+        """Wait until the work is done. An error in it is raised here."""
+        work, self._work = self._work, None
+        if work:
+            work.result()

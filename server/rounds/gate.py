@@ -47,18 +47,13 @@ class ModelGate:
     """
 
     def __init__(
-        self,
-        run: RunSpec,
-        round_number: int,
-        in_use: GlobalModel,
-        evaluator: Evaluator,
-        score_at_workers: ScoreAtWorkers,
+        self, run: RunSpec, round_number: int, in_use: GlobalModel, evaluator: Evaluator, score: ScoreAtWorkers
     ) -> None:
-        self._in_use, self._evaluator, self._score_at_workers = in_use, evaluator, score_at_workers
+        self._in_use, self._evaluator, self._score_at_workers = in_use, evaluator, score
         self._enabled = bool(run.max_drop and (round_number > 1 or run.initial))  # not a model of random weights
         shows_drift = run.data and not run.buffer and ends_burst(run, round_number - 1)
         asks_workers = shows_drift or (self._enabled and not evaluator.has_test_data)
-        self._worker_scores = score_at_workers(in_use, IN_USE) if asks_workers else {}
+        self._worker_scores = score(in_use, IN_USE) if asks_workers else {}
 
     def compare(self, candidate: GlobalModel) -> ScoreComparison | None:
         """Score both models. None if every model is accepted."""
@@ -68,6 +63,5 @@ class ModelGate:
             return ScoreComparison(self._evaluator.score(self._in_use), self._evaluator.score(candidate))
         old = self._worker_scores
         new = self._score_at_workers(candidate, CANDIDATE) if old else {}
-        return ScoreComparison(
-            *(combine_scores(found[node] for node in old.keys() & new.keys()) for found in (old, new))
-        )
+        nodes = old.keys() & new.keys()
+        return ScoreComparison(*(combine_scores(found[node] for node in nodes) for found in (old, new)))

@@ -43,7 +43,29 @@ class _OpenTask:
     deadline_s: float
 
 
-class FleetGrid(Grid):
+class BaseGrid(Grid):
+    """The methods of Flower's `Grid` that do not depend on how workers are reached."""
+
+    def set_run(self, run: Run) -> None:
+        """Does nothing, because this grid keeps no Flower record of the run."""
+
+    @property
+    def run(self) -> Run:
+        """Not supported: raises `DataError`."""
+        raise DataError("this grid keeps no Flower run record: use the event log")
+
+    def create_message(
+        self, content: RecordDict, message_type: str, dst_node_id: int, group_id: str, ttl: float | None = None
+    ) -> Message:
+        """Create a message to a worker."""
+        return Message(content, dst_node_id, message_type, ttl=ttl, group_id=group_id)
+
+    def get_node_ids(self) -> Iterable[int]:
+        """The node numbers of the workers that can get tasks."""
+        return [node.node_id for node in self.get_nodes()]
+
+
+class FleetGrid(BaseGrid):
     """Sends Flower messages to workers as tasks, and yields the replies as they arrive.
 
     A task has two time limits, one for the whole task and one for the time without progress. The first is the message's
@@ -71,14 +93,9 @@ class FleetGrid(Grid):
         takes_part: Callable[[Worker], bool] = lambda _worker: True,
         may_train: Callable[[Worker], bool] = lambda worker: not worker.heartbeat.duty.outside_hours,
     ) -> None:
-        self._fleet, self._run_id, self._run_number, self._earlier_attempts = (
-            fleet,
-            run_id,
-            run_number,
-            earlier_attempts,
-        )
+        self._fleet, self._run_id, self._run_number = fleet, run_id, run_number
         self._takes_part, self._may_train = takes_part, may_train
-        self._stall_timeout_s = stall_timeout_s
+        self._stall_timeout_s, self._earlier_attempts = stall_timeout_s, earlier_attempts
         self.quarantine = fleet.start_run(run_id)
         self._outcomes: queue.SimpleQueue[TaskOutcome | None] = queue.SimpleQueue()
         self._open: dict[str, _OpenTask] = {}
@@ -95,33 +112,6 @@ class FleetGrid(Grid):
         return {worker.name for worker in self._fleet.workers() if not self._may_train(worker)}
 
     # -- Flower's interface
-
-    def set_run(self, run: Run) -> None:
-        """Does nothing, because the run is an argument of the constructor."""
-
-    @property
-    def run(self) -> Run:
-        """Not supported: there is no Flower record of the run.
-
-        Raises:
-            DataError: always.
-        """
-        raise DataError("this grid keeps no Flower run record: use the event log")
-
-    def create_message(
-        self,
-        content: RecordDict,
-        message_type: str,
-        dst_node_id: int,
-        group_id: str,
-        ttl: float | None = None,
-    ) -> Message:
-        """Create a message to a worker."""
-        return Message(content, dst_node_id, message_type, ttl=ttl, group_id=group_id)
-
-    def get_node_ids(self) -> Iterable[int]:
-        """The node numbers of the workers that can get tasks."""
-        return [node.node_id for node in self.get_nodes()]
 
     def get_nodes(self) -> Iterable[NodeInfo]:
         """The workers that can get tasks, with their names."""

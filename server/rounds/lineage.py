@@ -45,9 +45,8 @@ class Lineage:
             return cls(tuple(stored["classes"]), stored["random_head"], stored["inherited_privacy"], stored["noise"])
         noise = 0.0
         with contextlib.suppress(ConfigError):  # without the extra `privacy`, the noise is not known
-            noise = (
-                protection.noise if isinstance(protection := resolve_protection(run, run.rounds), DPSettings) else 0.0
-            )
+            protection = resolve_protection(run, run.rounds)
+            noise = protection.noise if isinstance(protection, DPSettings) else 0.0
         return cls(inherited_privacy={UNKNOWN_DATA: None} if run.initial else {}, noise=noise)
 
     @property
@@ -78,12 +77,10 @@ class Lineage:
         before = self.inherited_privacy.get(get_data_key(run), 0.0)
         if not checkpoint.round_number:
             return self.inherited_privacy
-        if before is None or not self.noise:
-            return {**self.inherited_privacy, get_data_key(run): None}
-        return {
-            **self.inherited_privacy,
-            get_data_key(run): before + int(checkpoint.memory[ROUNDS_KEY]) / self.noise**2,
-        }
+        spent = (
+            before + int(checkpoint.memory[ROUNDS_KEY]) / self.noise**2 if before is not None and self.noise else None
+        )
+        return {**self.inherited_privacy, get_data_key(run): spent}
 
     def task_config(self, run: RunSpec, begun_unix_s: float) -> dict[str, Any]:
         """The configuration that each task of the run carries."""

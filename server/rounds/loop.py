@@ -83,9 +83,8 @@ class RoundLoop:
     def _run_round(self, round_number: int) -> None:
         began_s, strategy, grid = time.monotonic(), self._strategy, self._grid
         # Train
-        tasks = strategy.configure_train(
-            round_number, self._in_use.arrays, self._create_train_config(round_number), grid
-        )
+        config = self._create_train_config(round_number)
+        tasks = strategy.configure_train(round_number, self._in_use.arrays, config, grid)
         gate = self._create_gate(round_number)
         replies = strategy.send(round_number, tasks, grid)
         # Aggregate

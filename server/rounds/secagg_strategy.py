@@ -81,9 +81,8 @@ class SecAggStrategy(RuleStrategy):
             self._assigner.close_task(node_id)
             if not self._has_failed(reply) and self._accept(round_number, node_id, self._add_masked, reply.content):
                 reported.append(_read_metrics(reply.content))
-                self._assigner.record_update(
-                    round_number, self._assigner.worker_name(node_id), reported[-1], round_number
-                )
+                name = self._assigner.worker_name(node_id)
+                self._assigner.record_update(round_number, name, reported[-1], round_number)
             if 0 < self._policy.target_updates <= len(reported):
                 break
         if isinstance(replies, Generator):

@@ -281,11 +281,8 @@ class WorkerSelector:
         """
         if self._chosen[0] == round_number:
             return self._chosen[1]
-        candidates = [
-            Candidate(name, self._count_examples(name, partition), self.stats.get(name))
-            for name, partition in partitions.items()
-        ]
-        candidates.sort(key=lambda candidate: candidate.name)
+        sizes = {name: self._count_examples(name, partition) for name, partition in partitions.items()}
+        candidates = [Candidate(name, sizes[name], self.stats.get(name)) for name in sorted(sizes)]
         count = max(1, self.min_workers, math.ceil(self._selection.fraction * len(candidates) - 1e-9))
         rng = np.random.default_rng([self._seed, round_number])
         picked = self._selection.pick(candidates, min(count, len(candidates)), round_number, rng) if candidates else ()
@@ -300,9 +297,8 @@ class WorkerSelector:
 
     def record_update(self, round_number: int, name: str, worker_metrics: Mapping[str, Any]) -> None:
         """Record what a worker has reported with an accepted update. Missing and invalid numbers count as 0."""
-        loss, chip_s, energy_j = (
-            _sanitize_metric(worker_metrics.get(key)) for key in (metrics.LOSS, metrics.CHIP_S, metrics.ENERGY_J)
-        )
+        keys = metrics.LOSS, metrics.CHIP_S, metrics.ENERGY_J
+        loss, chip_s, energy_j = (_sanitize_metric(worker_metrics.get(key)) for key in keys)
         spent_j = self.stats.get(name, WorkerStats()).spent_j + energy_j
         self.stats[name] = WorkerStats(round_number, loss, chip_s, energy_j, spent_j)
 

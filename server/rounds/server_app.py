@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -26,9 +27,8 @@ from server.fleet.quarantine import Quarantine
 from server.own_data import load_test_data
 from server.privacy import SecAggSettings, protect_rule, resolve_protection
 from server.privacy.central import DPSettings
-from server.rounds.background import BackgroundThread
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
-from server.rounds.evaluation import Evaluator, GlobalModel, Scores
+from server.rounds.evaluation import BackgroundThread, Evaluator, GlobalModel, Scores
 from server.rounds.grid import FleetGrid
 from server.rounds.initial import load_initial, transfer_weights
 from server.rounds.lineage import Lineage
@@ -137,9 +137,8 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, rounds: int, services:
         services.checkpoints.save(start)
     release(network)
     device.place(network)
-    evaluator = Evaluator(
-        test if services.test_folder or not run.data else None, services.emit, services.evaluation_thread
-    )
+    has_test_data = services.test_folder or not run.data
+    evaluator = Evaluator(test if has_test_data else None, services.emit, services.evaluation_thread)
     config = {**lineage.task_config(run, services.begun_unix_s), "num-server-rounds": rounds}
     loop = RoundLoop(run, config, strategy, grid, evaluator, LoopHooks(services.emit, save, services.between_rounds))
     loop.start_at(replace(start, model=shared), services.evaluated_round)
@@ -193,27 +192,23 @@ def _create_strategy(
     """Create the strategy with the run's aggregation rule, privacy and codec."""
     spent = lineage.inherited_cost(run)
     protection = resolve_protection(run, rounds, spent)
-    protected_rule = protect_rule(
-        rule(run.strategy, spec.settings_of(run, "strategy")), protection, services.checkpoints.folder, spent
-    )
+    plain_rule = rule(run.strategy, spec.settings_of(run, "strategy"))
+    protected_rule = protect_rule(plain_rule, protection, services.checkpoints.folder, spent)
     quarantine = grid.quarantine if isinstance(grid, FleetGrid) else Quarantine("", services.emit)
     if isinstance(protection, SecAggSettings):
         return SecAggStrategy(protection.threshold, protected_rule, policy, quarantine, services.emit)
-    exchange = ModelExchange(
-        run.codec, spec.settings_of(run, "codec"), run.seed, run.workers, lambda: _build_initial_parameters(task)
-    )
-    return (BufferedStrategy if run.buffer else RuleStrategy)(
-        protected_rule, policy, quarantine, services.emit, exchange
-    )
+    initial = partial(_build_initial_parameters, task)
+    exchange = ModelExchange(run.codec, spec.settings_of(run, "codec"), run.seed, run.workers, initial)
+    strategy_class = BufferedStrategy if run.buffer else RuleStrategy
+    return strategy_class(protected_rule, policy, quarantine, services.emit, exchange)
 
 
 def _create_selector(run: RunSpec, task: AnyTask, worker_examples: Mapping[str, int]) -> WorkerSelector | None:
     selection = find_selection(run.selection, spec.settings_of(run, "selection"))
     if selection is None:
         return None
-    return WorkerSelector(
-        selection, run.seed, worker_examples if run.data else task.partition_sizes(run.workers), run.min_workers
-    )
+    sizes = worker_examples if run.data else task.partition_sizes(run.workers)
+    return WorkerSelector(selection, run.seed, sizes, run.min_workers)
 
 
 def _build_initial_parameters(task: AnyTask) -> Model:
@@ -227,12 +222,8 @@ def _save_checkpoint(checkpoint: Checkpoint, run: RunSpec, services: AppServices
     path = services.checkpoints.save(checkpoint)
     if ends_burst(run, checkpoint.round_number):
         services.checkpoints.keep(checkpoint)
-    model_round = checkpoint.state.get(MODEL_ROUND_KEY)
-    services.emit(
-        monitor_pb2.CheckpointWritten(
-            round=checkpoint.round_number, file=_format_run_path(path), model_round=model_round
-        )
-    )
+    file, model_round = _format_run_path(path), checkpoint.state.get(MODEL_ROUND_KEY)
+    services.emit(monitor_pb2.CheckpointWritten(round=checkpoint.round_number, file=file, model_round=model_round))
 
 
 def _format_run_path(path: Path) -> str:

@@ -26,7 +26,7 @@ from server.rounds.assignments import AsyncGrid, TaskAssigner, TaskContent, comp
 from server.rounds.collection import RoundInputs, RoundResult, UpdateCollector
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.rounds.model_exchange import ModelExchange
-from server.rounds.parts import FixedPartitions, GrowingPartitions
+from server.rounds.scheduling import FixedPartitions, GrowingPartitions
 from server.rounds.selection import WorkerSelector
 
 
@@ -95,22 +95,15 @@ class RuleStrategy(Strategy):
         exchange: ModelExchange | None = None,
     ) -> None:
         self._rule, self._policy, self._quarantine, self._emit = rule, policy, quarantine, emit
-        self._exchange = exchange or ModelExchange()
-        partitions = (
-            GrowingPartitions()
-            if policy.private_data and not policy.fixed_workers
-            else FixedPartitions(policy.partitions)
-        )
-        self._assigner = TaskAssigner(
-            partitions, quarantine, self._exchange, policy.selector, scale_work=policy.scale_work
-        )
-        self._assigner.ttl_s = compute_ttl_s(policy.timeout_s)
-        self._collector = UpdateCollector(
-            rule, self._assigner, self._exchange, quarantine, emit, equal_weights=policy.equal_weights
-        )
+        self._exchange = exchange = exchange or ModelExchange()
+        open_to_all = policy.private_data and not policy.fixed_workers
+        partitions = GrowingPartitions() if open_to_all else FixedPartitions(policy.partitions)
+        assigner = TaskAssigner(partitions, quarantine, exchange, policy.selector, scale_work=policy.scale_work)
+        self._assigner, assigner.ttl_s = assigner, compute_ttl_s(policy.timeout_s)
+        self._collector = UpdateCollector(rule, assigner, exchange, quarantine, emit, policy.equal_weights)
         self._models: dict[int, Model] = {}
         """The global models that workers train, by round."""
-        self._task_content = TaskContent(0, {}, {})
+        self._content = TaskContent(0, {}, {})
         self._standby: set[str] = set()
         self._rollback_state = _RollbackState(NOTHING, 0.0, {})
         self._memory_workers = partitions.count
@@ -167,9 +160,7 @@ class RuleStrategy(Strategy):
         nodes, partitions = self._assigner.assign_partitions(grid)
         if self._policy.private_data:
             self._note_standby(name for name in nodes if name not in partitions and name not in self._quarantine)
-        self._task_content = TaskContent(
-            server_round, {**config, **self._rule.client}, self._create_memory_records(model)
-        )
+        self._content = TaskContent(server_round, {**config, **self._rule.client}, self._create_memory_records(model))
         tasks = self._assign(grid)
         workers = [self._assigner.worker_name(task.metadata.dst_node_id) for task in tasks]
         self._emit(monitor_pb2.RoundStarted(round=server_round, workers=workers))
@@ -186,9 +177,8 @@ class RuleStrategy(Strategy):
         Raises:
             NotEnoughWorkersError: if there are fewer acceptable updates than the quorum.
         """
-        self._rollback_state = _RollbackState(
-            self.memory, self._collector.screen.typical_distance, dict(self._assigner.state_rounds)
-        )
+        typical_distance = self._collector.screen.typical_distance
+        self._rollback_state = _RollbackState(self.memory, typical_distance, dict(self._assigner.state_rounds))
         result, previous = self._combine(server_round, replies), self._models[server_round]
         # Momentum, noise and error feedback would move frozen tensors, though no worker has changed them
         frozen = self._policy.frozen if server_round > self._policy.warm_up else ()
@@ -222,7 +212,7 @@ class RuleStrategy(Strategy):
         self._assigner.forget_open_tasks()
 
     def _assign(self, grid: Grid, allowed_nodes: Container[int] | None = None) -> list[Message]:
-        return self._assigner.create_training_tasks(self._task_content, grid, allowed_nodes)
+        return self._assigner.create_training_tasks(self._content, grid, allowed_nodes)
 
     def _count_target_updates(self) -> int:
         """The number of updates that completes this round."""
@@ -233,15 +223,8 @@ class RuleStrategy(Strategy):
         target_updates = self._count_target_updates()
         # If workers get the rule's memory, it is a mean over all workers, not only over those with a task.
         max_updates = self._assigner.partitions.count if self._rule.sends_memory else target_updates
-        current = RoundInputs(
-            round_number,
-            self._models,
-            target_updates,
-            max_updates,
-            self._policy.quorum,
-            self._task_content.extra_records,
-            self.memory,
-        )
+        quorum, records = self._policy.quorum, self._content.extra_records
+        current = RoundInputs(round_number, self._models, target_updates, max_updates, quorum, records, self.memory)
         return self._collector.collect(current, replies)
 
     def _note_standby(self, workers: Iterable[str]) -> None:
@@ -291,10 +274,8 @@ class RuleStrategy(Strategy):
         self, round_number: int, arrays: ArrayRecord, config: Mapping[str, Any], grid: Grid
     ) -> dict[int, WorkerScores]:
         """Let the workers of the round score a model, which is sent without a codec. Returns the scores by node."""
-        content = TaskContent(round_number, config, {}, arrays)
-        tasks = self._assigner.create_evaluation_tasks(
-            content, grid, round_number, frozenset(self._assigner.assigned_nodes)
-        )
+        content, nodes = TaskContent(round_number, config, {}, arrays), frozenset(self._assigner.assigned_nodes)
+        tasks = self._assigner.create_evaluation_tasks(content, grid, round_number, nodes)
         return self._read_scores(grid.send_and_receive(tasks, timeout=self._policy.timeout_s))
 
     def _read_scores(self, replies: Iterable[Message]) -> dict[int, WorkerScores]:

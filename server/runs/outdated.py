@@ -5,14 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from neurofed.spec import is_masked
 from neurofed.transport.protocol import OWN_DATA, ROUND_STATE
 from neurofed.v1.control_pb2 import RunSpec
 from server.fleet.workers import Worker
-
-
-def _is_masked(run: RunSpec) -> bool:
-    return run.privacy == "secure-aggregation"
-
 
 _REQUIREMENTS: Final[tuple[tuple[str, Callable[[RunSpec], object], str], ...]] = (
     (OWN_DATA, lambda run: run.local_steps, "ignores --local-steps"),
@@ -24,8 +20,8 @@ _REQUIREMENTS: Final[tuple[tuple[str, Callable[[RunSpec], object], str], ...]] =
         lambda run: run.strategy == "scaffold" and (run.updates or run.buffer),
         "keeps SCAFFOLD's control of updates that come too late",
     ),
-    (ROUND_STATE, lambda run: _is_masked(run) and run.equal_weights, "ignores --equal-weights"),
-    (ROUND_STATE, lambda run: _is_masked(run) and run.data, "reports metrics that show its number of examples"),
+    (ROUND_STATE, lambda run: is_masked(run) and run.equal_weights, "ignores --equal-weights"),
+    (ROUND_STATE, lambda run: is_masked(run) and run.data, "reports metrics that show its number of examples"),
     (
         ROUND_STATE,
         lambda run: run.workload == "video-captioning" and run.settings.get("precision") not in ("fp32", "bf16"),

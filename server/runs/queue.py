@@ -28,8 +28,8 @@ from server.rounds.initial import check_initial, store_model_file
 from server.rounds.versions import choose_version
 from server.runs import validation
 from server.runs.index import EVENTS_FILE, RunStore, make_entry
+from server.runs.model_distribution import ModelDistributor
 from server.runs.run import Run
-from server.standing.hand_out import ModelDistributor
 
 _LOG = logging.getLogger(__name__)
 _INDEXED_EVENTS = frozenset(

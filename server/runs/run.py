@@ -31,14 +31,14 @@ from neurofed.v1.monitor_pb2 import RunFinished, Snapshot
 from server.fleet.service import FleetService
 from server.fleet.workers import joined_event
 from server.own_data import Participants
-from server.rounds.background import BackgroundThread
 from server.rounds.checkpoint import CheckpointStore
+from server.rounds.evaluation import BackgroundThread
 from server.rounds.grid import FleetGrid
 from server.rounds.server_app import AppServices, run_app
 from server.runs.index import EVENTS_FILE
 from server.runs.joining import await_run, describe_device_change
 from server.runs.run_data import RunDataTracker
-from server.standing.waiting import WaitPolicy
+from server.runs.waiting import WaitPolicy
 
 _LOG = logging.getLogger(__name__)
 _REPORTED_ROUNDS = 32
@@ -185,7 +185,7 @@ class Run:
         try:
             finished_event = self._run_to_end(lambda: self._train_on(fleet, run_number))
         finally:
-            fleet.emit = _ignore_event
+            fleet.emit = lambda _event: None
             self._grid = self._data_tracker = None
         self._conclude(finished_event)
 
@@ -247,15 +247,14 @@ class Run:
         except _PausedError:
             return None
         except NeuroFedError as error:
-            return self._create_finished_event(self._storage_error or error)
+            return self._create_finished_event(error)
         except Exception as error:
             _LOG.exception("run %s failed", self.run_id)
-            return self._create_finished_event(
-                self._storage_error or RunFailedError(f"unexpected {type(error).__name__}: {error}")
-            )
+            return self._create_finished_event(RunFailedError(f"unexpected {type(error).__name__}: {error}"))
         return RunFinished(state=RunState.RUN_STATE_COMPLETED)
 
     def _create_finished_event(self, error: NeuroFedError) -> RunFinished | None:
+        error = self._storage_error or error
         stopped = isinstance(error, StoppedError)
         if stopped and self._suspended:
             return None
@@ -343,7 +342,3 @@ def _find_newest_evaluated(snapshot: Snapshot) -> int:
 
 def _get_devices(snapshot: Snapshot) -> dict[str, str]:
     return {worker.name: worker.device for worker in snapshot.workers}
-
-
-def _ignore_event(_: Payload) -> None:
-    """Receives the workers' events while no run is training."""

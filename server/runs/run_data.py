@@ -70,8 +70,4 @@ class RunDataTracker:
 def _read_file_digests(snapshot: Snapshot) -> dict[tuple[int, str], float]:
     """Identifiers of each worker's list of files in the known rounds."""
     results = ((view.round, worker) for view in (*snapshot.undone, *snapshot.rounds) for worker in view.workers)
-    return {
-        (n, worker.name): worker.metrics[metrics.OWN_LIST]
-        for n, worker in results
-        if metrics.OWN_LIST in worker.metrics
-    }
+    return {(n, w.name): w.metrics[metrics.OWN_LIST] for n, w in results if metrics.OWN_LIST in w.metrics}

@@ -11,7 +11,7 @@ from hypothesis.extra import numpy as arrays
 from neurofed.errors import UpdateError
 from server.aggregation.base import Update
 from server.aggregation.fedavg import FEDAVG
-from server.rounds import late_updates
+from server.rounds.collection import compute_staleness_weight, rebase_update
 
 # A busy machine is no failure.
 untimed = settings(deadline=None, max_examples=60, suppress_health_check=[HealthCheck.too_slow])
@@ -25,7 +25,7 @@ histories = st.lists(tensors, min_size=21, max_size=21)
 def _buffer(models, updates):
     state = FEDAVG.init({"w": models[0]}, 8)
     for array, examples, staleness in updates:
-        fresh = late_updates.rebase_update({"w": array}, {"w": models[staleness]}, {"w": models[0]}, staleness)
+        fresh = rebase_update({"w": array}, {"w": models[staleness]}, {"w": models[0]}, staleness)
         state = FEDAVG.add(state, Update(fresh, examples))
     return FEDAVG.finish(state)["w"]
 
@@ -50,11 +50,11 @@ def test_the_result_is_the_model_and_the_weighted_mean_of_the_discounted_steps(m
 @given(tensors, tensors, tensors)
 def test_what_is_not_late_is_what_it_was(array, base, model):
     update = {"w": array}
-    assert late_updates.rebase_update(update, {"w": base}, {"w": model}, 0) is update
+    assert rebase_update(update, {"w": base}, {"w": model}, 0) is update
 
 
 def test_the_weight_falls_with_the_root_of_the_age():
-    assert [late_updates.compute_staleness_weight(s) for s in (0, 3, 8, 99)] == [1.0, 0.5, pytest.approx(1 / 3), 0.1]
+    assert [compute_staleness_weight(s) for s in (0, 3, 8, 99)] == [1.0, 0.5, pytest.approx(1 / 3), 0.1]
 
 
 @pytest.mark.parametrize(
@@ -71,11 +71,11 @@ def test_the_weight_falls_with_the_root_of_the_age():
 )
 def test_what_does_not_fit_is_left_to_the_rule_to_refuse(wrong):
     model = {"w": np.zeros((3, 2), np.float32)}
-    fresh = late_updates.rebase_update(wrong, model, model, 2)
+    fresh = rebase_update(wrong, model, model, 2)
     with pytest.raises(UpdateError):
         FEDAVG.add(FEDAVG.init(model, 1), Update(fresh, 1))
 
 
 def test_counters_are_taken_over_as_they_are():
     update, base, now = ({"n": np.array([value])} for value in (7, 3, 5))
-    assert late_updates.rebase_update(update, base, now, 4)["n"] == 7
+    assert rebase_update(update, base, now, 4)["n"] == 7

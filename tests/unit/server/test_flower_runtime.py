@@ -10,7 +10,7 @@ from server.fleet.quarantine import Quarantine
 from server.flower_runtime.grid import ObservedGrid
 from server.rounds.assignments import TaskAssigner, TaskContent
 from server.rounds.model_exchange import ModelExchange
-from server.rounds.parts import FixedPartitions
+from server.rounds.scheduling import FixedPartitions
 
 
 class Engine:

@@ -17,7 +17,7 @@ from server.fleet.uploads import UploadReceiver
 from server.fleet.workers import Worker
 from server.own_data import NON_IID_ADVICE, ImbalanceMonitor, Participants, advise_on_data, agree_on_data, merge_offers
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
-from server.rounds.parts import GrowingPartitions
+from server.rounds.scheduling import GrowingPartitions
 
 
 def _worker(name, *offers):

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from server.rounds.parts import FixedPartitions
+from server.rounds.scheduling import FixedPartitions
 
 
 def _parts(count, **holders):

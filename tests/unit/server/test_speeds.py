@@ -5,7 +5,7 @@ import math
 import pytest
 
 from neurofed import metrics
-from server.rounds.speeds import EpochTimeScaler, StepTimeScaler
+from server.rounds.scheduling import EpochTimeScaler, StepTimeScaler
 
 
 def _numbers(chip_s, steps):

@@ -17,12 +17,11 @@ from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
 from server.fleet.workers import Worker
 from server.privacy.central import ROUNDS_KEY
-from server.rounds.background import BackgroundThread
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
-from server.rounds.evaluation import Evaluator, WorkerScores
+from server.rounds.evaluation import BackgroundThread, Evaluator, WorkerScores
 from server.rounds.gate import ModelGate
 from server.rounds.versions import load_versions, roll_back
-from server.standing.waiting import WaitPolicy
+from server.runs.waiting import WaitPolicy
 
 
 def after_one_round(**options):

@@ -18,9 +18,8 @@ from server.aggregation import rule
 from server.aggregation.fedavg import FEDAVG
 from server.fleet.quarantine import Quarantine
 from server.rounds.assignments import AsyncGrid
-from server.rounds.background import BackgroundThread
 from server.rounds.checkpoint import Checkpoint
-from server.rounds.evaluation import Evaluator
+from server.rounds.evaluation import BackgroundThread, Evaluator
 from server.rounds.gate import ScoreComparison
 from server.rounds.grid import FleetGrid
 from server.rounds.loop import LoopHooks, RoundLoop

@@ -81,16 +81,13 @@ class WaitPolicy:
         begins = ends_burst(self._run, last_round) or (is_standing(self._run) and not snapshot.HasField("burst"))
         if not begins or snapshot.burst.round == last_round + 1:
             return None
-        return BurstStarted(
-            round=last_round + 1, examples={**snapshot.burst.examples, **self._count_examples(snapshot)}
-        )
+        examples = {**snapshot.burst.examples, **self._count_examples(snapshot)}
+        return BurstStarted(round=last_round + 1, examples=examples)
 
     def _list_present(self, snapshot: Snapshot) -> list[Worker]:
         quarantined = {worker.name for worker in snapshot.workers if worker.quarantined}
         members = filter(self._participants.include, self._roster())
-        return [
-            worker for worker in members if not worker.lost and not worker.draining and worker.name not in quarantined
-        ]
+        return [worker for worker in members if not (worker.lost or worker.draining or worker.name in quarantined)]
 
     def _count_examples(self, snapshot: Snapshot) -> dict[str, int]:
         """The examples so far of each board that can train now. Those of the others stay new until they can."""
