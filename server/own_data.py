@@ -109,7 +109,7 @@ def agree_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> DataAgreed:
     _require_distinct(owners)
     if not 2 <= len(owners) <= MAX_CLASSES:
         raise ConfigError(
-            f"data {run.data!r}: expected from 2 to {MAX_CLASSES} classes among the workers, got {len(owners)} "
+            f"data {run.data!r}: a run needs 2 to {MAX_CLASSES} classes, but the workers have {len(owners)} "
             f"({', '.join(sorted(owners)[:8]) or 'none reported'}): put each class into a folder, or set the names "
             "with --set workload.classes=A,B"
         )
@@ -121,9 +121,7 @@ def agree_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> DataAgreed:
 def _require_distinct(owners: Mapping[str, list[str]]) -> None:
     for names in find_similar_names(owners):
         conflicts = " and ".join(f"{name!r} of {', '.join(owners[name][:5])}" for name in names)
-        raise ConfigError(
-            f"classes: expected names that differ not only in case and spaces, got {conflicts}: rename a folder"
-        )
+        raise ConfigError(f"class names differ only in case or spaces: {conflicts}; rename a folder")
 
 
 def advise_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> list[str]:
@@ -155,12 +153,12 @@ def load_test_data(folder: Path, run: RunSpec) -> OwnData:
     try:
         examples = list_examples(folder, _get_layout(run))
     except OSError as error:
-        raise ConfigError(f"--data: expected a folder of test data, got {folder}: {error.strerror}") from None
+        raise ConfigError(f"--data: cannot read the test data in {folder}: {error.strerror}") from None
     held_out = [example for example in examples if example.held_out]
     use_all = not any(example.path.split("/")[0].lower() == "train" and not example.held_out for example in examples)
     chosen = [example._replace(held_out=True) for example in (examples if use_all else held_out)]
     if not chosen:
-        raise ConfigError(f"--data: expected a folder of test data for {run.workload}, got {folder}, which has none")
+        raise ConfigError(f"--data: {folder} has no test data for {run.workload}")
     return OwnData(folder, chosen)
 
 

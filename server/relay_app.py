@@ -1,7 +1,7 @@
 """A relay: a worker that has its own workers, and sends the sum of their updates to the upper aggregator.
 
-The parts of the data are numbered over all relays: with P relays of W workers each, the k-th worker of the p-th relay
-has part p W + k of P W. So the run is the same, bit for bit, as with P W workers at one aggregator (see
+The partitions are numbered over all relays: with P relays of W workers each, the k-th worker of the p-th relay
+has partition p W + k of P W. So the run is the same, bit for bit, as with P W workers at one aggregator (see
 `aggregation.tree`).
 """
 
@@ -152,13 +152,11 @@ class Relay:
         """
         arrays, configs = flower.array_records(records), flower.config_records(records)
         if list(arrays) != [ARRAYS] or list(configs) != [CONFIG]:
-            raise DataError(f"expected a model and a configuration, got {sorted(records)}")
+            raise DataError(f"the task must have one model and one configuration, but has {sorted(records)}")
         config = configs[CONFIG]
         run = spec.from_run_config(config)
         if run.strategy != tree.TREE.name:
-            raise ConfigError(
-                f"strategy: expected {tree.TREE.name!r} for a run with `neurofed relay`, got {run.strategy!r}"
-            )
+            raise ConfigError(f"`neurofed relay` needs --strategy {tree.TREE.name}, but the run has {run.strategy!r}")
         if kind != EVALUATE or run_id != self._run_id:
             self._await_workers()
         if run_id != self._run_id:
@@ -198,7 +196,7 @@ class Relay:
 
         connected = len(await_workers(self._workers, self._join_timeout_s, joined, self._fleet.await_change))
         if connected < min(self._workers, self._min_workers or self._workers // 2 + 1):
-            raise NotEnoughWorkersError(f"expected {self._workers} workers at this relay, got {connected}")
+            raise NotEnoughWorkersError(f"only {connected} of {self._workers} workers have joined this relay")
 
     def _record_event(self, payload: Payload) -> None:
         if isinstance(payload, monitor_pb2.ResultReceived):

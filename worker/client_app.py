@@ -133,7 +133,7 @@ def _train(
         return _reply_lacks_model(message, task)
     own_data = trainers.use_own_data(trainer, config, context, state, task.round_number) if config.get("data") else None
     if own_data is not None and not own_data.train:
-        raise PrivateError("expected training examples in the run's classes, this worker has none")
+        raise PrivateError("this worker has no training examples of the run's classes")
     _pass_on_model(on_model, state, config, trainer, arrays, personal)
 
     def prepare(network: nn.Module, optimizer: Optimizer) -> None:
@@ -259,7 +259,7 @@ class _ModelExchange:
             decoder.save(received)
             return received
         if list(received) != [CHANGE]:
-            raise DataError(f"expected an encoded {CHANGE!r}, got {len(received)} tensors")
+            raise DataError(f"the task has {len(received)} tensors instead of an encoded {CHANGE!r}")
         return decoder.decode(received[CHANGE], self._round_number, self._digest)
 
     def encode_update(self, result: LocalResult, base: Arrays) -> dict[str, ArrayRecord | MetricRecord | ConfigRecord]:
@@ -286,7 +286,7 @@ def _read_inputs(message: Message) -> tuple[dict[str, Any], dict[str, Any] | Non
     configs = list(flower.config_records(message.content).values())
     control = arrays.pop(CONTROL, None)
     if len(arrays) != 1 or len(configs) != 1:
-        raise DataError(f"expected one array and one configuration record, got {len(arrays)} and {len(configs)}")
+        raise DataError(f"the task has {len(arrays)} array and {len(configs)} configuration records, not one each")
     (model,) = arrays.values()
     return flower.to_numpy(model), None if control is None else flower.to_numpy(control), configs[0]
 

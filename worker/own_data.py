@@ -51,7 +51,7 @@ class OwnFolder:
         folder = node.get(f"{FOLDER_PREFIX}{name}")
         if not isinstance(folder, str) or not folder:
             raise PrivateError(
-                f"expected data {name!r} on this worker, got none: start it with --data {name}=FOLDER, "
+                f"this worker has no data named {name!r}: start it with --data {name}=FOLDER, "
                 f"or a SuperNode with --node-config '{FOLDER_PREFIX}{name}=\"FOLDER\"'"
             )
         self._name, self._folder, self._cache = name, Path(folder), cache or DecodeCache()

@@ -22,13 +22,13 @@ class TaskConfig:
     """The checked settings of a task.
 
     Attributes:
-        partition: number of the worker's part of the data, from 0.
-        partitions: number of parts.
+        partition: number of the worker's partition, from 0.
+        partitions: number of partitions.
         round_number: the round.
         state_round: the task starts from the worker's state after this round.
         work: fraction of the round's training steps to do.
         mu: weight of FedProx's proximal term.
-        data: name of the private data; empty if the worker trains on a numbered part.
+        data: name of the private data; empty if the worker trains on a numbered partition.
         begun_unix_s: when the run was submitted, in seconds since 1970. It distinguishes runs with the same name. Older
             aggregators do not send it; then it is 0.
     """
@@ -48,14 +48,14 @@ class TaskConfig:
 
         Args:
             config: the task's configuration.
-            node: the node's configuration. It gives the part of the data if the task does not.
+            node: the node's configuration. It gives the partition if the task does not.
 
         Raises:
             DataError: if a setting is missing or out of range.
         """
         partition, partitions = (config.get(name, node.get(name)) for name in ("partition-id", "num-partitions"))
         if not isinstance(partition, int) or not isinstance(partitions, int):
-            raise DataError("expected 'partition-id' and 'num-partitions' in the message or the node's configuration")
+            raise DataError("'partition-id' and 'num-partitions' are missing in the task and the node's configuration")
         work, mu = config.get("work", 1.0), config.get(PROXIMAL_MU, 0.0)
         if not isinstance(work, float) or not 0.0 < work <= 1.0:
             raise DataError(f"work: expected a fraction in (0, 1] of the round's steps, got {work!r}")
@@ -72,7 +72,7 @@ class TaskConfig:
 class RoundState:
     """Stores arrays that a worker needs in later rounds.
 
-    They are stored for each run, name, round, and part of the data (or private data set).
+    They are stored for each run, name, round, and partition (or private data set).
 
     Args:
         context: its node configuration names the folder and the run. On Flower's own runtimes these names are missing,

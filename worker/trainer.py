@@ -141,12 +141,12 @@ class Trainer:
         prepare: PrepareCallback = lambda _network, _optimizer: None,
         options: LocalOptions = LocalOptions(),
     ) -> LocalResult:
-        """Train the global model on one part of the data.
+        """Train the global model on one partition.
 
         Args:
             arrays: the global model, by name, without its personal parts.
-            partition: number of the part, from 0.
-            partitions: number of parts.
+            partition: number of the partition, from 0.
+            partitions: number of partitions.
             round_number: the round, from 1.
             report: called after each step.
             prepare: called once before the first step.
@@ -156,7 +156,7 @@ class Trainer:
             The trained model, its metrics, and its personal parts.
 
         Raises:
-            ConfigError: if the part has no examples.
+            ConfigError: if the partition has no examples.
         """
         began_s = time.perf_counter()
         network, task = self._group.network, self.task
@@ -175,7 +175,7 @@ class Trainer:
                 stats.add(step.loss, fresh.size, step.trace)
                 report(stats.steps, training.steps, stats.compute_progress())
         if not stats.steps:
-            raise ConfigError(f"expected training examples in part {partition} (of {partitions}, from 0), got none")
+            raise ConfigError(f"no training examples in partition {partition} (of {partitions}): use fewer workers")
         sizes = task.partition_sizes(partitions)
         task_metrics = stats.compute_metrics(self._group, sizes[partition], frozen)
         if self._reports_size:
@@ -230,7 +230,7 @@ class _TrainingStats:
         return task_metrics
 
     def compute_metrics(self, group: CoreGroup, partition_size: int, frozen: frozenset[str]) -> dict[str, float | int]:
-        """The metrics reported with the update. Its weight, `num-examples`, counts each example of the part once."""
+        """The metrics of the update. Its weight, `num-examples`, counts each example of the partition once."""
         examples = min(self._examples, partition_size)
         task_metrics = {metrics.NUM_EXAMPLES: examples, **self.compute_progress(), metrics.STEPS: self.steps}
         if self._trace is not None:

@@ -48,7 +48,7 @@ def estimate_activity(task_metrics: Mapping[str, float], model: Model) -> dict[s
 
 
 class ArrayStore(Protocol):
-    """Stores arrays of one run and one part of the data after each round."""
+    """Stores arrays of one run and one partition after each round."""
 
     def load(self, name: str) -> Mapping[str, Array]:
         """Load the arrays of the newest earlier round; empty if there are none."""

@@ -57,11 +57,11 @@ class SimulatedGrid(BaseGrid):
 
     def push_messages(self, messages: Iterable[Message]) -> Iterable[str]:
         """Not possible, because simulated rounds do not overlap."""
-        raise ConfigError("expected a call of send_and_receive, because simulated rounds do not overlap")
+        raise ConfigError("simulated rounds do not overlap: use send_and_receive")
 
     def pull_messages(self, message_ids: Iterable[str]) -> Iterable[Message]:
         """Not possible, because simulated rounds do not overlap."""
-        raise ConfigError("expected a call of send_and_receive, because simulated rounds do not overlap")
+        raise ConfigError("simulated rounds do not overlap: use send_and_receive")
 
     def send_and_receive(self, messages: Iterable[Message], *, timeout: float | None = None) -> Iterable[Message]:
         """Simulate the clients. Iterate over the result to get their replies."""
@@ -95,8 +95,8 @@ class SimulatedGrid(BaseGrid):
             available = population.list_available(next_s)
         if not available:
             raise NotEnoughWorkersError(
-                f"expected {self._min_clients} clients after {clock.now_s:g} s of simulated time, but none are "
-                "available, and none will come: change `online` or the trace in the population file"
+                f"no client is available after {clock.now_s:g} s of simulated time, and none will come: "
+                "change `online` or the trace in the population file"
             )
 
     def _evaluate(self, messages: list[Message]) -> Iterator[Message]:

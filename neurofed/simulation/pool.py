@@ -170,7 +170,7 @@ def _receive_bytes(connection: Connection) -> bytes:
 
 def _create_killed_error() -> RunFailedError:
     return RunFailedError(
-        "expected all processes of the simulation to run, got one that was killed, possibly because memory was full: "
+        "a process of the simulation was killed, possibly because memory was full: "
         "continue the run with --resume and fewer --processes"
     )
 

@@ -223,4 +223,4 @@ def _read_number(table: Mapping[str, Any], name: str, default: float) -> float:
 def _require_known(table: Mapping[str, Any], names: Sequence[str]) -> None:
     for name in table:
         if name not in names:
-            raise ConfigError(f"population: unknown entry {name!r}: expected one of {', '.join(names)}")
+            raise ConfigError(f"population: unknown entry {name!r}: choose from {', '.join(names)}")

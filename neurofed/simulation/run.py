@@ -107,11 +107,9 @@ def resume(folder: Path, data: LocalData | None = None) -> tuple[Run, Simulation
     try:
         options = SimulationOptions(**json.loads((folder / SIMULATION_FILE).read_text())["plan"])
     except FileNotFoundError:
-        raise RunNotFoundError(f"expected a simulated run in {folder}, got no {SIMULATION_FILE}") from None
+        raise RunNotFoundError(f"no simulated run in {folder}: {SIMULATION_FILE} is missing") from None
     except (OSError, ValueError, KeyError, TypeError) as error:
-        raise DataError(
-            f"{folder / SIMULATION_FILE}: expected a file of `neurofed simulate`, got an error: {error}"
-        ) from None
+        raise DataError(f"cannot read {folder / SIMULATION_FILE}: {error}") from None
     run = Run(folder, data.tests if data else {})
     try:
         require_same_data(run.snapshot.spec, data.name if data else "")
@@ -250,7 +248,7 @@ def _describe_data(run: RunSpec, data: LocalData, clients: Iterable[Client]) -> 
         if not participants.include(owner):
             kinds, folder = " or ".join(participants.kinds), data.folder / owner.name
             raise ConfigError(
-                f"--data: expected {kinds} in {folder}, got none: each client needs a folder, which "
+                f"--data: no {kinds} in {folder}: each client needs a folder, which "
                 f"`neurofed data split FOLDER PARTS --workers {len(owners)}` can create"
             )
     return [agree_on_data(run, owners), *(RunNoted(text=text) for text in advise_on_data(run, owners))]

@@ -58,15 +58,16 @@ def check(response: fleet_pb2.JoinResponse) -> None:
     """
     if not OLDEST <= response.protocol <= NEWEST:
         raise VersionMismatchError(
-            f"expected an aggregator that chooses protocol {_format_range(OLDEST, NEWEST)} (this worker is neurofed "
-            f"{__version__}), got protocol {response.protocol} of neurofed {response.version[:_MAX_CHARS]!r}"
+            f"the aggregator (neurofed {response.version[:_MAX_CHARS]!r}) chose protocol {response.protocol}, but this "
+            f"worker (neurofed {__version__}) supports {_format_range(OLDEST, NEWEST)}: install the same version"
         )
 
 
-def _create_mismatch_error(request: fleet_pb2.JoinRequest, expected: str, got: str) -> VersionMismatchError:
+def _create_mismatch_error(request: fleet_pb2.JoinRequest, needed: str, offered: str) -> VersionMismatchError:
     return VersionMismatchError(
-        f"expected a worker with {expected} (the aggregator is neurofed {__version__}), got {got} of neurofed "
-        f"{request.version[:_MAX_CHARS]!r}: install neurofed=={__version__} on the worker, or update the aggregator"
+        f"the aggregator (neurofed {__version__}) needs {needed}, but the worker (neurofed "
+        f"{request.version[:_MAX_CHARS]!r}) has {offered}: install neurofed=={__version__} on the worker, or update "
+        "the aggregator"
     )
 
 

@@ -55,8 +55,8 @@ def compute_noise(target: float, rounds: int, delta: float, spent: float = 0.0) 
     noise *= 1 + 1e-9  # the result of the bisection can be slightly too small
     if noise > MAX_NOISE:
         raise ConfigError(
-            f"privacy.epsilon: expected a value that needs noise of at most {MAX_NOISE:g}, got {target:g}, which needs "
-            f"{noise:.3g} for {rounds} rounds at delta {delta:g}: use fewer rounds, or a higher epsilon"
+            f"privacy.epsilon: {target:g} needs noise {noise:.3g} for {rounds} rounds at delta {delta:g}, more than "
+            f"the limit of {MAX_NOISE:g}: use fewer rounds, or a higher epsilon"
         )
     return noise
 
@@ -70,7 +70,5 @@ def _import_library() -> Any:
     try:
         import dp_accounting
     except ImportError as error:
-        raise ConfigError(
-            f"expected the extra `privacy` to be installed, got an error: {error}: pip install 'neurofed[privacy]'"
-        ) from None
+        raise ConfigError(f"differential privacy needs an extra ({error}): pip install 'neurofed[privacy]'") from None
     return dp_accounting

@@ -111,9 +111,7 @@ def calibrate_noise(settings: DPSettings, rounds: int, workers: int, spent: floa
             "a larger value would allow to reveal one worker completely"
         )
     if not settings.noise and not settings.epsilon:
-        raise ConfigError(
-            "privacy: expected privacy.noise or privacy.epsilon, got neither: set one, such as --set privacy.epsilon=8"
-        )
+        raise ConfigError("set privacy.noise or privacy.epsilon, for example with --set privacy.epsilon=8")
     if 0 < settings.noise < accountant.MIN_NOISE:
         raise ConfigError(f"privacy.noise: expected 0, or at least {accountant.MIN_NOISE:g}, got {settings.noise:g}")
     if not settings.noise:
@@ -125,8 +123,8 @@ def calibrate_noise(settings: DPSettings, rounds: int, workers: int, spent: floa
         min_noise = accountant.compute_noise(settings.epsilon, rounds, settings.delta, spent)
         fewer = f"use at most {max_rounds} rounds, or " if max_rounds else ""
         raise ConfigError(
-            f"privacy.epsilon: expected at most {settings.epsilon:g} at delta {settings.delta:g}, got {cost:.3g} after "
-            f"{rounds} rounds with noise {settings.noise:g}: {fewer}set privacy.noise to {min_noise:.4g}"
+            f"privacy.epsilon: {rounds} rounds with noise {settings.noise:g} spend {cost:.3g} at delta "
+            f"{settings.delta:g}, more than {settings.epsilon:g}: {fewer}set privacy.noise to {min_noise:.4g}"
         )
     if isinstance(settings, AdaptiveDPSettings):
         split_noise(settings, workers)
@@ -207,9 +205,7 @@ def _init(settings: DPSettings, model: Model, workers: int, memory: Memory = NOT
     clip = float(memory.get(CLIP_KEY, np.float64(settings.clip)))
     sum_noise, _ = split_noise(settings, workers)
     if (workers + _MAX_NOISE_SAMPLE * sum_noise) * clip >= 2.0 ** (63 - FRACTION_BITS):
-        raise ConfigError(
-            f"privacy: expected a clipping norm whose sum fits into 64 bits, got {clip:g} for {workers} workers"
-        )
+        raise ConfigError(f"privacy.clip: with {clip:g}, the sum of {workers} workers overflows 64 bits: lower it")
     inner = {name: array for name, array in memory.items() if name not in (ROUNDS_KEY, CLIP_KEY)}
     # In alphabetical order, because noise and norms depend on the order, which differs in a checkpoint.
     sums = {name: np.zeros(array.size, np.int64) for name, array in sorted(select_float_tensors(model).items())}
@@ -219,10 +215,10 @@ def _init(settings: DPSettings, model: Model, workers: int, memory: Memory = NOT
 def _add(state: DPRoundState, update: Update) -> DPRoundState:
     require_fit(update, state.model, state.workers)
     if state.count == state.workers:
-        raise UpdateError(f"expected updates of at most {state.workers} workers, got more")
+        raise UpdateError(f"too many updates: the round takes at most {state.workers}")
     norm = math.sqrt(sum(float(np.vdot(d, d)) for _, _, d in _iterate_differences(state, update)))
     if not math.isfinite(norm):
-        raise UpdateError("expected an update with finite values, got NaN or infinity")
+        raise UpdateError("the update contains NaN or infinity")
     size = sum(array.size for array in state.sums.values())
     limit = state.clip * (1 - _NORM_MARGIN) - math.sqrt(size) * 2.0 ** -(FRACTION_BITS + 1)
     unit = 2.0**FRACTION_BITS * min(1.0, limit / max(norm, limit))
@@ -244,7 +240,7 @@ def _iterate_differences(state: DPRoundState, update: Update) -> Iterator[tuple[
 
 def _finish(rule: Rule[Any], settings: DPSettings, key: bytes, state: DPRoundState) -> Model:
     if not state.count:
-        raise UpdateError("expected at least one update, got none")
+        raise UpdateError("the mean needs at least one update")
     sum_noise, count_noise = split_noise(settings, state.workers)
     noise = NoiseStream(key, _iterate_noise_inputs(state, sum_noise))
     deviation = sum_noise * state.clip * 2.0**FRACTION_BITS
@@ -270,9 +266,7 @@ def _apply_rule(rule: Rule[Any], state: DPRoundState, noisy: Model) -> Model:
     try:
         inner = rule.add(inner, Update(noisy, 1))
     except UpdateError as error:
-        raise UpdateError(
-            f"expected a valid model after adding noise, got an error: {error}: lower privacy.noise or privacy.clip"
-        ) from None
+        raise UpdateError(f"the noise makes the model invalid ({error}): lower privacy.noise or privacy.clip") from None
     model = rule.finish(inner)
     state.memory = rule.memory(inner)
     return model

@@ -40,9 +40,7 @@ def load_or_create_key(folder: Path, *, resumed: bool) -> bytes:
     path = folder / KEY_FILE
     if not path.exists():
         if resumed:
-            raise CredentialsError(
-                f"expected the key of the run's noise in {path}, got none: restore the file, or start a new run"
-            )
+            raise CredentialsError(f"the key of the run's noise, {path}, is missing: restore it, or start a new run")
         write_private(path, secrets.token_bytes(KEY_BYTES))
     key = read_secret(path, "the key of the run's noise")
     if len(key) != KEY_BYTES:

@@ -43,7 +43,7 @@ def compute_threshold(workers: int, wanted: int = 0) -> int:
             could reveal both secrets of a worker.
     """
     if workers < MIN_WORKERS:
-        raise ConfigError(f"secure aggregation: expected at least {MIN_WORKERS} workers, got {workers}")
+        raise ConfigError(f"secure aggregation needs at least {MIN_WORKERS} workers, got {workers}")
     threshold = wanted or 2 * workers // 3 + 1
     if not workers // 2 < threshold <= workers:
         raise ConfigError(f"privacy.threshold: expected {workers // 2 + 1} to {workers}, got {threshold}")
@@ -83,9 +83,7 @@ class MaskedSum:
             crypto.require_valid_public_key(key)
         others = {key for other in self._keys.values() for key in (other.sealing, other.masking)}
         if keys.sealing == keys.masking or others & {keys.sealing, keys.masking}:
-            raise UpdateError(
-                f"secure aggregation: expected unique keys of worker {worker}, got those of another worker"
-            )
+            raise UpdateError(f"secure aggregation: the keys of worker {worker} are not unique")
         self._keys[worker] = keys
 
     def add_letters(self, worker: int, letters: Table) -> None:
@@ -96,11 +94,9 @@ class MaskedSum:
         """
         self._require("letters", 1, worker, worker in self._keys and worker not in self._letters)
         if letters.keys() != self._keys.keys() - {worker}:
-            raise UpdateError(f"secure aggregation: expected letters to {len(self._keys) - 1}, got {len(letters)}")
+            raise UpdateError(f"secure aggregation: worker {worker} must send letters to {len(self._keys) - 1} others")
         if any(len(letter) != messages.SEALED_BYTES for letter in letters.values()):
-            raise UpdateError(
-                f"secure aggregation: expected letters of {messages.SEALED_BYTES} bytes, got another length"
-            )
+            raise UpdateError(f"secure aggregation: only letters of {messages.SEALED_BYTES} bytes are valid")
         self._letters[worker] = letters
 
     def add_vector(self, worker: int, vector: Array) -> None:
@@ -126,17 +122,14 @@ class MaskedSum:
         """
         self._require("shares", 3, worker, worker in self._arrived and worker not in self._shares)
         if shares.seeds.keys() != self._arrived or shares.keys.keys() != self._letters.keys() - self._arrived:
-            raise UpdateError(
-                "secure aggregation: expected shares of the seeds of workers in the sum, and of the keys of the "
-                "others, got other shares"
-            )
+            raise UpdateError(f"secure aggregation: worker {worker} sent other shares than those requested")
         for share in (*shares.seeds.values(), *shares.keys.values()):
             parse_share(share)
         self._shares[worker] = shares
 
     def _require(self, what: str, step: int, worker: int, expected: bool) -> None:
         if self._step != step or not expected:
-            raise UpdateError(f"secure aggregation: expected no {what} of worker {worker} in this step, got some")
+            raise UpdateError(f"secure aggregation: no {what} of worker {worker} can be accepted in this step")
 
     # -- data for workers; each method ends a step
 
@@ -200,18 +193,16 @@ class MaskedSum:
 
     def _finish_step(self, step: int, count: int, what: str) -> None:
         if self._step != step:
-            raise UpdateError(f"secure aggregation: expected step {step + 1}, got step {self._step + 1}")
+            raise UpdateError(f"secure aggregation: step {step + 1} is out of order; this is step {self._step + 1}")
         if count < self._threshold:
-            problem = f"secure aggregation: expected at least {self._threshold} workers, but only {count} {what}"
+            problem = f"secure aggregation needs at least {self._threshold} workers, but only {count} {what}"
             raise create_quorum_error(problem, self._failures, "privacy.threshold")
         self._step += 1
 
 
 def _require_correct_shares(correct: bool, worker: int) -> None:
     if not correct:
-        raise UpdateError(
-            f"secure aggregation: expected correct shares of worker {worker}'s secret, got false ones from some worker"
-        )
+        raise UpdateError(f"secure aggregation: some worker sent false shares of worker {worker}'s secret")
 
 
 def compute_mean(total: Words, model: Model, workers: int) -> tuple[Model, int]:
@@ -232,9 +223,7 @@ def compute_mean(total: Words, model: Model, workers: int) -> tuple[Model, int]:
     for name, tensor in sorted(select_float_tensors(model).items()):
         tensor_sums, limit = sums[start : start + tensor.size], int(value_limit(name))
         if max(int(tensor_sums.max(initial=0)), -int(tensor_sums.min(initial=0))) > (limit << FRACTION_BITS) * examples:
-            raise UpdateError(
-                f"secure aggregation: expected mean values of at most {limit}, got larger ones: an update was wrong"
-            )
+            raise UpdateError(f"secure aggregation: an update was wrong, as the mean has values above {limit}")
         mean = tensor_sums.astype(np.float64)
         mean *= 2.0**-FRACTION_BITS / examples
         result[name] = mean.astype(tensor.dtype).reshape(tensor.shape)

@@ -48,10 +48,10 @@ class NormScreen:
         distance = _compute_distance(model, update)
         limit = LIMIT_FACTOR * (self.typical_distance or _compute_distance(model, {}))
         if not math.isfinite(distance):
-            raise UpdateError("expected finite values, got NaN or infinity")
+            raise UpdateError("the update contains NaN or infinity")
         if limit and distance > limit:
             raise UpdateError(
-                f"expected an update that differs from the global model by at most {limit:.3g}, got {distance:.3g}: "
+                f"the update differs from the global model by {distance:.3g}, more than the limit of {limit:.3g}: "
                 "use --local-steps if this worker has far more data than the others"
             )
         return distance

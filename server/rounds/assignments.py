@@ -65,14 +65,14 @@ class TaskAssigner:
     """Makes tasks for workers, and keeps track of the open ones.
 
     Args:
-        partitions: assigns parts of the data to workers.
+        partitions: assigns partitions to workers.
         quarantine: the workers that get no tasks.
         exchange: encodes models.
         selector: selects the workers of each round. None selects all.
         scale_work: whether workers with slow chips do fewer training steps.
 
     Attributes:
-        partitions: assigns parts of the data to workers.
+        partitions: assigns partitions to workers.
         assigned_nodes: the nodes that have got a task in this round.
         state_rounds: for each worker, the last round whose update is part of the model. Its next task starts from its
             state after that round. So an update that was lost, withdrawn or refused leaves no trace on the worker.
@@ -99,7 +99,7 @@ class TaskAssigner:
 
     @property
     def state(self) -> dict[str, Any]:
-        """The state for the checkpoint: the workers' parts and speeds, and the state of the selector."""
+        """The state for the checkpoint: the workers' partitions and speeds, and the state of the selector."""
         return {
             "parts": self.partitions.by_worker,
             "state-rounds": dict(self.state_rounds),
@@ -124,10 +124,10 @@ class TaskAssigner:
         self.assigned_nodes.clear()
 
     def assign_partitions(self, grid: Grid) -> tuple[dict[str, int], dict[str, int]]:
-        """Find the connected workers, and assign parts of the data.
+        """Find the connected workers, and assign partitions.
 
         Returns:
-            The node of each connected worker, and the part of each worker that can train. Both are by worker name.
+            The node of each connected worker, and the partition of each worker that can train. Both are by worker name.
         """
         nodes = {node.name or f"node-{node.node_id}": node.node_id for node in grid.get_nodes()}
         self._names.update({node_id: name for name, node_id in nodes.items()})
@@ -155,7 +155,7 @@ class TaskAssigner:
     def create_training_tasks(
         self, content: TaskContent, grid: Grid, allowed_nodes: Container[int] | None = None
     ) -> list[Message]:
-        """Make a training task for each worker that has a part, is idle, and has got no task in this round.
+        """Make a training task for each worker that has a partition, is idle, and has got no task in this round.
 
         Args:
             content: the content of the tasks.
@@ -237,9 +237,7 @@ class TaskAssigner:
         """Withdraw the tasks whose updates would be more than `limit` rounds late in this round."""
         for node_id, task in list(self._open_tasks.items()):
             if (staleness := round_number - task.round_number) > limit:
-                grid.withdraw(
-                    [task.task_id], f"expected an update at most {limit} rounds late, it is {staleness} by now"
-                )
+                grid.withdraw([task.task_id], f"the update would be {staleness} rounds late; the limit is {limit}")
                 del self._open_tasks[node_id]
 
     def withdraw_all(self, grid: AsyncGrid) -> None:

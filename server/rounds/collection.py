@@ -162,7 +162,7 @@ class UpdateCollector:
     def _finish(self, total: _RoundTotal, current: RoundInputs) -> RoundResult:
         quorum = self._assigner.count_needed_updates(current.quorum)
         if total.count < quorum:
-            problem = f"round {current.round_number}: expected updates of at least {quorum} workers, got {total.count}"
+            problem = f"round {current.round_number} needs {quorum} updates, but has {total.count}"
             raise create_quorum_error(problem, total.failures)
         self.screen.record_distances(total.distances)
         model = self._rule.finish(total.state)

@@ -31,7 +31,7 @@ SENT_PREFIX = "sent/"
 _UNSENT_ROUND = -2
 """The round of a sent model that no worker has. It differs from the -1 of a worker that has lost its model."""
 _RANDOM_STREAM = 7001
-"""Part of the seed of the aggregator's random numbers. Workers have the number of their part in this place."""
+"""Part of the seed of the aggregator's random numbers. Workers have the number of their partition in this place."""
 
 
 class DownloadEncoder:

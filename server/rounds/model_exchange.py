@@ -122,7 +122,7 @@ class ModelExchange:
         if self._codecs.plain:
             return update
         if list(update.model) != [UPDATE]:
-            raise UpdateError(f"expected an encoded {UPDATE!r}, got {len(update.model)} tensors")
+            raise UpdateError(f"the update has {len(update.model)} tensors, but is not encoded with the run's codec")
         codec = self._codecs.up
         change = read(codec, update.model[UPDATE], base, start_round)
         if codec.turns > 1:  # no other worker sends these elements, so the mean would make them too small
@@ -184,10 +184,10 @@ def read_update(records: Any, extra_records: Iterable[str]) -> tuple[Update, Map
         raise UpdateError(str(error)) from error
     arrays, metric_records = flower.array_records(records), list(flower.metric_records(records).values())
     if missing := [name for name in extra_records if name not in arrays]:
-        raise UpdateError(f"expected an array record {missing[0]!r} beside the model, got none")
+        raise UpdateError(f"the reply lacks the array record {missing[0]!r}")
     extra = {k: v for name in extra_records for k, v in flower.to_numpy(arrays.pop(name)).items()}
     if len(arrays) != 1 or len(metric_records) != 1:
-        raise UpdateError(f"expected one array and one metric record, got {len(arrays)} and {len(metric_records)}")
+        raise UpdateError(f"the reply has {len(arrays)} array and {len(metric_records)} metric records, not one each")
     examples = metric_records[0].get(metrics.NUM_EXAMPLES)
     if not isinstance(examples, int):
         raise UpdateError(f"expected a whole number {metrics.NUM_EXAMPLES!r}, got {examples!r}")

@@ -58,7 +58,7 @@ def _write(samples: Sequence[Sample], round_number: int, folder: Path) -> list[m
     for index, sample in enumerate(samples):
         suffix, content = encoded(sample.picture)
         if len(content) > MAX_PICTURE_BYTES:
-            _LOG.warning("skipped a sample: expected at most %d bytes, got %d", MAX_PICTURE_BYTES, len(content))
+            _LOG.warning("skipped a sample of %d bytes; the limit is %d", len(content), MAX_PICTURE_BYTES)
             continue
         file = f"{SAMPLES_FOLDER}/{round_number:06}-{index}.{suffix}"
         write_atomically(folder / file, content)

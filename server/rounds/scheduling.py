@@ -14,18 +14,18 @@ from neurofed import metrics
 
 
 class FixedPartitions:
-    """Assigns the parts of a workload's data set.
+    """Assigns the partitions of a workload's data set.
 
-    A worker keeps its part while it is connected at the start of each round. If all parts are taken, a new worker is in
-    standby. If a worker is away, a worker in standby gets its part. When the first worker returns, it is in standby.
+    A worker keeps its partition while it is connected at the start of each round. If all partitions are taken, a new
+    worker is in standby. It gets the partition of a worker that is away, which is in standby when it returns.
 
     The result depends only on the connected workers and the previous assignment.
 
     Args:
-        count: the number of parts.
+        count: the number of partitions.
 
     Attributes:
-        by_worker: the part of each worker, by name. A resumed run restores it from its checkpoint.
+        by_worker: the partition of each worker, by name. A resumed run restores it from its checkpoint.
     """
 
     def __init__(self, count: int) -> None:
@@ -33,13 +33,13 @@ class FixedPartitions:
         self.by_worker: dict[str, int] = {}
 
     def assign(self, connected: Iterable[str]) -> dict[str, int]:
-        """Assign parts to the connected workers.
+        """Assign partitions to the connected workers.
 
         Args:
             connected: the unique names of the connected workers, without those in quarantine.
 
         Returns:
-            The part of each worker, by name. Workers in standby are not included.
+            The partition of each worker, by name. Workers in standby are not included.
         """
         connected = dict.fromkeys(sorted(connected))  # a dictionary, because look-ups in a list of thousands are slow
         free = sorted(set(range(self.count)) - set(self.by_worker.values()))

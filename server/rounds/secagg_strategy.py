@@ -99,7 +99,7 @@ class SecAggStrategy(RuleStrategy):
         """Remove the masks from the sum. Returns the mean and the number of examples."""
         arrived = self._sum.finish_vectors()
         if count < self._policy.quorum:
-            problem = f"round {round_number}: expected updates of at least {self._policy.quorum} workers, got {count}"
+            problem = f"round {round_number} needs {self._policy.quorum} updates, but has {count}"
             raise create_quorum_error(problem, self._failures)
         table = messages.pack(dict.fromkeys(arrived, b""))
         self._query(round_number, messages.SHARES, arrived, {messages.ARRIVED: table}, self._add_shares)
@@ -135,7 +135,9 @@ class SecAggStrategy(RuleStrategy):
     def _add_masked(self, node_id: int, records: RecordDict) -> None:
         arrays = [flower.to_numpy(record) for record in flower.array_records(records).values()]
         if [list(tensor) for tensor in arrays] != [[messages.MASKED]]:
-            raise UpdateError(f"expected one array {messages.MASKED!r}, got {[sorted(tensor) for tensor in arrays]}")
+            raise UpdateError(
+                f"the reply must have only the array {messages.MASKED!r}, not {list(map(sorted, arrays))}"
+            )
         self._sum.add_vector(node_id, arrays[0][messages.MASKED])
 
     def _add_shares(self, node_id: int, records: RecordDict) -> None:
@@ -162,7 +164,7 @@ class SecAggStrategy(RuleStrategy):
 def _read_bytes(records: RecordDict, name: str) -> bytes:
     found = [record.get(name) for record in flower.config_records(records).values()]
     if len(found) != 1 or not isinstance(found[0], bytes):
-        raise UpdateError(f"expected one configuration record with bytes {name!r}")
+        raise UpdateError(f"the reply needs exactly one configuration record, with the bytes {name!r}")
     return found[0]
 
 

@@ -148,8 +148,8 @@ def select_by_energy(
     within_budget = [name for name in spent if not settings.budget_j or after[name] <= settings.budget_j]
     if not within_budget:
         raise NotEnoughWorkersError(
-            f"round {round_number}: expected a worker that can do another task within {settings.budget_j:g} J, got "
-            f"none of {len(candidates)}: what is trained so far is kept; a higher selection.budget_j trains longer"
+            f"round {round_number}: none of the {len(candidates)} workers can do another task within the budget of "
+            f"{settings.budget_j:g} J. The model so far is kept; raise selection.budget_j to train longer"
         )
     return sorted(within_budget, key=spent.__getitem__)[:count]
 
@@ -258,7 +258,7 @@ class WorkerSelector:
     Args:
         selection: the way to select workers.
         seed: the seed of the run.
-        sizes: the number of examples of each part of the data. In a run on private data, that of each worker by name.
+        sizes: the number of examples of each partition. In a run on private data, that of each worker by name.
         min_workers: the smallest number of workers to select, whatever the fraction. A round needs as many updates.
 
     Attributes:
@@ -277,7 +277,7 @@ class WorkerSelector:
 
         Args:
             round_number: the round, from 1.
-            partitions: the workers that can be selected, with the part of each.
+            partitions: the workers that can be selected, with the partition of each.
         """
         if self._chosen[0] == round_number:
             return self._chosen[1]

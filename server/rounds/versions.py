@@ -54,11 +54,11 @@ def roll_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = F
     stored = load_versions(store)
     if model_round not in stored:
         known = ", ".join(map(str, stored)) or "none"
-        raise CheckpointError(f"expected a round whose model is stored ({known}), got {model_round}")
+        raise CheckpointError(f"the model of round {model_round} is not stored; stored rounds: {known}")
     newest, chosen = next(iter(stored.values())), stored[model_round]
     if newest is chosen:
         return
-    # The workers still have the newest model, and the parts of the data that belong to the newest round
+    # The workers still have the newest model, and the partitions that belong to the newest round
     sent = {name: array for name, array in newest.memory.items() if name.startswith(SENT_PREFIX)}
     older = {name: array for name, array in chosen.memory.items() if not name.startswith(SENT_PREFIX)}
     memory = newest.memory if keep_memory else {**roll_back_memory(older, newest.memory), **sent}

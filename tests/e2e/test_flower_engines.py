@@ -79,7 +79,7 @@ def test_a_node_brings_a_folder_of_its_own_and_one_without_ends_no_run(tmp_path:
     assert (report["state"], report["reason"]) == ("completed", "")
     (only,) = report["rounds"]
     lacking, having = sorted(only["workers"], key=lambda worker: worker["held_out"] or 0)
-    assert "expected data 'camera' on this worker, got none" in lacking["reason"]
+    assert "this worker has no data named 'camera'" in lacking["reason"]
     assert having["metrics"]["own/examples"] + having["held_out"] == 50
     assert only["updates"] == 1
     assert only["accuracy"] == having["scores"]["accuracy"]

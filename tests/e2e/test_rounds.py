@@ -99,7 +99,7 @@ def test_an_update_that_is_too_late_is_dropped_and_its_worker_goes_on(federation
     assert _end(federation) == (0, "")
     (first, *_) = _of(federation, "task_withdrawn")
     assert (first.worker, first.round) == ("worker-2", 1)
-    assert first.reason == "expected an update at most 1 rounds late, it is 2 by now"
+    assert first.reason == "the update would be 2 rounds late; the limit is 1"
 
 
 def test_overlapping_rounds_go_on_after_the_aggregator_was_killed(federation: Any) -> None:

@@ -98,7 +98,7 @@ def test_a_group_does_no_task_of_a_run_that_takes_no_sums(federation: Any) -> No
     assert _submit(federation, "--strategy", "fedavg").returncode == 0
     assert federation.wait_for("r", "run_finished").run_finished.exit_code == 31
     failed = federation.events("r", "task_failed")
-    assert "expected 'tree'" in failed[0].task_failed.reason
+    assert "needs --strategy tree" in failed[0].task_failed.reason
 
 
 def test_a_tree_is_not_asked_for_what_needs_each_update(federation: Any) -> None:

@@ -94,10 +94,7 @@ class ReplayMemory:
 
     def _require_fit(self, inputs: Tensor, target: Tensor) -> None:
         if self._capacity > (max_examples := MAX_BYTES // (inputs.nbytes + target.nbytes)):
-            raise PrivateError(
-                f"replay: expected at most {max_examples} examples, which fill {MAX_BYTES >> 20} MiB, "
-                f"got {self._capacity}"
-            )
+            raise PrivateError(f"--replay {self._capacity} exceeds {MAX_BYTES >> 20} MiB: use at most {max_examples}")
         first = next(iter(self._examples.values()), (inputs, target))
         if [tensor.shape for tensor in first] != [inputs.shape, target.shape]:
             raise PrivateError("--replay needs examples of one shape, but this workload has several: leave it out")

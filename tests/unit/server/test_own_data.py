@@ -69,7 +69,7 @@ def test_classes_that_the_run_names_stay():
     [
         ([("a", "bird cat"), ("b", "Bird")], "'Bird' of b and 'bird' of a"),
         ([("a", "big_cat dog"), ("b", "bigcat")], "'big_cat' of a and 'bigcat' of b"),
-        ([("a", "bird"), ("b", "bird")], "got 1"),
+        ([("a", "bird"), ("b", "bird")], "the workers have 1"),
         ([("a", ""), ("b", "")], "none reported"),
     ],
 )

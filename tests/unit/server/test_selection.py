@@ -91,7 +91,7 @@ def test_energy_asks_those_that_spent_least_within_the_budget():
     assert select_by_energy(EnergySettings(), pool, 3, 2, _rng()) == ["d", "b", "c"]
     assert select_by_energy(EnergySettings(), pool, 9, 2, _rng()) == ["d", "b", "c", "a"]
     assert select_by_energy(EnergySettings(budget_j=10.0), pool, 9, 2, _rng()) == ["d", "b", "c"]
-    with pytest.raises(NotEnoughWorkersError, match=r"round 7: .* within 2 J, got none of 1"):
+    with pytest.raises(NotEnoughWorkersError, match=r"round 7: none of the 1 workers .* budget of 2 J"):
         select_by_energy(EnergySettings(budget_j=2.0), pool[:1], 1, 7, _rng())
 
 

@@ -209,7 +209,7 @@ def test_failures_do_not_count_towards_enough():
 
 
 def test_a_round_below_its_quorum_ends_the_run():
-    with pytest.raises(NotEnoughWorkersError, match="round 1: expected updates of at least 2 workers, got 1"):
+    with pytest.raises(NotEnoughWorkersError, match="round 1 needs 2 updates, but has 1"):
         Run(FlowerGrid("abc", "!a b !c"), 1, quorum=2, enough=2)
 
 
@@ -459,7 +459,7 @@ def test_only_the_chosen_are_asked_and_half_of_those_are_a_quorum():
         list(event.workers) for event in started
     ]
     assert len({tuple(event.workers) for event in started}) > 1
-    with pytest.raises(NotEnoughWorkersError, match="at least 3 workers, got 2"):
+    with pytest.raises(NotEnoughWorkersError, match="needs 3 updates, but has 2"):
         Run(FlowerGrid("abcd", "a b !c !d"), 1, selector=_selector("uniform", least=3, fraction=1.0), quorum=3)
 
 
@@ -476,7 +476,7 @@ def test_a_resumed_run_asks_the_same_workers():
 def test_workers_are_spared_once_their_budget_is_spent():
     selector = _selector("energy", fraction=1.0, budget_j=25)
     grid = FlowerGrid("ab", "a b " * 3)
-    with pytest.raises(NotEnoughWorkersError, match=r"round 3: expected a worker .* 25 J, got none of 2"):
+    with pytest.raises(NotEnoughWorkersError, match=r"round 3: none of the 2 workers .* 25 J"):
         Run(grid, 3, selector=selector)
     assert grid.asked == [(1, "a"), (1, "b"), (2, "a"), (2, "b")]
     assert {name: seen.spent_j for name, seen in selector.stats.items()} == {"a": 20.0, "b": 20.0}

@@ -145,14 +145,14 @@ def test_a_part_without_examples_is_told_and_the_others_train(tmp_path, uneven):
     assert snapshot.state == RunState.RUN_STATE_COMPLETED, snapshot.reason
     assert [view.updates for view in snapshot.rounds] == [2, 2]
     (reason,) = {part.reason for view in snapshot.rounds for part in view.workers if part.reason}
-    assert "expected training examples in part 0 (of 3, from 0), got none" in reason
+    assert "no training examples in partition 0 (of 3)" in reason
 
 
 def test_a_run_without_any_examples_says_so(tmp_path, uneven):
     snapshot = _uneven(tmp_path / "r", seed=0)
     assert snapshot.state == RunState.RUN_STATE_FAILED
-    assert "got 0, 3 failed: " in snapshot.reason
-    assert "expected training examples" in snapshot.reason
+    assert "but has 0, 3 failed: " in snapshot.reason
+    assert "no training examples" in snapshot.reason
     assert "bring the workers back" not in snapshot.reason
 
 

@@ -59,10 +59,10 @@ def test_noise_that_keeps_to_the_target_stays_as_it_is():
 @pytest.mark.parametrize(
     ("settings", "says"),
     [
-        (DPSettings(), r"privacy\.noise or privacy\.epsilon, got neither"),
+        (DPSettings(), r"set privacy\.noise or privacy\.epsilon"),
         (
             DPSettings(noise=1.0, epsilon=8.0),
-            r"got 17\.9 after 10 rounds with noise 1: use at most 2 rounds, or .*noise to 1\.898",
+            r"10 rounds with noise 1 spend 17\.9 .* than 8: use at most 2 rounds, or .*noise to 1\.898",
         ),
         (DPSettings(noise=1e-4), r"privacy\.noise: expected 0, or at least 0\.001, got 0\.0001"),
         (DPSettings(epsilon=1e-3), r"needs .* for 10 rounds"),

@@ -143,7 +143,7 @@ def test_work_is_scaled_by_the_speeds_that_are_told_beside_the_masks():
 
 
 def test_the_quorum_holds_beside_the_threshold():
-    with pytest.raises(NotEnoughWorkersError, match="at least 5 workers, got 4"):
+    with pytest.raises(NotEnoughWorkersError, match="needs 5 updates, but has 4"):
         Run(workers(fails=[(TRAIN, 2)]), quorum=5)
 
 

@@ -215,7 +215,7 @@ def test_keys_that_are_none_or_of_another_are_refused():
     aggregator.add_keys(1, good)
     with pytest.raises(UpdateError, match="no keys of worker 1"):
         aggregator.add_keys(1, MaskedWorker(1, 2, SESSION).keys())
-    with pytest.raises(UpdateError, match="expected unique keys"):
+    with pytest.raises(UpdateError, match="are not unique"):
         aggregator.add_keys(2, good)
     with pytest.raises(UpdateError, match="public key is not valid"):
         aggregator.add_keys(2, Keys(bytes(32), good.masking, good.commitment))
@@ -239,7 +239,7 @@ def test_letters_and_vectors_that_do_not_fit_are_refused_and_the_round_goes_on()
     with pytest.raises(UpdateError, match="no vector of worker 3"):
         rounds.aggregator.add_vector(3, np.zeros(7, np.int64))
     arrived = rounds.send_vectors(letters)
-    with pytest.raises(UpdateError, match="of worker 1 in this step"):
+    with pytest.raises(UpdateError, match="of worker 1 can be accepted in this step"):
         rounds.aggregator.add_vector(1, np.zeros(7, np.int64))
     rounds.send_shares(arrived)
     assert_is_the_plain_mean(rounds.aggregator.unmask(), list(MODELS))
@@ -275,18 +275,18 @@ def test_shares_that_were_not_asked_for_are_refused():
     arrived = rounds.send_vectors(rounds.exchange_letters(rounds.exchange_keys()))
     shares = rounds.workers[1].shares(arrived)
     for wrong in (Shares(shares.keys, shares.seeds), Shares(shares.seeds, {}), Shares({}, {})):
-        with pytest.raises(UpdateError, match="expected shares of"):
+        with pytest.raises(UpdateError, match="other shares than those requested"):
             rounds.aggregator.add_shares(1, wrong)
     with pytest.raises(UpdateError, match="33 bytes"):
         rounds.aggregator.add_shares(1, Shares(shares.seeds, {5: b"short"}))
-    with pytest.raises(UpdateError, match="of worker 5 in this step"):
+    with pytest.raises(UpdateError, match="of worker 5 can be accepted in this step"):
         rounds.aggregator.add_shares(5, shares)
 
 
 def test_steps_of_the_aggregator_come_in_order():
     aggregator = MaskedSum(2, SESSION, 3)
     for early in (aggregator.finish_letters, aggregator.finish_vectors, aggregator.unmask):
-        with pytest.raises(UpdateError, match=r"expected step [234], got step 1"):
+        with pytest.raises(UpdateError, match=r"step [234] is out of order; this is step 1"):
             early()
 
 
@@ -330,10 +330,10 @@ def test_a_sum_that_cannot_be_one_of_models_is_refused():
         with pytest.raises(UpdateError, match="expected 3 to 2147483647 examples"):
             compute_mean(none, like, 3)
     none[-1], none[0] = 3, 3 * (64 << 40) + 1
-    with pytest.raises(UpdateError, match="mean values of at most 64"):
+    with pytest.raises(UpdateError, match="the mean has values above 64"):
         compute_mean(none, like, 3)
     none[0] = 2**64 - 3 * (64 << 40) - 1
-    with pytest.raises(UpdateError, match="mean values of at most 64"):
+    with pytest.raises(UpdateError, match="the mean has values above 64"):
         compute_mean(none, like, 3)
 
 
