@@ -25,7 +25,7 @@ def test_in_the_first_round_an_update_may_be_some_lengths_of_the_model_away():
     screen = NormScreen()
     assert screen.check_distance(MODEL, _moved(1.0)) == pytest.approx(1.0, rel=1e-6)
     screen.check_distance(MODEL, _moved(LIMIT_FACTOR * LENGTH * 0.99))
-    with pytest.raises(UpdateError, match=r"global model by at most 17\.3"):
+    with pytest.raises(UpdateError, match=r"more than the limit of 17\.3"):
         screen.check_distance(MODEL, _moved(LIMIT_FACTOR * LENGTH * 1.01))
 
 
@@ -52,7 +52,7 @@ def test_small_updates_of_a_trained_model_do_not_lower_the_limit_of_its_run():
 def test_what_is_not_finite_is_refused(value):
     weights = MODEL["w"].copy()
     weights[1, 2] = value
-    with pytest.raises(UpdateError, match="finite"):
+    with pytest.raises(UpdateError, match="NaN or infinity"):
         NormScreen().check_distance(MODEL, _moved(0, w=weights))
 
 

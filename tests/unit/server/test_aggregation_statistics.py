@@ -48,7 +48,7 @@ def test_relays_and_masks_give_the_same_bits():
 def test_the_largest_statistics_overflow_nowhere():
     largest = Update(model(2.0**24), 1 << 22)
     np.testing.assert_equal(of(FEDAVG, [largest] * 3), largest.model)
-    with pytest.raises(UpdateError, match="below 2\\^37"):
+    with pytest.raises(UpdateError, match=r"exceed 2\^37"):
         of(PARTIAL, [largest])
     with pytest.raises(UpdateError, match="could overflow"):
         encode_weighted(largest.model, 1, 3)

@@ -71,7 +71,7 @@ def test_both_sides_say_what_they_speak(aggregator):
 @pytest.mark.parametrize(
     ("changes", "texts"),
     [
-        ({"newest_protocol": 1, "oldest_protocol": 0}, ["protocol 2", "protocol 1 of"]),
+        ({"newest_protocol": 1, "oldest_protocol": 0}, ["protocol 2", "has protocol 1:"]),
         ({"newest_protocol": 9, "oldest_protocol": 7}, ["protocol 2", "protocol 7 to 9"]),
         ({"newest_protocol": 0, "oldest_protocol": 0}, ["protocol 0"]),
         ({"newest_protocol": 2, "oldest_protocol": 3}, ["protocol 3 to 2"]),
@@ -446,7 +446,7 @@ def test_more_than_the_budget_is_refused(aggregator, join):
     content, blob = content_of(model, num_examples=3)
     content.arrays["more"].tensors.add(name="x", dtype=1, shape=[5 << 20])
     content.array_order.append("more")
-    assert "at most" in _lie(worker, task, content, blob, size_bytes=(5 << 22) + 8).reason
+    assert "exceed the limit" in _lie(worker, task, content, blob, size_bytes=(5 << 22) + 8).reason
     content, blob = content_of({"w": np.zeros(5 << 20, np.float32)}, num_examples=3)
 
 

@@ -232,14 +232,14 @@ class OpenGrid(Grid):
 
 def test_where_rounds_overlap_who_lacks_the_model_is_asked_again_at_once():
     grid = OpenGrid({"a": 1.0, "b": 3.0}, {(2, "a")})
-    events, _ = run(grid, enough=2, max_staleness=5)
+    events, _ = run(grid, target_updates=2, max_staleness=5)
     assert grid.sent[2:5] == [(2, "a", CHANGE), (2, "b", CHANGE), (2, "a", ARRAYS)]
     assert not [e for e in events if isinstance(e, monitor_pb2.WorkerQuarantined | monitor_pb2.ResultRejected)]
 
 
 def test_who_says_so_when_the_round_is_over_is_no_liar():
     grid = OpenGrid({"a": 1.0, "b": 3.0}, {(2, "a")})
-    events, _ = run(grid, rounds=4, enough=1, max_staleness=5)
+    events, _ = run(grid, rounds=4, target_updates=1, max_staleness=5)
     assert grid.sent[2:] == [(2, "a", CHANGE), (3, "b", ARRAYS), (3, "a", ARRAYS)], "a answers in the third round"
     assert not [e for e in events if isinstance(e, monitor_pb2.WorkerQuarantined | monitor_pb2.ResultRejected)]
 
@@ -262,7 +262,7 @@ def test_numbers_that_cannot_be_unpacked_are_refused(packed):
 def test_where_workers_take_turns_an_element_moves_as_far_as_its_worker_says(workers, enough, after):
     """However many take part in the round: of ten, the first two look at the elements 1 and 2."""
     grid = Grid(dict.fromkeys(workers, 1.0), settings={"fraction": "1", "down": "fp16"}, codec="top-k")
-    assert run(grid, rounds=1, enough=enough)[1] == [after]
+    assert run(grid, rounds=1, target_updates=enough)[1] == [after]
 
 
 def test_anything_but_an_encoded_update_is_refused():

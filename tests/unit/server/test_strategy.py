@@ -184,7 +184,7 @@ class LongRound(OpenGrid):
         return super().push_messages(messages)
 
 
-@pytest.mark.parametrize("how", [{}, {"enough": 1, "max_staleness": 2}])
+@pytest.mark.parametrize("how", [{}, {"target_updates": 1, "max_staleness": 2}])
 def test_a_task_lives_as_long_as_its_round_may_take(how):
     two_days_s = 48 * 3600.0
     grid = LongRound("a", "a a")
@@ -195,7 +195,7 @@ def test_a_task_lives_as_long_as_its_round_may_take(how):
 
 def test_a_round_is_complete_with_enough_updates_and_the_rest_is_withdrawn():
     grid = FlowerGrid("abcd", "d b  a a c")
-    run = Run(grid, 2, enough=2)
+    run = Run(grid, 2, target_updates=2)
     assert run.models == [5.0, 5.0 + 2.5]
     assert grid.withdrawn == ["1/a", "1/c", "2/b", "2/d"]
     assert [list(event.workers) for event in run.of(monitor_pb2.RoundStarted)] == [list("abcd")] * 2
@@ -203,14 +203,14 @@ def test_a_round_is_complete_with_enough_updates_and_the_rest_is_withdrawn():
 
 def test_failures_do_not_count_towards_enough():
     grid = FlowerGrid("abc", "!a b !c")
-    run = Run(grid, 1, enough=2)
+    run = Run(grid, 1, target_updates=2)
     assert run.models == [2.0]
     assert grid.withdrawn == []
 
 
 def test_a_round_below_its_quorum_ends_the_run():
     with pytest.raises(NotEnoughWorkersError, match="round 1 needs 2 updates, but has 1"):
-        Run(FlowerGrid("abc", "!a b !c"), 1, quorum=2, enough=2)
+        Run(FlowerGrid("abc", "!a b !c"), 1, quorum=2, target_updates=2)
 
 
 @pytest.mark.parametrize("name", ["fedavgm", "fedadam", "fedyogi", "fedadagrad"])
@@ -229,7 +229,7 @@ def test_a_rule_remembers_from_round_to_round_and_across_a_restart(name):
 def test_a_late_update_counts_in_a_later_round_by_its_age():
     """Round 1 is the mean of 1 and 2. In round 2, c comes with 4 on top of the old model: 1.5 + 4/sqrt(2), and a."""
     grid = OpenGrid("abc", "a b  c a")
-    run = Run(grid, 2, enough=2, max_staleness=5)
+    run = Run(grid, 2, target_updates=2, max_staleness=5)
     assert run.models == pytest.approx([1.5, 2 + math.sqrt(2)], rel=1e-6)
     second = run.of(monitor_pb2.RoundAggregated)[1]
     assert second.updates == 2
@@ -238,8 +238,8 @@ def test_a_late_update_counts_in_a_later_round_by_its_age():
 
 
 def test_the_order_within_a_buffer_is_without_effect():
-    one = Run(OpenGrid("abc", "a b  c a"), 2, enough=2, max_staleness=5)
-    other = Run(OpenGrid("abc", "b a  a c"), 2, enough=2, max_staleness=5)
+    one = Run(OpenGrid("abc", "a b  c a"), 2, target_updates=2, max_staleness=5)
+    other = Run(OpenGrid("abc", "b a  a c"), 2, target_updates=2, max_staleness=5)
     assert one.models == other.models
     digests = [[e.model_sha256 for e in run.of(monitor_pb2.RoundAggregated)] for run in (one, other)]
     assert digests[0] == digests[1]
@@ -247,42 +247,42 @@ def test_the_order_within_a_buffer_is_without_effect():
 
 def test_who_is_done_gets_the_newest_model_at_once_and_none_twice():
     grid = OpenGrid("abc", "a a a b  c c a")
-    Run(grid, 2, enough=2, max_staleness=5)
+    Run(grid, 2, target_updates=2, max_staleness=5)
     assert grid.asked == [(1, "a"), (1, "b"), (1, "c"), (2, "a"), (2, "b"), (2, "c")]
     assert [(name, value) for name, _, value in grid.sent[3:]] == [("a", 1.5), ("b", 1.5), ("c", 1.5)]
 
 
 def test_a_buffer_of_all_without_late_ones_is_the_plain_mean():
     plain = Run(FlowerGrid("abc", "a b c " * 3), 3)
-    buffered = Run(OpenGrid("abc", "c b a " * 3), 3, enough=3, max_staleness=5)
+    buffered = Run(OpenGrid("abc", "c b a " * 3), 3, target_updates=3, max_staleness=5)
     assert buffered.models == plain.models
 
 
 def test_what_is_too_late_is_withdrawn_and_its_worker_gets_the_newest_model():
     grid = OpenGrid("abc", "a b  a b  a b  c a")
-    run = Run(grid, 4, enough=2, max_staleness=2)
+    run = Run(grid, 4, target_updates=2, max_staleness=2)
     assert grid.withdrawn == ["1/c", "4/b"], "c in round 4, as three rounds late; b as the run ends"
     assert [number for number, name in grid.asked if name == "c"] == [1, 4]
     assert run.models == pytest.approx([1.5, 3.0, 4.5, 4.5 + 2.5])
 
 
 def test_an_update_exactly_as_late_as_allowed_counts():
-    run = Run(OpenGrid("abc", "a b  a b  c a"), 3, enough=2, max_staleness=2)
+    run = Run(OpenGrid("abc", "a b  a b  c a"), 3, target_updates=2, max_staleness=2)
     assert run.models[2] == pytest.approx(3.0 + (4 / math.sqrt(3) + 1) / 2)
 
 
 def test_a_failed_worker_is_asked_again_with_the_next_model():
     grid = OpenGrid("abc", "!a b c  a b")
-    run = Run(grid, 2, enough=2, max_staleness=5)
+    run = Run(grid, 2, target_updates=2, max_staleness=5)
     assert [number for number, name in grid.asked if name == "a"] == [1, 2]
     assert run.models == [3.0, 4.5]
 
 
 def test_a_round_goes_on_with_its_quorum_when_nobody_is_left():
-    run = Run(OpenGrid("abc", "a !b c"), 1, enough=3, quorum=2, max_staleness=5)
+    run = Run(OpenGrid("abc", "a !b c"), 1, target_updates=3, quorum=2, max_staleness=5)
     assert run.models == [2.5]
     with pytest.raises(NotEnoughWorkersError):
-        Run(OpenGrid("abc", "a !b !c"), 1, enough=3, quorum=2, max_staleness=5)
+        Run(OpenGrid("abc", "a !b !c"), 1, target_updates=3, quorum=2, max_staleness=5)
 
 
 def test_a_worker_that_comes_within_a_round_is_asked_at_the_next_reply():
@@ -293,14 +293,14 @@ def test_a_worker_that_comes_within_a_round_is_asked_at_the_next_reply():
             return reply
 
     grid = Growing("ab", "a b c")
-    run = Run(grid, 1, enough=3, max_staleness=5, partitions=3)
+    run = Run(grid, 1, target_updates=3, max_staleness=5, partitions=3)
     assert grid.asked == [(1, "a"), (1, "b"), (1, "c")]
     assert run.models == pytest.approx([7 / 3])
 
 
 def test_nothing_is_under_way_once_the_rounds_end():
     grid = OpenGrid("abc", "a b")
-    Run(grid, 1, enough=2, max_staleness=5)
+    Run(grid, 1, target_updates=2, max_staleness=5)
     assert grid.withdrawn == ["1/c"]
     grid = OpenGrid("abc", "a b")
 
@@ -308,13 +308,15 @@ def test_nothing_is_under_way_once_the_rounds_end():
         raise InterruptedError
 
     with pytest.raises(InterruptedError):
-        Run(grid, 2, enough=2, max_staleness=5, after=pause)
+        Run(grid, 2, target_updates=2, max_staleness=5, after=pause)
     assert (grid.withdrawn, grid.open) == (["1/c"], {})
 
 
 def test_a_resumed_run_sends_what_was_under_way_again():
     grid = OpenGrid("abc", "c a")
-    run = Run(grid, 2, first_round=2, start=1.5, state={"parts": {"a": 0, "b": 1, "c": 2}}, enough=2, max_staleness=5)
+    run = Run(
+        grid, 2, first_round=2, start=1.5, state={"parts": {"a": 0, "b": 1, "c": 2}}, target_updates=2, max_staleness=5
+    )
     assert grid.asked == [(2, "a"), (2, "b"), (2, "c")]
     assert run.models == [1.5 + 2.5]
 
@@ -327,7 +329,7 @@ def test_a_bad_update_of_an_old_model_goes_into_quarantine_too():
                 reply.content["arrays"] = flower.to_record({"w": np.array([math.nan, 1], np.float32)})
             return reply
 
-    run = Run(Poisoned("abc", "a b  c a b"), 2, enough=2, max_staleness=5)
+    run = Run(Poisoned("abc", "a b  c a b"), 2, target_updates=2, max_staleness=5)
     assert run.models == [1.5, 3.0]
     assert [event.name for event in run.of(monitor_pb2.WorkerQuarantined)] == ["c"]
 

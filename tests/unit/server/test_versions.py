@@ -49,5 +49,5 @@ def test_the_newer_models_stay_until_they_are_old(store):
 def test_a_model_that_is_not_stored(store, tmp_path):
     with pytest.raises(CheckpointError, match=r"round 1 is not stored; stored rounds: 5, 4, 3"):
         roll_back(store, 1)
-    with pytest.raises(CheckpointError, match=r"\(none\), got 1"):
+    with pytest.raises(CheckpointError, match=r"round 1 is not stored; stored rounds: none"):
         roll_back(CheckpointStore(tmp_path / "empty"), 1)

@@ -39,7 +39,7 @@ class Scripted:
 
 def _grid(tmp_path, population, workers, **options):
     flower.set_identity(1, flower.SERVER_NODE_ID)
-    return SimulatedGrid(population, workers, ClockStore(tmp_path), SimulatedClock(), **{"needed": 1, **options})
+    return SimulatedGrid(population, workers, ClockStore(tmp_path), SimulatedClock(), **{"min_clients": 1, **options})
 
 
 def _asked(grid, number=1):
@@ -75,7 +75,7 @@ def test_bytes_take_time_on_the_clients_own_link(tmp_path):
 
 
 def test_enough_updates_are_the_first_in_simulated_time(tmp_path):
-    grid = _grid(tmp_path, Population(3, [CHIP], 0), Scripted([2.0, 1.0, 9.0]), enough=2)
+    grid = _grid(tmp_path, Population(3, [CHIP], 0), Scripted([2.0, 1.0, 9.0]), target_updates=2)
     replies = grid.send_and_receive(_asked(grid))
     first = [next(replies).metadata.src_node_id - 2 for _ in range(2)]
     replies.close()
@@ -108,7 +108,7 @@ def test_who_drops_out_is_not_played(tmp_path):
 
 def test_time_passes_until_enough_clients_are_there(tmp_path):
     data = {"period_s": 100.0, "clients": [{"online": [[10, 50]]}, {"online": [[30, 60]]}, {"online": [[55, 70]]}]}
-    grid = _grid(tmp_path, Population(3, [CHIP], 0, data), Scripted([1.0] * 3), needed=2)
+    grid = _grid(tmp_path, Population(3, [CHIP], 0, data), Scripted([1.0] * 3), min_clients=2)
     grid.await_clients()
     assert [node.name for node in grid.get_nodes()] == ["worker-0", "worker-1"]
     assert (grid.clock.now_s, grid.clock.waited_s) == (30.0, 30.0)

@@ -90,7 +90,7 @@ def test_clients_have_the_chips_of_their_groups(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("chosen", "told"), [({"buffer": 1}, "buffer"), ({"privacy": "secure-aggregation"}, "privacy")]
+    ("chosen", "told"), [({"buffer": 1}, "buffer"), ({"privacy": "secure-aggregation"}, "secure aggregation")]
 )
 def test_what_only_real_clients_do_is_refused_before_anything_is_written(tmp_path, chosen, told):
     with pytest.raises(ConfigError, match=told):

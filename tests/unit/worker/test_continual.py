@@ -129,7 +129,7 @@ def test_hours(text, hours):
 
 @pytest.mark.parametrize("text", ["night", "8", "8-25", "8-8", "24-0", "8:60-9", "1-2,"])
 def test_wrong_hours(text):
-    with pytest.raises(ConfigError, match="--hours: .* is not a time span"):
+    with pytest.raises(ConfigError, match=r"--hours: .* is not a time span"):
         TrainingHours.parse(text)
 
 

@@ -36,7 +36,7 @@ def test_the_key_is_made_once_and_only_its_owner_can_read_it(tmp_path):
 
 
 def test_a_resumed_run_without_its_key_is_refused(tmp_path):
-    with pytest.raises(CredentialsError, match="restore the file"):
+    with pytest.raises(CredentialsError, match="is missing: restore it"):
         load_or_create_key(tmp_path, resumed=True)
 
 

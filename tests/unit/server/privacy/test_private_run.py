@@ -147,7 +147,7 @@ def test_what_does_not_go_with_masks_is_refused_before_the_start(change, says):
 
 def test_an_epsilon_out_of_reach_is_refused_with_the_choices():
     pytest.importorskip("dp_accounting", reason="needs the extra `privacy`")
-    with pytest.raises(ConfigError, match="after 10 rounds with noise 1"):
+    with pytest.raises(ConfigError, match="10 rounds with noise 1 spend"):
         validation.check(run_of(noise=1.0, epsilon=2.0, rounds=10))
 
 

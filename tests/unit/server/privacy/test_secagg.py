@@ -294,7 +294,7 @@ def test_tables_that_do_not_come_out_even_are_refused():
     assert messages.unpack(messages.pack({3: b"abc", 1: b"xyz"}), 3) == {1: b"xyz", 3: b"abc"}
     assert messages.unpack(b"", 3) == {}
     for wrong in (b"x", messages.pack({1: b"abc"})[:-1], messages.pack({1: b"abc"}) * 2):
-        with pytest.raises(UpdateError, match="expected 11 bytes for each worker"):
+        with pytest.raises(UpdateError, match="must have 11 bytes for each worker"):
             messages.unpack(wrong, 3)
 
 
