@@ -25,10 +25,10 @@ from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunEntry, RunSpec, RunState
 from server.fleet.service import FleetService
 from server.rounds.initial import check_initial, store_model_file
+from server.rounds.model_distribution import ModelDistributor
 from server.rounds.versions import choose_version
 from server.runs import validation
 from server.runs.index import EVENTS_FILE, RunStore, make_entry
-from server.runs.model_distribution import ModelDistributor
 from server.runs.run import Run
 
 _LOG = logging.getLogger(__name__)
