@@ -22,7 +22,7 @@ from neurofed.link.addresses import join_address
 from neurofed.security.credentials import Credentials
 from worker.serving import MAX_BYTES
 from worker.serving.model import ModelInfo, ServedModel
-from worker.serving.requests import TOO_LARGE, Refused, answered, checked_ending
+from worker.serving.requests import TOO_LARGE, RequestError, check_ending, predict_upload
 
 _LOG = logging.getLogger(__name__)
 _MAX_CONNECTIONS: Final = 32
@@ -39,7 +39,7 @@ class _Server(ThreadingTCPServer):
 
     def __init__(self, host: str, port: int, model: ServedModel, tls: ssl.SSLContext | None) -> None:
         self.address_family = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0][0]
-        super().__init__((host, port), _Request)
+        super().__init__((host, port), _RequestHandler)
         self.model = model
         self._connections = threading.BoundedSemaphore(_MAX_CONNECTIONS)
         if tls:  # the handshake is in the connection's thread, so that a slow one does not block the others
@@ -62,22 +62,22 @@ class _Server(ThreadingTCPServer):
         _LOG.debug("a connection for predictions broke", exc_info=True)
 
 
-class _Request(BaseHTTPRequestHandler):
+class _RequestHandler(BaseHTTPRequestHandler):
     """Answers one request."""
 
     server: _Server
     protocol_version = "HTTP/1.1"
     server_version, sys_version = "neurofed", ""
     timeout = _PAUSE_S
-    _left = 0
+    _unread_bytes = 0
     """Number of bytes of the request that have not been read."""
 
     def do_GET(self) -> None:
         """Answer /health."""
-        if refused := self._wrong_route():
-            self._answer(refused.status, {"error": str(refused)})
+        if error := self._find_route_error():
+            self._answer(error.status, {"error": str(error)})
         elif model := self.server.model.in_use:
-            self._answer(HTTPStatus.OK, {"model": _named(model)})
+            self._answer(HTTPStatus.OK, {"model": _describe_model(model)})
         else:
             self._answer(HTTPStatus.SERVICE_UNAVAILABLE, {"error": self.server.model.missing_reason})
 
@@ -86,68 +86,74 @@ class _Request(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         """Answer /predict."""
         try:
-            self._answer(HTTPStatus.OK, self._prediction())
-        except Refused as refused:
-            self._answer(refused.status, {"error": str(refused)})
+            self._answer(HTTPStatus.OK, self._predict())
+        except RequestError as error:
+            self._answer(error.status, {"error": str(error)})
             self._read(None)  # else the client gets an error while it sends, and does not see the answer
 
     def handle_expect_100(self) -> bool:
         """Refuse a wrong request before its content is sent, if the client waits for that."""
         try:
-            self._checked()
-        except Refused as refused:
-            self._answer(refused.status, {"error": str(refused)})
+            self._check_request()
+        except RequestError as error:
+            self._answer(error.status, {"error": str(error)})
             return False
         return super().handle_expect_100()
 
     def log_message(self, format: str, *args: Any) -> None:
         """Log nothing, because a camera may ask often."""
 
-    def _wrong_route(self) -> Refused | None:
+    def _find_route_error(self) -> RequestError | None:
         """The refusal of an unknown path, or of a method that the path does not have."""
         methods = _METHODS.get(urlsplit(self.path).path, ())
         status = HTTPStatus.METHOD_NOT_ALLOWED if methods else HTTPStatus.NOT_FOUND
-        return None if self.command in methods else Refused(status, "expected POST /predict or GET /health")
+        return (
+            None if self.command in methods else RequestError(status, "unknown route; use POST /predict or GET /health")
+        )
 
-    def _checked(self) -> tuple[str, int]:
+    def _check_request(self) -> tuple[str, int]:
         """The ending of the file, and the number of classes to return.
 
         Raises:
-            Refused: if the request is wrong, or there is no model.
+            RequestError: if the request is wrong, or there is no model.
         """
-        if refused := self._wrong_route():
-            raise refused
+        if error := self._find_route_error():
+            raise error
         if "Origin" in self.headers:
-            raise Refused(HTTPStatus.FORBIDDEN, "expected a program, got a request from a web page")
+            raise RequestError(HTTPStatus.FORBIDDEN, "requests from web pages are not allowed")
         size = self.headers.get("Content-Length", "")
         if not size.isascii() or not size.isdecimal():
-            raise Refused(HTTPStatus.LENGTH_REQUIRED, "expected a file with a Content-Length, got none")
+            raise RequestError(HTTPStatus.LENGTH_REQUIRED, "the request has no Content-Length")
         if len(size) > len(str(MAX_BYTES)) or int(size) > MAX_BYTES:
-            raise Refused(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, TOO_LARGE)
-        self._left = int(size)
-        asked = {name: values[-1] for name, values in parse_qs(urlsplit(self.path).query).items()}
-        top, ending = asked.get("top", "1"), checked_ending(self.server.model, asked.get("ending", ""))
+            raise RequestError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, TOO_LARGE)
+        self._unread_bytes = int(size)
+        query = {name: values[-1] for name, values in parse_qs(urlsplit(self.path).query).items()}
+        top, ending = query.get("top", "1"), check_ending(self.server.model, query.get("ending", ""))
         if not top.isascii() or not top.isdecimal() or not int(top[:9]) > 0:
-            raise Refused(HTTPStatus.BAD_REQUEST, "top: expected a number of classes, such as 5")
+            raise RequestError(HTTPStatus.BAD_REQUEST, "top: expected a number of classes, such as 5")
         return ending, int(top[:9])
 
-    def _prediction(self) -> dict[str, Any]:
-        ending, top = self._checked()
-        prediction, model = answered(self.server.model, ending, self._upload)
-        return {**prediction.view(model.predictor.chip.name, top), "model": _named(model)}
+    def _predict(self) -> dict[str, Any]:
+        ending, top = self._check_request()
+        prediction, model = predict_upload(self.server.model, ending, self._upload)
+        return {**prediction.view(model.predictor.chip.name, top), "model": _describe_model(model)}
 
     def _upload(self, file: IO[bytes]) -> None:
         if self._read(file):
-            raise Refused(HTTPStatus.REQUEST_TIMEOUT, "expected the whole file within a minute")
+            raise RequestError(HTTPStatus.REQUEST_TIMEOUT, "the upload took longer than a minute")
 
     def _read(self, file: IO[bytes] | None) -> int:
         """Write the rest of the request to a file, or nowhere. Returns the number of missing bytes."""
         until_s = time.monotonic() + _UPLOAD_S
-        while self._left and time.monotonic() < until_s and (part := self.rfile.read1(min(self._left, _PART_BYTES))):
-            self._left -= len(part)
+        while (
+            self._unread_bytes
+            and time.monotonic() < until_s
+            and (part := self.rfile.read1(min(self._unread_bytes, _PART_BYTES)))
+        ):
+            self._unread_bytes -= len(part)
             if file:
                 file.write(part)
-        return self._left
+        return self._unread_bytes
 
     def _answer(self, status: HTTPStatus, content: dict[str, Any]) -> None:
         body = json.dumps(content).encode() + b"\n"
@@ -165,7 +171,7 @@ class _Request(BaseHTTPRequestHandler):
             self.wfile.write(body)
 
 
-def _named(model: ModelInfo) -> dict[str, Any]:
+def _describe_model(model: ModelInfo) -> dict[str, Any]:
     return {"run": model.run, "round": model.round_number}
 
 

@@ -19,7 +19,7 @@ from neurofed.v1.predict_pb2 import ClassScore, PredictRequest, PredictResponse
 from neurofed.v1.predict_pb2_grpc import PredictServiceServicer, add_PredictServiceServicer_to_server
 from worker.serving import GRPC_OPTIONS, MAX_BYTES, MAX_REQUESTS, http
 from worker.serving.model import ServedModel
-from worker.serving.requests import TOO_LARGE, Refused, answered, checked_ending
+from worker.serving.requests import TOO_LARGE, RequestError, check_ending, predict_upload
 
 _LOG = logging.getLogger(__name__)
 _LAST_PORT = 65535
@@ -37,10 +37,10 @@ class _PredictService(PredictServiceServicer):
         if len(content := request.content) > MAX_BYTES:
             context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_LARGE)
         try:
-            ending = checked_ending(self._model, request.ending)
-            prediction, used = answered(self._model, ending, lambda file: file.write(content))
-        except Refused as refused:
-            context.abort(_STATUS_CODES.get(refused.status, grpc.StatusCode.INVALID_ARGUMENT), str(refused))
+            ending = check_ending(self._model, request.ending)
+            prediction, used = predict_upload(self._model, ending, lambda file: file.write(content))
+        except RequestError as error:
+            context.abort(_STATUS_CODES.get(error.status, grpc.StatusCode.INVALID_ARGUMENT), str(error))
         return PredictResponse(
             classes=[ClassScore(name=name, confidence=value) for name, value in prediction.scores[: request.top or 1]],
             caption=prediction.caption,

@@ -18,7 +18,7 @@ _LOG = logging.getLogger(__name__)
 TOO_LARGE = f"the file is larger than {MAX_BYTES >> 20} MiB"
 
 
-class Refused(Exception):  # noqa: N818 (not an error of this process)
+class RequestError(Exception):
     """A request gets no prediction."""
 
     def __init__(self, status: HTTPStatus, reason: str) -> None:
@@ -26,49 +26,51 @@ class Refused(Exception):  # noqa: N818 (not an error of this process)
         self.status = status
 
 
-def checked_ending(model: ServedModel, ending: str) -> str:
+def check_ending(model: ServedModel, ending: str) -> str:
     """The ending for a request's file.
 
     Raises:
-        Refused: if there is no model, or it does not read such files.
+        RequestError: if there is no model, or it does not read such files.
     """
     if model.in_use is None:
-        raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, model.missing_reason)
+        raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, model.missing_reason)
     endings = model.in_use.predictor.reading.endings
     ending = ending.lower() or (".mp4" if ".mp4" in endings else "")
     if ending and ending not in endings:
-        raise Refused(
+        raise RequestError(
             HTTPStatus.BAD_REQUEST, f"the model cannot read this file ending; use one of {', '.join(sorted(endings))}"
         )
     return ending
 
 
-def answered(model: ServedModel, ending: str, fill: Callable[[IO[bytes]], object]) -> tuple[Prediction, ModelInfo]:
+def predict_upload(
+    model: ServedModel, ending: str, fill: Callable[[IO[bytes]], object]
+) -> tuple[Prediction, ModelInfo]:
     """The prediction of the file that `fill` writes, and the model that made it.
 
     Raises:
-        Refused: if the worker is busy, or cannot read the file.
+        RequestError: if the worker is busy, or cannot read the file.
     """
     if not model.request_slots.acquire(blocking=False):
-        raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, f"busy with {MAX_REQUESTS} files: try again soon")
+        raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, f"busy with {MAX_REQUESTS} files: try again soon")
     try:
         with tempfile.NamedTemporaryFile(prefix="neurofed-", suffix=ending) as file:
             fill(file)
             file.flush()
-            prediction, used = _predicted(model, Path(file.name))
+            prediction, used = _predict_file(model, Path(file.name))
     finally:
         model.request_slots.release()
     if prediction.error:
-        raise Refused(HTTPStatus.UNPROCESSABLE_ENTITY, prediction.error)
+        raise RequestError(HTTPStatus.UNPROCESSABLE_ENTITY, prediction.error)
     return prediction, used
 
 
-def _predicted(model: ServedModel, file: Path) -> tuple[Prediction, ModelInfo]:
+def _predict_file(model: ServedModel, file: Path) -> tuple[Prediction, ModelInfo]:
     try:
         return model.predict(file)
     except Exception as error:
         if is_shortage(error):
             reason = "the file does not fit into memory beside the training; send a smaller one"
-            raise Refused(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
+            raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
         _LOG.exception("a prediction failed")
-        raise Refused(HTTPStatus.INTERNAL_SERVER_ERROR, "the prediction failed: see the worker's log") from None
+        raise RequestError(HTTPStatus.INTERNAL_SERVER_ERROR, "the prediction failed: see the worker's log") from None

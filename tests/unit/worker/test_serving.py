@@ -110,9 +110,9 @@ def test_training_has_the_same_bits_without_predictions(board):
 @pytest.mark.parametrize(
     ("status", "reason", "request_"),
     [
-        (404, "expected POST /predict", {"path": "/etc/passwd"}),
-        (404, "expected POST /predict", {"path": "/other", "method": "GET"}),
-        (403, "from a web page", {"Origin": "http://page.example"}),
+        (404, "use POST /predict", {"path": "/etc/passwd"}),
+        (404, "use POST /predict", {"path": "/other", "method": "GET"}),
+        (403, "from web pages", {"Origin": "http://page.example"}),
         (411, "Content-Length", {"Content_Length": "many"}),
         (413, "larger than 32 MiB", {"Content_Length": str(serving.MAX_BYTES + 1)}),
         (400, "top: expected a number", {"path": "/predict?top=0"}),
