@@ -24,6 +24,7 @@ from neurofed.cli.options import (
 )
 from neurofed.errors import ConfigError, RunStateError, StorageError
 from neurofed.local_fleet import LocalData, find_devices
+from neurofed.report.data import headline
 from neurofed.storage.folders import reserve_run_id
 from neurofed.v1.monitor_pb2 import Event
 
@@ -161,8 +162,8 @@ def _print_result_and_exit(run: Run, outcome: Mapping[str, Any], as_json: bool) 
         click.echo(json.dumps({**report, "simulation": outcome}))
     else:
         last = next((view for view in reversed(snapshot.rounds) if view.metrics), None)
-        if last:
-            click.echo(f"{metrics.ACCURACY} {last.metrics.get(metrics.ACCURACY, float('nan')):.4g}, measured")
+        if last and (name := headline(snapshot)) in last.metrics:
+            click.echo(f"{name} {last.metrics[name]:.4g}, measured")
         click.echo(
             f"simulated time {outcome['now_s_modelled']:.4g} s, including {outcome['waited_s_modelled']:.4g} s without "
             f"enough clients (modelled); {outcome['dropped']} dropped out, {outcome['left']} left, "

@@ -49,7 +49,7 @@ class LocalGrid:
             flower.set_identity(1, flower.SERVER_NODE_ID)
 
 
-def _trained(folder, rounds, stop_after=0, **chosen):
+def _trained(folder, rounds, stop_after=0, grid=None, **chosen):
     """The newest checkpoint of a run in `folder`, and the grid it ran on."""
     run = spec.default_spec()
     run.preset, run.trace, run.workers, run.rounds, run.seed = "tiny", False, WORKERS, rounds, 5
@@ -57,7 +57,7 @@ def _trained(folder, rounds, stop_after=0, **chosen):
     run.settings.update(small)
     for name, value in chosen.items():
         setattr(run, name, value)
-    checkpoints, grid, left = CheckpointStore(folder / "checkpoints"), LocalGrid(folder), [stop_after]
+    checkpoints, grid, left = CheckpointStore(folder / "checkpoints"), grid or LocalGrid(folder), [stop_after]
 
     def between_rounds():
         left[0] -= 1
@@ -95,6 +95,23 @@ def test_personal_parts_are_never_sent_and_a_resumed_run_has_the_same_bits(with_
     resumed, _ = _trained(tmp_path / "cut", 3, strategy=strategy)
     assert _bits(resumed.model) == _bits(whole.model)
     assert _bits(resumed.memory) == _bits(whole.memory)
+
+
+def test_personal_parts_of_a_lost_update_are_taken_back_and_untrained_ones_never_predict(with_head, tmp_path):
+    taken = []
+
+    class Losing(LocalGrid):
+        def send_and_receive(self, messages, *, timeout=None):
+            for reply in super().send_and_receive(messages):
+                if (reply.metadata.group_id, reply.metadata.src_node_id) != ("2", 10):
+                    yield reply
+
+    grid = Losing(tmp_path)
+    grid._apps[10] = build_app(lambda *_: None, spec.DEFAULT_CHIP, taken.append)
+    _trained(tmp_path, 4, grid=grid, min_workers=1)
+    heads = [_bits({name: a for name, a in model.weights.items() if "readout" in name}) for model in taken]
+    assert [model.round_number for model in taken] == [1, 2, 3]
+    assert heads[0] == heads[1] != heads[2]
 
 
 def test_a_run_continues_from_an_older_model(tmp_path):

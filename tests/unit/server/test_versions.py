@@ -31,6 +31,11 @@ def test_a_run_goes_on_with_its_next_round_from_the_older_model(store):
     assert list(load_versions(store)) == [3, 4, 5]
 
 
+def test_a_memory_that_the_workers_share_stays_the_newest(store):
+    roll_back(store, 3, keep_memory=True)
+    assert (store.newest().model["w"][0], store.newest().memory["momentum/w"][0]) == (3, 5)
+
+
 def test_the_newer_models_stay_until_they_are_old(store):
     roll_back(store, 3)
     roll_back(store, 4)

@@ -198,3 +198,10 @@ def test_an_earlier_run_of_the_same_name_leaves_nothing(tmp_path):
     assert store.load("run", "rest", 9).round_number == 3
     store.begin("run", 200.0)
     assert store.load("run", "rest", 9) is None
+
+
+def test_states_of_refused_rounds_are_deleted_and_do_not_displace_the_accepted_one(store: StateStore) -> None:
+    store.save("r", "control", _state(1))
+    for number in range(2, 4 + KEEP_ROUNDS):
+        store.save("r", "control", _state(number), follows=1)
+        assert store.load("r", "control", number).round_number == 1

@@ -8,13 +8,15 @@ import pytest
 from support_apps import AppGrid
 
 from neurofed import metrics, spec
+from neurofed.api import trained_model
 from neurofed.errors import ConfigError, CredentialsError, UnknownSettingError
 from neurofed.events.log import EventLog
 from neurofed.report.data import report_data
 from neurofed.report.html import render_html
 from neurofed.v1 import monitor_pb2
 from server.aggregation import rule
-from server.privacy import SecAggSettings, find_protection, protect_rule
+from server.flower_runtime.app import new_run
+from server.privacy import SecAggSettings, accountant, find_protection, protect_rule
 from server.privacy.central import AdaptiveDPSettings, DPSettings
 from server.privacy.noise import KEY_FILE
 from server.rounds.checkpoint import CheckpointStore
@@ -99,6 +101,41 @@ def test_the_report_says_what_was_spent(tmp_path):
     assert report["provenance"]["privacy"] == "modelled"
     page = render_html(report)
     assert "epsilon 2.500 at delta 1.0e-06" in page
+
+
+def continued(folder, run, initial=""):
+    """A run with its event log. Returns its last epsilon, and its notes."""
+    run.initial = initial
+    logged = new_run(folder, run)
+    logged.train_with(lambda: run_app(logged.services, AppGrid(dict.fromkeys((1, 2, 3), build_app())), run, 1))
+    snapshot = logged.snapshot
+    return snapshot.rounds[-1].train_metrics.get(metrics.EPSILON), " ".join(snapshot.notes)
+
+
+def test_epsilon_carries_over_through_runs_and_model_files(tmp_path):
+    pytest.importorskip("dp_accounting", reason="needs the extra `privacy`")
+    settings = {"noise": 0.5, "clip": 0.01, "rounds": 1}
+    continued(tmp_path / "first", run_of(**settings))
+    second, notes = continued(tmp_path / "second", run_of(**settings), "first")
+    assert second == pytest.approx(accountant.compute_epsilon(0.5, 2, 1e-5))
+    assert "epsilon includes" in notes
+    (tmp_path / "elsewhere").mkdir()
+    trained_model.write(
+        trained_model.load_from_run("second", tmp_path), file := tmp_path / "elsewhere" / "m.safetensors"
+    )
+    shutil.rmtree(tmp_path / "first")
+    assert continued(tmp_path / "third", run_of(**settings), str(file))[0] == pytest.approx(
+        accountant.compute_epsilon(0.5, 3, 1e-5)
+    )
+    assert continued(tmp_path / "rest", run_of(epsilon=20, clip=0.01), "second")[0] == pytest.approx(20)
+    with pytest.raises(ConfigError, match=r"has already spent 15\.5 of 12"):
+        continued(tmp_path / "none-left", run_of(epsilon=12), "second")
+
+
+def test_a_run_says_that_its_epsilon_omits_a_training_without_noise(tmp_path):
+    pytest.importorskip("dp_accounting", reason="needs the extra `privacy`")
+    continued(tmp_path / "open", run_of("none", rounds=1))
+    assert "without noise: epsilon omits that" in continued(tmp_path / "next", run_of(noise=0.01, rounds=1), "open")[1]
 
 
 def test_two_runs_have_other_noise(tmp_path):

@@ -241,3 +241,11 @@ def test_what_the_host_computes_is_counted():
     less = frames_only.evaluate(calibrated(frames_only))
     assert scores["host-macs/training"] > 3 * scores["host-macs/inference"] > 0
     assert less["host-macs/inference"] < scores["host-macs/inference"] / 2
+
+
+def test_another_vocabulary_keeps_the_weights_of_its_words():
+    task = prepare(1)
+    model = task.build_model()
+    rows = {name for name, array in state_arrays(model).items() if array.shape[:1] == (len(task.vocabulary),)}
+    assert task.vocabulary.decode([len(task.classes) - 1]) == task.classes[-1:]
+    assert set(task.head_names(model)) == rows != set()

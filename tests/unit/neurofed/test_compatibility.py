@@ -1,0 +1,81 @@
+"""The table of options that conflict, and workers that are too old for an option."""
+
+import pytest
+
+from neurofed import spec
+from neurofed.compatibility import CONFLICTS, RunSetup, find_conflicts
+from neurofed.errors import ConfigError
+from neurofed.transport import protocol
+from neurofed.v1.control_pb2 import RunSpec
+from server.fleet.uploads import UploadReceiver
+from server.fleet.workers import Worker
+from server.runs import validation
+from server.runs.outdated import describe_outdated
+
+MASKED = {"privacy": "secure-aggregation", "data": "own"}
+
+
+def run_with(**options):
+    run = spec.default_spec()
+    run.MergeFrom(RunSpec(**options))
+    return run
+
+
+@pytest.mark.parametrize(
+    ("options", "says"),
+    [
+        ({}, ""),
+        ({"max_staleness": 3}, "no effect without --buffer"),
+        ({"warm_up": 3}, "--warm-up has no effect"),
+        ({"late_layers": 1}, "random weights"),
+        ({"late_layers": 1, "initial": "door"}, ""),
+        ({"late_layers": 1, "warm_up": 3, "rounds": 3}, "all rounds belong to --warm-up"),
+        ({"replay": 9, "rounds": 1}, "--replay has no effect"),
+        (MASKED, "--local-steps hides it"),
+        ({**MASKED, "local_steps": 4}, "no modelled cost"),
+        ({**MASKED, "local_steps": 4, "scale_work": True}, "exact time"),
+        ({"workload": "interpolation", "initial": "door"}, "anew"),
+        ({"workload": "tclsta", "settings": {"norm": "batch"}}, "workload.norm has no effect"),
+        ({"workload": "tclsta", "settings": {"norm": "batch", "model": "vgg9"}}, ""),
+    ],
+)
+def test_options_without_their_expected_effect_run_and_get_a_note(options, says):
+    run = run_with(**options)
+    assert not find_conflicts(run, RunSetup(), refused=True)
+    assert [says in note for note in find_conflicts(run, RunSetup(), refused=False)] == [True] * bool(says)
+
+
+@pytest.mark.parametrize(
+    ("options", "setup"),
+    [
+        ({"buffer": 2}, RunSetup(engine="flower")),
+        ({"buffer": 2}, RunSetup(engine="simulation")),
+        ({"every_s": 5.0}, RunSetup(engine="flower")),
+        ({"buffer": 2, "data": "own", "workload": "tclsta"}, RunSetup(test_data=False)),
+    ],
+)
+def test_what_only_some_aggregators_can_do(options, setup):
+    validation.check(run_with(**options))
+    with pytest.raises(ConfigError, match=r"^--(buffer|every-s) needs"):
+        validation.check(run_with(**options), setup=setup)
+
+
+def test_every_message_can_be_formatted():
+    assert not any("{" in row.text.format(run=run_with(), setup=RunSetup()) for row in CONFLICTS)
+
+
+@pytest.mark.parametrize(
+    ("capabilities", "options", "says"),
+    [
+        ((), {}, ""),
+        ((), {"local_steps": 2, "replay": 5}, "ignores --local-steps and ignores --replay"),
+        ((protocol.OWN_DATA,), {"local_steps": 2, "replay": 5}, ""),
+        ((protocol.OWN_DATA,), {"privacy": "secure-aggregation", "equal_weights": True}, "ignores --equal-weights"),
+        (protocol.CAPABILITIES, {**MASKED, "equal_weights": True, "max_drop": 0.1}, ""),
+    ],
+)
+def test_a_worker_that_cannot_honour_an_option_is_named(capabilities, options, says):
+    worker = Worker("door", 1, UploadReceiver("door"), version="0.1.0", capabilities=tuple(capabilities))
+    assert describe_outdated(run_with(**options), worker) == (
+        says and f"door has neurofed 0.1.0, which {says}: update it"
+    )
