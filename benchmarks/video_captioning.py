@@ -206,7 +206,7 @@ def least(rows: Sequence[Row], variant: str, names: Sequence[str]) -> float | No
     return min(values, default=None)
 
 
-def check_targets(rows: Sequence[Row]) -> list[Row]:
+def check_targets(rows: Sequence[Row], *, only_main: bool = False) -> list[Row]:
     """The targets."""
     released, tube, ways = "metrics: captions that the authors released", "graph: chain", ("forward", "backward")
     constant, others, best = (
@@ -232,12 +232,13 @@ def check_targets(rows: Sequence[Row]) -> list[Row]:
         found.append(must(f"{name} above other clips' captions", subtract(ours, mean_of(rows, others, name)), ">=", 0))
     ours, ceiling = mean_of(rows, MAIN, "cider"), mean_of(rows, best, "cider")
     share = None if ours is None or not ceiling else ours / ceiling
-    wall, caption = mean_of(rows, ROUND_ROW, "round_wall_s"), mean_of(rows, MAIN, "caption_cpu_ms")
+    found.append(must("share of the oracle template's CIDEr", share, ">=", 0.85))
+    found.append(must("caption of one clip, ms of CPU", mean_of(rows, MAIN, "caption_cpu_ms"), "<=", 150.0))
+    if only_main:
+        return found
     return [
         *found,
-        must("share of the oracle template's CIDEr", share, ">=", 0.85),
-        must("one round of 5 workers on this machine, s", wall, "<=", 20.0),
-        must("caption of one clip, ms of CPU", caption, "<=", 150.0),
+        must("one round of 5 workers on this machine, s", mean_of(rows, ROUND_ROW, "round_wall_s"), "<=", 20.0),
         must("the whole table, CPU min", sum(row["cpu_s"] for row in rows) / 60, "<=", 240.0),
     ]
 
@@ -256,7 +257,7 @@ def total(rows: Sequence[Row], variant: str, names: Sequence[str]) -> float | No
 def main() -> None:
     """Run the benchmark."""
     options = make_parser(__doc__)
-    options.add_argument("--only-main", action="store_true", help="leave out the ablations")
+    options.add_argument("--only-main", action="store_true", help="leave out the ablations, and the time of a round")
     given = options.parse_args()
     torch.set_num_threads(1)
     ledger = Ledger.open(given.keep)
@@ -280,9 +281,11 @@ def main() -> None:
                 return run(preset, seed, settings)
 
             ledger.once({"variant": name, "seed": seed}, work)
-    ledger.once({"variant": ROUND_ROW, "seed": 0}, lambda: measure_round_wall("video-captioning", preset), alone=True)
+    if not given.only_main:
+        time_round = partial(measure_round_wall, "video-captioning", preset)
+        ledger.once({"variant": ROUND_ROW, "seed": 0}, time_round, alone=True)
     rows = ledger.everything()
-    finish("video_captioning", given, seeds, summarise_scores(rows), check_targets(rows))
+    finish("video_captioning", given, seeds, summarise_scores(rows), check_targets(rows, only_main=given.only_main))
 
 
 def summarise_scores(rows: Sequence[Row]) -> list[Row]:
