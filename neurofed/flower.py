@@ -55,7 +55,7 @@ def records_to_content(records: RecordDict) -> tuple[pb.Content, Rope]:
         _write_record(content.metrics[name], metrics)
     for name, config in config_records(records).items():
         _write_record(content.configs[name], config)
-    blob = Rope.joined(ropes)
+    blob = Rope.concatenate(ropes)
     content.blob.size_bytes, content.blob.xxh3_128 = len(blob), blob.checksum()
     return content, blob
 
@@ -109,9 +109,9 @@ def config_records(records: RecordDict) -> dict[str, ConfigRecord]:
     return {name: record for name, record in records.items() if isinstance(record, ConfigRecord)}
 
 
-def pack_metrics(numbers: Numbers) -> ConfigRecord:
+def pack_metrics(metrics: Numbers) -> ConfigRecord:
     """Compress reported numbers, see `neurofed.codecs.numbers`."""
-    return ConfigRecord({NUMBERS: pack(numbers)})
+    return ConfigRecord({NUMBERS: pack(metrics)})
 
 
 def unpack_metrics(records: RecordDict) -> RecordDict:
@@ -135,8 +135,8 @@ def size_bytes(records: RecordDict) -> int:
     total, rest = 0, pb.Content()
     for record in array_records(records).values():
         total += sum(math.prod(array.shape) * np.dtype(array.dtype).itemsize for array in record.values())
-    for name, numbers in metric_records(records).items():
-        _write_record(rest.metrics[name], numbers)
+    for name, metrics in metric_records(records).items():
+        _write_record(rest.metrics[name], metrics)
     for name, config in config_records(records).items():
         _write_record(rest.configs[name], config)
     return total + rest.ByteSize()

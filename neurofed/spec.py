@@ -108,11 +108,11 @@ class ValueLimit:
     allows: Callable[[Any, int], bool]
 
 
-def _between(low: int, high: int) -> ValueLimit:
+def _limit_range(low: int, high: int) -> ValueLimit:
     return ValueLimit(f"{low} to {high}", lambda value, _: low <= value <= high)
 
 
-_COUNT_LIMIT = _between(0, MAX_ROUNDS)
+_COUNT_LIMIT = _limit_range(0, MAX_ROUNDS)
 _AT_MOST_WORKERS = ValueLimit("0 to {workers}", lambda value, workers: 0 <= value <= workers)
 _TIMEOUT_LIMIT = ValueLimit("a positive number below 1e6", lambda value, _: 0 < value < 1e6)
 
@@ -156,11 +156,11 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
     RunOption("preset", DEFAULT_PRESET, HelpSection.COMMON,
               "Named group of workload settings.", metavar="NAME"),
     RunOption("workers", DEFAULT_WORKERS, HelpSection.COMMON,
-              "Number of workers.", _between(1, MAX_WORKERS)),
+              "Number of workers.", _limit_range(1, MAX_WORKERS)),
     RunOption("rounds", 0, HelpSection.COMMON,
               "Number of rounds. Default: the preset's.", _COUNT_LIMIT),
     RunOption("seed", 0, HelpSection.COMMON,
-              "Random seed of the data, their partition and the initial model.", _between(0, 2**31 - 1)),
+              "Random seed of the data, their partition and the initial model.", _limit_range(0, 2**31 - 1)),
     RunOption("chip", DEFAULT_CHIP, HelpSection.COMMON,
               "Chip to emulate: a shipped one, the full path of a file on all workers, or '' for each worker's own.",
               ValueLimit("one chip, or an empty name for each worker's default", lambda name, _: "," not in name),
@@ -206,7 +206,7 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
 
     RunOption("new_examples", 0, HelpSection.CONTINUAL,
               "With --data: after each burst of rounds, wait until the workers have this many new examples.",
-              _between(0, 2**31 - 1), feature=_PRIVATE_DATA_FEATURE),
+              _limit_range(0, 2**31 - 1), feature=_PRIVATE_DATA_FEATURE),
     RunOption("every_s", 0.0, HelpSection.CONTINUAL,
               "Train a burst of rounds at this interval in seconds, such as 86400.",
               ValueLimit("0, or 0.1 to 1e8 seconds", lambda value, _: value == 0 or 0.1 <= value <= 1e8),

@@ -108,7 +108,7 @@ def _parse_config_table(ctx: click.Context, table: dict[str, Any], where: str) -
     command = ctx.command
     subcommands = command.list_commands(ctx) if isinstance(command, click.Group) else []
     options = {
-        word.lstrip("-").replace("_", "-"): one for one in command.params if one.expose_value for word in one.opts
+        flag.lstrip("-").replace("_", "-"): one for one in command.params if one.expose_value for flag in one.opts
     }
     found: dict[str, Any] = {}
     for key, value in table.items():

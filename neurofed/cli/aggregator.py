@@ -145,12 +145,12 @@ def monitor(
 
 def _split_target(target: tuple[str, ...], address: str) -> tuple[str, str]:
     """Address and run of `[HOST:PORT] [RUN]`. Only an address has a colon."""
-    words = list(target)
-    if words and ":" in words[0]:
-        address = words.pop(0)
-    if len(words) > 1:
+    arguments = list(target)
+    if arguments and ":" in arguments[0]:
+        address = arguments.pop(0)
+    if len(arguments) > 1:
         raise click.UsageError(f"too many arguments: {' '.join(target)}; give at most HOST:PORT and one RUN")
-    return address, words[0] if words else ""
+    return address, arguments[0] if arguments else ""
 
 
 def _print_events(client: AggregatorClient, run_id: str, give_up_after_s: float | None) -> Snapshot:
@@ -215,7 +215,7 @@ def workers(address: str, security: Security, as_json: bool) -> None:
         age, memory = units.duration(entry.heartbeat_age_s), units.data(entry.rss_bytes)
         data = "".join(f"  {format_offer(offer)}" for offer in entry.data)
         device = f"  {entry.device}" if entry.device else ""
-        what = f"{entry.chip}{device}  neurofed {entry.version}{data}"
-        click.echo(f"{entry.name:<20} {row['condition']:<11} {age:>9} ago {memory:>9}  {what}")
+        details = f"{entry.chip}{device}  neurofed {entry.version}{data}"
+        click.echo(f"{entry.name:<20} {row['condition']:<11} {age:>9} ago {memory:>9}  {details}")
     if not table:
         click.echo("no workers yet: `neurofed worker join` starts one", err=True)

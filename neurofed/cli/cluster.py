@@ -103,7 +103,7 @@ def down(name: str, volumes: bool, as_json: bool) -> None:
 def do_command(arguments: tuple[str, ...], **options: Any) -> None:
     """Run a neurofed command in the federation, such as `cluster do submit --rounds 3`."""
     federation, plan = _open_federation(**options)
-    sys.exit(federation.command(plan, list(arguments), lambda part: click.echo(part, nl=False)))
+    sys.exit(federation.command(plan, list(arguments), lambda output: click.echo(output, nl=False)))
 
 
 @cluster.command()

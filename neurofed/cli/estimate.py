@@ -27,11 +27,11 @@ def estimate(run_file: dict[str, str], as_json: bool, **options: Any) -> None:
     from worker.estimate import estimate as compute
 
     options["settings"] = merge_settings(run_file, options["settings"])
-    found = compute(to_spec(options))
+    cost = compute(to_spec(options))
     if as_json:
-        click.echo(json.dumps(asdict(found)))
+        click.echo(json.dumps(asdict(cost)))
         return
-    click.echo(f"{found.rounds} rounds of {found.workers} workers, modelled")
-    click.echo(f"traffic    {units.data(found.traffic_bytes)}, model {units.data(found.model_bytes)}")
-    click.echo(f"chip time  {units.duration(found.emulated_s)}, with the boards' links; the emulation takes longer")
-    click.echo(f"energy     {units.energy(found.energy_j)}, chips and DRAM")
+    click.echo(f"{cost.rounds} rounds of {cost.workers} workers, modelled")
+    click.echo(f"traffic    {units.data(cost.traffic_bytes)}, model {units.data(cost.model_bytes)}")
+    click.echo(f"chip time  {units.duration(cost.emulated_s)}, with the boards' links; the emulation takes longer")
+    click.echo(f"energy     {units.energy(cost.energy_j)}, chips and DRAM")

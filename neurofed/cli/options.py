@@ -108,14 +108,14 @@ def local_run_options(function: F) -> F:
     return function
 
 
-def device_option(what: str, *, several: bool = False) -> Callable[[F], F]:
+def device_option(purpose: str, *, several: bool = False) -> Callable[[F], F]:
     """`--device`: the CPU or GPU that does the real computation. Torch looks for it later.
 
     Args:
-        what: what the device is used for, for the help text.
+        purpose: what the device is used for, for the help text.
         several: whether a list of devices is allowed. The command then gets a tuple.
     """
-    text = f"Device for {what}: cpu, cuda (the first GPU), cuda:N, or auto (a GPU if there is one)."
+    text = f"Device for {purpose}: cpu, cuda (the first GPU), cuda:N, or auto (a GPU if there is one)."
 
     def convert(_ctx: click.Context, _param: click.Parameter, names: str) -> str | tuple[str, ...]:
         devices = parse_devices(names, several=several)
@@ -134,7 +134,7 @@ def log_options(function: F) -> F:
     """Level and format of the log. Both take effect at once, so the command does not get them."""
 
     @functools.wraps(function)
-    def logging(*arguments: Any, log_level: str, log_format: str, **options: Any) -> Any:
+    def command(*arguments: Any, log_level: str, log_format: str, **options: Any) -> Any:
         log.configure(log_level, log_format)
         return function(*arguments, **options)
 
@@ -148,7 +148,7 @@ def log_options(function: F) -> F:
         show_default=True,
         help="Format of the log: lines of text, or a JSON object per line.",
     )
-    return cast("F", level(kind(logging)))
+    return cast("F", level(kind(command)))
 
 
 _SECURITY_OPTIONS = (

@@ -112,8 +112,8 @@ def list_certificates(folder: Path, as_json: bool) -> None:
 
 
 def _print_certificates(pki: Pki, as_json: bool) -> None:
-    revoked = pki.revoked()
-    table = [{**_describe_certificate(peer), "revoked": peer.serial in revoked} for peer in pki.ca.issued()]
+    revoked = pki.list_revoked()
+    table = [{**_describe_certificate(peer), "revoked": peer.serial in revoked} for peer in pki.ca.list_issued()]
     if as_json:
         click.echo(json.dumps({"ca_fingerprint": pki.ca.fingerprint, "certificates": table}))
         return

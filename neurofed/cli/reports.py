@@ -104,12 +104,12 @@ def render_comparison_table(data: JsonObject) -> RenderableType:
     for name, values in data["different"].items():
         row(name, "differs", [format_setting(value) for value in values], "bold yellow")
     row(f"{data['headline']} by round", "measured", [_render_trend(run) for run in runs], "cyan")
-    for words, kind, cells in build_total_rows(data):
-        row(words, kind, cells)
+    for label, kind, cells in build_total_rows(data):
+        row(label, kind, cells)
     if data["target"]:
         row(f"all reached {format_target(data)}", "", ["" for _ in runs], "bold")
-    for words, kind, cells in build_target_rows(data):
-        row(f"  {words}", kind, cells)
+    for label, kind, cells in build_target_rows(data):
+        row(f"  {label}", kind, cells)
     return table
 
 

@@ -178,7 +178,7 @@ def join(
     """Join the aggregator at ADDRESS (HOST:PORT) and train for it."""
     if token_file is not None:
         _enrol(security, token_file, enrol_address or _increment_port(options["address"]), options["give_up_after_s"])
-    name = name or security.own_name() or _get_default_worker_name()
+    name = name or security.read_certificate_name() or _get_default_worker_name()
     from worker.app import WorkerOptions, main
 
     main(WorkerOptions(name=name, security=security, **options))

@@ -51,8 +51,8 @@ def _probe_socket(address: str) -> None:
 
 
 @contextlib.contextmanager
-def engine_errors(what: str) -> Iterator[None]:
-    """Turn errors of the container engine into an `EngineError` that begins with `what`, the attempted action.
+def engine_errors(action: str) -> Iterator[None]:
+    """Turn errors of the container engine into an `EngineError` that begins with `action`, the attempted action.
 
     Raises:
         EngineError: for any error of the engine in this context.
@@ -63,11 +63,11 @@ def engine_errors(what: str) -> Iterator[None]:
         yield
     except docker.errors.ImageNotFound as error:
         raise EngineError(
-            f"{what}: the container image is missing ({_describe_error(error)}): build it with `docker compose -f "
+            f"{action}: the container image is missing ({_describe_error(error)}): build it with `docker compose -f "
             "deploy/compose.yaml build`, or choose another with --server-image and --worker-image"
         ) from None
     except (docker.errors.DockerException, OSError) as error:
-        raise EngineError(f"{what}: the container engine reported an error: {_describe_error(error)}") from None
+        raise EngineError(f"{action}: the container engine reported an error: {_describe_error(error)}") from None
 
 
 def _describe_error(error: Exception) -> str:

@@ -87,8 +87,8 @@ class ContainerFederation:
             self._run_to_completion(plan, plan.provision())
             self._start(plan, plan.aggregator(), "aggregator")
             self._await_healthy("aggregator")
-            for number in range(1, plan.workers + 1):
-                self._start(plan, plan.worker(number), "worker")
+            for worker_number in range(1, plan.workers + 1):
+                self._start(plan, plan.worker(worker_number), "worker")
             self._await_healthy("worker")
 
     def scale(self, plan: ClusterLayout) -> None:
@@ -109,8 +109,8 @@ class ContainerFederation:
             like = dataclasses.replace(plan, worker_image=config["Image"], **_get_private_data(workers[0]))
             wanted = {**like.worker(1), "command": config["Cmd"], "mem_limit": workers[0].attrs["HostConfig"]["Memory"]}
             self._run_to_completion(plan, plan.provision())
-            for number in range(1, plan.workers + 1):
-                own = {key: like.worker(number)[key] for key in ("name", "labels")}
+            for worker_number in range(1, plan.workers + 1):
+                own = {key: like.worker(worker_number)[key] for key in ("name", "labels")}
                 self._start(plan, {**wanted, **own}, "worker")
             self._await_healthy("worker")
 
@@ -166,8 +166,8 @@ class ContainerFederation:
         with engine_errors(f"running {arguments[:1]}"):
             container = self._client.containers.run(**plan.command(arguments), network=plan.network, detach=True)
             try:
-                for part in container.logs(stream=True, follow=True):
-                    on_output(part)
+                for output in container.logs(stream=True, follow=True):
+                    on_output(output)
                 code: int = container.wait()["StatusCode"]
                 return code
             finally:

@@ -58,12 +58,12 @@ class ClusterLayout:
         """A volume's full name."""
         return f"{self.name}_{name}"
 
-    def labels(self, service: str, number: int = 1, *, one_off: bool = False) -> dict[str, str]:
+    def labels(self, service: str, container_number: int = 1, *, one_off: bool = False) -> dict[str, str]:
         """Labels to find a container."""
         return {
             PROJECT_LABEL: self.name,
             SERVICE_LABEL: service,
-            NUMBER_LABEL: str(number),
+            NUMBER_LABEL: str(container_number),
             ONE_OFF_LABEL: str(one_off),
         }
 
@@ -100,13 +100,13 @@ class ClusterLayout:
             "volumes": self._mounts({"runs": "/runs"}) | self._mounts({"aggregator-tls": "/tls"}, "ro"),
         }
 
-    def worker(self, number: int) -> dict[str, Any]:
+    def worker(self, worker_number: int) -> dict[str, Any]:
         """A worker, counted from 1."""
         folder = {"Type": "bind", "Source": self.data_folder, "Target": DATA_MOUNT, "ReadOnly": True}
         return {
-            **self._build_common_options("worker", number),
+            **self._build_common_options("worker", worker_number),
             **_LONG_RUNNING_OPTIONS,
-            "name": f"{self.name}-worker-{number}",
+            "name": f"{self.name}-worker-{worker_number}",
             "image": self.worker_image,
             "command": ["worker", "--chip", self.chip],
             "mem_limit": self.worker_memory,
@@ -131,9 +131,11 @@ class ClusterLayout:
             "volumes": self._mounts({"operator-tls": "/tls"}, "ro"),
         }
 
-    def _build_common_options(self, service: str, number: int = 1, *, one_off: bool = False) -> dict[str, Any]:
+    def _build_common_options(
+        self, service: str, container_number: int = 1, *, one_off: bool = False
+    ) -> dict[str, Any]:
         return {
-            "labels": self.labels(service, number, one_off=one_off),
+            "labels": self.labels(service, container_number, one_off=one_off),
             "read_only": True,
             "tmpfs": {"/tmp": "size=64m"},  # noqa: S108 (inside the container)
             "cap_drop": ["ALL"],

@@ -42,29 +42,28 @@ _DEFLATE_DICTIONARY = b"".join(name.encode() + b"\0" for name in _COMMON_METRIC_
 Numbers = Mapping[str, float | int]
 
 
-def pack(numbers: Numbers) -> bytes:
+def pack(table: Numbers) -> bytes:
     """Write a table.
 
     Raises:
         DataError: if it has too many names, or a name contains a zero byte.
     """
-    if len(numbers) > MAX_METRICS or any("\0" in name for name in numbers):
+    if len(table) > MAX_METRICS or any("\0" in name for name in table):
         raise DataError(
-            f"cannot pack {len(numbers)} metrics: at most {MAX_METRICS} are allowed, and no name may contain a zero "
-            "byte"
+            f"cannot pack {len(table)} metrics: at most {MAX_METRICS} are allowed, and no name may contain a zero byte"
         )
-    whole = [type(value) is int for value in numbers.values()]
+    whole = [type(value) is int for value in table.values()]
     with np.errstate(over="ignore"):
         text = b"".join(
             (
-                b"".join(name.encode() + b"\0" for name in numbers),
+                b"".join(name.encode() + b"\0" for name in table),
                 bytes(whole),
-                np.array([v for v in numbers.values() if type(v) is int], "<i8").tobytes(),
-                np.array([v for v in numbers.values() if type(v) is not int], "<f4").tobytes(),
+                np.array([v for v in table.values() if type(v) is int], "<i8").tobytes(),
+                np.array([v for v in table.values() if type(v) is not int], "<f4").tobytes(),
             )
         )
     deflate = zlib.compressobj(9, zlib.DEFLATED, _RAW_DEFLATE_WBITS, zdict=_DEFLATE_DICTIONARY)
-    return _HEADER.pack(len(numbers)) + deflate.compress(text) + deflate.flush()
+    return _HEADER.pack(len(table)) + deflate.compress(text) + deflate.flush()
 
 
 def unpack(data: bytes) -> dict[str, float | int]:

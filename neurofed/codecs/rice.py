@@ -67,9 +67,9 @@ def write_columns(columns: list[npt.NDArray[Any]]) -> Bytes:
     return np.packbits(np.stack(columns, axis=1).astype(np.uint8)) if columns else np.empty(0, np.uint8)
 
 
-def integers_to_bits(numbers: Indices, bits: int) -> list[npt.NDArray[Any]]:
+def integers_to_bits(integers: Indices, bits: int) -> list[npt.NDArray[Any]]:
     """The lowest `bits` bits of each number, as columns with the highest bit first."""
-    return [(numbers >> place) & 1 for place in reversed(range(bits))]
+    return [(integers >> place) & 1 for place in reversed(range(bits))]
 
 
 def read_columns(section: Bytes, count: int, bits: int) -> npt.NDArray[np.uint8]:
@@ -96,10 +96,10 @@ def read_columns(section: Bytes, count: int, bits: int) -> npt.NDArray[np.uint8]
 
 def bits_to_integers(bits: npt.NDArray[np.uint8]) -> Indices:
     """Numbers from their bits (N, bits), the highest bit first."""
-    numbers = np.zeros(len(bits), np.int64)
+    integers = np.zeros(len(bits), np.int64)
     for column in bits.T:
-        numbers = (numbers << 1) | column
-    return numbers
+        integers = (integers << 1) | column
+    return integers
 
 
 def gaps_to_indices(gaps: Indices) -> Indices:

@@ -72,7 +72,7 @@ def check_trust(address: str, security: Security) -> Finding:
         require_serving(address, security, timeout_s=_TIMEOUT_S)
     except NeuroFedError as error:
         return failure("trust", str(error))
-    name = security.own_name()
+    name = security.read_certificate_name()
     return ok("trust", f"the aggregator accepts {name!r}" if name else "the aggregator answers without TLS")
 
 

@@ -264,7 +264,7 @@ def _on_checkpoint_written(snapshot: Snapshot, event: monitor_pb2.CheckpointWrit
         return
     snapshot.model_round, snapshot.model_since_unix_s = event.round, snapshot.updated_unix_s
     if snapshot.HasField("burst") and snapshot.rounds:
-        scores = {part.name: part.scores for part in snapshot.rounds[-1].workers}
+        scores = {worker_round.name: worker_round.scores for worker_round in snapshot.rounds[-1].workers}
         for worker in snapshot.workers:
             worker.scores.clear()
             worker.scores.update(scores.get(worker.name, {}))
@@ -346,8 +346,8 @@ def _format_round_prefix(snapshot: Snapshot) -> str:
     return f"round {snapshot.rounds[-1].round}: " if snapshot.rounds else ""
 
 
-def _add_note(snapshot: Snapshot, what: str, reason: str = "") -> None:
-    snapshot.notes.append(one_line(f"{what}: {reason}" if reason else what))
+def _add_note(snapshot: Snapshot, text: str, reason: str = "") -> None:
+    snapshot.notes.append(one_line(f"{text}: {reason}" if reason else text))
     del snapshot.notes[:-MAX_NOTES]
 
 

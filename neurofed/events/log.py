@@ -174,9 +174,9 @@ class EventLog:
             raise TypeError(f"expected a payload of Event, got {payload.DESCRIPTOR.full_name}")
         with self._lock:
             event = Event(seq=self.seq + 1, time_unix_s=self._clock())
-            part: Message = getattr(event, field)
-            part.SetInParent()
-            part.CopyFrom(payload)
+            target: Message = getattr(event, field)
+            target.SetInParent()
+            target.CopyFrom(payload)
             try:
                 self._append(to_json_line(event).encode() + b"\n", durable=field in _SYNCED_EVENTS)
             except StorageError as error:

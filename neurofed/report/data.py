@@ -9,7 +9,12 @@ from typing import Any, Final, TypeAlias
 
 from neurofed import metrics
 from neurofed.events.summary import finite, is_finished, reduce_known, run_state_name, worker_state_name
-from neurofed.report.own_data import evaluated_by, summarize_private_data, summarize_standing_run, trained_examples
+from neurofed.report.own_data import (
+    count_trained_examples,
+    find_evaluator,
+    summarize_private_data,
+    summarize_standing_run,
+)
 from neurofed.spec import CHOICES
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound
@@ -102,14 +107,14 @@ def report_data(snapshot: Snapshot) -> JsonObject:
 
 def round_data(view: RoundView) -> JsonObject:
     """One round: the metrics of its new global model, its totals, and the part of each worker."""
-    parts = [worker_data(part) for part in view.workers]
+    worker_rounds = [worker_data(worker_round) for worker_round in view.workers]
     return {
         "round": view.round,
         **_scores_to_dict(view.metrics),
-        "evaluated_by": evaluated_by(view.metrics),
+        "evaluated_by": find_evaluator(view.metrics),
         "train_loss": _get_finite(view.train_metrics, metrics.LOSS),
-        **_compute_totals(parts, together=max),
-        "straggler": find_straggler(parts),
+        **_compute_totals(worker_rounds, together=max),
+        "straggler": find_straggler(worker_rounds),
         "wall_s": view.wall_s if is_finished(view) else None,
         "updates": view.updates,
         "privacy": _drop_non_finite(metrics.parts(view.train_metrics, metrics.PRIVACY)),
@@ -117,36 +122,42 @@ def round_data(view: RoundView) -> JsonObject:
         "spike_rate": _get_finite(view.train_metrics, metrics.SPIKE_RATE),
         "spike_rates": _drop_non_finite(metrics.parts(view.train_metrics, metrics.SPIKE_RATE)),
         "gradient_densities": _drop_non_finite(metrics.parts(view.train_metrics, metrics.GRADIENT_DENSITY)),
-        "workers": parts,
+        "workers": worker_rounds,
     }
 
 
-def worker_data(part: WorkerRound) -> JsonObject:
+def worker_data(worker_round: WorkerRound) -> JsonObject:
     """The part of one worker in a round."""
-    chip_s, link = _get_finite(part.metrics, metrics.CHIP_S), _get_finite(part.metrics, metrics.LINK_BYTES_PER_S)
-    moved_bytes, link_pj = part.bytes_up + part.bytes_down, _get_finite(part.metrics, metrics.LINK_PJ_PER_BIT)
+    chip_s, link = (
+        _get_finite(worker_round.metrics, metrics.CHIP_S),
+        _get_finite(worker_round.metrics, metrics.LINK_BYTES_PER_S),
+    )
+    moved_bytes, link_pj = (
+        worker_round.bytes_up + worker_round.bytes_down,
+        _get_finite(worker_round.metrics, metrics.LINK_PJ_PER_BIT),
+    )
     link_s = finite(moved_bytes / link) if link else None
     return {
-        "name": part.name,
-        "state": worker_state_name(part.state),
-        "reason": part.reason,
-        "step": part.step,
-        "steps": part.steps,
-        "examples": trained_examples(part),
-        "loss": _get_finite(part.metrics, metrics.LOSS),
-        "spike_rate": _get_finite(part.metrics, metrics.SPIKE_RATE),
-        "bytes_up": part.bytes_up,
-        "bytes_down": part.bytes_down,
-        "energy_j": _get_finite(part.metrics, metrics.ENERGY_J),
-        "dram_bytes": _get_finite(part.metrics, metrics.DRAM_BYTES),
-        "cycles": _get_finite(part.metrics, metrics.CYCLES),
+        "name": worker_round.name,
+        "state": worker_state_name(worker_round.state),
+        "reason": worker_round.reason,
+        "step": worker_round.step,
+        "steps": worker_round.steps,
+        "examples": count_trained_examples(worker_round),
+        "loss": _get_finite(worker_round.metrics, metrics.LOSS),
+        "spike_rate": _get_finite(worker_round.metrics, metrics.SPIKE_RATE),
+        "bytes_up": worker_round.bytes_up,
+        "bytes_down": worker_round.bytes_down,
+        "energy_j": _get_finite(worker_round.metrics, metrics.ENERGY_J),
+        "dram_bytes": _get_finite(worker_round.metrics, metrics.DRAM_BYTES),
+        "cycles": _get_finite(worker_round.metrics, metrics.CYCLES),
         "chip_s": chip_s,
         "link_s": link_s,
         "link_j": None if link_pj is None else finite(8e-12 * moved_bytes * link_pj),
         "emulated_s": None if chip_s is None or link_s is None else finite(chip_s + link_s),
-        "metrics": _drop_non_finite(part.metrics),
-        "held_out": part.held_out or None,
-        "scores": _drop_non_finite(part.scores),
+        "metrics": _drop_non_finite(worker_round.metrics),
+        "held_out": worker_round.held_out or None,
+        "scores": _drop_non_finite(worker_round.scores),
     }
 
 
@@ -167,7 +178,7 @@ def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject]) -> JsonO
     return {
         "rounds": len(finished),
         **{name: newest[name] for name in ("round", "accuracy", "loss", "metrics", "train_loss")},
-        "evaluated_by": evaluated_by(newest["metrics"]),
+        "evaluated_by": find_evaluator(newest["metrics"]),
         **_compute_totals(rounds, together=sum),
         "wall_s": reduce_known(sum, (row["wall_s"] for row in rounds)),
         "updates": sum(row["updates"] for row in rounds),
@@ -238,7 +249,7 @@ def _settings_to_dict(spec: RunSpec) -> JsonObject:
 
 def _break_down_costs(snapshot: Snapshot) -> JsonObject:
     """The costs of the run in parts."""
-    reported = [part.metrics for view in snapshot.rounds for part in view.workers]
+    reported = [worker_round.metrics for view in snapshot.rounds for worker_round in view.workers]
     return {
         "energy_by_part": _nest_paths(sum_metric_parts(reported, metrics.ENERGY_J)),
         "dram_by_class": sum_metric_parts(reported, metrics.DRAM_BYTES),
@@ -252,17 +263,20 @@ def _break_down_costs(snapshot: Snapshot) -> JsonObject:
 
 def _total_by_worker(rounds: list[JsonObject]) -> list[JsonObject]:
     """The totals of each worker over the run, by name."""
-    parts: dict[str, list[JsonObject]] = {}
+    worker_rounds: dict[str, list[JsonObject]] = {}
     for row in rounds:
-        for part in row["workers"]:
-            parts.setdefault(part["name"], []).append(part)
+        for worker_round in row["workers"]:
+            worker_rounds.setdefault(worker_round["name"], []).append(worker_round)
     return [
         {
             "name": name,
-            "loss": next((part["loss"] for part in reversed(own) if part["loss"] is not None), None),
-            **_compute_totals(own, together=sum),
+            "loss": next(
+                (worker_round["loss"] for worker_round in reversed(its_rounds) if worker_round["loss"] is not None),
+                None,
+            ),
+            **_compute_totals(its_rounds, together=sum),
         }
-        for name, own in sorted(parts.items())
+        for name, its_rounds in sorted(worker_rounds.items())
     ]
 
 
@@ -274,10 +288,10 @@ def _scores_to_dict(scores: Mapping[str, float]) -> JsonObject:
     }
 
 
-def find_straggler(parts: list[JsonObject]) -> str | None:
+def find_straggler(worker_rounds: list[JsonObject]) -> str | None:
     """The slowest worker of a round by chip time; None if there is only one."""
-    timed = [part for part in parts if part["emulated_s"] is not None]
-    return str(max(timed, key=lambda part: part["emulated_s"])["name"]) if len(timed) > 1 else None
+    timed = [worker_round for worker_round in worker_rounds if worker_round["emulated_s"] is not None]
+    return str(max(timed, key=lambda worker_round: worker_round["emulated_s"])["name"]) if len(timed) > 1 else None
 
 
 def _compute_totals(rows: Sequence[JsonObject], together: Callable[[list[float]], float]) -> JsonObject:
@@ -301,7 +315,7 @@ def sum_metric_parts(reported: Iterable[Mapping[str, float]], name: str) -> dict
     for report in reported:
         for part, value in _drop_non_finite(metrics.parts(report, name)).items():
             values.setdefault(part, []).append(value)
-    return _drop_non_finite({part: sum(own) for part, own in values.items()})
+    return _drop_non_finite({part: sum(part_values) for part, part_values in values.items()})
 
 
 def _nest_paths(flat: Mapping[str, float]) -> dict[str, dict[str, float]]:

@@ -145,11 +145,11 @@ def _log_to_mlflow(run: RecordedRun, client: Any, entities: Any, names: Mapping[
         tags |= {"neurofed.data": report["data"]["name"]}
         tags |= {"neurofed.evaluated_by": report["final"]["evaluated_by"] or ""}
     client.log_batch(run_id, tags=[entities.RunTag(key, str(value)) for key, value in tags.items()])
-    numbers = list(iterate_scalars(run))
-    for start in range(0, len(numbers), _MLFLOW_BATCH_SIZE):
+    scalars = list(iterate_scalars(run))
+    for start in range(0, len(scalars), _MLFLOW_BATCH_SIZE):
         batch = [
             entities.Metric(names[scalar.tag], scalar.value, int(1000 * scalar.time_unix_s), scalar.step)
-            for scalar in numbers[start : start + _MLFLOW_BATCH_SIZE]
+            for scalar in scalars[start : start + _MLFLOW_BATCH_SIZE]
         ]
         client.log_batch(run_id, metrics=batch)
     client.log_text(run_id, json.dumps(report, indent=1, allow_nan=False), "report.json")

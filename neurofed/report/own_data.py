@@ -16,7 +16,7 @@ EVALUATED_BY_WORKERS, EVALUATED_BY_AGGREGATOR = "workers", "aggregator"
 """Where the global model is evaluated: on the workers, with their held-out examples, or on the aggregator."""
 
 
-def evaluated_by(scores: Mapping[str, float]) -> str | None:
+def find_evaluator(scores: Mapping[str, float]) -> str | None:
     """Where the scores of a model were measured; None if there are none.
 
     Args:
@@ -52,8 +52,12 @@ def get_worker_scores(snapshot: Snapshot, name: str) -> dict[str, float]:
         name: the metric.
     """
     for view in reversed(snapshot.rounds if snapshot.HasField("data") else ()):
-        if any(part.scores for part in view.workers):
-            return {part.name: part.scores[name] for part in view.workers if name in part.scores}
+        if any(worker_round.scores for worker_round in view.workers):
+            return {
+                worker_round.name: worker_round.scores[name]
+                for worker_round in view.workers
+                if name in worker_round.scores
+            }
     return {}
 
 
@@ -70,8 +74,11 @@ def summarize_private_data(snapshot: Snapshot) -> dict[str, Any] | None:
         return None
     agreed = snapshot.data
     view = next((view for view in reversed(snapshot.rounds) if is_finished(view)), RoundView())
-    parts = {part.name: part for part in view.workers}
-    weights = {name: _get_update_weight(part, has_equal_weights(snapshot.spec)) for name, part in parts.items()}
+    worker_rounds = {worker_round.name: worker_round for worker_round in view.workers}
+    weights = {
+        name: _get_update_weight(worker_round, has_equal_weights(snapshot.spec))
+        for name, worker_round in worker_rounds.items()
+    }
     total = 0 if None in weights.values() else sum(weight or 0 for weight in weights.values())
     return {
         "name": agreed.name,
@@ -82,9 +89,9 @@ def summarize_private_data(snapshot: Snapshot) -> dict[str, Any] | None:
             {
                 "name": name,
                 "share": (weights.get(name) or 0) / total if total else None,
-                **_describe_contribution(parts.get(name, WorkerRound()), agreed.offers.get(name, 0)),
+                **_describe_contribution(worker_rounds.get(name, WorkerRound()), agreed.offers.get(name, 0)),
             }
-            for name in sorted({*agreed.offers, *parts})
+            for name in sorted({*agreed.offers, *worker_rounds})
         ],
     }
 
@@ -106,28 +113,36 @@ def summarize_standing_run(snapshot: Snapshot) -> dict[str, Any] | None:
     }
 
 
-def trained_examples(part: WorkerRound) -> int | None:
+def count_trained_examples(worker_round: WorkerRound) -> int | None:
     """The number of examples of a worker's update; None if it hides the number, as under secure aggregation."""
-    return None if part.state == WorkerState.WORKER_STATE_DONE and not part.examples else part.examples
+    return (
+        None
+        if worker_round.state == WorkerState.WORKER_STATE_DONE and not worker_round.examples
+        else worker_round.examples
+    )
 
 
-def _get_update_weight(part: WorkerRound, equal: bool) -> int | None:
+def _get_update_weight(worker_round: WorkerRound, equal: bool) -> int | None:
     """The weight of a worker's update in the model; None if it is hidden."""
-    if part.state != WorkerState.WORKER_STATE_DONE:
+    if worker_round.state != WorkerState.WORKER_STATE_DONE:
         return 0
-    return 1 if equal else trained_examples(part)
+    return 1 if equal else count_trained_examples(worker_round)
 
 
-def _describe_contribution(part: WorkerRound, offered: int) -> dict[str, Any]:
-    def reported(name: str) -> int | None:
-        value = part.metrics.get(f"{metrics.OWN}/{name}", math.nan)
+def _describe_contribution(worker_round: WorkerRound, offered: int) -> dict[str, Any]:
+    def read_count(name: str) -> int | None:
+        value = worker_round.metrics.get(f"{metrics.OWN}/{name}", math.nan)
         return int(value) if math.isfinite(value) else None
 
-    trained, held_out = reported("examples"), part.held_out or reported("held-out")
+    trained, held_out = read_count("examples"), worker_round.held_out or read_count("held-out")
     return {
         "examples": offered or None if trained is None else trained + (held_out or 0),
         "held_out": held_out,
-        "unreadable": reported("unreadable"),
-        "other_classes": reported("other-classes"),
-        "scores": {name: part.scores[name] for name in sorted(part.scores) if math.isfinite(part.scores[name])},
+        "unreadable": read_count("unreadable"),
+        "other_classes": read_count("other-classes"),
+        "scores": {
+            name: worker_round.scores[name]
+            for name in sorted(worker_round.scores)
+            if math.isfinite(worker_round.scores[name])
+        },
     }

@@ -44,9 +44,9 @@ def render_section(title: str, about: str, figures: Iterable[str], more: str = "
     drawn = "\n".join(figures)
     if not drawn and not more:
         return ""
-    what = f'<p class="what">{escape(about)}</p>' if about else ""
+    description = f'<p class="what">{escape(about)}</p>' if about else ""
     grid = f'<div class="grid2">\n{drawn}\n</div>' if drawn else ""
-    return f"<section>\n<h2>{escape(title)}</h2>\n{what}{grid}{more}\n</section>"
+    return f"<section>\n<h2>{escape(title)}</h2>\n{description}{grid}{more}\n</section>"
 
 
 def render_figure(title: str, provenance: str, body: str) -> str:

@@ -108,10 +108,10 @@ def _iterate_round_scalars(row: JsonObject) -> Iterator[tuple[str, float]]:
     for name in ("spike_rates", "gradient_densities"):
         for layer, value in row[name].items():
             yield f"{PROVENANCE[name]}/{name}/{layer}", value
-    for part in row["workers"]:
-        yield from _tag_values(part, _WORKER_SCALARS, f"workers/{part['name']}/")
-        for name, value in part["scores"].items():
-            yield f"{PROVENANCE['scores']}/workers/{part['name']}/scores/{name}", value
+    for worker in row["workers"]:
+        yield from _tag_values(worker, _WORKER_SCALARS, f"workers/{worker['name']}/")
+        for name, value in worker["scores"].items():
+            yield f"{PROVENANCE['scores']}/workers/{worker['name']}/scores/{name}", value
 
 
 def _tag_values(row: JsonObject, names: tuple[str, ...], prefix: str) -> Iterator[tuple[str, float]]:

@@ -83,7 +83,7 @@ def render_workers(report: JsonObject) -> str:
         ]
         for total in report["final"]["workers"]
     ]
-    seen = dict.fromkeys(part["state"] for row in report["rounds"] for part in row["workers"])
+    seen = dict.fromkeys(worker["state"] for row in report["rounds"] for worker in row["workers"])
     key = "".join(f"<span>{_render_state_symbol(state, '')} {escape(state)}</span>" for state in seen)
     return render_table([*head, *_COST_COLUMNS], rows) + (f'<p class="key">{key}</p>' if rows else "")
 
@@ -153,18 +153,18 @@ def render_round_details(report: JsonObject) -> str:
     head = [("worker", ""), ("state", ""), ("examples", "counted"), ("loss", "measured"), ("rate", "measured")]
     shown = []
     for row in report["rounds"]:
-        parts = [
+        worker_rows = [
             [
-                escape(part["name"]),
-                _render_state(part),
-                units.count(part["examples"]),
-                units.number(part["loss"]),
-                units.percent(part["spike_rate"]),
-                *_format_cost_cells(part),
+                escape(worker["name"]),
+                _render_state(worker),
+                units.count(worker["examples"]),
+                units.number(worker["loss"]),
+                units.percent(worker["spike_rate"]),
+                *_format_cost_cells(worker),
             ]
-            for part in row["workers"]
+            for worker in row["workers"]
         ]
-        shown.append(f"<h3>Round {row['round']}</h3>{render_table([*head, *_COST_COLUMNS], parts)}")
+        shown.append(f"<h3>Round {row['round']}</h3>{render_table([*head, *_COST_COLUMNS], worker_rows)}")
     return f"<details><summary>Every worker in every round</summary>{''.join(shown)}</details>" if shown else ""
 
 
@@ -190,10 +190,10 @@ def _format_cost_cells(row: JsonObject) -> list[str]:
 
 def _render_state_strip(report: JsonObject, name: str) -> str:
     marks = [
-        _render_state_symbol(part["state"], f"round {row['round']}: {part['state']}{_format_reason(part)}")
+        _render_state_symbol(worker["state"], f"round {row['round']}: {worker['state']}{_format_reason(worker)}")
         for row in report["rounds"]
-        for part in row["workers"]
-        if part["name"] == name
+        for worker in row["workers"]
+        if worker["name"] == name
     ]
     return f'<div class="strip">{"".join(marks)}</div>'
 
@@ -203,12 +203,12 @@ def _render_state_symbol(state: str, title: str) -> str:
     return f'<span class="w-{escape(state)}"{hint}>{_STATE_SYMBOLS.get(state, "?")}</span>'
 
 
-def _render_state(part: JsonObject) -> str:
-    return f"{_render_state_symbol(part['state'], '')} {escape(part['state'] + _format_reason(part))}"
+def _render_state(worker: JsonObject) -> str:
+    return f"{_render_state_symbol(worker['state'], '')} {escape(worker['state'] + _format_reason(worker))}"
 
 
-def _format_reason(part: JsonObject) -> str:
-    return f" ({part['reason']})" if part["reason"] else ""
+def _format_reason(worker: JsonObject) -> str:
+    return f" ({worker['reason']})" if worker["reason"] else ""
 
 
 def render_table(head: Sequence[tuple[str, str]], rows: Sequence[Sequence[str]], total: Sequence[str] = ()) -> str:

@@ -87,7 +87,9 @@ def read_letter(letter: bytes) -> tuple[bytes, bytes]:
 
 def pack(table: Table) -> bytes:
     """A table as bytes, in the order of the workers' numbers."""
-    return b"".join(number.to_bytes(_WORKER_NUMBER_BYTES) + table[number] for number in sorted(table))
+    return b"".join(
+        worker_number.to_bytes(_WORKER_NUMBER_BYTES) + table[worker_number] for worker_number in sorted(table)
+    )
 
 
 def unpack(data: bytes, entry_bytes: int) -> dict[int, bytes]:
@@ -107,6 +109,6 @@ def unpack(data: bytes, entry_bytes: int) -> dict[int, bytes]:
     return table
 
 
-def _require_length(what: str, data: bytes, expected: int) -> None:
+def _require_length(description: str, data: bytes, expected: int) -> None:
     if len(data) != expected:
-        raise UpdateError(f"secure aggregation: expected {what} of {expected} bytes, got {len(data)}")
+        raise UpdateError(f"secure aggregation: expected {description} of {expected} bytes, got {len(data)}")

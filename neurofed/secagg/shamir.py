@@ -72,8 +72,8 @@ class ShareCombiner:
             raise UpdateError(
                 f"secret sharing: the shares come from the workers {sorted(shares)} instead of {sorted(self._factors)}"
             )
-        numbers = {x: parse_share(share) for x, share in shares.items()}
-        total = sum(numbers[x] * factor for x, factor in self._factors.items()) % PRIME
+        share_values = {x: parse_share(share) for x, share in shares.items()}
+        total = sum(share_values[x] * factor for x, factor in self._factors.items()) % PRIME
         if total >> (8 * SECRET_BYTES):
             raise UpdateError("secret sharing: the shares do not belong to the same secret")
         return total.to_bytes(SECRET_BYTES)
@@ -85,13 +85,13 @@ def parse_share(share: bytes) -> int:
     Raises:
         UpdateError: if it is not a valid share.
     """
-    number = int.from_bytes(share)
-    if len(share) != SHARE_BYTES or number >= PRIME:
+    share_value = int.from_bytes(share)
+    if len(share) != SHARE_BYTES or share_value >= PRIME:
         raise UpdateError(
             f"secret sharing: a share of {len(share)} bytes is malformed: it must be a number below 2^256 + 297 in "
             f"{SHARE_BYTES} bytes"
         )
-    return number
+    return share_value
 
 
 def _lagrange_at_zero(x: int, holders: Collection[int]) -> int:

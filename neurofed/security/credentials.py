@@ -96,9 +96,9 @@ def read_certificate(path: Path) -> x509.Certificate:
     return _require_certificate(path, _read_pem(path, "a certificate"))
 
 
-def _read_pem(path: Path, what: str) -> bytes:
+def _read_pem(path: Path, description: str) -> bytes:
     """Read a PEM file, and remove a byte order mark, with which gRPC would skip the first certificate."""
-    return read_file(path, what).removeprefix(codecs.BOM_UTF8)
+    return read_file(path, description).removeprefix(codecs.BOM_UTF8)
 
 
 def _require_certificate(path: Path, pem: bytes) -> x509.Certificate:

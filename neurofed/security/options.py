@@ -78,7 +78,7 @@ class Security:
             "`neurofed provision`, or --insecure to do without TLS"
         )
 
-    def own_name(self) -> str | None:
+    def read_certificate_name(self) -> str | None:
         """The name in this side's certificate; None without one.
 
         Raises:

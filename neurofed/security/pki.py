@@ -69,7 +69,7 @@ class CaFolder:
         write_private(self._issued / f"{get_serial(certificate)}.crt", cert_pem(certificate))
         return certificate
 
-    def issued(self) -> list[Peer]:
+    def list_issued(self) -> list[Peer]:
         """The holders of all certificates, by role, name and time."""
         peers = (identify_peer(read_certificate(path)) for path in self._issued.glob("*.crt"))
         return sorted((p for p in peers if p), key=lambda p: (p.role, p.name, p.expires, p.serial))
@@ -191,12 +191,12 @@ class Pki:
         Raises:
             ConfigError: if there is no certificate for a name.
         """
-        issued, wanted = self.ca.issued(), list(names)
+        issued, wanted = self.ca.list_issued(), list(names)
         for name in wanted:
             if not any(name in (peer.name, peer.serial) for peer in issued):
                 known = ", ".join(sorted({peer.name for peer in issued}))
                 raise ConfigError(f"no certificate has the name or serial number {name!r} (known names: {known})")
-        revoked = self.revoked()
+        revoked = self.list_revoked()
         found = [p for p in issued if (p.name in wanted or p.serial in wanted) and p.serial not in revoked]
         path = self._root / "server" / REVOKED_FILE
         old = (
@@ -208,7 +208,7 @@ class Pki:
         write_private(path, "".join(f"{line}\n" for line in lines).encode())
         return found
 
-    def revoked(self) -> frozenset[str]:
+    def list_revoked(self) -> frozenset[str]:
         """The serial numbers on the server's list."""
         path = self._root / "server" / REVOKED_FILE
         return read_serials(path) if path.exists() else frozenset()

@@ -30,7 +30,7 @@ def write_private(path: Path, data: bytes) -> None:
     write_atomically(path, data, mode=0o600)
 
 
-def read_file(path: Path, what: str, *, secret: bool = False) -> bytes:
+def read_file(path: Path, description: str, *, secret: bool = False) -> bytes:
     """Read a small file.
 
     Raises:
@@ -41,13 +41,13 @@ def read_file(path: Path, what: str, *, secret: bool = False) -> bytes:
             mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
             if secret and mode & 0o077:
                 raise CredentialsError(
-                    f"{path} holds {what}, but other users can access it with mode {mode:04o}: chmod 600 {path}"
+                    f"{path} holds {description}, but other users can access it with mode {mode:04o}: chmod 600 {path}"
                 )
             return file.read(_MAX_BYTES)
     except OSError as error:
-        raise CredentialsError(f"cannot read {what} from {path}: {error.strerror or error}") from None
+        raise CredentialsError(f"cannot read {description} from {path}: {error.strerror or error}") from None
 
 
-def read_secret(path: Path, what: str) -> bytes:
+def read_secret(path: Path, description: str) -> bytes:
     """Read a file that only its owner may access; see `read_file`."""
-    return read_file(path, what, secret=True)
+    return read_file(path, description, secret=True)

@@ -53,10 +53,10 @@ def reserve_run_id(out: Path) -> str:
     """
     make_folder(out)
     stamp = time.strftime("%Y%m%d-%H%M%S")
-    name, number = stamp, 1
+    name, copy_number = stamp, 1
     while not _try_make_folder(out / name):
-        number += 1
-        name = f"{stamp}-{number}"
+        copy_number += 1
+        name = f"{stamp}-{copy_number}"
     return name
 
 

@@ -85,7 +85,7 @@ def read_json(path: Path, what: str = "a JSON file", error: ErrorClass = ConfigE
 def read_lines(path: Path, what: str = "a list", error: ErrorClass = ConfigError) -> list[tuple[int, str]]:
     """Read the non-empty lines of a file, with their numbers. Arguments and errors are as for `read_text`."""
     lines = enumerate(read_text(path, what, error).split("\n"), 1)
-    return [(number, bare) for number, line in lines if (bare := line.strip(CELL_PADDING))]
+    return [(line_number, bare) for line_number, line in lines if (bare := line.strip(CELL_PADDING))]
 
 
 def read_numbers(path: Path, what: str, error: ErrorClass = ConfigError) -> Iterator[tuple[int, list[str]]]:

@@ -60,7 +60,7 @@ def trace_work(execute: Callable[[Any], _R], worker: str) -> Callable[[Any], _R]
     sender = _get_sender("neurofed-worker")
 
     @functools.wraps(execute)
-    def traced(running: Any) -> _R:
+    def execute_and_trace(running: Any) -> _R:
         task, start_ns, error = running.task, time.time_ns(), ""
         try:
             return execute(running)
@@ -72,7 +72,7 @@ def trace_work(execute: Callable[[Any], _R], worker: str) -> Callable[[Any], _R]
             span = work_span(*where, start_ns, time.time_ns(), error, task.begun_before)
             sender.send(span)
 
-    return traced
+    return execute_and_trace
 
 
 def _is_tracing_on() -> bool:

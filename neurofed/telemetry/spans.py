@@ -109,17 +109,17 @@ class RoundSpans:
         task = self._tasks.pop(worker, None)
         if task is None:
             return []
-        number = derive_task_span_id(self._run_id, self._round_number, task.name, worker, self._begun_before)
+        span_id = derive_task_span_id(self._run_id, self._round_number, task.name, worker, self._begun_before)
         return [
             self._span(
-                task.name, number, task.start_ns, now_ns, {**task.attributes, "neurofed.bytes_up": bytes_up}, error
+                task.name, span_id, task.start_ns, now_ns, {**task.attributes, "neurofed.bytes_up": bytes_up}, error
             )
         ]
 
     def _step(self, name: str, now_ns: int) -> Span:
         start_ns, self._step_ns = self._step_ns, now_ns
-        number = _hash_to_id(8, _add_attempt_suffix(self._run_id, self._begun_before), self._round_number, name)
-        return self._span(name, number, start_ns, now_ns, {}, "")
+        span_id = _hash_to_id(8, _add_attempt_suffix(self._run_id, self._begun_before), self._round_number, name)
+        return self._span(name, span_id, start_ns, now_ns, {}, "")
 
     def _evaluation(self, event: ModelEvaluated, end_ns: int) -> list[Span]:
         """The evaluation of a round's model. The next round may have started already."""
@@ -127,34 +127,34 @@ class RoundSpans:
             return []
         begun_before = self._attempts[event.round] - 1
         trace, parent = derive_round_ids(self._run_id, event.round, begun_before)
-        number = _hash_to_id(8, _add_attempt_suffix(self._run_id, begun_before), event.round, "evaluate")
+        span_id = _hash_to_id(8, _add_attempt_suffix(self._run_id, begun_before), event.round, "evaluate")
         attributes: dict[str, AttributeValue] = {"neurofed.run": self._run_id, "neurofed.round": event.round}
         start_ns = end_ns - int(event.evaluation_s * 1e9)
         if self._round and event.round == self._round_number:  # the round waits for it
             start_ns, self._step_ns = max(start_ns, self._step_ns) if event.evaluation_s else self._step_ns, end_ns
-        return [Span("evaluate", trace, number, parent, start_ns, end_ns, attributes)]
+        return [Span("evaluate", trace, span_id, parent, start_ns, end_ns, attributes)]
 
     def _close_round(self, now_ns: int, error: str) -> list[Span]:
         opened, self._round = self._round, None
         if opened is None:
             return []
         left = [span for worker in list(self._tasks) for span in self._close_task(worker, now_ns, error="no result")]
-        trace, number = derive_round_ids(self._run_id, self._round_number, self._begun_before)
+        trace, span_id = derive_round_ids(self._run_id, self._round_number, self._begun_before)
         attributes = {**opened.attributes, "neurofed.run": self._run_id, "neurofed.round": self._round_number}
-        return [*left, Span("round", trace, number, 0, opened.start_ns, now_ns, attributes, error)]
+        return [*left, Span("round", trace, span_id, 0, opened.start_ns, now_ns, attributes, error)]
 
     def _span(
-        self, name: str, number: int, start_ns: int, end_ns: int, attributes: Mapping[str, AttributeValue], error: str
+        self, name: str, span_id: int, start_ns: int, end_ns: int, attributes: Mapping[str, AttributeValue], error: str
     ) -> Span:
         trace, parent = derive_round_ids(self._run_id, self._round_number, self._begun_before)
         attributes = {**attributes, "neurofed.run": self._run_id, "neurofed.round": self._round_number}
-        return Span(name, trace, number, parent, start_ns, max(start_ns, end_ns), attributes, one_line(error))
+        return Span(name, trace, span_id, parent, start_ns, max(start_ns, end_ns), attributes, one_line(error))
 
 
 def work_span(
     task_id: str,
     run_id: str,
-    number: int,
+    round_number: int,
     worker: str,
     start_ns: int,
     end_ns: int,
@@ -166,33 +166,33 @@ def work_span(
     Args:
         task_id: the task's name, `RUN/ROUND/KIND/WORKER`.
         run_id: the run.
-        number: the round.
+        round_number: the round.
         worker: this worker.
         start_ns: start time, in nanoseconds since 1970.
         end_ns: end time.
         error: why it failed; empty if it did not fail.
         begun_before: how often the round was started before.
     """
-    trace, _ = derive_round_ids(run_id, number, begun_before)
+    trace, _ = derive_round_ids(run_id, round_number, begun_before)
     task_id = _add_attempt_suffix(task_id, begun_before)
     attributes: dict[str, AttributeValue] = {
         "neurofed.worker": worker,
         "neurofed.run": run_id,
-        "neurofed.round": number,
+        "neurofed.round": round_number,
     }
-    own, parent = _hash_to_id(8, "work", task_id), _hash_to_id(8, "task", task_id)
-    return Span("work", trace, own, parent, start_ns, max(start_ns, end_ns), attributes, one_line(error))
+    span_id, parent = _hash_to_id(8, "work", task_id), _hash_to_id(8, "task", task_id)
+    return Span("work", trace, span_id, parent, start_ns, max(start_ns, end_ns), attributes, one_line(error))
 
 
-def derive_round_ids(run_id: str, number: int, begun_before: int = 0) -> tuple[int, int]:
+def derive_round_ids(run_id: str, round_number: int, begun_before: int = 0) -> tuple[int, int]:
     """Numbers of a round's trace and of its span."""
     run = _add_attempt_suffix(run_id, begun_before)
-    return _hash_to_id(16, run, number), _hash_to_id(8, run, number)
+    return _hash_to_id(16, run, round_number), _hash_to_id(8, run, round_number)
 
 
-def derive_task_span_id(run_id: str, number: int, kind: str, worker: str, begun_before: int = 0) -> int:
+def derive_task_span_id(run_id: str, round_number: int, kind: str, worker: str, begun_before: int = 0) -> int:
     """Number of the span of a task."""
-    return _hash_to_id(8, "task", _add_attempt_suffix(f"{run_id}/{number}/{kind}/{worker}", begun_before))
+    return _hash_to_id(8, "task", _add_attempt_suffix(f"{run_id}/{round_number}/{kind}/{worker}", begun_before))
 
 
 def _add_attempt_suffix(name: str, begun_before: int) -> str:

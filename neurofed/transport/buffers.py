@@ -31,7 +31,7 @@ class Rope:
         self._stops = tuple(itertools.accumulate(piece.nbytes for piece in self._pieces))
 
     @classmethod
-    def joined(cls, ropes: Iterable[Rope]) -> Rope:
+    def concatenate(cls, ropes: Iterable[Rope]) -> Rope:
         """Concatenate ropes."""
         return cls(piece for one in ropes for piece in one._pieces)
 
@@ -44,9 +44,9 @@ class Rope:
     def views(self, start: int, stop: int) -> list[memoryview]:
         """The bytes from `start` to `stop` (or to the end, if that is earlier), as views of the buffers."""
         found = []
-        for number in range(bisect.bisect_right(self._stops, start), len(self._pieces)):
-            piece = self._pieces[number]
-            begins = self._stops[number] - piece.nbytes
+        for index in range(bisect.bisect_right(self._stops, start), len(self._pieces)):
+            piece = self._pieces[index]
+            begins = self._stops[index] - piece.nbytes
             if begins >= stop:
                 break
             found.append(piece[max(0, start - begins) : stop - begins])

@@ -23,7 +23,7 @@ _MAP_NORESERVE = 0x4000
 """Flag of Linux's mmap(2). Python has a constant for it since version 3.13."""
 
 _spare_blocks: list[mmap.mmap] = []
-"""The memory of the last array from `reused`, if nothing uses it any more."""
+"""The memory of the last array from `allocate_reusable`, if nothing uses it any more."""
 
 
 def empty(shape: tuple[int, ...], dtype: npt.DTypeLike) -> Array:
@@ -34,7 +34,7 @@ def empty(shape: tuple[int, ...], dtype: npt.DTypeLike) -> Array:
     return np.frombuffer(_map_huge_pages(size_bytes), np.uint8, size_bytes).view(dtype).reshape(shape)
 
 
-def reused(size_bytes: int) -> npt.NDArray[np.uint8]:
+def allocate_reusable(size_bytes: int) -> npt.NDArray[np.uint8]:
     """An array of bytes. Its memory is kept for the next call with a similar size, when nothing uses it any more."""
     if size_bytes < _MIN_HUGE_ARRAY_BYTES:
         return np.empty(size_bytes, np.uint8)

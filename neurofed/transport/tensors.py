@@ -160,13 +160,13 @@ def unpack(manifest: pb.Manifest, data: Buffer) -> dict[str, Array]:
     return arrays
 
 
-def require_same_tensors(manifest: pb.Manifest, expected: pb.Manifest, who: str) -> None:
+def require_same_tensors(manifest: pb.Manifest, expected: pb.Manifest, sender: str) -> None:
     """Check that `manifest` declares the same tensors as `expected`, in any order.
 
     Args:
         manifest: the manifest to check.
         expected: the manifest of the model.
-        who: the sender, for the text of the error.
+        sender: the sender, for the text of the error.
 
     Raises:
         ManifestError: if a tensor is missing, unknown, or has another type or shape. The text names the first one.
@@ -174,13 +174,13 @@ def require_same_tensors(manifest: pb.Manifest, expected: pb.Manifest, who: str)
     want = {spec.name: spec for spec in expected.tensors}
     got = {spec.name: spec for spec in manifest.tensors}
     if missing := next((name for name in want if name not in got), None):
-        raise ManifestError(f"{who}: tensor {missing!r} is missing")
+        raise ManifestError(f"{sender}: tensor {missing!r} is missing")
     if unknown := next((name for name in got if name not in want), None):
-        raise ManifestError(f"{who}: tensor {unknown!r} is not part of the model")
+        raise ManifestError(f"{sender}: tensor {unknown!r} is not part of the model")
     for name, spec in want.items():
         if got[name] != spec:
             raise ManifestError(
-                f"{who}: tensor {name!r}: expected {_format_tensor_spec(spec)}, got {_format_tensor_spec(got[name])}"
+                f"{sender}: tensor {name!r}: expected {_format_tensor_spec(spec)}, got {_format_tensor_spec(got[name])}"
             )
 
 

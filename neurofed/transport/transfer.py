@@ -219,7 +219,7 @@ class _MemoryStore:
 
     def write(self, data: Buffer, offset: int) -> None:
         if self._bytes is None:
-            self._bytes = pages.reused(self._size_bytes)
+            self._bytes = pages.allocate_reusable(self._size_bytes)
         self._bytes[offset : offset + len(data)] = np.frombuffer(data, np.uint8)
 
     def whole(self, _size_bytes: int) -> memoryview:

@@ -16,7 +16,7 @@ def test_a_rope_is_the_concatenation_of_its_pieces(parts, start, stop):
 
 @given(pieces, pieces)
 def test_ropes_are_joined_in_order(one, other):
-    assert bytes(Rope.joined([Rope(one), Rope(other)])) == b"".join(one + other)
+    assert bytes(Rope.concatenate([Rope(one), Rope(other)])) == b"".join(one + other)
 
 
 @given(pieces)

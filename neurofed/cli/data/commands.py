@@ -114,7 +114,7 @@ def split(
     ):
         if value is not None and partition != scheme:
             raise ConfigError(f"{name} needs --partition {scheme}, but the partition is {partition}")
-    names = [f"worker-{number}" for number in range(first, first + workers)]
+    names = [f"worker-{index}" for index in range(first, first + workers)]
     alpha, classes = 0.3 if alpha is None else alpha, classes_per_worker or 2
     with _convert_read_errors(folder):
         division = split.partition_folder(folder, names, partition, seed, alpha=alpha, classes=classes)

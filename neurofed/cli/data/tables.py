@@ -50,10 +50,10 @@ def print_report(report: FolderReport) -> None:
 def print_partitions(parts: Mapping[str, Counter[str]]) -> None:
     """Print how many examples of each class the workers have."""
     if len(parts) > _MAX_WORKER_COLUMNS:
-        _print_counts(["examples", "classes"], {name: [part.total(), len(part)] for name, part in parts.items()})
+        _print_counts(["examples", "classes"], {name: [counts.total(), len(counts)] for name, counts in parts.items()})
         return
     classes = sorted(set().union(*parts.values()))
-    _print_counts(list(parts), {label or "all": [part[label] for part in parts.values()] for label in classes})
+    _print_counts(list(parts), {label or "all": [counts[label] for counts in parts.values()] for label in classes})
 
 
 def _print_counts(columns: Sequence[str], rows: Mapping[str, Sequence[int]]) -> None:

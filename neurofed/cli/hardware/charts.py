@@ -29,7 +29,7 @@ class LogAxis:
     unit: str
 
     @classmethod
-    def covering(cls, values: Sequence[float], start: float, end: float, unit: str) -> LogAxis:
+    def from_values(cls, values: Sequence[float], start: float, end: float, unit: str) -> LogAxis:
         """An axis with a margin around the values, which must be above 0."""
         low, high = math.log10(min(values)), math.log10(max(values))
         margin = max(0.06 * (high - low), 0.05)
@@ -117,8 +117,8 @@ def draw_scatter(
         line: points to join by a line.
     """
     coordinates = [(x, y) for group in groups.values() for x, y, _ in group] + list(line)
-    x_axis = LogAxis.covering([x for x, _ in coordinates], _LEFT, _WIDTH - _RIGHT, x_unit)
-    y_axis = LogAxis.covering([y for _, y in coordinates], _HEIGHT - _BOTTOM, _TOP, y_unit)
+    x_axis = LogAxis.from_values([x for x, _ in coordinates], _LEFT, _WIDTH - _RIGHT, x_unit)
+    y_axis = LogAxis.from_values([y for _, y in coordinates], _HEIGHT - _BOTTOM, _TOP, y_unit)
     joined = " ".join(f"{x_axis(x):.1f},{y_axis(y):.1f}" for x, y in line)
     dots = "".join(
         draw_point(x_axis(x), y_axis(y), index, 3.5, f"{name}: {units.si(x)} {x_unit}, {units.si(y)} {y_unit}")

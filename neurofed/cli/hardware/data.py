@@ -33,10 +33,10 @@ def serialize_profile(profile: Profile) -> JsonObject:
         "batch": profile.batch,
         "sparsity": {**profile.sparsity.table(), "origin": profile.sparsity.origin},
         "provenance": "modelled",
-        "layers": [_serialize_layer(name, engine.value, part) for (name, engine), part in step_cost.layers.items()],
+        "layers": [_serialize_layer(name, engine.value, cost) for (name, engine), cost in step_cost.layers.items()],
         "energy_j": step_cost.energy_j,
         "energy_by_component_j": {
-            part.value: joules for part, joules in step_cost.energy_by_component_j.items() if joules
+            component.value: joules for component, joules in step_cost.energy_by_component_j.items() if joules
         },
         "energy_by_engine_and_component_j": _group_energy_by_engine(profile),
         "dram_bytes": step_cost.dram_total_bytes,
@@ -151,17 +151,17 @@ def _serialize_comparison(comparison: GpuComparison) -> JsonObject:
     }
 
 
-def _serialize_layer(name: str, engine: str, part: LayerCost) -> JsonObject:
+def _serialize_layer(name: str, engine: str, layer_cost: LayerCost) -> JsonObject:
     return {
         "layer": name,
         "engine": engine,
-        "cycles": part.cycles,
-        "utilisation": part.utilisation,
-        "imbalance": part.imbalance,
-        "dense_ops": part.dense_ops,
-        "executed_ops": part.executed_ops,
-        "energy_j": part.energy_j,
-        "dram_bytes": part.dram_bytes,
+        "cycles": layer_cost.cycles,
+        "utilisation": layer_cost.utilisation,
+        "imbalance": layer_cost.imbalance,
+        "dense_ops": layer_cost.dense_ops,
+        "executed_ops": layer_cost.executed_ops,
+        "energy_j": layer_cost.energy_j,
+        "dram_bytes": layer_cost.dram_bytes,
     }
 
 

@@ -68,8 +68,8 @@ def show_claims(data: JsonObject, console: Console) -> None:
         table.add_column(header, ratio=ratio, overflow="fold")
     for row in data["rows"]:
         style = {True: "green", False: "yellow", None: ""}[row["inside"]]
-        ours = f"{row['ours']} ({row['provenance']})"
-        cells = row["claim"], ours, row["definition"], row["deviation"], row["constants"]
+        our_value = f"{row['ours']} ({row['provenance']})"
+        cells = row["claim"], our_value, row["definition"], row["deviation"], row["constants"]
         table.add_row(*(Text(cell, style if column == 3 else "") for column, cell in enumerate(cells)))
     console.print(table)
     console.print(_tabulate_network_efficiencies(data))
@@ -160,11 +160,11 @@ def _tabulate_mapping(stages: Sequence[Mapping[str, Any]]) -> Table:
     table = _make_table("Mapping: stages of the pipeline")
     _add_columns(table, "stage", "cores", "replicas")
     table.add_column("layers", overflow="fold")
-    for number, stage in enumerate(stages, 1):
+    for stage_number, stage in enumerate(stages, 1):
         layers = stage["layers"]
         shown = layers if len(layers) < 4 else (layers[0], layers[1], "…", layers[-1])
         text = f"{' '.join(shown)} ({len(layers)})"
-        table.add_row(str(number), str(stage["cores"]), str(stage["replicas"]), Text(text))
+        table.add_row(str(stage_number), str(stage["cores"]), str(stage["replicas"]), Text(text))
     return table
 
 

@@ -122,10 +122,10 @@ def _pair_with_output_paths(images: Sequence[Path], output: Path | None) -> Iter
             )
         for source in sources:
             folder = (output or root) / source.parent.relative_to(root)
-            target, number = folder / f"{source.stem}{_OUTPUT_SUFFIX}.png", 1
+            target, copy_number = folder / f"{source.stem}{_OUTPUT_SUFFIX}.png", 1
             while target in taken:
-                number += 1
-                target = folder / f"{source.stem}-{number}{_OUTPUT_SUFFIX}.png"
+                copy_number += 1
+                target = folder / f"{source.stem}-{copy_number}{_OUTPUT_SUFFIX}.png"
             taken.add(target)
             yield source, target
 

@@ -16,16 +16,18 @@ def test_all_workers_make_the_same_model_and_the_same_batches() -> None:
     one, other = (WORKLOAD.prepare(WORKLOAD.settings("tiny", {}), seed=0) for _ in range(2))
     its = other.build_model().state_dict()
     assert all(torch.equal(value, its[name]) for name, value in one.build_model().state_dict().items())
-    for mine, yours in zip(one.train_batches(1, 5, 3, 0), other.train_batches(1, 5, 3, 0), strict=True):
-        assert torch.equal(mine.inputs, yours.inputs)
-        assert torch.equal(mine.targets, yours.targets)
+    for batch, other_batch in zip(one.train_batches(1, 5, 3, 0), other.train_batches(1, 5, 3, 0), strict=True):
+        assert torch.equal(batch.inputs, other_batch.inputs)
+        assert torch.equal(batch.targets, other_batch.targets)
 
 
 def test_a_worker_trains_on_its_own_folder(tmp_path: Path) -> None:
     for name, grey in (("dark", 50), ("light", 200)):
         (tmp_path / name).mkdir()
-        for number in range(30):
-            Image.fromarray(np.full((20, 30), grey + number, np.uint8)).save(tmp_path / name / f"{number}.png")
+        for round_number in range(30):
+            Image.fromarray(np.full((20, 30), grey + round_number, np.uint8)).save(
+                tmp_path / name / f"{round_number}.png"
+            )
     settings = WORKLOAD.settings("tiny", {"data": "own", "classes": "dark,light"})
     task = WORKLOAD.prepare(settings, seed=0)
     own = OwnData(tmp_path, list_examples(tmp_path, settings.takes))

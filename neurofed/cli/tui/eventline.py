@@ -31,8 +31,8 @@ def format_event(event: Event) -> str:
 
 def _format_other_event(kind: str, payload: Any) -> str:
     """Any other event: its kind, its worker or run, and its reason."""
-    who = getattr(payload, "worker", "") or getattr(payload, "name", "")
-    return _append_reason(f"{kind.replace('_', ' ')} {who}".rstrip(), getattr(payload, "reason", ""))
+    worker = getattr(payload, "worker", "") or getattr(payload, "name", "")
+    return _append_reason(f"{kind.replace('_', ' ')} {worker}".rstrip(), getattr(payload, "reason", ""))
 
 
 def _append_reason(text: str, reason: str) -> str:

@@ -91,7 +91,7 @@ class MonitoredRun:
             self._costs.clear()
             self.changes += 1
 
-    def say_lost(self, why: str) -> None:
+    def set_lost(self, why: str) -> None:
         """Record that the connection is lost, or, if `why` is empty, that it is restored."""
         with self.lock:
             self.lost = why
@@ -113,8 +113,8 @@ class MonitoredRun:
         """Time since a worker's last message to the aggregator; None if unknown."""
         if worker not in self._entries:
             return None
-        entry, asked_s = self._entries[worker]
-        return entry.heartbeat_age_s + time.monotonic() - asked_s
+        entry, polled_s = self._entries[worker]
+        return entry.heartbeat_age_s + time.monotonic() - polled_s
 
     def cost(self, worker: str = "") -> RunningCost:
         """The cost so far of the run, or of one worker."""

@@ -31,34 +31,34 @@ def watch_full_screen(client: AggregatorClient, run_id: str, give_up_after_s: fl
         NeuroFedError: if the aggregator refuses the request, before the screen opens; or the error that ended the
             stream of events.
     """
-    watched = MonitoredRun()
+    monitored = MonitoredRun()
     feed = ReconnectingEvents(
         client.watch,
         run_id,
-        on_lost=watched.say_lost,
-        on_rewritten=watched.restart,
+        on_lost=monitored.set_lost,
+        on_rewritten=monitored.restart,
         give_up_after_s=give_up_after_s,
     )
     events = iter(feed)
     for event in events:  # read the first event before the screen opens, so that errors are printed normally
-        watched.take(event)
+        monitored.take(event)
         break
-    watcher = MonitorThreads(watched, feed, client.workers, events)
+    watcher = MonitorThreads(monitored, feed, client.workers, events)
     watcher.start()
     try:
-        MonitorApp(watched, client, watcher.read_on).run()
+        MonitorApp(monitored, client, watcher.resume_reading).run()
     finally:
         watcher.close()
         client.close()
         watcher.join(_THREAD_JOIN_TIMEOUT_S)
-    return _get_final_snapshot(watched)
+    return _get_final_snapshot(monitored)
 
 
-def _get_final_snapshot(watched: MonitoredRun) -> Snapshot:
-    with watched.lock:
-        if watched.error:
-            raise watched.error
-        return watched.snapshot if is_over(watched.snapshot.state) else Snapshot()
+def _get_final_snapshot(monitored: MonitoredRun) -> Snapshot:
+    with monitored.lock:
+        if monitored.error:
+            raise monitored.error
+        return monitored.snapshot if is_over(monitored.snapshot.state) else Snapshot()
 
 
 class MonitorThreads:
@@ -73,12 +73,12 @@ class MonitorThreads:
 
     def __init__(
         self,
-        watched: MonitoredRun,
+        monitored: MonitoredRun,
         feed: ReconnectingEvents,
         workers: Callable[[], Iterable[WorkerEntry]],
         events: Iterator[Event] | None = None,
     ) -> None:
-        self._watched, self._feed, self._workers = watched, feed, workers
+        self._watched, self._feed, self._workers = monitored, feed, workers
         self._closed = threading.Event()
         self._poller = threading.Thread(target=self._poll_workers, name="workers", daemon=True)
         self._reader = self._make_reader(events or iter(feed))
@@ -88,7 +88,7 @@ class MonitorThreads:
         self._poller.start()
         self._reader.start()
 
-    def read_on(self) -> None:
+    def resume_reading(self) -> None:
         """Continue to read events after an ended run was resumed."""
         with self._watched.lock:
             if not self._watched.ended or self._closed.is_set():

@@ -20,20 +20,20 @@ def test_an_empty_array_can_be_written(shape):
 
 
 def test_memory_is_reused_after_the_last_view_is_gone():
-    array = pages.reused(LARGE)
+    array = pages.allocate_reusable(LARGE)
     address = array.ctypes.data
     blob = memoryview(array).toreadonly()
     part = np.frombuffer(blob[8:16], np.float32)[1:]
     del array, blob
-    other = pages.reused(LARGE)
+    other = pages.allocate_reusable(LARGE)
     assert other.ctypes.data != address, "`part` still needs it"
     del part
-    assert pages.reused(LARGE - 100).ctypes.data == address
+    assert pages.allocate_reusable(LARGE - 100).ctypes.data == address
 
 
 def test_memory_of_another_size_is_freed():
-    pages.reused(LARGE)
+    pages.allocate_reusable(LARGE)
     assert len(pages._spare_blocks) == 1
-    array = pages.reused(2 * LARGE)
+    array = pages.allocate_reusable(2 * LARGE)
     assert array.size == 2 * LARGE
     assert not pages._spare_blocks

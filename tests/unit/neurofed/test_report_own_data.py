@@ -16,7 +16,7 @@ from neurofed.events.summary import samples_per_s
 from neurofed.report import render_html, report_data
 from neurofed.report.comparison import compare_runs
 from neurofed.report.comparison_html import render_comparison
-from neurofed.report.own_data import evaluated_by, score_range
+from neurofed.report.own_data import find_evaluator, score_range
 from neurofed.report.scalars import RecordedRun, iterate_scalars
 from neurofed.v1 import monitor_pb2 as m
 
@@ -80,7 +80,7 @@ def test_before_the_first_round_there_is_what_workers_offer() -> None:
     ],
 )
 def test_who_evaluated_a_model(found: dict[str, float], who: str | None) -> None:
-    assert evaluated_by(found) == who
+    assert find_evaluator(found) == who
     assert score_range(found, "accuracy") is None
 
 

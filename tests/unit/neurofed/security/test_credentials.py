@@ -36,13 +36,13 @@ def test_credentials_are_used_wherever_they_are_given(root: Path) -> None:
         credentials = security.credentials(host)
         assert credentials
         assert credentials.cert == (root / "operator" / "tls.crt").read_bytes()
-    assert security.own_name() == "operator"
-    assert Security().own_name() is None
+    assert security.read_certificate_name() == "operator"
+    assert Security().read_certificate_name() is None
 
 
 def test_one_file_stands_in_for_that_of_the_folder(root: Path) -> None:
     files = Security(root / "viewer", cert=root / "operator" / "tls.crt", key=root / "operator" / "tls.key")
-    assert files.own_name() == "operator"
+    assert files.read_certificate_name() == "operator"
     assert files.credentials("127.0.0.1")
 
 

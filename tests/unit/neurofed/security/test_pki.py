@@ -117,13 +117,13 @@ def test_renewal_keeps_key_and_hosts(root: Path, pki: Pki) -> None:
 
 def test_revoking_a_name_revokes_all_its_certificates_and_a_serial_one(root: Path, pki: Pki) -> None:
     pki.issue(Role.WORKER, "board-1", renew=True)
-    serials = {peer.serial for peer in pki.ca.issued() if peer.name == "board-1"}
+    serials = {peer.serial for peer in pki.ca.list_issued() if peer.name == "board-1"}
     assert len(serials) == 2
     assert {peer.serial for peer in pki.revoke(["board-1"])} == serials
     assert pki.revoke(["board-1"]) == []
-    (other,) = (peer.serial for peer in pki.ca.issued() if peer.name == "board-2")
+    (other,) = (peer.serial for peer in pki.ca.list_issued() if peer.name == "board-2")
     pki.revoke([other])
-    assert pki.revoked() == serials | {other}
+    assert pki.list_revoked() == serials | {other}
     with pytest.raises(ConfigError, match="board-2"):
         pki.revoke(["board-99"])
 
@@ -134,10 +134,10 @@ def test_a_list_that_an_editor_saved_loses_nobody_to_the_next_revocation(
     root: Path, pki: Pki, text: str, encoding: str
 ) -> None:
     (root / "server" / "revoked.txt").write_bytes(text.encode(encoding))
-    before = pki.revoked()
+    before = pki.list_revoked()
     assert "abc1" in before
     (peer,) = pki.revoke(["board-1"])
-    assert pki.revoked() == before | {peer.serial}
+    assert pki.list_revoked() == before | {peer.serial}
 
 
 def test_the_commands_say_what_they_did(tmp_path: Path) -> None:

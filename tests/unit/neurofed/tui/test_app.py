@@ -56,12 +56,12 @@ class Session:
         self._client = AggregatorClient(stage.address)
         feed = ReconnectingEvents(
             self._client.watch,
-            on_lost=self.watched.say_lost,
+            on_lost=self.watched.set_lost,
             on_rewritten=self.watched.restart,
             give_up_after_s=give_up_after_s,
         )
         self._watcher = MonitorThreads(self.watched, feed, self._client.workers)
-        self.app = MonitorApp(self.watched, control or self._client, self._watcher.read_on)
+        self.app = MonitorApp(self.watched, control or self._client, self._watcher.resume_reading)
 
     def drive(self, script: Callable[[Pilot[None]], Awaitable[None]]) -> None:
         """Run the program on a screen of 80 by 24 and a script against it."""

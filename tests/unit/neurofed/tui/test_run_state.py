@@ -173,7 +173,7 @@ def test_the_header_tells_state_time_cost_and_loss_of_the_aggregator() -> None:
     assert render_curve(run.snapshot, "accuracy", 56).plain == "accuracy     75.0 %  round 2   ▁▃█"
     assert render_curve(run.snapshot, "accuracy", 2).plain == "accuracy     75.0 %  round 2   ▁█"
     assert "reconnecting" not in panels.render_title(run).plain
-    run.say_lost("nobody answered")
+    run.set_lost("nobody answered")
     assert panels.render_title(run).plain.endswith("reconnecting")
     run.take(m.Event(seq=99, run_finished=m.RunFinished(state=c.RUN_STATE_STOPPED)))
     assert "stopped" in panels.render_title(run).plain
