@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from types import TracebackType
-from typing import Any
+from typing import Any, TypeVar
 
 import grpc
 
@@ -25,6 +24,7 @@ from neurofed.v1.monitor_pb2_grpc import MonitorServiceStub
 from neurofed.version import __version__
 
 _CALL_TIMEOUT_S = 20.0
+_Response = TypeVar("_Response")
 
 
 def connect(
@@ -76,9 +76,7 @@ class AggregatorClient:
     def __enter__(self) -> AggregatorClient:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_exception: object) -> None:
         self.close()
 
     def close(self) -> None:
@@ -101,9 +99,7 @@ class AggregatorClient:
         request = control_pb2.SubmitRunRequest(spec=run_spec, run_id=run_id)
         if content := read_initial_file(run_spec):
             request.spec.initial = self._upload_model(Path(run_spec.initial).name, content)
-        with self._convert_errors():
-            response: control_pb2.SubmitRunResponse = self._control.SubmitRun(request, timeout=_CALL_TIMEOUT_S)
-        return response.run_id
+        return self._call(self._control.SubmitRun, request).run_id
 
     def _upload_model(self, file_name: str, content: bytes) -> str:
         chunks = (content[start : start + CHUNK_BYTES] for start in range(0, len(content), CHUNK_BYTES))
@@ -121,54 +117,38 @@ class AggregatorClient:
 
     def runs(self) -> list[control_pb2.RunEntry]:
         """The aggregator's runs, newest first."""
-        with self._convert_errors():
-            response = self._control.ListRuns(control_pb2.ListRunsRequest(), timeout=_CALL_TIMEOUT_S)
-        return list(response.runs)
+        return list(self._call(self._control.ListRuns, control_pb2.ListRunsRequest()).runs)
 
     def stop(self, run_id: str) -> None:
         """Stop a run."""
-        with self._convert_errors():
-            self._control.StopRun(control_pb2.StopRunRequest(run_id=run_id), timeout=_CALL_TIMEOUT_S)
+        self._call(self._control.StopRun, control_pb2.StopRunRequest(run_id=run_id))
 
     def pause(self, run_id: str) -> None:
         """Pause a run at the end of its current round."""
-        with self._convert_errors():
-            self._control.PauseRun(control_pb2.PauseRunRequest(run_id=run_id), timeout=_CALL_TIMEOUT_S)
+        self._call(self._control.PauseRun, control_pb2.PauseRunRequest(run_id=run_id))
 
     def resume(self, run_id: str) -> None:
         """Continue a paused, stopped or failed run."""
-        with self._convert_errors():
-            self._control.ResumeRun(control_pb2.ResumeRunRequest(run_id=run_id), timeout=_CALL_TIMEOUT_S)
+        self._call(self._control.ResumeRun, control_pb2.ResumeRunRequest(run_id=run_id))
 
     def models(self, run_id: str) -> list[control_pb2.ModelEntry]:
         """The stored models of a run, newest first."""
-        with self._convert_errors():
-            response = self._control.ListModels(control_pb2.ListModelsRequest(run_id=run_id), timeout=_CALL_TIMEOUT_S)
-        return list(response.models)
+        return list(self._call(self._control.ListModels, control_pb2.ListModelsRequest(run_id=run_id)).models)
 
     def use_model(self, run_id: str, model_round: int) -> None:
         """Go back to the stored model of a round. The run must not be in a round."""
-        with self._convert_errors():
-            self._control.UseModel(
-                control_pb2.UseModelRequest(run_id=run_id, round=model_round), timeout=_CALL_TIMEOUT_S
-            )
+        self._call(self._control.UseModel, control_pb2.UseModelRequest(run_id=run_id, round=model_round))
 
     def drain(self, name: str, reason: str = "") -> None:
         """Ask a worker to leave after its task. It gets no more tasks until it joins again."""
-        with self._convert_errors():
-            request = control_pb2.DrainWorkerRequest(name=name, reason=reason)
-            self._control.DrainWorker(request, timeout=_CALL_TIMEOUT_S)
+        self._call(self._control.DrainWorker, control_pb2.DrainWorkerRequest(name=name, reason=reason))
 
     def workers(self) -> list[monitor_pb2.WorkerEntry]:
         """The workers that have joined the aggregator, by name."""
         return list(self._workers().workers)
 
     def _workers(self) -> monitor_pb2.ListWorkersResponse:
-        with self._convert_errors():
-            response: monitor_pb2.ListWorkersResponse = self._monitor.ListWorkers(
-                monitor_pb2.ListWorkersRequest(), timeout=_CALL_TIMEOUT_S
-            )
-        return response
+        return self._call(self._monitor.ListWorkers, monitor_pb2.ListWorkersRequest())
 
     def report(self, run_id: str = "") -> dict[str, Any]:
         """A run in numbers as it stands, as `report.json` has them.
@@ -176,20 +156,15 @@ class AggregatorClient:
         Args:
             run_id: the run; empty means the newest.
         """
-        answer = self._snapshot(monitor_pb2.GetSnapshotRequest(run_id=run_id))
+        answer = self._call(self._monitor.GetSnapshot, monitor_pb2.GetSnapshotRequest(run_id=run_id))
         run = answer.snapshot
         while answer.earlier_rounds:  # those of a long run do not fit into one message
             before = monitor_pb2.GetSnapshotRequest(run_id=run.run_id, before_round=run.rounds[0].round)
-            answer = self._snapshot(before)
+            answer = self._call(self._monitor.GetSnapshot, before)
             whole = monitor_pb2.Snapshot(rounds=answer.snapshot.rounds)
             whole.MergeFrom(run)  # appends the rounds
             run = whole
         return report_data(run)
-
-    def _snapshot(self, request: monitor_pb2.GetSnapshotRequest) -> monitor_pb2.GetSnapshotResponse:
-        with self._convert_errors():
-            response: monitor_pb2.GetSnapshotResponse = self._monitor.GetSnapshot(request, timeout=_CALL_TIMEOUT_S)
-        return response
 
     def watch(self, run_id: str = "", after_seq: int = 0) -> Iterator[monitor_pb2.Event]:
         """Iterate over a run's events until it ends, beginning with the past ones."""
@@ -197,6 +172,10 @@ class AggregatorClient:
         with self._convert_errors():
             for response in self._monitor.WatchEvents(request):
                 yield response.event
+
+    def _call(self, method: Callable[..., _Response], request: object) -> _Response:
+        with self._convert_errors():
+            return method(request, timeout=_CALL_TIMEOUT_S)
 
     @contextmanager
     def _convert_errors(self) -> Iterator[None]:

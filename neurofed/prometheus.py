@@ -16,15 +16,16 @@ MAX_LABELS: Final = 64
 _LABEL_PATTERN: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}")
 
 LabelValues: TypeAlias = tuple[str, ...]
-LabelledSamples: TypeAlias = Iterable[tuple[LabelValues, float | None]]
+Samples: TypeAlias = float | Iterable[tuple[LabelValues, float | None]] | None
+"""The value of a metric without labels, or a value for each combination of labels."""
 
 
-def gauge(name: str, about: str, labels: Iterable[str] = (), values: LabelledSamples = ()) -> Metric:
+def gauge(name: str, about: str, values: Samples, labels: Iterable[str] = ()) -> Metric:
     """A gauge `neurofed_NAME`. Unknown values are left out."""
     return _add_samples(GaugeMetricFamily(f"neurofed_{name}", about, labels=list(labels)), values)
 
 
-def counter(name: str, about: str, labels: Iterable[str] = (), values: LabelledSamples = ()) -> Metric:
+def counter(name: str, about: str, values: Samples, labels: Iterable[str] = ()) -> Metric:
     """A counter `neurofed_NAME_total`. Unknown values are left out."""
     return _add_samples(CounterMetricFamily(f"neurofed_{name}", about, labels=list(labels)), values)
 
@@ -32,12 +33,7 @@ def counter(name: str, about: str, labels: Iterable[str] = (), values: LabelledS
 @functools.cache
 def build_info(name: str) -> Metric:
     """Version and commit of this process."""
-    return gauge(name, "Version and commit of this process.", ("version", "commit"), [((version(), commit()), 1)])
-
-
-def unlabelled_sample(value: float | None) -> LabelledSamples:
-    """The value of a metric without labels."""
-    return [((), value)]
+    return gauge(name, "Version and commit of this process.", [((version(), commit()), 1)], ("version", "commit"))
 
 
 def limit_series(values: Mapping[LabelValues, float]) -> list[tuple[LabelValues, float]]:
@@ -59,8 +55,8 @@ def split_paths(
     return {key: paths[path] for path, key in keys.items() if len(key) == parts and (among is None or key[0] in among)}
 
 
-def _add_samples(family: Any, values: LabelledSamples) -> Metric:
-    for labels, value in values:
+def _add_samples(family: Any, values: Samples) -> Metric:
+    for labels, value in values if isinstance(values, Iterable) else [((), values)]:
         if value is not None:
             family.add_metric(labels, float(value))
     metric: Metric = family

@@ -177,7 +177,7 @@ class Relay:
     def _begin_run(self, run_id: str, run: RunSpec) -> None:
         flower.set_identity(LOCAL_RUN_NUMBER, flower.SERVER_NODE_ID)
         participants = Participants.from_run(run)
-        self._grid = FleetGrid(self._fleet, run_id, LOCAL_RUN_NUMBER, takes_part=participants.include)
+        self._grid = FleetGrid(self._fleet, run_id, takes_part=participants.include)
         members = sum(map(participants.include, self._fleet.workers())) if run.data else self._workers
         policy = RoundPolicy(
             partitions=self._workers,

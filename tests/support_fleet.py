@@ -16,9 +16,9 @@ from google.protobuf.message import Message as Payload
 
 import neurofed
 from neurofed.link import channels
-from neurofed.transport import protocol, tensors
-from neurofed.transport.buffers import Checksum
-from neurofed.transport.framing import CHUNK_BYTES, build_chunk
+from neurofed.transport import framing, protocol, tensors
+from neurofed.transport.buffers import Buffer, Checksum, Rope, as_rope, crc32c
+from neurofed.transport.framing import CHUNK_BYTES
 from neurofed.v1 import fleet_pb2, records_pb2
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 from server.fleet.service import FleetService
@@ -27,6 +27,12 @@ from server.fleet.workers import Assignment, SharedBlob, TaskOutcome
 ARRAYS, METRICS = "arrays", "metrics"
 PATIENCE_S = 60.0
 """Only a hang is ever as slow as this."""
+
+
+def build_chunk(blob: Buffer | Rope, offset: int) -> fleet_pb2.Chunk:
+    """The chunk of `blob` that begins at `offset`."""
+    data = b"".join(as_rope(blob).views(offset, offset + framing.CHUNK_BYTES))  # tests make it smaller
+    return fleet_pb2.Chunk(offset=offset, data=data, crc32c=crc32c([data]))
 
 
 def content_of(arrays: Mapping[str, tensors.Array], **numbers: float) -> tuple[records_pb2.Content, bytes]:

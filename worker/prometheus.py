@@ -15,7 +15,7 @@ from prometheus_client.registry import Collector, CollectorRegistry
 from neurofed import metrics
 from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
-from neurofed.prometheus import build_info, counter, gauge, limit_series, split_paths, unlabelled_sample
+from neurofed.prometheus import build_info, counter, gauge, limit_series, split_paths
 from neurofed.security.options import CA_FILE, Security
 from neurofed.transport.record_names import EVALUATE
 from neurofed.v1 import records_pb2
@@ -65,26 +65,20 @@ class WorkerCollector(Collector):
         with self._lock:
             outcomes, sums, last = dict(self._outcomes), dict(self._sums), dict(self._last)
         yield build_info("worker_build_info")
-        yield gauge("worker_busy", "1 while a task is on the chip.", values=unlabelled_sample(self._running))
+        yield gauge("worker_busy", "1 while a task is on the chip.", self._running)
         ended = [((outcome,), outcomes.get(outcome, 0)) for outcome in ("done", "failed", "withdrawn")]
-        yield counter("worker_tasks", "Tasks ended.", ("outcome",), ended)
-        yield counter("worker_steps", "Training steps done.", values=unlabelled_sample(sums.get(metrics.STEPS, 0)))
+        yield counter("worker_tasks", "Tasks ended.", ended, ("outcome",))
+        yield counter("worker_steps", "Training steps done.", sums.get(metrics.STEPS, 0))
         trained_s = sums.get(metrics.TRAIN_S, 0)
-        yield counter("worker_train_seconds", "Time spent training, measured.", values=unlabelled_sample(trained_s))
+        yield counter("worker_train_seconds", "Time spent training, measured.", trained_s)
         yield from _cost_counters(sums)
-        yield gauge(
-            "worker_loss", "Loss of the last training task, measured.", values=unlabelled_sample(last.get(metrics.LOSS))
-        )
+        yield gauge("worker_loss", "Loss of the last training task, measured.", last.get(metrics.LOSS))
         rate = last.get(metrics.SPIKE_RATE)
-        yield gauge(
-            "worker_spike_rate_ratio",
-            "Firing rate in the last training task, measured.",
-            values=unlabelled_sample(rate),
-        )
+        yield gauge("worker_spike_rate_ratio", "Firing rate in the last training task, measured.", rate)
         heartbeat = board.heartbeat()
         temperature = heartbeat.temperature_c if heartbeat.HasField("temperature_c") else None
         description = "Temperature of the board's hottest zone, measured."
-        yield gauge("worker_board_temperature_celsius", description, values=unlabelled_sample(temperature))
+        yield gauge("worker_board_temperature_celsius", description, temperature)
 
     def _record(self, kind: str, content: records_pb2.Content) -> None:
         reported = {
@@ -104,11 +98,11 @@ class WorkerCollector(Collector):
 def _cost_counters(sums: dict[str, float]) -> Iterator[Metric]:
     energy = limit_series(split_paths(metrics.parts(sums, metrics.ENERGY_J), 2, metrics.ENGINES))
     description = "Energy of the emulated chip and its DRAM, modelled."
-    yield counter("worker_energy_joules", description, ("engine", "component"), energy)
+    yield counter("worker_energy_joules", description, energy, ("engine", "component"))
     dram = limit_series(split_paths(metrics.parts(sums, metrics.DRAM_BYTES), 1))
-    yield counter("worker_dram_bytes", "DRAM traffic of the emulated chip, modelled.", ("tensor_class",), dram)
+    yield counter("worker_dram_bytes", "DRAM traffic of the emulated chip, modelled.", dram, ("tensor_class",))
     cycles = limit_series(split_paths(metrics.parts(sums, metrics.CYCLES), 1, metrics.ENGINES))
-    yield counter("worker_engine_cycles", "Busy core-cycles of the emulated engines, modelled.", ("engine",), cycles)
+    yield counter("worker_engine_cycles", "Busy core-cycles of the emulated engines, modelled.", cycles, ("engine",))
 
 
 def serve(collector: WorkerCollector, listen: str, security: Security) -> str:

@@ -51,7 +51,9 @@ def render_comparison(data: JsonObject) -> str:
         render_section("Different settings", about, [], _render_settings(data["different"], names)),
         render_section("Quality and cost", "", _render_charts(data)),
         render_section("Totals", "All rounds of each run.", [], _render_run_columns(build_total_rows(data), data)),
-        render_section("Cost of the same quality", _describe_target(data), [], _render_target_costs(data)),
+        render_section(
+            "Cost of the same quality", _describe_target(data), [], _render_run_columns(build_target_rows(data), data)
+        ),
         render_section(
             "Same settings", "", [], _render_settings({k: [v] for k, v in data["same"].items()}, ["all runs"])
         ),
@@ -88,10 +90,10 @@ def build_total_rows(data: JsonObject) -> list[tuple[str, str, list[str]]]:
     rows = [(name, "", [str(run[name]) for run in runs]) for name in ("state", "rounds")]
     if headline not in (metrics.ACCURACY, metrics.LOSS):
         rows.append((headline, "measured", [units.number(run["value"]) for run in runs]))
-    for name, (words, show) in TOTAL_FORMATS.items():
+    for name, (label, show) in TOTAL_FORMATS.items():
         values = [run["final"][name] for run in runs]
         if any(value is not None for value in values):
-            rows.append((words, data["provenance"][name], [show(value) for value in values]))
+            rows.append((label, data["provenance"][name], [show(value) for value in values]))
     return rows + _build_range_rows(data)
 
 
@@ -124,12 +126,12 @@ def _render_charts(data: JsonObject) -> list[str]:
         ("energy_j", "by energy spent", "modelled", units.energy),
         ("bytes", "by bytes sent and received", "measured", units.data),
     ]
-    for key, words, kind, across in kinds:
+    for key, label, kind, across in kinds:
         lines = [ChartLine(run["name"], _get_curve_points(run, key)) for run in data["runs"]]
         if not any(line.points for line in lines):
             continue
-        drawn = line_chart([line for line in lines if line.points], f"{headline} {words}", show, on_axis, across)
-        title = f"{headline[:1].upper()}{headline[1:]} {words}"
+        drawn = line_chart([line for line in lines if line.points], f"{headline} {label}", show, on_axis, across)
+        title = f"{headline[:1].upper()}{headline[1:]} {label}"
         charts.append(render_figure(title, kind, drawn + legend([line.name for line in lines if line.points])))
     return charts
 
@@ -140,15 +142,10 @@ def _get_curve_points(run: JsonObject, key: str) -> list[tuple[float, float]]:
     return points if key == "round" or len(points) > 1 else []
 
 
-def _render_target_costs(data: JsonObject) -> str:
-    rows = build_target_rows(data)
-    return _render_run_columns(rows, data) if rows else ""
-
-
 def _render_run_columns(rows: Sequence[tuple[str, str, Sequence[str]]], data: JsonObject) -> str:
     head = [("", ""), ("", ""), *((run["name"], "") for run in data["runs"])]
     cells = [[escape(name), render_tag(kind), *map(escape, values)] for name, kind, values in rows]
-    return tables.render_table(head, cells)
+    return tables.render_table(head, cells) if rows else ""
 
 
 def _render_settings(values: Mapping[str, Sequence[Any]], names: Sequence[str]) -> str:

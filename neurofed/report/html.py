@@ -214,8 +214,7 @@ def _render_chip_costs(report: JsonObject) -> str:
 
 def _render_firing_rates(report: JsonObject) -> str:
     about = "Fraction of neurons that fired per time step: mean over the workers, weighted by their examples."
-    table = tables.render_layers(report)
-    return render_section("Firing rates", about, [], table) if table else ""
+    return render_section("Firing rates", about, [], tables.render_layers(report))
 
 
 def _render_tables(report: JsonObject) -> Iterable[str]:

@@ -120,7 +120,9 @@ class SimulatedGrid(BaseGrid):
         round_number, taken_s = read_round(messages[0]), 0.0
         replies = self._simulate_tasks(requests, round_number)
         try:
-            for done_s, reply in sorted(replies, key=_get_arrival_order) if self._target_updates else replies:
+            if self._target_updates:
+                replies = iter(sorted(replies, key=lambda done: (done[0], done[1].metadata.src_node_id)))
+            for done_s, reply in replies:
                 taken_s = max(taken_s, done_s)
                 yield reply
         finally:
@@ -162,10 +164,6 @@ class SimulatedGrid(BaseGrid):
         self.clock.late += 1
         reason = f"missed the deadline of {self._deadline_s:g} s: the task takes {took_s:g} s"
         return self._deadline_s, flower.reply_message(request, None, reason)
-
-
-def _get_arrival_order(done: tuple[float, Message]) -> tuple[float, int]:
-    return done[0], done[1].metadata.src_node_id
 
 
 def _read_metric(task_metrics: MetricRecord, name: str) -> float:

@@ -33,12 +33,6 @@ class SpanSender:
         self._translate = _SpanConverter(service)
         self._batches = _import_otel("opentelemetry.sdk.trace.export").BatchSpanProcessor(_create_exporter(endpoint))
 
-    def __enter__(self) -> SpanSender:
-        return self
-
-    def __exit__(self, *_exception: object) -> None:
-        self.close()
-
     def send(self, span: Span) -> None:
         """Queue a span. Returns at once."""
         self._batches.on_end(self._translate(span))
@@ -98,9 +92,9 @@ class _SpanConverter:
             end_time=span.end_ns,
         )
 
-    def _context(self, trace: int, number: int) -> Any:
+    def _context(self, trace: int, span_id: int) -> Any:
         flags = self._api.TraceFlags(self._api.TraceFlags.SAMPLED)
-        return self._api.SpanContext(trace, number, is_remote=False, trace_flags=flags)
+        return self._api.SpanContext(trace, span_id, is_remote=False, trace_flags=flags)
 
 
 def _create_exporter(endpoint: str | None) -> Any:

@@ -11,7 +11,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from neurofed.transport.buffers import Buffer, Rope, as_rope, crc32c
+from neurofed.transport.buffers import Buffer, Rope, crc32c
 from neurofed.v1 import fleet_pb2
 
 CHUNK_BYTES = 1 << 20
@@ -72,9 +72,7 @@ def read_frame(kind: type[Message], data: bytes) -> Frame[Message]:
     if chunk := _parse_chunk(kind, data):
         return Frame(kind(), len(data), chunk)
     message = kind.FromString(data)
-    if message.HasField(
-        "chunk"
-    ):  # a valid chunk whose fields are in another order than those of `serialize_chunk_frame`
+    if message.HasField("chunk"):  # valid, but its fields are in another order than in `serialize_chunk_frame`
         chunk = Chunk(message.chunk.offset, message.chunk.data, message.chunk.crc32c)
         return Frame(kind(), len(data), chunk)
     return Frame(message, len(data))
@@ -117,16 +115,10 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
     raise IndexError
 
 
-def build_chunk(blob: Buffer | Rope, offset: int) -> fleet_pb2.Chunk:
-    """The chunk of `blob` that begins at `offset`."""
-    data = b"".join(as_rope(blob).views(offset, offset + CHUNK_BYTES))
-    return fleet_pb2.Chunk(offset=offset, data=data, crc32c=crc32c([data]))
-
-
 def serialize_chunk_frame(kind: Direction, blob: Rope, offset: int) -> bytes:
     """The serialised frame with the chunk of `blob` that begins at `offset`.
 
-    The bytes are those of `kind(chunk=chunk_at(blob, offset)).SerializeToString()`.
+    The bytes are those of `kind(chunk=...).SerializeToString()`.
     """
     head, tail = serialize_chunk_envelope(kind, blob, offset)
     return b"".join((head, *blob.views(offset, offset + CHUNK_BYTES), tail))

@@ -21,7 +21,7 @@ from flwr.serverapp import Grid, ServerApp
 
 from neurofed import spec
 from neurofed.compatibility import RunSetup, require_compatible
-from neurofed.errors import ConfigError, NeuroFedError, RunFailedError
+from neurofed.errors import ConfigError, RunFailedError
 from neurofed.revision import commit, version
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
@@ -88,11 +88,7 @@ def run_alone(grid: Grid, context: Context) -> None:
     with serve_monitor(run, listen) if listen else contextlib.nullcontext():
         run.train_with(work)
     if run.snapshot.exit_code:
-        raise _as_error(run.snapshot)
-
-
-def _as_error(snapshot: monitor_pb2.Snapshot) -> NeuroFedError:
-    return RunFailedError(f"run {snapshot.run_id}: {snapshot.reason}")
+        raise RunFailedError(f"run {run.snapshot.run_id}: {run.snapshot.reason}")
 
 
 def _agree_on_data(run: Run) -> None:

@@ -75,7 +75,6 @@ class FleetGrid(BaseGrid):
     Args:
         fleet: the fleet service.
         run_id: the run. It is part of each task's name.
-        run_number: Flower's number for the run.
         stall_timeout_s: the limit for the time without progress. Infinity means no limit.
         earlier_attempts: how often each round was started before and interrupted, by round.
         takes_part: returns whether a worker gets tasks of this run.
@@ -86,14 +85,13 @@ class FleetGrid(BaseGrid):
         self,
         fleet: FleetService,
         run_id: str,
-        run_number: int,
         *,
         stall_timeout_s: float = math.inf,
         earlier_attempts: Mapping[int, int] = MappingProxyType({}),
         takes_part: Callable[[Worker], bool] = lambda _worker: True,
         may_train: Callable[[Worker], bool] = lambda worker: not worker.heartbeat.duty.outside_hours,
     ) -> None:
-        self._fleet, self._run_id, self._run_number = fleet, run_id, run_number
+        self._fleet, self._run_id = fleet, run_id
         self._takes_part, self._may_train = takes_part, may_train
         self._stall_timeout_s, self._earlier_attempts = stall_timeout_s, earlier_attempts
         self.quarantine = fleet.start_run(run_id)

@@ -228,7 +228,6 @@ class Run:
         self._grid = FleetGrid(
             fleet,
             self.run_id,
-            run_number,
             stall_timeout_s=stall_timeout_s,
             earlier_attempts=earlier_attempts,
             takes_part=data.participants.include,

@@ -18,7 +18,7 @@ from prometheus_client.registry import Collector, CollectorRegistry
 
 from neurofed.events.summary import run_state_name
 from neurofed.metrics import ENGINES
-from neurofed.prometheus import LabelValues, build_info, counter, gauge, limit_series, split_paths, unlabelled_sample
+from neurofed.prometheus import LabelValues, build_info, counter, gauge, limit_series, split_paths
 from neurofed.report.data import JsonObject
 from neurofed.v1.control_pb2 import RunState
 from server.web.attention import count_missing_workers, has_other_version
@@ -59,11 +59,9 @@ class _RunCollector(Collector):
     def collect(self) -> Iterator[Metric]:
         yield build_info("build_info")
         disk = shutil.disk_usage(self._folder)
-        yield gauge(
-            "disk_free_bytes", "Free space on the disk of the runs, measured.", values=unlabelled_sample(disk.free)
-        )
-        yield gauge("disk_size_bytes", "Size of the disk of the runs, measured.", values=unlabelled_sample(disk.total))
-        yield gauge("viewers", "Viewers of the web page.", values=unlabelled_sample(self._feeds.viewers))
+        yield gauge("disk_free_bytes", "Free space on the disk of the runs, measured.", disk.free)
+        yield gauge("disk_size_bytes", "Size of the disk of the runs, measured.", disk.total)
+        yield gauge("viewers", "Viewers of the web page.", self._feeds.viewers)
         yield from _board_metrics(self._feeds.boards())
         if self._feed:
             state = self._feed.full_state()
@@ -71,7 +69,7 @@ class _RunCollector(Collector):
             all_attempts = [*map(round_view, self._feed.snapshot.undone), *rounds]
             yield from _run_metrics(state["run"], rounds, all_attempts)
             missing = count_missing_workers(self._feed.snapshot)
-            yield gauge("run_missing_workers", "Workers that a waiting run lacks.", values=unlabelled_sample(missing))
+            yield gauge("run_missing_workers", "Workers that a waiting run lacks.", missing)
             yield from _quality_metrics(state["run"])
             yield from _cost_metrics(all_attempts)
             yield from _worker_metrics(state["workers"], rounds, all_attempts)
@@ -83,41 +81,37 @@ def _board_metrics(boards: list[JsonObject]) -> Iterator[Metric]:
     def column(name: str) -> list[tuple[LabelValues, float | None]]:
         return [((board["name"],), board[name]) for board in boards]
 
-    yield gauge("worker_up", "1 while a worker is connected.", ("worker",), column("connected"))
+    yield gauge("worker_up", "1 while a worker is connected.", column("connected"), ("worker",))
     yield gauge(
-        "worker_heartbeat_age_seconds", "Time since a worker's last message.", ("worker",), column("heartbeat_age_s")
+        "worker_heartbeat_age_seconds", "Time since a worker's last message.", column("heartbeat_age_s"), ("worker",)
     )
-    yield counter("worker_cpu_seconds", "Processor time of a worker, measured.", ("worker",), column("cpu_s"))
-    yield gauge("worker_resident_memory_bytes", "Memory of a worker, measured.", ("worker",), column("rss_bytes"))
-    yield gauge("worker_temperature_celsius", "Temperature of a worker's board.", ("worker",), column("temperature_c"))
+    yield counter("worker_cpu_seconds", "Processor time of a worker, measured.", column("cpu_s"), ("worker",))
+    yield gauge("worker_resident_memory_bytes", "Memory of a worker, measured.", column("rss_bytes"), ("worker",))
+    yield gauge("worker_temperature_celsius", "Temperature of a worker's board.", column("temperature_c"), ("worker",))
     resting = [((board["name"],), board["condition"] == "resting") for board in boards]
-    yield gauge("worker_resting", "1 while a worker pauses training to cool down.", ("worker",), resting)
+    yield gauge("worker_resting", "1 while a worker pauses training to cool down.", resting, ("worker",))
     outside = [((board["name"],), board["condition"] == "off-hours") for board in boards]
-    yield gauge("worker_off_hours", "1 outside the hours in which a worker may train.", ("worker",), outside)
+    yield gauge("worker_off_hours", "1 outside the hours in which a worker may train.", outside, ("worker",))
     other = [((board["name"],), has_other_version(board)) for board in boards]
-    yield gauge("worker_other_version", "1 if a worker's version is not the aggregator's.", ("worker",), other)
+    yield gauge("worker_other_version", "1 if a worker's version is not the aggregator's.", other, ("worker",))
     offered = [((board["name"], data), examples) for board in boards for data, examples in board["data"].items()]
-    yield gauge("worker_examples", "Examples of a worker, by data set.", ("worker", "data"), offered)
+    yield gauge("worker_examples", "Examples of a worker, by data set.", offered, ("worker", "data"))
 
 
 def _run_metrics(run: JsonObject, rounds: list[JsonObject], all_attempts: list[JsonObject]) -> Iterator[Metric]:
     info = {name: str(run[name]) for name in ("run_id", "workload", "preset", "strategy", "codec")}
-    yield gauge("run_info", "The run of these metrics.", info, [(tuple(info.values()), 1)])
-    yield gauge("run_state", "1 for the state the run is in.", ("state",), [((s,), run["state"] == s) for s in _STATES])
-    yield gauge("run_started_timestamp_seconds", "Time of submission.", values=unlabelled_sample(run["started_unix_s"]))
-    yield gauge(
-        "run_last_event_timestamp_seconds", "Time of the last event.", values=unlabelled_sample(run["updated_unix_s"])
-    )
-    yield gauge("rounds_planned", "Planned number of rounds.", values=unlabelled_sample(run["rounds_planned"]))
-    yield gauge(
-        "round", "The newest round.", values=unlabelled_sample(max((row["round"] for row in rounds), default=0))
-    )
+    yield gauge("run_info", "The run of these metrics.", [(tuple(info.values()), 1)], info)
+    yield gauge("run_state", "1 for the state the run is in.", [((s,), run["state"] == s) for s in _STATES], ("state",))
+    yield gauge("run_started_timestamp_seconds", "Time of submission.", run["started_unix_s"])
+    yield gauge("run_last_event_timestamp_seconds", "Time of the last event.", run["updated_unix_s"])
+    yield gauge("rounds_planned", "Planned number of rounds.", run["rounds_planned"])
+    yield gauge("round", "The newest round.", max((row["round"] for row in rounds), default=0))
     saved_round = max((row["round"] for row in rounds if row["checkpointed"]), default=0)
-    yield gauge("checkpoint_round", "The newest saved round.", values=unlabelled_sample(saved_round))
+    yield gauge("checkpoint_round", "The newest saved round.", saved_round)
     evaluated = max((row["round"] for row in rounds if row["wall_s"] is not None), default=0)
-    yield gauge("evaluated_round", "The newest finished round.", values=unlabelled_sample(evaluated))
+    yield gauge("evaluated_round", "The newest finished round.", evaluated)
     walls = [row["wall_s"] for row in all_attempts if row["wall_s"] is not None]
-    yield counter("rounds", "Rounds finished, with repeated ones.", values=unlabelled_sample(len(walls)))
+    yield counter("rounds", "Rounds finished, with repeated ones.", len(walls))
     buckets = [(f"{limit:g}", sum(wall <= limit for wall in walls)) for limit in BUCKETS_S]
     yield HistogramMetricFamily(
         "neurofed_round_duration_seconds",
@@ -129,54 +123,40 @@ def _run_metrics(run: JsonObject, rounds: list[JsonObject], all_attempts: list[J
 
 def _quality_metrics(run: JsonObject) -> Iterator[Metric]:
     last: JsonObject = run["figures"]
-    yield gauge(
-        "accuracy_ratio",
-        "Accuracy of the global model on the test set, measured.",
-        values=unlabelled_sample(last["accuracy"]),
-    )
+    yield gauge("accuracy_ratio", "Accuracy of the global model on the test set, measured.", last["accuracy"])
     initial_accuracy = run["initial"]["accuracy"]
-    yield gauge(
-        "initial_accuracy_ratio",
-        "Accuracy of the initial model on the test set, measured.",
-        values=unlabelled_sample(initial_accuracy),
-    )
-    yield gauge("loss", "Loss of the global model on the test set, measured.", values=unlabelled_sample(last["loss"]))
-    yield gauge(
-        "train_loss", "Mean training loss of the workers, measured.", values=unlabelled_sample(last["train_loss"])
-    )
-    yield gauge(
-        "spike_rate_ratio",
-        "Fraction of neurons that fire per time step, measured.",
-        values=unlabelled_sample(last["spike_rate"]),
-    )
+    yield gauge("initial_accuracy_ratio", "Accuracy of the initial model on the test set, measured.", initial_accuracy)
+    yield gauge("loss", "Loss of the global model on the test set, measured.", last["loss"])
+    yield gauge("train_loss", "Mean training loss of the workers, measured.", last["train_loss"])
+    yield gauge("spike_rate_ratio", "Fraction of neurons that fire per time step, measured.", last["spike_rate"])
     layers = limit_series({(name,): rate for name, rate in last["spike_rates"].items()})
     yield gauge(
-        "layer_spike_rate_ratio", "Fraction of a layer's neurons that fire per time step, measured.", ("layer",), layers
+        "layer_spike_rate_ratio", "Fraction of a layer's neurons that fire per time step, measured.", layers, ("layer",)
     )
 
 
 def _cost_metrics(rounds: list[JsonObject]) -> Iterator[Metric]:
-    yield counter("updates", "Updates aggregated.", values=unlabelled_sample(sum(row["updates"] for row in rounds)))
+    yield counter("updates", "Updates aggregated.", sum(row["updates"] for row in rounds))
     transferred = [((direction,), sum(row[f"bytes_{direction}"] for row in rounds)) for direction in ("up", "down")]
-    yield counter("update_bytes", "Bytes of all transferred models, measured.", ("direction",), transferred)
+    yield counter("update_bytes", "Bytes of all transferred models, measured.", transferred, ("direction",))
     energy = [((*key, "modelled"), value) for key, value in _sum_by_engine(rounds, "energy_by_part", 2)]
     labels = ("engine", "component", "source")
-    yield counter("energy_joules", "Energy of the emulated chips and their DRAM, modelled.", labels, energy)
+    yield counter("energy_joules", "Energy of the emulated chips and their DRAM, modelled.", energy, labels)
     cycles = _sum_by_engine(rounds, "cycles_by_engine")
-    yield counter("engine_cycles", "Busy core-cycles of the emulated engines, modelled.", ("engine",), cycles)
+    yield counter("engine_cycles", "Busy core-cycles of the emulated engines, modelled.", cycles, ("engine",))
     dram = limit_series(_sum_parts(rounds, "dram_by_class", 1))
-    yield counter("dram_bytes", "DRAM traffic of the emulated chips, modelled.", ("tensor_class",), dram)
+    yield counter("dram_bytes", "DRAM traffic of the emulated chips, modelled.", dram, ("tensor_class",))
     ops = [
         ((engine, kind), value)
         for kind in ("dense", "executed")
         for (engine,), value in _sum_by_engine(rounds, f"ops_{kind}")
     ]
-    yield counter("operations", "Synaptic operations, counted.", ("engine", "kind"), ops)
+    yield counter("operations", "Synaptic operations, counted.", ops, ("engine", "kind"))
     for name, key, description in (
         ("link_energy_joules", "link_j", "Energy of the emulated boards' links, modelled."),
         ("emulated_seconds", "emulated_s", "Time the emulated federation would take, modelled."),
     ):
-        yield counter(name, description, values=unlabelled_sample(sum(row[key] or 0.0 for row in rounds)))
+        yield counter(name, description, sum(row[key] or 0.0 for row in rounds))
 
 
 def _worker_metrics(
@@ -193,19 +173,19 @@ def _worker_metrics(
     yield counter(
         "worker_update_bytes",
         "Bytes of transferred models by worker, measured.",
-        ("worker", "direction"),
         transferred.items(),
+        ("worker", "direction"),
     )
     refused = [((name,), worker["refused"]) for name, worker in workers.items()]
-    yield counter("worker_updates_refused", "Updates that were refused.", label, refused)
+    yield counter("worker_updates_refused", "Updates that were refused.", refused, label)
     quarantined = [((name,), bool(worker["quarantined"])) for name, worker in workers.items()]
-    yield gauge("worker_quarantined", "1 for a worker in quarantine.", label, quarantined)
+    yield gauge("worker_quarantined", "1 for a worker in quarantine.", quarantined, label)
     progress = [((part["name"],), part["step"] / part["steps"]) for part in parts if part["steps"]]
-    yield gauge("worker_progress_ratio", "Finished fraction of a worker's steps in this round.", label, progress)
+    yield gauge("worker_progress_ratio", "Finished fraction of a worker's steps in this round.", progress, label)
     speed = [((part["name"],), part["steps_per_s"]) for part in parts]
-    yield gauge("worker_steps_per_second", "Training steps per second, measured.", label, speed)
+    yield gauge("worker_steps_per_second", "Training steps per second, measured.", speed, label)
     trained = [((name,), worker["samples_per_s"]) for name, worker in workers.items()]
-    yield gauge("worker_samples_per_second", "Examples trained per second, measured.", label, trained)
+    yield gauge("worker_samples_per_second", "Examples trained per second, measured.", trained, label)
 
 
 def _private_data_metrics(run: JsonObject) -> Iterator[Metric]:
@@ -217,11 +197,11 @@ def _private_data_metrics(run: JsonObject) -> Iterator[Metric]:
         for (metric,), score in limit_series({(name,): score for name, score in worker["scores"].items()})
     ]
     description = "Score of the global model on a worker's held-out examples, measured."
-    yield gauge("worker_score", description, ("worker", "metric"), scores)
+    yield gauge("worker_score", description, scores, ("worker", "metric"))
     unreadable = [((worker["name"],), worker["unreadable"]) for worker in workers]
-    yield gauge("worker_unreadable_examples", "Examples that a worker cannot read.", ("worker",), unreadable)
+    yield gauge("worker_unreadable_examples", "Examples that a worker cannot read.", unreadable, ("worker",))
     description = "Number of examples that a waiting run needs to continue."
-    yield gauge("run_awaited_examples", description, values=unlabelled_sample(run["until_examples"] or 0))
+    yield gauge("run_awaited_examples", description, run["until_examples"] or 0)
 
 
 def _standing_metrics(run: JsonObject, boards: list[JsonObject]) -> Iterator[Metric]:
@@ -233,21 +213,19 @@ def _standing_metrics(run: JsonObject, boards: list[JsonObject]) -> Iterator[Met
         ("run_due_timestamp_seconds", "Earliest time at which a waiting run continues.", run["until_unix_s"]),
         ("run_awaited_workers", "Workers that must be able to train before it does.", run["until_workers"]),
     ):
-        yield gauge(name, description, values=unlabelled_sample(value))
-    yield counter(
-        "models_refused", "New models that were worse.", values=unlabelled_sample(standing.get("models_refused"))
-    )
+        yield gauge(name, description, value)
+    yield counter("models_refused", "New models that were worse.", standing.get("models_refused"))
     drift = [
         ((worker, metric), change)
         for worker, changes in standing.get("drift", {}).items()
         for (metric,), change in limit_series({(name,): change for name, change in changes.items()})
     ]
     description = "Change of a worker's score through new examples, before the newest burst, measured."
-    yield gauge("worker_score_drift", description, ("worker", "metric"), drift)
+    yield gauge("worker_score_drift", description, drift, ("worker", "metric"))
     data = run["data"]["name"] if standing and run["data"] else ""
     totals = {board["name"]: board["data"][data] + board["deleted"][data] for board in boards if data in board["data"]}
     new = [((name,), max(0, total - standing["examples_used"].get(name, 0))) for name, total in totals.items()]
-    yield gauge("worker_new_examples", "Examples that wait for the next burst.", ("worker",), new)
+    yield gauge("worker_new_examples", "Examples that wait for the next burst.", new, ("worker",))
 
 
 def _sum_by_engine(rounds: list[JsonObject], name: str, parts: int = 1) -> list[tuple[LabelValues, float]]:

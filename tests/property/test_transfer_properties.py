@@ -5,10 +5,10 @@ import random
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from support_fleet import build_chunk
 
 from neurofed.transport import framing, transfer
 from neurofed.transport.buffers import Checksum
-from neurofed.transport.framing import build_chunk
 from neurofed.transport.transfer import BlobReceiver, Outbox, SendWindow
 from neurofed.v1.fleet_pb2 import Received
 from neurofed.v1.records_pb2 import Blob

@@ -6,6 +6,7 @@ import csv
 import io
 import json
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +17,7 @@ from neurofed.errors import ConfigError
 
 if TYPE_CHECKING:
     from neuro_engine.studies.profile import Profile
+    from neurofed.cli.hardware.target import ProfileTarget
 
 _DEFAULT_CHIP = "core20_28nm"
 _TARGET_ARGUMENT = click.argument("target")
@@ -157,25 +159,14 @@ def claims(chip: str, networks: str, preset: str, out: Path | None, as_json: boo
     show_claims(data, make_console())
 
 
-def _compute_profiles(
-    target: str,
-    chips: Sequence[str],
-    preset: str,
-    batch: int | None,
-    norm: str,
-    steps: int | None,
-    settings: tuple[str, ...],
-    **sparsity_options: Any,
-) -> list[Profile]:
+def _compute_profiles(target: str, chips: Sequence[str], settings: tuple[str, ...], **options: Any) -> list[Profile]:
     from neuro_engine.studies.profile import profile as compute
-    from neurofed.cli.hardware.target import load_chip, load_sparsity, load_target, translate_errors
+    from neurofed.cli.hardware.target import load_chip, translate_errors
 
     loaded_chips = [load_chip(name, settings) for name in chips]
-    _check_batch(batch)
-    network = load_target(target, preset, steps, norm)
-    sparsity = load_sparsity(network, **sparsity_options)
+    network = _load_network(target, **options)
     with translate_errors(target):
-        return [compute(network.shape, chip, batch or network.batch, sparsity) for chip in loaded_chips]
+        return [compute(network.shape, chip, network.batch, network.sparsity) for chip in loaded_chips]
 
 
 def _compute_sweep(
@@ -184,35 +175,36 @@ def _compute_sweep(
     points: int | None,
     seed: int,
     chip: str,
-    preset: str,
-    batch: int | None,
-    norm: str,
-    steps: int | None,
     settings: tuple[str, ...],
-    **sparsity_options: Any,
+    **options: Any,
 ) -> tuple[Any, Any, Any]:
     """Axes, points and Pareto front."""
     from neuro_engine.cost.synthetic import synthetic_trace
     from neuro_engine.studies import sweep as engine
     from neuro_engine.studies.profile import needed_fractions
-    from neurofed.cli.hardware.target import load_chip, load_sparsity, load_target, translate_errors
+    from neurofed.cli.hardware.target import load_chip, translate_errors
 
     base = load_chip(chip, settings)
     with translate_errors("--vary"):
         axes = tuple(engine.parse_axis(base, text) for text in vary)
         combinations = engine.grid(axes, points, seed)
-    _check_batch(batch)
-    network = load_target(target, preset, steps, norm)
-    sparsity = load_sparsity(network, **sparsity_options)
-    trace = synthetic_trace(network.shape, sparsity, batch or network.batch)
+    network = _load_network(target, **options)
+    trace = synthetic_trace(network.shape, network.sparsity, network.batch)
     with translate_errors("--vary"):
-        swept = engine.sweep(trace, base, combinations, needed_fractions(network.shape, sparsity))
+        swept = engine.sweep(trace, base, combinations, needed_fractions(network.shape, network.sparsity))
     return axes, swept, engine.pareto_front(swept)
 
 
-def _check_batch(batch: int | None) -> None:
+def _load_network(
+    target: str, preset: str, batch: int | None, norm: str, steps: int | None, **sparsity_options: Any
+) -> ProfileTarget:
+    """The network, with the batch size and the sparsity of the options."""
+    from neurofed.cli.hardware.target import load_sparsity, load_target
+
     if batch is not None and batch < 1:
         raise ConfigError(f"--batch: expected at least 1, got {batch}")
+    network = load_target(target, preset, steps, norm)
+    return replace(network, batch=batch or network.batch, sparsity=load_sparsity(network, **sparsity_options))
 
 
 def _write_profile(folder: Path, profile: Profile, data: dict[str, Any]) -> None:

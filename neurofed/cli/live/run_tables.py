@@ -15,7 +15,7 @@ from rich.text import Text
 
 from neurofed import metrics, units
 from neurofed.events.summary import is_finished, one_line, run_state_name
-from neurofed.report.data import headline, report_data, worker_data
+from neurofed.report.data import JsonObject, headline, report_data, worker_data
 from neurofed.report.lines import SnapshotChanges, format_round, format_score_range, format_standing_run
 from neurofed.report.own_data import EVALUATED_BY_WORKERS, get_worker_scores
 from neurofed.report.tables import get_metric_formatter
@@ -126,22 +126,9 @@ def render_final_table(snapshot: Snapshot) -> RenderableType:
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=0, show_footer=True, footer_style="bold")
     if final["evaluated_by"] == EVALUATED_BY_WORKERS:
         table.caption = Text(f"{one_line(name, 12)} and loss: means over the workers' held-out examples")
-    columns = [
-        ("round", "all"),
-        (one_line(name, 12), show(final["metrics"].get(name))),
-        ("loss", units.number(final["loss"])),
-        ("bytes\nup", units.data(final["bytes_up"])),
-        ("bytes\ndown", units.data(final["bytes_down"])),
-        ("energy\nmodelled", units.energy(final["energy_j"])),
-        ("DRAM\nmodelled", units.data(final["dram_bytes"])),
-        ("cycles\nmodelled", units.count(final["cycles"])),
-        ("wall\ntime", units.duration(final["wall_s"])),
-    ]
-    for head, foot in columns:
-        table.add_column(Text(head), Text(foot), justify="right", vertical="bottom", no_wrap=True)
-    for row in report["rounds"]:
-        table.add_row(
-            str(row["round"]),
+
+    def format_cells(row: JsonObject) -> list[str]:
+        return [
             show(row["metrics"].get(name)),
             units.number(row["loss"]),
             units.data(row["bytes_up"]),
@@ -150,7 +137,13 @@ def render_final_table(snapshot: Snapshot) -> RenderableType:
             units.data(row["dram_bytes"]),
             units.count(row["cycles"]),
             units.duration(row["wall_s"]),
-        )
+        ]
+
+    costs = ("bytes\nup", "bytes\ndown", "energy\nmodelled", "DRAM\nmodelled", "cycles\nmodelled", "wall\ntime")
+    for head, foot in zip(("round", one_line(name, 12), "loss", *costs), ("all", *format_cells(final)), strict=True):
+        table.add_column(Text(head), Text(foot), justify="right", vertical="bottom", no_wrap=True)
+    for row in report["rounds"]:
+        table.add_row(str(row["round"]), *format_cells(row))
     return table
 
 

@@ -51,7 +51,8 @@ def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Pat
         task = registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)
     scores = next((view.metrics for view in reversed(snapshot.rounds) if view.metrics), snapshot.initial_metrics)
     result = task.caption(checkpoint.model, dict(scores), video, boxes)  # type: ignore[attr-defined]
-    target = picture or folder / "captions" / f"{_get_output_stem(video)}.png"
+    stem = Path(video).stem.replace(":", "-") or "clip"
+    target = picture or folder / "captions" / f"{stem}.png"
     write_atomically(target, result.png)
     if as_json:
         answer = {"caption": result.words, "references": result.references, "round": checkpoint.round_number}
@@ -64,7 +65,3 @@ def caption(video: str, run_id: str, out: Path, picture: Path | None, boxes: Pat
     for reference in result.references:
         click.echo(f"reference: {reference}")
     click.echo(f"trajectories: {target}")
-
-
-def _get_output_stem(video: str) -> str:
-    return Path(video).stem.replace(":", "-") or "clip"

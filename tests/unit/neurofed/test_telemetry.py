@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections.abc import Iterator
 from concurrent import futures
@@ -166,7 +167,7 @@ def test_spans_are_sent_as_they_come(collector: tuple[str, list[Any], threading.
     from neurofed.telemetry.otlp import SpanSender
 
     endpoint, got, came = collector
-    with SpanSender("neurofed-worker", endpoint) as sender:
+    with contextlib.closing(SpanSender("neurofed-worker", endpoint)) as sender:
         sender.send(work_span("r/1/train/a", "r", 1, "a", 1, 2, error="broken"))
     assert came.wait(60)
     (span,) = received(got)

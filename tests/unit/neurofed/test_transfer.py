@@ -4,11 +4,12 @@ import tracemalloc
 
 import google_crc32c
 import pytest
+from support_fleet import build_chunk
 
 from neurofed.errors import DamagedError, DataError
 from neurofed.transport import framing, transfer
 from neurofed.transport.buffers import Checksum, Rope
-from neurofed.transport.framing import CHUNK_BYTES, build_chunk, serialize_chunk_frame
+from neurofed.transport.framing import CHUNK_BYTES, serialize_chunk_frame
 from neurofed.transport.transfer import BlobReceiver, Outbox, SendWindow
 from neurofed.v1.fleet_pb2 import Chunk, Received, WorkRequest, WorkResponse
 from neurofed.v1.records_pb2 import Blob

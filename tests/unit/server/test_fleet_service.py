@@ -9,7 +9,7 @@ import grpc
 import numpy as np
 import pytest
 from flwr.app import Array, ArrayRecord, ConfigRecord, RecordDict
-from support_fleet import Aggregator, ScriptedWorker, announce, content_of, model_of
+from support_fleet import Aggregator, ScriptedWorker, announce, build_chunk, content_of, model_of
 
 import neurofed
 from neurofed import flower
@@ -17,7 +17,7 @@ from neurofed.events.summary import worker_condition
 from neurofed.revision import version
 from neurofed.transport import protocol, tensors
 from neurofed.transport.buffers import Checksum
-from neurofed.transport.framing import CHUNK_BYTES, build_chunk
+from neurofed.transport.framing import CHUNK_BYTES
 from neurofed.transport.transfer import WINDOW_BYTES
 from neurofed.v1 import fleet_pb2, monitor_pb2
 from server.fleet.service import FleetService
@@ -364,7 +364,7 @@ def test_a_broadcast_is_serialised_once(aggregator, join):
     workers = [join(f"w{k}") for k in range(4)]
     aggregator.wait_until(lambda: len(aggregator.fleet.workers()) == 4)
     flower.set_identity(1, flower.SERVER_NODE_ID)
-    grid = FleetGrid(aggregator.fleet, "run", 1)
+    grid = FleetGrid(aggregator.fleet, "run")
     model = ArrayRecord({"w": Array(np.ones(5, np.float32))})
     messages = [
         grid.create_message(

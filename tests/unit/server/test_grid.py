@@ -70,7 +70,7 @@ def clock(monkeypatch):
 
 def _grid(fleet, **how):
     flower.set_identity(1, flower.SERVER_NODE_ID)
-    return FleetGrid(fleet, "run", 1, **how)
+    return FleetGrid(fleet, "run", **how)
 
 
 def _messages(fleet, number=1, ttl=None):
