@@ -13,7 +13,7 @@ import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 import numpy as np
 
@@ -35,8 +35,22 @@ S = TypeVar("S")
 M = TypeVar("M", bound="SpikingNetwork")
 Loss: TypeAlias = "Callable[[Tensor, Tensor], Tensor]"
 """The mean loss of a batch, from the model's outputs and the targets."""
-Upscaler: TypeAlias = "Callable[[Mapping[str, Any], Path, Path], tuple[int, int]]"
-"""Enlarges an image file with trained weights, writes the result to a second file, and returns its size."""
+Upscaler: TypeAlias = "Callable[[Mapping[str, Any]], FileUpscaler]"
+"""Loads trained weights for `neurofed upscale`."""
+
+
+class FileUpscaler(NamedTuple):
+    """A trained model that enlarges image files."""
+
+    enlarge: Callable[[Path, Path, Callable[[int, int], None]], tuple[int, int]]
+    """Takes the source, the target, and a function for (work done, total). Returns the result's rows and columns."""
+    student: Any = None
+    """The student of `super-resolution`, if an ONNX file can hold all that `enlarge` does."""
+
+
+def adapt_upscale(upscale: Callable[[Mapping[str, Any], Path, Path], tuple[int, int]]) -> Upscaler:
+    """The `Upscaler` of a method `upscale(weights, source, target)`, which reports no progress."""
+    return lambda weights: FileUpscaler(lambda source, target, _progress: upscale(weights, source, target))
 
 
 @dataclass(frozen=True, slots=True)
@@ -319,7 +333,8 @@ class _PluginTask(BaseTask[None, "SpikingNetwork"]):
         return reading.classes if reading else ()
 
     def upscaler(self) -> Upscaler | None:
-        return getattr(self.plugin, "upscale", None)
+        upscale = getattr(self.plugin, "upscale", None)
+        return None if upscale is None else adapt_upscale(upscale)
 
     def create_model(self) -> SpikingNetwork:
         return self.plugin.build_model()

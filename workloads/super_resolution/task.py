@@ -44,7 +44,7 @@ from workloads.super_resolution.quality import mean_scores, score_image
 from workloads.super_resolution.settings import Settings
 from workloads.super_resolution.teacher import load_teacher
 from workloads.super_resolution.training.distillation import multi_step_enlarger
-from workloads.task import BaseTask, Loss, RoundContext, Upscaler
+from workloads.task import BaseTask, FileUpscaler, Loss, RoundContext, Upscaler, adapt_upscale
 
 PSNR, QUALITY = "psnr-db", "quality"
 """Names of the mean scores on the test images: `psnr-db`, and `quality/NAME` for all others. Scores of
@@ -178,8 +178,15 @@ class SuperResolution(BaseTask[Settings, Student]):
         return [plot_comparison(pair, self._enlarge(network, pair.low)) for pair in self._patches.test[:_MAX_SAMPLES]]
 
     def upscaler(self) -> Upscaler:
-        """See `BaseTask`."""
-        return self.upscale
+        """See `BaseTask`. A subclass may have another model, so only its `upscale` is used."""
+        return self._load_upscaler if type(self) is SuperResolution else adapt_upscale(self.upscale)
+
+    def _load_upscaler(self, arrays: Mapping[str, npt.NDArray[Any]]) -> FileUpscaler:
+        student = self.load_model(arrays)
+        return FileUpscaler(
+            lambda source, target, progress: upscale_file(self.enlarger(student, progress), source, target),
+            student if self.settings.upsampler == "bicubic" else None,
+        )
 
     def upscale(self, arrays: Mapping[str, npt.NDArray[Any]], source: Path, target: Path) -> tuple[int, int]:
         """Enlarge an image file with trained weights. Result and errors are as in `upscale_file` and `load_model`."""

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING
 
 import click
 
@@ -19,17 +19,10 @@ from neurofed.errors import ConfigError, DataError
 
 if TYPE_CHECKING:
     from workloads.interpolation.solver import Progress
-    from workloads.super_resolution.model import Student
+    from workloads.task import FileUpscaler
 
 _OUTPUT_SUFFIX = "-x4"
 _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
-
-
-class _Upscaler(NamedTuple):
-    """A function from (source, target, progress) to rows and columns, and its student if ONNX can hold all of it."""
-
-    enlarge: Callable[[Path, Path, Progress], tuple[int, int]]
-    student: Student | None = None
 
 
 @click.command()
@@ -130,7 +123,7 @@ def _pair_with_output_paths(images: Sequence[Path], output: Path | None) -> Iter
             yield source, target
 
 
-def _upscale_all(model: _Upscaler, pairs: Sequence[tuple[Path, Path]]) -> None:
+def _upscale_all(model: FileUpscaler, pairs: Sequence[tuple[Path, Path]]) -> None:
     failed = 0
     for source, target in pairs:
         if target.exists():
@@ -147,43 +140,34 @@ def _upscale_all(model: _Upscaler, pairs: Sequence[tuple[Path, Path]]) -> None:
         raise DataError(f"{failed} of {len(pairs)} images could not be enlarged")
 
 
-def _upscale_one(model: _Upscaler, source: Path, target: Path) -> None:
+def _upscale_one(model: FileUpscaler, source: Path, target: Path) -> None:
     with _show_progress(source) as progress:
         rows, columns = model.enlarge(source, target, progress)
     click.echo(f"{target}: {columns}x{rows}")
 
 
-def _load_from_file(path: Path | None) -> _Upscaler:
+def _load_from_file(path: Path | None) -> FileUpscaler:
     from workloads.super_resolution.inference import enlarge_image, upscale_file
     from workloads.super_resolution.photo_student import load_student
     from workloads.super_resolution.pretrained import PHOTOS, resolve_path
+    from workloads.task import FileUpscaler
 
     student = load_student(path or resolve_path(PHOTOS, "student"))
 
     def enlarge(source: Path, target: Path, progress: Progress) -> tuple[int, int]:
         return upscale_file(partial(enlarge_image, student.enlarge, progress=progress), source, target)
 
-    return _Upscaler(enlarge, student)
+    return FileUpscaler(enlarge, student)
 
 
-def _load_from_run(run_id: str, out: Path) -> _Upscaler:
+def _load_from_run(run_id: str, out: Path) -> FileUpscaler:
     from neurofed.events.log import fold_log
     from workloads import registry
-    from workloads.super_resolution.inference import upscale_file
-    from workloads.super_resolution.task import SuperResolution
     from workloads.task import as_task
 
     events = find_event_log(out, run_id)
     run = fold_log(events).spec
-    task: Any = registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)
-    if type(task) is not SuperResolution:  # a plug-in promises no more than the method `upscale`
-        upscale = as_task(task).upscaler()
-        if upscale is None:
-            raise ConfigError(f"--run: the workload {run.workload!r} does not upscale images: choose another run")
-        arrays = load_latest_checkpoint(events.parent).model
-        return _Upscaler(lambda source, target, _progress: upscale(arrays, source, target))
-    student = task.load_model(load_latest_checkpoint(events.parent).model)
-    return _Upscaler(
-        lambda source, target, progress: upscale_file(task.enlarger(student, progress), source, target),
-        student if registry.resolve_settings(run).upsampler == "bicubic" else None,
-    )
+    task = as_task(registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed))
+    if (load := task.upscaler()) is None:
+        raise ConfigError(f"--run: the workload {run.workload!r} does not upscale images: choose another run")
+    return load(load_latest_checkpoint(events.parent).model)

@@ -167,7 +167,7 @@ def _sources():
 
 def test_only_the_adapter_probes_a_task():
     protocols = "CountsBatches|TakesOwnData|ShowsSamples|HasPersonalParts|ClassifiesFiles|AnswersFiles"
-    probe = re.compile(rf"(getattr|hasattr)\((self\.)?_?task\b|isinstance\(.*({protocols})")
+    probe = re.compile(rf"(getattr|hasattr)\((self\.)?_?task\b|type\(task\) is|isinstance\(.*({protocols})")
     assert [path.relative_to(ROOT) for path in _sources() if probe.search(path.read_text())] == []
 
 

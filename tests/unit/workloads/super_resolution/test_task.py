@@ -196,3 +196,12 @@ def test_the_bill_counts_the_first_layer_as_values_and_all_others_as_spikes(chec
     assert {name for name, layer in model.engine_layers() if layer.analog_input} == {"unet.entry"}
     assert set(step.trace.layers) == {name for name, _ in model.engine_layers()}
     assert group.compute_cost(step.trace).energy_j > 0
+
+
+def test_a_subclass_upscales_with_its_own_method(tmp_path):
+    class Custom(SuperResolution):
+        def upscale(self, arrays, source, target):
+            return arrays["size"]
+
+    loaded = Custom(WORKLOAD.presets["tiny"], 0).upscaler()({"size": (4, 8)})
+    assert (loaded.enlarge(tmp_path / "in.png", tmp_path / "out.png", print), loaded.student) == ((4, 8), None)
