@@ -79,7 +79,7 @@ def test_what_would_harm_training_is_told_with_what_to_do(digits: Path, tmp_path
     (folder / "4" / "copy.png").write_bytes(last.read_bytes())
     done = neurofed("check", folder, "--workload", "image-classification")
     assert done.returncode == 0
-    assert "doubles in several classes (1): keep the one in the right class" in done.stdout
+    assert "duplicates in several classes (1): keep the one in the right class" in done.stdout
     assert f"3/{last.name} | 4/copy.png" in done.stdout
     assert "unreadable (1): training leaves these files out" in done.stdout
     assert f"3/{broken.name} | cannot be read as an image" in done.stdout

@@ -39,7 +39,7 @@ def print_report(report: FolderReport) -> None:
     if sum(report.total):
         _print_counts(["training", "held out"], report.classes or {"all": report.total})
     for name, (advice, items) in report.findings.items():
-        click.echo(f"{name} ({len(items)}): {advice}")
+        click.echo(f"{name.replace('doubles', 'duplicates')} ({len(items)}): {advice}")  # JSON keeps its released keys
         for item in items[:_MAX_LISTED_FILES]:
             click.echo(f"  {' | '.join(map(one_line, item))}")
         if len(items) > _MAX_LISTED_FILES:
