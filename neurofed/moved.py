@@ -63,7 +63,7 @@ MOVED: Mapping[str, str] = MappingProxyType(
         "workloads.super_resolution.files": "workloads.super_resolution.inference",
         "workloads.super_resolution.images": "workloads.super_resolution.photos.images",
         "workloads.super_resolution.latent": "workloads.super_resolution.networks.latent",
-        "workloads.super_resolution.making": "workloads.super_resolution.pairs",
+        "workloads.super_resolution.making": "workloads.super_resolution.datasets",
         "workloads.super_resolution.networks.contrast": "workloads.super_resolution.networks.latent",
         "workloads.super_resolution.patches": "workloads.super_resolution.photos.patches",
         "workloads.super_resolution.perceptual": "workloads.super_resolution.networks.perceptual",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
+from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
 
@@ -18,17 +19,25 @@ from workloads.own_data import OwnData
 from workloads.settings import data_folder, require
 from workloads.super_resolution.losses import DistillationTargets
 from workloads.super_resolution.networks.denoiser import Teacher
-from workloads.super_resolution.pairs import EvaluationPair, PairMaker
+from workloads.super_resolution.networks.latent import BLOCK, to_latent
+from workloads.super_resolution.networks.upsampling import UPSAMPLERS, upsample_to_latent
 from workloads.super_resolution.photos import images
+from workloads.super_resolution.photos.degradation import MILD, REAL_ESRGAN, draw_worker_pipeline
 from workloads.super_resolution.photos.images import Image, Split
-from workloads.super_resolution.photos.patches import build_pyramid, random_crops, random_resized_crop
+from workloads.super_resolution.photos.patches import (
+    build_pyramid,
+    downsample_bicubic,
+    random_crops,
+    random_resized_crop,
+)
 from workloads.super_resolution.quality import MIN_TEST_SIDE, check_test_image
 from workloads.super_resolution.settings import Settings
+from workloads.super_resolution.training.distillation import make_targets
 from workloads.task import RoundContext
 
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.
 _CROP_STREAM, _DEGRADATION_STREAM, _NOISE_STREAM, _PARTITION_STREAM = 411, 412, 413, 414
-_PRIVATE_STREAM, _ORDER_STREAM = 416, 422
+_TEST_STREAM, _PRIVATE_STREAM, _ORDER_STREAM = 415, 416, 422
 _PYRAMID_LEVELS = 3
 _LEAF_SIZE, _TEST_LEAVES, _FIRST_TEST_LEAF = 160, 4, 10_000
 _MIN_TEST_STD = 1.0
@@ -38,11 +47,21 @@ TrainingPairs = tuple[DistillationTargets, Tensor]
 """Patches with the teacher's results, and the y that the student gets."""
 
 
+@dataclass(frozen=True, slots=True)
+class EvaluationPair:
+    """An original with its low-resolution version, both (H, W, 3)."""
+
+    name: str
+    original: Image
+    low: Image
+
+
 class PatchSource(ABC):
     """The examples of a task. The seed decides patches, degradation and noise."""
 
     def __init__(self, settings: Settings, seed: int) -> None:
-        self._settings, self._seed, self._maker = settings, seed, PairMaker(settings, seed)
+        self._settings, self._seed = settings, seed
+        self._patch_side = settings.size - settings.size % (2 * BLOCK)
 
     @abstractmethod
     def partition_sizes(self, partitions: int) -> list[int]:
@@ -56,6 +75,33 @@ class PatchSource(ABC):
     @abstractmethod
     def test(self) -> tuple[EvaluationPair, ...]:
         """The test images."""
+
+    def _make_training_pairs(
+        self, patches: Image, worker: int, rng: np.random.Generator, noise_seed: int, teacher: Teacher
+    ) -> TrainingPairs:
+        """Degrade a worker's patches (N, S, S, 3) with `rng`, and run the teacher. `noise_seed` is that of x_T."""
+        kind = self._settings.upsampler
+        low_images = [self._degrade(patch, rng, worker) for patch in patches]
+        y = upsample_to_latent(low_images)  # the teacher was trained with bicubic images only
+        student_y = y if kind == "bicubic" else upsample_to_latent(low_images, UPSAMPLERS[kind])
+        return make_targets(teacher, to_latent(patches), y, noise_seed), student_y
+
+    def _make_test_pair(self, index: int, name: str, image: Image) -> EvaluationPair:
+        """The middle of a test image, in the size of the settings, with its low-resolution version."""
+        height, width = (min(side, self._settings.test_size) // BLOCK * BLOCK for side in image.shape[:2])
+        top, left = (image.shape[0] - height) // 2, (image.shape[1] - width) // 2
+        original = np.ascontiguousarray(image[top : top + height, left : left + width])
+        rng = np.random.default_rng([self._seed, _TEST_STREAM, index])
+        return EvaluationPair(name, original, self._degrade(original, rng, None))
+
+    def _degrade(self, image: Image, rng: np.random.Generator, worker: int | None) -> Image:
+        """Degrade an image. Test images belong to no worker and get the milder degradation."""
+        kind = self._settings.degradation
+        if kind == "clean":
+            return downsample_bicubic(image)
+        if worker is None:
+            return MILD(image, rng)
+        return REAL_ESRGAN(image, rng) if kind == "mixed" else draw_worker_pipeline(worker, self._seed)(image, rng)
 
 
 class SharedPatches(PatchSource):
@@ -87,7 +133,7 @@ class SharedPatches(PatchSource):
     def test(self) -> tuple[EvaluationPair, ...]:
         """See `PatchSource`."""
         return tuple(
-            self._maker.make_test_pair(index, name, check_test_image(name, image))
+            self._make_test_pair(index, name, check_test_image(name, image))
             for index, (name, image) in enumerate(self._iter_images("test"))
         )
 
@@ -105,7 +151,7 @@ class SharedPatches(PatchSource):
 
     @cached_property
     def _train_images(self) -> list[Image]:
-        size = self._maker.size
+        size = self._patch_side
         usable = [image for _, image in self._iter_images("train") if min(image.shape[:2]) >= size]
         require(bool(usable), f"no training image has {size}x{size} pixels or more; set a smaller workload.size")
         return usable
@@ -123,7 +169,7 @@ class SharedPatches(PatchSource):
         return parts if iid else [(part[:, None] * per_image + np.arange(per_image)).ravel() for part in parts]
 
     def _make_partition(self, partition: int, partitions: int, teacher: Teacher) -> TrainingPairs:
-        per_image, size = self._settings.patches, self._maker.size
+        per_image, size = self._settings.patches, self._patch_side
         image_indices, crop_indices = np.divmod(self._partition_indices(partitions)[partition], per_image)
         patches = []
         for image in np.unique(image_indices):
@@ -132,7 +178,7 @@ class SharedPatches(PatchSource):
             patches.append(random_crops(levels, per_image, size, rng)[crop_indices[image_indices == image]])
         rng = np.random.default_rng([self._seed, _DEGRADATION_STREAM, partition, partitions])
         noise_seed = np.random.SeedSequence([self._seed, _NOISE_STREAM, partition, partitions]).generate_state(1)[0]
-        return self._maker.make_training_pairs(np.concatenate(patches), partition, rng, int(noise_seed), teacher)
+        return self._make_training_pairs(np.concatenate(patches), partition, rng, int(noise_seed), teacher)
 
 
 class PrivatePatches(PatchSource):
@@ -140,7 +186,7 @@ class PrivatePatches(PatchSource):
 
     def __init__(self, settings: Settings, seed: int, own: OwnData) -> None:
         super().__init__(settings, seed)
-        self._own, self._reader = own, PhotoReader(max(self._maker.size, MIN_TEST_SIDE))
+        self._own, self._reader = own, PhotoReader(max(self._patch_side, MIN_TEST_SIDE))
 
     def partition_sizes(self, partitions: int) -> list[int]:
         """Each partition has all photos."""
@@ -152,17 +198,17 @@ class PrivatePatches(PatchSource):
         patches = self._iter_patches(rng)
         while batch := list(islice(patches, self._settings.batch_size)):
             noise_seed = int(rng.integers(2**32))
-            yield self._maker.make_training_pairs(np.stack(batch), context.partition, rng, noise_seed, teacher)
+            yield self._make_training_pairs(np.stack(batch), context.partition, rng, noise_seed, teacher)
 
     @cached_property
     def test(self) -> tuple[EvaluationPair, ...]:
         """Photos that are held out, at most `test_images` of them."""
         photos = enumerate(iter_held_out(self._own, self._reader, self._settings.test_images))
-        pairs = (self._maker.make_test_pair(index, example.unit, photo) for index, (example, photo) in photos)
+        pairs = (self._make_test_pair(index, example.unit, photo) for index, (example, photo) in photos)
         return tuple(pair for pair in pairs if pair.original.std(axis=(0, 1)).max() >= _MIN_TEST_STD)
 
     def _iter_patches(self, rng: np.random.Generator) -> Iterator[Image]:
         order = [self._own.train[index] for index in rng.permutation(len(self._own.train))]
         for _, photo in iter_examples(self._own, order, self._reader):
             for _ in range(self._settings.own_patches):
-                yield random_resized_crop(photo, self._maker.size, rng)
+                yield random_resized_crop(photo, self._patch_side, rng)

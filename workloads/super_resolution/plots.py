@@ -9,32 +9,32 @@ import numpy.typing as npt
 
 from workloads.data.image_metrics import luma, psnr
 from workloads.samples import Sample
+from workloads.super_resolution.datasets import EvaluationPair
 from workloads.super_resolution.networks.latent import BLOCK
-from workloads.super_resolution.pairs import EvaluationPair
 from workloads.super_resolution.photos.resize import enlarge, to_bytes
 
 _DETAIL_SIDE = 64
 _WHITE = 255
 
 
-def plot_comparison(image: EvaluationPair, ours: npt.NDArray[Any]) -> Sample:
+def plot_comparison(pair: EvaluationPair, ours: npt.NDArray[Any]) -> Sample:
     """A detail of an image side by side: low resolution, bicubic, ours and the original. The caption has the PSNR.
 
     Args:
-        image: the original and its low-resolution version.
+        pair: the original and its low-resolution version.
         ours: the enlarged image (H, W, 3).
     """
-    bicubic = to_bytes(enlarge(image.low, BLOCK))
-    squares = image.low.repeat(BLOCK, 0).repeat(BLOCK, 1)
-    top, left = _find_detail(image.original)
+    bicubic = to_bytes(enlarge(pair.low, BLOCK))
+    squares = pair.low.repeat(BLOCK, 0).repeat(BLOCK, 1)
+    top, left = _find_detail(pair.original)
     window = np.s_[top : top + _DETAIL_SIDE, left : left + _DETAIL_SIDE]
     rounded = to_bytes(ours)
-    parts = [part[window] for part in (squares, bicubic, rounded, image.original)]
+    parts = [part[window] for part in (squares, bicubic, rounded, pair.original)]
     height = parts[0].shape[0]
     line = np.full((height, 2, 3), _WHITE, np.uint8)
     image_row = np.hstack([piece for part in parts for piece in (part, line)][:-1])
-    bicubic_db, student_db = (psnr(luma(part), luma(image.original), BLOCK) for part in (bicubic, rounded))
-    caption = f"{image.name}: low resolution, bicubic {bicubic_db:.2f} dB, ours {student_db:.2f} dB, original"
+    bicubic_db, student_db = (psnr(luma(part), luma(pair.original), BLOCK) for part in (bicubic, rounded))
+    caption = f"{pair.name}: low resolution, bicubic {bicubic_db:.2f} dB, ours {student_db:.2f} dB, original"
     return Sample(caption, image_row)
 
 

@@ -27,14 +27,13 @@ from workloads.prediction import FileAnswer
 from workloads.prediction.capture import capture_file
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
-from workloads.super_resolution.datasets import PatchSource, PrivatePatches, SharedPatches
+from workloads.super_resolution.datasets import EvaluationPair, PatchSource, PrivatePatches, SharedPatches
 from workloads.super_resolution.inference import Enlarge, enlarge_image, suppress_grain, upscale_file
 from workloads.super_resolution.losses import DistillationTargets, LossWeights, total_loss
 from workloads.super_resolution.model import Student, student_input
 from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.discriminator import ADAM_BETAS, Discriminator
 from workloads.super_resolution.networks.upsampling import UPSAMPLERS, Upsampler, upsample_bicubic
-from workloads.super_resolution.pairs import EvaluationPair
 from workloads.super_resolution.photo_student import PhotoStudent, load_student
 from workloads.super_resolution.photos.images import Image, generate_leaves
 from workloads.super_resolution.photos.patches import make_latent_pairs, random_crops

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import numpy as np
 import numpy.typing as npt
@@ -14,8 +14,6 @@ from workloads.super_resolution.networks.upsampling import upsample_to_latent
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.resize import resize, shrink, to_bytes
 
-Degrade = Callable[[Image], Image]
-"""A function that makes a low-resolution image of 1/4 of the height and width."""
 _MIN_SCALE = 0.5
 
 
@@ -65,9 +63,9 @@ def random_resized_crop(image: Image, size: int, rng: np.random.Generator) -> Im
     return to_bytes(resize(region, size, size))
 
 
-def make_latent_pairs(patches: npt.NDArray[np.uint8], degrade: Degrade = downsample_bicubic) -> tuple[Tensor, Tensor]:
+def make_latent_pairs(patches: npt.NDArray[np.uint8]) -> tuple[Tensor, Tensor]:
     """Patches (N, S, S, 3) and their enlarged low-resolution versions, both in the latent (N, 48, S/4, S/4)."""
-    return to_latent(patches), upsample_to_latent(degrade(patch) for patch in patches)
+    return to_latent(patches), upsample_to_latent(map(downsample_bicubic, patches))
 
 
 def shuffle_channels(x: Tensor, y: Tensor, generator: torch.Generator) -> tuple[Tensor, Tensor]:
