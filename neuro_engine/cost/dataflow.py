@@ -66,15 +66,6 @@ def tile_product(
     return Tiling(along_k * along_m, rows + drain, n, balanced_lanes(m, columns), m * k, k * n * along_m, partial)
 
 
-def systolic_cycles(dataflow: Dataflow, product: ProductShape, rows: int, columns: int) -> int:
-    """Cycles of one dense product on a systolic array.
-
-    SCALE-Sim 3.0.0 reports one cycle less: it reports the number of the last cycle, counted from 0.
-    """
-    tiled = tile_product(dataflow, product, rows, columns)
-    return round(tiled.tiles * (tiled.fill + tiled.stream))
-
-
 def full_tile(dataflow: Dataflow, rows: int, columns: int) -> tuple[float, float, float]:
     """`first`, `second` and `partial` of a `Tiling`, divided by its operations. All lanes work, without fill cycles."""
     if dataflow is Dataflow.OUTPUT_STATIONARY:

@@ -111,14 +111,7 @@ def _choose_loop_order(streamed: float, chunks: int, weights: float, slices: int
 
 
 class _LayerTraffic:
-    """The DRAM traffic of one layer.
-
-    Args:
-        layer: its name.
-        trace: what the engines did.
-        chip: the chip.
-        kept: tensor classes that stay on the chip.
-    """
+    """The DRAM traffic of one layer. The tensor classes `kept` stay on the chip."""
 
     def __init__(self, layer: str, trace: Trace, chip: Chip, kept: frozenset[TensorClass]) -> None:
         self._chip, self._kept, self._shape = chip, kept, trace.geometry.get(layer)

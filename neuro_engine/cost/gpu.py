@@ -125,11 +125,6 @@ class GpuCost:
         )
 
     @property
-    def by_tensor(self) -> dict[GpuTensor, float]:
-        """Bytes moved, by tensor."""
-        return _sum_by_key((tensor, size) for (_, tensor), size in self.by_layer_and_tensor.items())
-
-    @property
     def by_layer(self) -> dict[str, float]:
         """Bytes moved, by layer."""
         return _sum_by_key((kernel.layer, kernel.bytes) for kernel in self.kernels)

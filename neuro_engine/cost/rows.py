@@ -83,22 +83,12 @@ def lockstep_cycles(counts: Ints, queue_depth: int = 0, empty_word_cycles: int =
     return np.asarray(all_done[-1])
 
 
-def fp_row(spikes: Bits, weights: Ints, *, word_bits: int = WORD_BITS, empty_word_cycles: int = 1) -> RowWork:
-    """FP of one pixel: its spikes select rows of weights. Each lane accumulates one output channel.
-
-    Args:
-        spikes: bitmap of the (K,) inputs of the pixel.
-        weights: (K, lanes).
-        word_bits: bits of a word.
-        empty_word_cycles: cycles of a word without spikes.
-    """
-    return fp_group(spikes[None], weights, word_bits=word_bits, empty_word_cycles=empty_word_cycles)
-
-
 def fp_group(
     spikes: Bits, weights: Ints, *, queue_depth: int = 0, word_bits: int = WORD_BITS, empty_word_cycles: int = 1
 ) -> RowWork:
-    """FP of several pixels that share weights, one per row. As `fp_row`, with the cycles of `lockstep_cycles`.
+    """FP of several pixels that share weights, one per row, in the cycles of `lockstep_cycles`.
+
+    A pixel's spikes select rows of weights. Each lane accumulates one output channel.
 
     Args:
         spikes: bitmaps of the (rows, K) inputs.

@@ -184,6 +184,3 @@ def _import_av() -> Any:
     except ImportError:
         raise ConfigError("video files need PyAV: run pip install 'neurofed[video]'") from None
     return av
-
-
-read_film = read_video  # its released name

@@ -311,6 +311,3 @@ def read_own_captions(own: OwnData) -> dict[str, list[Words]]:
             f"{MIN_WORDS} words in {CAPTIONS}: {format_file_names(uncaptioned)}"
         )
     return captions
-
-
-captions_in = read_captions  # its released name, in `clips.own`

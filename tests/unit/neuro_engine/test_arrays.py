@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from neuro_engine.chip import Chip
 from neuro_engine.chip.schema import Dataflow, Feed, Grouping
 from neuro_engine.cost.arrays import array_work, tile_steps
-from neuro_engine.cost.dataflow import ProductShape, balanced_lanes, systolic_cycles, tile_product
+from neuro_engine.cost.dataflow import ProductShape, balanced_lanes, tile_product
 from neuro_engine.cost.rows import expected_lockstep_cycles
 from neuro_engine.geometry import Geometry
 from neuro_engine.trace import Engine, EngineCount
@@ -51,7 +51,9 @@ def work(engine, shape, chip, samples=1, density=1.0, batches=1, **keys):
 @pytest.mark.parametrize(("side", "inputs", "outputs", "dataflow", "cycles"), GOLDEN)
 def test_dense_cycles_are_those_of_scale_sim(side, inputs, outputs, dataflow, cycles):
     shape = Geometry(inputs, outputs, (side, side), (side - 2, side - 2), (3, 3))
-    assert systolic_cycles(dataflow, ProductShape(*shape.forward), 32, 32) - 1 == cycles
+    tiled = tile_product(dataflow, ProductShape(*shape.forward), 32, 32)
+    # SCALE-Sim 3.0.0 reports one cycle less: it reports the number of the last cycle, counted from 0.
+    assert tiled.tiles * (tiled.fill + tiled.stream) - 1 == cycles
     chip = everywhere(square(CHIP, 32), dataflow, "dense", **{"dataflow.feed": "systolic"})
     assert work(Engine.FP, shape, chip).cycles - 1 == cycles
 

@@ -35,7 +35,7 @@ def test_step_by_step_moves_no_less(variant):
 def test_parts_add_up_and_a_larger_batch_moves_more(batch, variant):
     shape = network("nmnist")
     bill = gpu_cost(shape, batch, variant)
-    for parts in (bill.by_tensor, bill.by_layer, bill.by_kernel):
+    for parts in (bill.by_layer_and_tensor, bill.by_layer, bill.by_kernel):
         assert sum(parts.values()) == pytest.approx(bill.bytes)
     assert gpu_cost(shape, batch + 1, variant).bytes > bill.bytes
     assert bill.band_bytes == (bill.bytes * (1 - ERROR_BAND), bill.bytes * (1 + ERROR_BAND))

@@ -9,7 +9,6 @@ from neuro_engine.cost.rows import (
     bp_row,
     expected_lockstep_cycles,
     fp_group,
-    fp_row,
     lockstep_cycles,
     wg_row,
     word_counts,
@@ -25,7 +24,7 @@ def test_fp_row_takes_a_cycle_for_a_spike_and_some_for_an_empty_word() -> None:
     weights = np.array([[1, 10], [2, 20], [3, 30], [4, 40], [5, 50], [6, 60], [7, 70], [8, 80], [9, 90]])
     spikes = _bits("1101" + "0000" + "1")
     for empty in (1, 2):
-        work = fp_row(spikes, weights, word_bits=4, empty_word_cycles=empty)
+        work = fp_group(spikes[None], weights, word_bits=4, empty_word_cycles=empty)
         assert work.cycles == PIPELINE_CYCLES + 3 + empty + 1
         assert work.operations == 4 * 2
         assert work.sums.tolist() == [[1 + 2 + 4 + 9, 10 + 20 + 40 + 90]]
@@ -61,7 +60,7 @@ def test_rows_of_a_group_sum_as_each_would_alone() -> None:
     rng = np.random.default_rng(0)
     spikes, weights = rng.random((3, 100)) < 0.2, rng.integers(-9, 9, (100, 4))
     group = fp_group(spikes, weights, queue_depth=1)
-    alone = [fp_row(bits, weights) for bits in spikes]
+    alone = [fp_group(bits[None], weights) for bits in spikes]
     assert group.sums.tolist() == [work.sums[0].tolist() for work in alone]
     assert group.operations == sum(work.operations for work in alone)
     assert group.cycles >= max(work.cycles for work in alone)

@@ -118,12 +118,7 @@ def recording_to_input(events: Events, frames: int, rows: int, columns: int, siz
 def _count_events(events: Events, frames: int, size: int, row_at: Integers, column_at: Integers) -> Floats:
     """Count the ON and OFF events in each pixel of the frames, (T, 2, S, S).
 
-    Args:
-        events: a recording.
-        frames: number of frames, T.
-        size: rows and columns S of a frame.
-        row_at: for each row of the sensor, the row of the frame.
-        column_at: for each column of the sensor, the column of the frame.
+    `row_at` and `column_at` have the frame's row or column for each one of the sensor.
     """
     shape = (frames, 2, size, size)
     counts = np.zeros(math.prod(shape), dtype=np.int64)

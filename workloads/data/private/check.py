@@ -249,13 +249,7 @@ def _find_few_held_out(groups: Mapping[str, Sequence[Example]], *, divided: bool
 
 
 class _StrayFiles:
-    """Files in a folder that are not examples.
-
-    Args:
-        folder: the folder.
-        layout: the kind of data that the workload uses.
-        used: paths of the examples.
-    """
+    """Files in a folder that are not examples. `used` has the paths of the examples."""
 
     def __init__(self, folder: Path, layout: Layout, used: Collection[str]) -> None:
         self._endings = frozenset().union(*(KINDS[kind] for kind in layout.kinds))

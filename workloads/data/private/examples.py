@@ -43,7 +43,7 @@ class OwnData:
 
     Args:
         folder: the folder of the examples.
-        examples: as `listed` returns them.
+        examples: as `list_examples` returns them.
         decoded: cache of earlier tasks.
 
     Attributes:

@@ -38,8 +38,6 @@ _ACTORS = (
     "this {size} and {light} {digit}",
     "there is a {light} {digit} that",
 )
-PARAPHRASES = len(_ACTORS)
-"""Number of captions of a clip."""
 
 
 @dataclass(frozen=True, slots=True)

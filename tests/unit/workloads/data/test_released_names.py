@@ -10,12 +10,10 @@ import pytest
     ("old", "new"),
     [
         ("media.pictures.read_picture", "data.images.read_image"),
-        ("media.video_files.read_film", "data.videos.read_video"),
         ("event_files.read_recording", "data.events.read_recording"),
         ("own_data.listed", "own_data.list_examples"),
         ("own_data.listing.listed", "own_data.list_examples"),
         ("own_data.names_of", "own_data.parse_class_names"),
-        ("video_captioning.clips.own.captions_in", "data.captions.read_captions"),
     ],
 )
 def test_an_old_name_is_the_same_function(old, new):

@@ -14,7 +14,6 @@ from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.text.rules import (
     ACTIONS,
     DIGITS,
-    PARAPHRASES,
     RELATIONS,
     extract_facts,
     list_words,
@@ -32,7 +31,7 @@ def test_every_caption_says_what_is_true(split):
     for index in range(120):
         scene = CLIPS.scene(split, index)
         captions = CLIPS.captions(split, index)
-        assert len(captions) == PARAPHRASES
+        assert len(captions) == 5
         for caption in (*captions, write_oracle_caption(scene)):
             assert parse_facts(caption) == extract_facts(scene)
             assert set(caption) <= words
