@@ -7,6 +7,7 @@ scikit-image (extra `images`).
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import importlib
 import io
@@ -108,10 +109,8 @@ def read_input(
     example = pairs_to_input(read_pairs(path, frames, size, colour=colour), size, motion, threshold).astype(np.float16)
     stream = io.BytesIO()
     np.save(stream, example, allow_pickle=False)
-    try:
+    with contextlib.suppress(StorageError):
         write_atomically(cache_file, stream.getvalue())
-    except StorageError:
-        return example.astype(np.float32)
     return example.astype(np.float32)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias
 
@@ -147,6 +147,8 @@ def fit_sizes(settings: Settings, spec: BackboneSpec) -> dict[str, int]:
     return {"seen": size, "size": max(settings.size, size), "crop": max(settings.crop, spec.stride)}
 
 
+_PUBLISHED = Settings(regions="motion", frames=16, seen=48, crop=24, objects=5, rounds=30, hidden=192)
+"""What the presets of the published data sets share."""
 PRESETS: Mapping[str, Settings] = MappingProxyType(
     {
         "small": Settings(),
@@ -169,28 +171,8 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             beam=1,
             local_epochs=1,
         ),
-        "msvd": Settings(
-            data="msvd",
-            regions="motion",
-            frames=16,
-            seen=48,
-            crop=24,
-            objects=5,
-            rounds=30,
-            hidden=192,
-            train_clips=1200,
-        ),
-        "msr-vtt": Settings(
-            data="msr-vtt",
-            regions="motion",
-            frames=16,
-            seen=48,
-            crop=24,
-            objects=5,
-            rounds=30,
-            hidden=192,
-            train_clips=6513,
-        ),
+        "msvd": replace(_PUBLISHED, data="msvd", train_clips=1200),
+        "msr-vtt": replace(_PUBLISHED, data="msr-vtt", train_clips=6513),
     }
 )
 """`small` is the default. `tiny` is for tests: it takes seconds and learns little. The last two need `folder`."""

@@ -57,7 +57,7 @@ def trace_motion(motion: int, speed: float, place: tuple[float, float], phase: f
     time = (np.arange(frames, dtype=np.float32) - (frames - 1) / 2) / max(1, frames - 1)
     travel = ((-1, 1)[motion % 2] * speed * time).astype(np.float32)
     x, y, scale = np.zeros_like(travel), np.zeros_like(travel), np.full_like(travel, 0.5)
-    # Everything depends only on `way`, which the other motion of the pair passes in the opposite direction.
+    # Everything depends only on `travel`, which the other motion of the pair passes in the opposite direction.
     match ALL_MOTIONS[motion - motion % 2]:
         case "left":
             x = travel
