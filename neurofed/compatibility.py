@@ -57,7 +57,8 @@ def _is_private(run: RunSpec) -> bool:
     return run.privacy not in ("", "none")
 
 
-def _is_masked(run: RunSpec) -> bool:
+def is_masked(run: RunSpec) -> bool:
+    """Whether a run uses secure aggregation."""
     return run.privacy == "secure-aggregation"
 
 
@@ -125,23 +126,23 @@ CONFLICTS: Final = (
     Conflict(lambda run, _: _is_private(run) and run.strategy not in ("", *MEAN_RULES),
              "--privacy {run.privacy} protects only the mean, but --strategy {run.strategy} needs single updates: "
              f"choose one of {', '.join(MEAN_RULES)}"),
-    Conflict(lambda run, _: _is_masked(run) and _selects(run),
+    Conflict(lambda run, _: is_masked(run) and _selects(run),
              "secure aggregation needs all workers in each round, so it cannot be used with --selection "
              "{run.selection}"),
     Conflict(lambda run, _: _is_private(run) and _selects(run) and run.selection != "uniform",
              "--selection {run.selection} would reveal the workers' metrics: with --privacy {run.privacy}, choose all "
              "or uniform"),
-    Conflict(lambda run, _: _is_masked(run) and (_compresses(run) or run.codec_settings),
+    Conflict(lambda run, _: is_masked(run) and (_compresses(run) or run.codec_settings),
              "secure aggregation cannot be used with a codec, because masked numbers look random: leave out --codec "
              "and its settings"),
     Conflict(lambda run, setup: 0 < run.updates < setup.threshold,
              "secure aggregation needs --updates of at least {setup.threshold}, its threshold, not {run.updates}"),
-    Conflict(lambda run, _: _is_masked(run) and run.data and run.scale_work,
+    Conflict(lambda run, _: is_masked(run) and run.data and run.scale_work,
              "with --scale-work, workers report their exact time on the chip, which shows their number of examples",
              refused=False),
-    Conflict(lambda run, _: _is_masked(run) and run.data and run.trace and run.local_steps and not run.scale_work,
+    Conflict(lambda run, _: is_masked(run) and run.data and run.trace and run.local_steps and not run.scale_work,
              "the run has no modelled cost, because it would show each worker's number of examples", refused=False),
-    Conflict(lambda run, _: _is_masked(run) and run.data and not run.local_steps,
+    Conflict(lambda run, _: is_masked(run) and run.data and not run.local_steps,
              "steps and cost allow an estimate of each worker's number of examples: --local-steps hides it",
              refused=False),
 
@@ -167,7 +168,7 @@ CONFLICTS: Final = (
              "--new-examples needs workers that report new files: use `neurofed run`"),
     Conflict(lambda run, setup: run.every_s and setup.engine != "fleet",
              "--every-s needs an aggregator that can wait: use `neurofed run`"),
-    Conflict(lambda run, setup: _is_masked(run) and setup.engine == "simulation",
+    Conflict(lambda run, setup: is_masked(run) and setup.engine == "simulation",
              "secure aggregation cannot be simulated, because the clients share one process: use `neurofed run`"),
 )
 # fmt: on

@@ -287,11 +287,6 @@ def quorum(spec: RunSpec) -> int:
     return spec.min_workers or min(spec.workers // 2 + 1, spec.updates or spec.buffer or spec.workers)
 
 
-def is_masked(spec: RunSpec) -> bool:
-    """Whether a run uses secure aggregation."""
-    return spec.privacy == "secure-aggregation"
-
-
 def has_equal_weights(spec: RunSpec) -> bool:
     """Whether all updates have the same weight: by `--equal-weights`, a robust rule or differential privacy."""
     return spec.equal_weights or spec.strategy in _ROBUST_STRATEGIES or spec.privacy in ("dp", "dp-adaptive")

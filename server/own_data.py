@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
-from neurofed import metrics, spec
+from neurofed import metrics
+from neurofed.compatibility import is_masked
 from neurofed.errors import ConfigError
 from neurofed.own_data import MAX_CLASSES
 from neurofed.v1.control_pb2 import RunSpec
@@ -136,7 +137,7 @@ def advise_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> list[str]:
         and getattr(registry.resolve_settings(run), "optimizer", "") == "adam"
     ):
         notes.append(f"the workers have different classes: in our measurements, {NON_IID_ADVICE} then learned more")
-    if spec.is_masked(run) and (known := [name for name, offer in offers.items() if offer.examples]):
+    if is_masked(run) and (known := [name for name, offer in offers.items() if offer.examples]):
         notes.append(
             f"{', '.join(known[:5])} told their numbers of examples when they joined: "
             "`neurofed worker join --data-tells name` hides them"

@@ -78,8 +78,8 @@ class ScriptedWorker:
             "name": self.name,
             "instance": self.instance,
             "version": neurofed.__version__,
-            "oldest_protocol": protocol.OLDEST,
-            "newest_protocol": protocol.NEWEST,
+            "oldest_protocol": protocol.OLDEST_REVISION,
+            "newest_protocol": protocol.NEWEST_REVISION,
             "capabilities": sorted(protocol.CAPABILITIES),
             "chip": "none",
         }

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from neurofed import metrics
-from neurofed.spec import is_masked
+from neurofed.compatibility import is_masked
 from neurofed.v1.control_pb2 import RunSpec
 
 _MEAN_DIGITS: Final = 3

@@ -16,7 +16,7 @@ __all__ = ["render_html", "report_data", "write_report"]
 def write_report(run_dir: Path, snapshot: Snapshot) -> Path:
     """Write `report.json` and `report.html` into a run's folder.
 
-    Each file is replaced atomically: a reader sees the old or the new file. The page includes the pictures of the
+    Each file is replaced atomically: a reader sees the old or the new file. The page includes the images of the
     newest samples if they are in the folder.
 
     Args:
@@ -30,6 +30,6 @@ def write_report(run_dir: Path, snapshot: Snapshot) -> Path:
     text = json.dumps(report, indent=1, ensure_ascii=False, allow_nan=False)
     write_atomically(run_dir / "report.json", (text + "\n").encode(errors="replace"))
     files = {sample["file"]: run_dir / "samples" / Path(sample["file"]).name for sample in report["samples"]}
-    pictures = {name: path.read_bytes() for name, path in files.items() if path.is_file()}
-    write_atomically(run_dir / "report.html", render_html(report, pictures).encode(errors="replace"))
+    images = {name: path.read_bytes() for name, path in files.items() if path.is_file()}
+    write_atomically(run_dir / "report.html", render_html(report, images).encode(errors="replace"))
     return run_dir / "report.html"

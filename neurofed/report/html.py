@@ -25,12 +25,12 @@ _MAX_CLASSES = 20
 """Most names of classes to list."""
 
 
-def render_html(report: JsonObject, pictures: Mapping[str, bytes] = MappingProxyType({})) -> str:
+def render_html(report: JsonObject, images: Mapping[str, bytes] = MappingProxyType({})) -> str:
     """Make the page of a report.
 
     Args:
         report: the result of `report_data`, also if it was read from `report.json`.
-        pictures: content of the samples' picture files, by name. Samples without a picture are left out.
+        images: content of the samples' image files, by name. Samples without an image are left out.
 
     Returns:
         A complete page.
@@ -40,7 +40,7 @@ def render_html(report: JsonObject, pictures: Mapping[str, bytes] = MappingProxy
         _render_header(report),
         _render_curves(report),
         _render_private_data(report),
-        _render_samples(report, pictures),
+        _render_samples(report, images),
         _render_chip_costs(report),
         _render_firing_rates(report),
         *_render_tables(report),
@@ -174,10 +174,10 @@ def _render_private_data(report: JsonObject) -> str:
     return render_section("The workers' data", about, [], tables.render_private_data(report))
 
 
-def _render_samples(report: JsonObject, pictures: Mapping[str, bytes]) -> str:
+def _render_samples(report: JsonObject, images: Mapping[str, bytes]) -> str:
     figures = []
     for sample in report["samples"]:
-        if content := pictures.get(sample["file"]):
+        if content := images.get(sample["file"]):
             kind = "webp" if sample["file"].endswith(".webp") else "png"
             source = f"data:image/{kind};base64,{b64encode(content).decode()}"
             image = f'<img src="{source}" alt="">'

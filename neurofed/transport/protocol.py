@@ -10,7 +10,7 @@ from neurofed.errors import VersionMismatchError
 from neurofed.v1 import fleet_pb2
 from neurofed.version import __version__
 
-OLDEST, NEWEST = 2, 2
+OLDEST_REVISION, NEWEST_REVISION = 2, 2
 """The revisions of fleet.proto that this version supports. If the meaning of a message changes, add a revision."""
 NUMERICS = "numerics/0.1"
 """Workers and aggregators with the same value compute the same bits. Change it if a new version computes other bits."""
@@ -39,10 +39,12 @@ def negotiate(request: fleet_pb2.JoinRequest) -> ProtocolAgreement:
             the versions of both sides.
     """
     newest, oldest = request.newest_protocol, request.oldest_protocol or request.newest_protocol
-    common = min(newest, NEWEST)
-    if not max(oldest, OLDEST) <= common:
+    common = min(newest, NEWEST_REVISION)
+    if not max(oldest, OLDEST_REVISION) <= common:
         raise _create_mismatch_error(
-            request, f"protocol {_format_range(OLDEST, NEWEST)}", f"protocol {_format_range(oldest, newest)}"
+            request,
+            f"protocol {_format_range(OLDEST_REVISION, NEWEST_REVISION)}",
+            f"protocol {_format_range(oldest, newest)}",
         )
     capabilities = CAPABILITIES.intersection(request.capabilities)
     if missing := sorted(REQUIRED - capabilities):
@@ -56,10 +58,10 @@ def check(response: fleet_pb2.JoinResponse) -> None:
     Raises:
         VersionMismatchError: if this version does not support it.
     """
-    if not OLDEST <= response.protocol <= NEWEST:
+    if not OLDEST_REVISION <= response.protocol <= NEWEST_REVISION:
         raise VersionMismatchError(
             f"the aggregator (neurofed {response.version[:_MAX_CHARS]!r}) chose protocol {response.protocol}, but this "
-            f"worker (neurofed {__version__}) supports {_format_range(OLDEST, NEWEST)}: install the same version"
+            f"worker (neurofed {__version__}) supports {_format_range(OLDEST_REVISION, NEWEST_REVISION)}: install the same version"
         )
 
 

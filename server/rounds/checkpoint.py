@@ -150,6 +150,6 @@ class CheckpointStore:
 def _load(path: Path) -> Checkpoint:
     arrays, metadata = state_file.read(path)
     if path.name.partition("-")[2] != f"{metadata['round']:06d}.safetensors":
-        raise ValueError(f"it holds round {metadata['round']}")
+        raise ValueError(f"the checkpoint is of round {metadata['round']}, but its file name has another round")
     model = {name: array for name, array in arrays.items() if not name.startswith(_MEMORY_PREFIX)}
     return Checkpoint(metadata["round"], model, metadata["state"], select_prefixed(arrays, _MEMORY_PREFIX))

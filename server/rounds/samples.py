@@ -1,4 +1,4 @@
-"""Writes a workload's sample pictures to the run's folder, and emits an event for them.
+"""Writes a workload's sample images to the run's folder, and emits an event for them.
 
 Only people look at samples. So an error here is logged, and the run continues.
 """
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 _LOG = logging.getLogger(__name__)
 SAMPLES_FOLDER: Final = "samples"
 SAMPLE_FILE: Final = re.compile(r"[0-9]{6,9}-[0-9]\.(png|webp)")
-"""The name of a picture: the round and the picture's number."""
+"""The name of an image: the round and the image's number."""
 KEPT_ROUNDS: Final = 8
-"""The number of rounds whose pictures are kept, because a page may request a picture some rounds later."""
+"""The number of rounds whose images are kept, because a page may request an image some rounds later."""
 
 
 def publish_samples(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from neurofed.spec import is_masked
+from neurofed.compatibility import is_masked
 from neurofed.transport.protocol import OWN_DATA, ROUND_STATE
 from neurofed.v1.control_pb2 import RunSpec
 from server.fleet.workers import Worker

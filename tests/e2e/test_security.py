@@ -129,7 +129,7 @@ def test_a_worker_has_no_name_but_that_in_its_certificate(federation: Any, chann
     )
     first, second = (FleetServiceStub(channel(f"worker-worker-{k}")) for k in range(2))
     request = fleet_pb2.JoinRequest(
-        name="worker-0", newest_protocol=protocol.NEWEST, capabilities=[protocol.NUMERICS], instance="test"
+        name="worker-0", newest_protocol=protocol.NEWEST_REVISION, capabilities=[protocol.NUMERICS], instance="test"
     )
     session = first.Join(request, timeout=20).session
     hello = fleet_pb2.WorkRequest(hello=fleet_pb2.Hello(session=session))

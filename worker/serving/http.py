@@ -1,6 +1,6 @@
 """The HTTP port of a worker's predictions.
 
-POST /predict   the content of a picture, clip or recording; the answer is JSON
+POST /predict   the content of an image, video or recording; the answer is JSON
 GET /health     200 and the model in use, or 503 and why there is none; HEAD gives the same without content
 """
 
@@ -130,7 +130,7 @@ class _RequestHandler(BaseHTTPRequestHandler):
         query = {name: values[-1] for name, values in parse_qs(urlsplit(self.path).query).items()}
         top, ending = query.get("top", "1"), check_ending(self.server.model, query.get("ending", ""))
         if not top.isascii() or not top.isdecimal() or not int(top[:9]) > 0:
-            raise RequestError(HTTPStatus.BAD_REQUEST, "top: expected a number of classes, such as 5")
+            raise RequestError(HTTPStatus.BAD_REQUEST, "the parameter top must be a number of classes, such as 5")
         return ending, int(top[:9])
 
     def _predict(self) -> dict[str, Any]:

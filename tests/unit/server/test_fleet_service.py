@@ -63,7 +63,7 @@ def _bytes(model):
 def test_both_sides_say_what_they_speak(aggregator):
     with ScriptedWorker(aggregator.address, "w") as worker:
         joined = worker.join(oldest_protocol=1, newest_protocol=99, capabilities=["x/1", protocol.NUMERICS])
-    assert joined.protocol == protocol.NEWEST
+    assert joined.protocol == protocol.NEWEST_REVISION
     assert joined.version == version()
     assert list(joined.capabilities) == [protocol.NUMERICS]
 

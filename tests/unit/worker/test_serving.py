@@ -115,7 +115,7 @@ def test_training_has_the_same_bits_without_predictions(board):
         (403, "from web pages", {"Origin": "http://page.example"}),
         (411, "Content-Length", {"Content_Length": "many"}),
         (413, "larger than 32 MiB", {"Content_Length": str(serving.MAX_BYTES + 1)}),
-        (400, "top: expected a number", {"path": "/predict?top=0"}),
+        (400, "top must be a number", {"path": "/predict?top=0"}),
         (400, "file ending; use one of .bmp", {"path": "/predict?ending=/../x.png"}),
         (422, "", {"body": b"no picture"}),
     ],
