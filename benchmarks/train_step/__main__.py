@@ -145,7 +145,7 @@ def measure_shipped(workload: str, scale: BenchmarkSize) -> list[Row]:
     """Time of the steps of a workload's network on one thread, as a worker has it, one row for each contestant."""
     preset, rounds = scale.shipped
     task = shipped.task(workload, preset)
-    batch, trainers = shipped.first_batch(task), shipped.contestants(workload, task)
+    batch, trainers = shipped.first_batch(task), shipped.contestants(workload, preset)
     torch.set_num_threads(1)
     timings = timing.time_in_turns(trainers, batch.inputs, batch.targets, rounds=rounds, passes=_SHIPPED_PASSES)
     torch.set_num_threads(THREADS)

@@ -65,12 +65,13 @@ class ShippedTrainer(OurTrainer):
         self._group = CoreGroup(self.model, Chip.load("core20_28nm"), tracing=counting, precision=task.precision)
 
 
-def contestants(workload: str, task: FederatedTask) -> dict[str, Trainer]:
+def contestants(workload: str, preset: str) -> dict[str, Trainer]:
     """Our trainers of a workload's network. For `DEFAULT_WORKLOAD` also plain torch and the installed libraries."""
-    found: dict[str, Trainer] = {
-        OURS: ShippedTrainer(task, counting=True),
-        UNCOUNTED: ShippedTrainer(task, counting=False),
+    found: dict[str, Trainer] = {  # a task for each, because a task's loss can read the model that it built
+        OURS: ShippedTrainer(task(workload, preset), counting=True),
+        UNCOUNTED: ShippedTrainer(task(workload, preset), counting=False),
     }
     if workload == DEFAULT_WORKLOAD:
-        found |= {name: PeerTrainer(name, describe_topology(task), adam) for name in (PLAIN, *installed_libraries())}
+        net = describe_topology(task(workload, preset))
+        found |= {name: PeerTrainer(name, net, adam) for name in (PLAIN, *installed_libraries())}
     return found

@@ -67,7 +67,7 @@ def test_the_first_workload_is_compared_with_each_contestant():
 
 def test_plain_torch_has_the_network_of_the_first_workload():
     task = shipped.task(shipped.DEFAULT_WORKLOAD, "tiny")
-    batch, found = shipped.first_batch(task), shipped.contestants(shipped.DEFAULT_WORKLOAD, task)
+    batch, found = shipped.first_batch(task), shipped.contestants(shipped.DEFAULT_WORKLOAD, "tiny")
     ours, plain = (found[name].model for name in (shipped.OURS, PLAIN))
     assert [p.shape for p in plain.parameters() if p.dim() > 1] == [p.shape for p in ours.parameters() if p.dim() > 1]
     before = [p.detach().clone() for p in plain.parameters()]
@@ -104,3 +104,12 @@ def test_the_reference_refuses_a_neuron_that_it_does_not_know():
     layer = SpikingConv2d(3, 8, 3, padding=1, neuron=LIF(reset="soft"))
     with pytest.raises(AssertionError):
         gradients.layer_errors(layer, torch.rand(2, 1, 3, 6, 6))
+
+
+def test_two_trainers_of_a_workload_whose_loss_reads_its_model_do_not_disturb_each_other():
+    batch = shipped.first_batch(shipped.task("super-resolution", "tiny"))
+    trainers = shipped.contestants("super-resolution", "tiny").values()
+    for trainer in trainers:
+        trainer.step(batch.inputs, batch.targets)
+    counted, uncounted = (trainer.model.state_dict() for trainer in trainers)
+    assert all(counted[name].equal(uncounted[name]) for name in counted)
