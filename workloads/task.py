@@ -248,7 +248,7 @@ class BaseTask(ABC, Generic[S, M]):
         return self._manual_loop.add_optimizer(self, model)
 
     def loss(self, outputs: Tensor, targets: Tensor) -> Tensor:
-        """The mean loss of a batch, for the model of the latest `optimizer`, or else of the latest `build_model`."""
+        """The mean loss of a batch, for the model with an `optimizer` that was called last, or else the newest."""
         return self._manual_loop.loss_function(self)(outputs, targets)
 
 
@@ -287,8 +287,15 @@ class _ManualLoop:
 
     def add_optimizer(self, task: AnyTask, model: nn.Module) -> Optimizer:
         optimizer = task.create_optimizer(model, self._context or RoundContext(task.seed))
+        if model not in self._optimizers.values():
+            model.register_forward_pre_hook(lambda called, _: self._follow(called))
         self._optimizers[optimizer] = model
         return optimizer
+
+    def _follow(self, called: nn.Module) -> None:
+        """A program may train several models in turn. The loss is that of the one that was called last."""
+        for optimizer in [optimizer for optimizer, model in self._optimizers.items() if model is called]:
+            self._optimizers[optimizer] = self._optimizers.pop(optimizer)
 
     def loss_function(self, task: AnyTask) -> Loss:
         context = self._context or RoundContext(task.seed)

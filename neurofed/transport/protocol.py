@@ -61,7 +61,8 @@ def check(response: fleet_pb2.JoinResponse) -> None:
     if not OLDEST_REVISION <= response.protocol <= NEWEST_REVISION:
         raise VersionMismatchError(
             f"the aggregator (neurofed {response.version[:_MAX_CHARS]!r}) chose protocol {response.protocol}, but this "
-            f"worker (neurofed {__version__}) supports {_format_range(OLDEST_REVISION, NEWEST_REVISION)}: install the same version"
+            f"worker (neurofed {__version__}) supports {_format_range(OLDEST_REVISION, NEWEST_REVISION)}: "
+            "install the same version"
         )
 
 

@@ -65,7 +65,9 @@ def test_ctrl_c_keeps_what_is_trained_and_the_run_goes_on(tmp_path: Path, monkey
         script.send_signal(signal.SIGINT)
         said, errors = script.communicate()
     assert "not reached" not in said
-    assert errors.splitlines()[-1].startswith("KeyboardInterrupt: the run was stopped; neurofed.open_run('runs/cut')")
+    assert errors.splitlines()[-1].startswith(
+        "KeyboardInterrupt: the run was stopped; load its model with neurofed.open_run('runs/cut')"
+    )
 
     cut = neurofed.open_run("cut")
     done = len([row for row in cut.rounds if row["accuracy"] is not None])

@@ -35,10 +35,10 @@ def test_a_run_is_trained_reported_and_captions_clips(federation: Any, tmp_path:
     shown = published[-1].samples_published.samples[2].caption
     assert shown.startswith(answer["caption"][:80])
 
-    for video, code in (("test:99", 10), ("absent.mp4", 10)):
+    for video in ("test:99", "absent.mp4"):
         refused = federation.command("caption", video, "--run", "told")
-        assert refused.returncode == code
-        assert "expected a" in refused.stderr
+        assert refused.returncode == 10
+        assert repr(video) in refused.stderr
 
 
 def test_another_vocabulary_is_refused_with_the_reason(federation: Any, tmp_path: Path) -> None:

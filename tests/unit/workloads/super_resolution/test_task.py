@@ -205,3 +205,14 @@ def test_a_subclass_upscales_with_its_own_method(tmp_path):
 
     loaded = Custom(WORKLOAD.presets["tiny"], 0).upscaler()({"size": (4, 8)})
     assert (loaded.enlarge(tmp_path / "in.png", tmp_path / "out.png", print), loaded.student) == ((4, 8), None)
+
+
+def test_a_program_can_train_two_models_of_one_task_in_turn(checkpoint: Path) -> None:
+    task = make(checkpoint)
+    models = [task.build_model() for _ in range(2)]
+    optimizers, losses = [task.optimizer(model) for model in models], []
+    batch = next(task.train_batches(0, 1, 1, 0))
+    for model, optimizer in zip(models, optimizers, strict=True):
+        group = CoreGroup(model, Chip.load("core20_28nm"), tracing=False)
+        losses.append(group.train_step(batch.inputs, batch.targets, task.loss, optimizer).loss)
+    assert losses[0] == losses[1]
