@@ -5,6 +5,7 @@ With --quick, the runs are short, and their numbers mean nothing.
 
 from __future__ import annotations
 
+import json
 import sys
 import tempfile
 from pathlib import Path
@@ -18,7 +19,9 @@ _PARTS = {"delay": delay.measure, "standing": standing.measure, "change": change
 def main() -> None:
     """Run the benchmark."""
     arguments = make_parser(__doc__)
-    arguments.add_argument("--only", choices=_PARTS, help="measure only this part")
+    arguments.add_argument(
+        "--only", choices=_PARTS, help="measure only this part; --json keeps the other parts of its file"
+    )
     options = arguments.parse_args()
     seeds, rows, musts = (0,) if options.quick else (0, 1, 2), [], []
     for name in [options.only] if options.only else _PARTS:
@@ -27,6 +30,10 @@ def main() -> None:
         rows += [{"part": name, **row} for row in found]
         musts += targets
         print(f"{name}: {[format_value(target['value']) for target in targets]}", file=sys.stderr)
+    if options.only and options.json and Path(options.json).exists():
+        earlier, measured = json.loads(Path(options.json).read_text()), {target["name"] for target in musts}
+        rows = [{"commit": earlier["commit"], **row} for row in earlier["rows"] if row["part"] != options.only] + rows
+        musts = [target for target in earlier["must"] if target["name"] not in measured] + musts
     finish("continual", options, seeds, rows, musts)
 
 
