@@ -31,7 +31,7 @@ def list_versions(store: CheckpointStore, snapshot: Snapshot) -> list[ModelEntry
 def choose_version(store: CheckpointStore, log: EventLog, model_round: int) -> None:
     """Do `roll_back`, and record it in the run's log."""
     run = log.summary()[0].spec
-    shared = rule(run.strategy, spec.settings_of(run, "strategy")).sends_memory
+    shared = rule(run.strategy or spec.STRATEGIES[0], spec.settings_of(run, "strategy")).sends_memory
     roll_back(store, model_round, keep_memory=shared)
     log.emit(ModelChosen(model_round=model_round))
 

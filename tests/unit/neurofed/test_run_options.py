@@ -96,7 +96,7 @@ def test_a_new_option_takes_two_edits(tmp_path):
 
     proto = "proto/neurofed/v1/control.proto"
     append(proto, "message RunSpec {", "int32 patience_s = 999;")
-    row = 'RunOption("patience_s", 0, HelpSection.ROUNDS, "Patience.", _between(0, 9), feature="patience"),'
+    row = 'RunOption("patience_s", 0, HelpSection.ROUNDS, "Patience.", _limit_range(0, 9), feature="patience"),'
     append("neurofed/spec.py", "{option.name: option for option in (", row)
     python("-m", "grpc_tools.protoc", "-I", "proto", "--python_out=.", proto)  # as `make protos`
     python("-m", "proto.write_option_lists")
