@@ -186,7 +186,7 @@ def test_a_certificate_without_role_and_name_opens_nothing(root: Path) -> None:
 
     nobody = x509.Name([x509.NameAttribute(x509.oid.NameOID.COMMON_NAME, "nobody")])
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ca, "", lambda role, name: nobody)
+        patch.setattr(ca, "build_subject", lambda role, name: nobody)
         Pki(root).issue(identity.Role.WORKER, "nobody")
 
     async def act(aggregator: Aggregator) -> None:
