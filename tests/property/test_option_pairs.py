@@ -4,6 +4,7 @@ The workers are in this process, so that the test sees what each has trained. Me
 """
 
 import dataclasses
+import functools
 import random
 import shutil
 import time
@@ -20,7 +21,7 @@ from support_folders import WRITERS, write_folder, write_parts
 from support_pairs import CLIP, FACTORS, LOCAL_STEPS, REPLAY, ROUNDS, covering_array, to_run
 
 from neuro_engine.core_group import CoreGroup
-from neurofed import flower, metrics
+from neurofed import flower, metrics, plugins
 from neurofed.api import trained_model
 from neurofed.compatibility import MEAN_RULES
 from neurofed.storage import state_file
@@ -37,6 +38,7 @@ from workloads import registry
 from workloads.late_layers import find_frozen_names
 from workloads.own_data import OwnData, listed
 from workloads.parameters import load_state
+from workloads.super_resolution.photos import images
 from workloads.task import as_task
 
 QUICK_ROWS, SLOW_GROUPS = 12, 20
@@ -44,6 +46,8 @@ REFUSED_ROUND = 2
 """With --max-drop, this round's model counts as worse whatever its scores are."""
 _BY_EXAMPLES = (*MEAN_RULES, "scaffold", "tree")
 _PLAIN_MEAN = ("fedavg", "fedprox", "fedavgm", "scaffold", "tree")  # in round 1
+_INSTALLED, _LEAVES = functools.cache(plugins.installed), functools.cache(images.generate_leaves)
+"""Pure functions that would take a fifth of the time."""
 
 
 class Workers:
@@ -140,6 +144,8 @@ def spy(monkeypatch):
             time.sleep(seen.delays.choice((0.0, 0.01, 0.4)) if seen.delays else 0.0)
             yield
 
+    monkeypatch.setattr(plugins, "installed", _INSTALLED)
+    monkeypatch.setattr(images, "generate_leaves", _LEAVES)
     monkeypatch.setattr(Trainer, "train", train_and_record)
     monkeypatch.setattr(CoreGroup, "train_step", step_and_record)
     monkeypatch.setattr(RoundLoop, "start_at", start_and_record)
