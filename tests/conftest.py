@@ -1,11 +1,16 @@
-"""Chooses Triton's interpreter, and adds the option `--passed=FILE`."""
+"""Chooses Triton's interpreter, restores Ctrl-C, and adds the option `--passed=FILE`."""
 
 import os
+import signal
 from pathlib import Path
 
 # Without a GPU, the interpreter runs the kernels for GPUs. It must be chosen before anything imports triton
 if not Path("/dev/nvidiactl").exists():
     os.environ["TRITON_INTERPRET"] = "1"
+
+# A shell's background job ignores Ctrl-C, and so would the processes that tests end with it
+if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_addoption(parser):
