@@ -79,7 +79,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             per_round=2,
         ),
         "traffic-signs": Settings(
-            rounds=30,
+            rounds=20,
             data="folder",
             partition="group",
             fit="stretch",
