@@ -270,6 +270,15 @@ def _on_data_agreed(snapshot: Snapshot, event: monitor_pb2.DataAgreed) -> None:
     snapshot.spec.settings.update(event.settings)
 
 
+def _on_frozen_file_pinned(snapshot: Snapshot, event: monitor_pb2.FrozenFilePinned) -> None:
+    snapshot.frozen_files.append(event)
+    snapshot.spec.settings[event.setting] = event.value
+
+
+def _on_frozen_file_sent(snapshot: Snapshot, event: monitor_pb2.FrozenFileSent) -> None:
+    snapshot.frozen_bytes_down += event.bytes_down
+
+
 def _on_run_noted(snapshot: Snapshot, event: monitor_pb2.RunNoted) -> None:
     _add_note(snapshot, event.text)
 

@@ -39,6 +39,7 @@ _SYNCED_EVENTS: Final = frozenset(
         "pause_requested",
         "run_paused",
         "model_chosen",
+        "frozen_file_pinned",
         "round_aggregated",  # the checkpoint of the round follows, and must not be newer than the log
         "model_evaluated",
         "run_finished",

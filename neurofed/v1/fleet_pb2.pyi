@@ -208,6 +208,62 @@ class JoinResponse(_message.Message):
 Global___JoinResponse: _TypeAlias = JoinResponse  # noqa: Y015
 
 @_typing.final
+class ReadFrozenFileRequest(_message.Message):
+    """ReadFrozenFileRequest asks for the next piece of a frozen file."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SESSION_FIELD_NUMBER: _builtins.int
+    SHA256_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    session: _builtins.str
+    """session is the value that Join returned."""
+    sha256: _builtins.str
+    """sha256 is the SHA-256 digest of the whole file, in hexadecimal."""
+    offset: _builtins.int
+    """offset is the number of bytes that the worker already has."""
+    def __init__(
+        self,
+        *,
+        session: _builtins.str = ...,
+        sha256: _builtins.str = ...,
+        offset: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["offset", b"offset", "session", b"session", "sha256", b"sha256"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadFrozenFileRequest: _TypeAlias = ReadFrozenFileRequest  # noqa: Y015
+
+@_typing.final
+class ReadFrozenFileResponse(_message.Message):
+    """ReadFrozenFileResponse is a piece of a frozen file."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    DATA_FIELD_NUMBER: _builtins.int
+    size_bytes: _builtins.int
+    """size_bytes is the size of the whole file."""
+    data: _builtins.bytes
+    """data are the bytes from the offset on, at most 1 MiB."""
+    def __init__(
+        self,
+        *,
+        size_bytes: _builtins.int = ...,
+        data: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "size_bytes", b"size_bytes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadFrozenFileResponse: _TypeAlias = ReadFrozenFileResponse  # noqa: Y015
+
+@_typing.final
 class WorkRequest(_message.Message):
     """WorkRequest is a frame from a worker to the aggregator."""
 

@@ -50,6 +50,11 @@ class FleetServiceStub:
                 request_serializer=neurofed_dot_v1_dot_fleet__pb2.WorkRequest.SerializeToString,
                 response_deserializer=neurofed_dot_v1_dot_fleet__pb2.WorkResponse.FromString,
                 _registered_method=True)
+        self.ReadFrozenFile = channel.unary_unary(
+                '/neurofed.v1.FleetService/ReadFrozenFile',
+                request_serializer=neurofed_dot_v1_dot_fleet__pb2.ReadFrozenFileRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_fleet__pb2.ReadFrozenFileResponse.FromString,
+                _registered_method=True)
 
 
 class FleetServiceServicer:
@@ -78,6 +83,15 @@ class FleetServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReadFrozenFile(self, request, context):
+        """ReadFrozenFile returns a piece of a frozen file, such as a pretrained backbone, that the worker's current task
+        names. UNAUTHENTICATED: the worker has to join again. NOT_FOUND: the task does not name the file, or the aggregator
+        has lost it. OUT_OF_RANGE: the offset is outside the file. RESOURCE_EXHAUSTED: the worker has read it too often.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_FleetServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -90,6 +104,11 @@ def add_FleetServiceServicer_to_server(servicer, server):
                     servicer.Work,
                     request_deserializer=neurofed_dot_v1_dot_fleet__pb2.WorkRequest.FromString,
                     response_serializer=neurofed_dot_v1_dot_fleet__pb2.WorkResponse.SerializeToString,
+            ),
+            'ReadFrozenFile': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadFrozenFile,
+                    request_deserializer=neurofed_dot_v1_dot_fleet__pb2.ReadFrozenFileRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_fleet__pb2.ReadFrozenFileResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -152,6 +171,33 @@ class FleetService:
             '/neurofed.v1.FleetService/Work',
             neurofed_dot_v1_dot_fleet__pb2.WorkRequest.SerializeToString,
             neurofed_dot_v1_dot_fleet__pb2.WorkResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadFrozenFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.FleetService/ReadFrozenFile',
+            neurofed_dot_v1_dot_fleet__pb2.ReadFrozenFileRequest.SerializeToString,
+            neurofed_dot_v1_dot_fleet__pb2.ReadFrozenFileResponse.FromString,
             options,
             channel_credentials,
             insecure,

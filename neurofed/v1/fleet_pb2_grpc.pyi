@@ -48,6 +48,11 @@ class FleetServiceStub:
     UNAUTHENTICATED: the worker has to join again. DATA_LOSS: a chunk was damaged; the worker opens a new stream and
     continues.
     """
+    ReadFrozenFile: _grpc.UnaryUnaryMultiCallable[_fleet_pb2.ReadFrozenFileRequest, _fleet_pb2.ReadFrozenFileResponse]
+    """ReadFrozenFile returns a piece of a frozen file, such as a pretrained backbone, that the worker's current task
+    names. UNAUTHENTICATED: the worker has to join again. NOT_FOUND: the task does not name the file, or the aggregator
+    has lost it. OUT_OF_RANGE: the offset is outside the file. RESOURCE_EXHAUSTED: the worker has read it too often.
+    """
 
 @_typing.type_check_only
 class FleetServiceAsyncStub(FleetServiceStub):
@@ -68,6 +73,11 @@ class FleetServiceAsyncStub(FleetServiceStub):
     """Work is the stream of a worker that has joined. It stays open while the worker runs. Its first frame is Hello.
     UNAUTHENTICATED: the worker has to join again. DATA_LOSS: a chunk was damaged; the worker opens a new stream and
     continues.
+    """
+    ReadFrozenFile: _aio.UnaryUnaryMultiCallable[_fleet_pb2.ReadFrozenFileRequest, _fleet_pb2.ReadFrozenFileResponse]  # type: ignore[assignment]
+    """ReadFrozenFile returns a piece of a frozen file, such as a pretrained backbone, that the worker's current task
+    names. UNAUTHENTICATED: the worker has to join again. NOT_FOUND: the task does not name the file, or the aggregator
+    has lost it. OUT_OF_RANGE: the offset is outside the file. RESOURCE_EXHAUSTED: the worker has read it too often.
     """
 
 class FleetServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -98,6 +108,17 @@ class FleetServiceServicer(metaclass=_abc_1.ABCMeta):
         """Work is the stream of a worker that has joined. It stays open while the worker runs. Its first frame is Hello.
         UNAUTHENTICATED: the worker has to join again. DATA_LOSS: a chunk was damaged; the worker opens a new stream and
         continues.
+        """
+
+    @_abc_1.abstractmethod
+    def ReadFrozenFile(
+        self,
+        request: _fleet_pb2.ReadFrozenFileRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_fleet_pb2.ReadFrozenFileResponse, _abc.Awaitable[_fleet_pb2.ReadFrozenFileResponse]]:
+        """ReadFrozenFile returns a piece of a frozen file, such as a pretrained backbone, that the worker's current task
+        names. UNAUTHENTICATED: the worker has to join again. NOT_FOUND: the task does not name the file, or the aggregator
+        has lost it. OUT_OF_RANGE: the offset is outside the file. RESOURCE_EXHAUSTED: the worker has read it too often.
         """
 
 def add_FleetServiceServicer_to_server(servicer: FleetServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

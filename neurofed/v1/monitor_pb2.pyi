@@ -340,6 +340,8 @@ class Event(_message.Message):
     MODEL_CHOSEN_FIELD_NUMBER: _builtins.int
     BASELINES_PLANNED_FIELD_NUMBER: _builtins.int
     BASELINE_EVALUATED_FIELD_NUMBER: _builtins.int
+    FROZEN_FILE_PINNED_FIELD_NUMBER: _builtins.int
+    FROZEN_FILE_SENT_FIELD_NUMBER: _builtins.int
     seq: _builtins.int
     """seq is the number of the event, from 1 without gaps."""
     time_unix_s: _builtins.float
@@ -464,6 +466,14 @@ class Event(_message.Message):
     def baseline_evaluated(self) -> Global___BaselineEvaluated:
         """baseline_evaluated contains the scores of a baseline after a round."""
 
+    @_builtins.property
+    def frozen_file_pinned(self) -> Global___FrozenFilePinned:
+        """frozen_file_pinned names the bytes of a frozen file, such as a pretrained backbone, for the whole run."""
+
+    @_builtins.property
+    def frozen_file_sent(self) -> Global___FrozenFileSent:
+        """frozen_file_sent reports the progress of a frozen file's transfer to a worker."""
+
     def __init__(
         self,
         *,
@@ -499,12 +509,14 @@ class Event(_message.Message):
         model_chosen: Global___ModelChosen | None = ...,
         baselines_planned: Global___BaselinesPlanned | None = ...,
         baseline_evaluated: Global___BaselineEvaluated | None = ...,
+        frozen_file_pinned: Global___FrozenFilePinned | None = ...,
+        frozen_file_sent: Global___FrozenFileSent | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_sent", b"frozen_file_sent", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_sent", b"frozen_file_sent", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated"]  # noqa: Y015
+    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent"]  # noqa: Y015
     _WhichOneofArgType_payload: _TypeAlias = _typing.Literal["payload", b"payload"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_payload) -> _WhichOneofReturnType_payload | None: ...
 
@@ -1637,6 +1649,78 @@ class ScoresReceived(_message.Message):
 Global___ScoresReceived: _TypeAlias = ScoresReceived  # noqa: Y015
 
 @_typing.final
+class FrozenFilePinned(_message.Message):
+    """FrozenFilePinned names the bytes of a frozen file. The run's folder has them, as `frozen/SHA256`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SETTING_FIELD_NUMBER: _builtins.int
+    VALUE_FIELD_NUMBER: _builtins.int
+    SHA256_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    setting: _builtins.str
+    """setting is the workload's setting that names the file."""
+    value: _builtins.str
+    """value is the setting's value from now on: `SOURCE@sha256:DIGEST`."""
+    sha256: _builtins.str
+    """sha256 is the SHA-256 digest of the file, in hexadecimal."""
+    size_bytes: _builtins.int
+    """size_bytes is the size of the file."""
+    def __init__(
+        self,
+        *,
+        setting: _builtins.str = ...,
+        value: _builtins.str = ...,
+        sha256: _builtins.str = ...,
+        size_bytes: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["setting", b"setting", "sha256", b"sha256", "size_bytes", b"size_bytes", "value", b"value"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FrozenFilePinned: _TypeAlias = FrozenFilePinned  # noqa: Y015
+
+@_typing.final
+class FrozenFileSent(_message.Message):
+    """FrozenFileSent reports the progress of a frozen file's transfer. Its bytes belong to no round."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    WORKER_FIELD_NUMBER: _builtins.int
+    SHA256_FIELD_NUMBER: _builtins.int
+    BYTES_DOWN_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    worker: _builtins.str
+    """worker identifies the worker."""
+    sha256: _builtins.str
+    """sha256 is the SHA-256 digest of the file, in hexadecimal."""
+    bytes_down: _builtins.int
+    """bytes_down is the size of the messages with the file since the last such event, measured."""
+    offset: _builtins.int
+    """offset is how much of the file the worker has now, in bytes."""
+    size_bytes: _builtins.int
+    """size_bytes is the size of the file."""
+    def __init__(
+        self,
+        *,
+        worker: _builtins.str = ...,
+        sha256: _builtins.str = ...,
+        bytes_down: _builtins.int = ...,
+        offset: _builtins.int = ...,
+        size_bytes: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_down", b"bytes_down", "offset", b"offset", "sha256", b"sha256", "size_bytes", b"size_bytes", "worker", b"worker"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FrozenFileSent: _TypeAlias = FrozenFileSent  # noqa: Y015
+
+@_typing.final
 class DataAgreed(_message.Message):
     """DataAgreed names the private data on which the workers train."""
 
@@ -1848,6 +1932,8 @@ class Snapshot(_message.Message):
     UNKNOWN_TEST_CLASSES_FIELD_NUMBER: _builtins.int
     BASELINES_FIELD_NUMBER: _builtins.int
     BASELINE_SCORES_FIELD_NUMBER: _builtins.int
+    FROZEN_FILES_FIELD_NUMBER: _builtins.int
+    FROZEN_BYTES_DOWN_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     version: _builtins.str
@@ -1886,6 +1972,8 @@ class Snapshot(_message.Message):
     """scored_round is the round of the newest evaluated model that was not refused, or of the one that a user has chosen."""
     confusion_round: _builtins.int
     """confusion_round is the round of its model."""
+    frozen_bytes_down: _builtins.int
+    """frozen_bytes_down is the size of all messages with frozen files, measured. No round includes it."""
     @_builtins.property
     def spec(self) -> _control_pb2.RunSpec:
         """spec describes the run."""
@@ -1948,6 +2036,10 @@ class Snapshot(_message.Message):
     def baseline_scores(self) -> _containers.RepeatedCompositeFieldContainer[Global___BaselineEvaluated]:
         """baseline_scores are their scores so far."""
 
+    @_builtins.property
+    def frozen_files(self) -> _containers.RepeatedCompositeFieldContainer[Global___FrozenFilePinned]:
+        """frozen_files are the frozen files that the workload's settings name."""
+
     def __init__(
         self,
         *,
@@ -1985,10 +2077,12 @@ class Snapshot(_message.Message):
         unknown_test_classes: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         baselines: Global___BaselinesPlanned | None = ...,
         baseline_scores: _abc.Iterable[Global___BaselineEvaluated] | None = ...,
+        frozen_files: _abc.Iterable[Global___FrozenFilePinned] | None = ...,
+        frozen_bytes_down: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["baselines", b"baselines", "burst", b"burst", "data", b"data", "samples", b"samples", "spec", b"spec"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "classes", b"classes", "commit", b"commit", "confusion", b"confusion", "confusion_round", b"confusion_round", "data", b"data", "exit_code", b"exit_code", "initial_metrics", b"initial_metrics", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "reason", b"reason", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "classes", b"classes", "commit", b"commit", "confusion", b"confusion", "confusion_round", b"confusion_round", "data", b"data", "exit_code", b"exit_code", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "initial_metrics", b"initial_metrics", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "reason", b"reason", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

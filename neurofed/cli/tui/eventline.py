@@ -66,6 +66,8 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
         f"round {e.round}: {e.purpose} scores of {e.worker}", _format_scores(e.metrics)
     ),
     "data_agreed": lambda e: f"data {e.name} of {len(e.offers)} workers, {len(e.classes)} classes",
+    "frozen_file_pinned": lambda e: f"{e.setting} is {e.value}, {units.data(e.size_bytes)}",
+    "frozen_file_sent": lambda e: f"{e.worker} has {units.data(e.offset)} of {units.data(e.size_bytes)} frozen weights",
     "run_noted": lambda e: str(e.text),
     "samples_published": lambda e: f"round {e.round}: {len(e.samples)} samples published",
     "worker_quarantined": lambda e: _append_reason(f"{e.name} in quarantine", e.reason),

@@ -1,0 +1,246 @@
+"""Stores frozen files, such as a pretrained backbone, under their SHA-256 digest.
+
+FOLDER/frozen/DIGEST                the file; FOLDER is a run, a worker's state, or the machine's cache
+FOLDER/frozen/.DIGEST.OWNER.part    its first bytes, during a download
+
+A digest names the same bytes wherever they are. So a process looks for a file in all stores that it has opened.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import logging
+import os
+import re
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+from neuro_engine.kernels.build import cache_folder
+from neurofed.errors import DataError
+from neurofed.storage.files import convert_write_errors, make_folder, sync_folder, write_atomically
+from neurofed.transport.framing import CHUNK_BYTES
+from neurofed.transport.record_names import FROZEN_FILE
+
+_LOG = logging.getLogger(__name__)
+FOLDER_NAME: Final = "frozen"
+MAX_FILE_BYTES: Final = 1 << 30
+MAX_TASK_FILES: Final = 8
+KEEP_BYTES: Final = 1 << 30
+"""A worker and a cache keep this much of the files that were used last."""
+_DIGEST = re.compile(r"[0-9a-f]{64}")
+
+_opened: dict[Path, None] = {}
+"""The folders of the stores that this process has opened, in order."""
+_intact: set[tuple[Path, int, int]] = set()
+"""Path, inode and size of the files whose digest this process has checked."""
+
+
+def require_digest(text: object) -> str:
+    """Check a digest before it becomes the name of a file.
+
+    Raises:
+        DataError: if it is not 64 hexadecimal digits in lower case.
+    """
+    if not isinstance(text, str) or not _DIGEST.fullmatch(text):
+        raise DataError(f"expected a SHA-256 digest of 64 hexadecimal digits, got {repr(text)[:80]}")
+    return text
+
+
+def list_task_files(config: Mapping[str, object]) -> list[str]:
+    """The digests of the files that a task's configuration names.
+
+    Raises:
+        DataError: if one is malformed, or there are too many.
+    """
+    digests = sorted({require_digest(value) for key, value in config.items() if key.startswith(FROZEN_FILE)})
+    if len(digests) > MAX_TASK_FILES:
+        raise DataError(f"expected a task with at most {MAX_TASK_FILES} frozen files, got {len(digests)}")
+    return digests
+
+
+class FrozenStore:
+    """The frozen files in a folder. Once it is opened, `find` and `read` look there.
+
+    Args:
+        parent: the folder of a run, of a worker's state, or of the cache. Nothing is written until a file is added.
+    """
+
+    def __init__(self, parent: Path) -> None:
+        self.folder = parent.absolute() / FOLDER_NAME
+        _opened[self.folder] = None
+
+    def get_path(self, digest: str) -> Path:
+        """Where the store has this file, or would have it."""
+        return self.folder / require_digest(digest)
+
+    def add(self, content: bytes) -> str:
+        """Store a file, and return its digest.
+
+        Raises:
+            DataError: if it is empty or too large.
+            StorageError: if it cannot be written.
+        """
+        _require_size(len(content))
+        digest = hashlib.sha256(content).hexdigest()
+        if not _is_intact(self.get_path(digest)):
+            make_folder(self.folder)
+            write_atomically(self.get_path(digest), content)
+        return digest
+
+    def adopt(self, digest: str) -> None:
+        """Copy a file from another store. On the same disk, the copy is a link and takes no space.
+
+        Raises:
+            DataError: if no store has it.
+            StorageError: if it cannot be written.
+        """
+        if _is_intact(path := self.get_path(digest)):
+            return
+        make_folder(self.folder)
+        if source := find(digest):
+            with contextlib.suppress(OSError):
+                os.link(source, path)
+                sync_folder(self.folder)
+                return
+        self.add(read(digest))
+
+    def prune(self, in_use: Collection[str]) -> None:
+        """Delete the files that were used longest ago, until `KEEP_BYTES` are left. Those `in_use` stay."""
+        with contextlib.suppress(OSError):  # another process may prune too
+            files = [(path.stat(), path) for path in self.folder.iterdir() if _DIGEST.search(path.name)]
+            total_bytes = sum(status.st_size for status, _ in files)
+            for status, path in sorted(files, key=lambda file: file[0].st_mtime):
+                if total_bytes > KEEP_BYTES and not any(digest in path.name for digest in in_use):
+                    path.unlink()
+                    total_bytes -= status.st_size
+
+
+def open_cache() -> FrozenStore | None:
+    """The store in this machine's cache; None if the user has no home folder."""
+    try:
+        return FrozenStore(cache_folder())
+    except FileNotFoundError:
+        return None
+
+
+def find(digest: str) -> Path | None:
+    """An undamaged file with this digest; None if no store has one. It then counts as recently used."""
+    for path in _list_candidates(digest):
+        if _is_intact(path):
+            with contextlib.suppress(OSError):
+                os.utime(path)
+            return path
+    return None
+
+
+def read(digest: str) -> bytes:
+    """The bytes of a file, checked against its digest.
+
+    Raises:
+        DataError: if no store has an undamaged copy.
+    """
+    for path in _list_candidates(digest):
+        with contextlib.suppress(OSError):
+            if hashlib.sha256(content := path.read_bytes()).hexdigest() == digest:
+                return content
+            _intact.discard(_identify(path))
+    raise DataError(
+        f"the frozen file {digest} is missing or damaged: copy it from the folder `{FOLDER_NAME}` of the original run"
+    )
+
+
+def read_piece(path: Path, offset: int) -> tuple[bytes, int]:
+    """The bytes of a file from `offset` on that fit into one message, and the size of the file."""
+    with path.open("rb") as file:
+        return os.pread(file.fileno(), CHUNK_BYTES, offset), os.fstat(file.fileno()).st_size
+
+
+def _list_candidates(digest: str) -> Iterator[Path]:
+    open_cache()
+    return (folder / require_digest(digest) for folder in reversed(list(_opened)))
+
+
+def _is_intact(path: Path) -> bool:
+    try:
+        if (key := _identify(path)) in _intact:
+            return True
+        if _hash_file(path) != path.name:
+            _LOG.warning("%s is damaged, and is not used", path)
+            return False
+    except OSError:
+        return False
+    _intact.add(key)
+    return True
+
+
+def _identify(path: Path) -> tuple[Path, int, int]:
+    status = path.stat()
+    return path, status.st_ino, status.st_size
+
+
+def _hash_file(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+def _require_size(size_bytes: int) -> None:
+    if not 0 < size_bytes <= MAX_FILE_BYTES:
+        raise DataError(f"expected a frozen file of 1 to {MAX_FILE_BYTES} bytes, got {size_bytes}")
+
+
+class Download:
+    """A file that arrives in pieces. They are on the disk, so a download continues after a restart.
+
+    Args:
+        store: gets the file.
+        digest: of the whole file.
+        owner: distinguishes the processes that share the store.
+
+    Attributes:
+        offset: the number of bytes that have arrived.
+        complete: whether the store has the file.
+    """
+
+    def __init__(self, store: FrozenStore, digest: str, owner: str) -> None:
+        self._store, self._digest, self._path = store, digest, store.get_path(digest)
+        self._part = store.folder / f".{digest}.{hashlib.sha256(owner.encode()).hexdigest()[:8]}.part"
+        self.offset = self._part.stat().st_size if self._part.exists() else 0
+        self._resumed, self.complete = self.offset > 0, False
+
+    def append(self, data: bytes, size_bytes: int) -> None:
+        """Add the bytes at `offset` of a file of `size_bytes`. The last piece completes the file.
+
+        If bytes of an earlier process turn out to be damaged, for example by a power cut, `offset` goes back to 0.
+
+        Raises:
+            DataError: if the piece cannot be the next one, or the file does not have its digest.
+            StorageError: if it cannot be written.
+        """
+        _require_size(size_bytes)
+        if len(data) > max(0, size_bytes - self.offset) or (not data and self.offset < size_bytes):
+            raise DataError(f"expected the next piece of {size_bytes} bytes at {self.offset}, got {len(data)} bytes")
+        make_folder(self._store.folder)
+        if not self.offset:
+            self._store.prune([self._digest])
+        with convert_write_errors(self._part):
+            with self._part.open("ab") as file:
+                file.write(data)
+                self.offset += len(data)
+                if self.offset < size_bytes:
+                    return
+                file.flush()
+                os.fsync(file.fileno())
+            self._finish()
+
+    def _finish(self) -> None:
+        if _hash_file(self._part) == self._digest:
+            self._part.replace(self._path)
+            sync_folder(self._store.folder)
+            self.complete = True
+            return
+        self._part.unlink()
+        resumed, self._resumed, self.offset = self._resumed, False, 0
+        if not resumed:
+            raise DataError(f"the received frozen file does not have its SHA-256 digest {self._digest}")
