@@ -135,5 +135,6 @@ def board_view(entry: WorkerEntry) -> JsonObject:
         "temperature_c": entry.temperature_c if entry.HasField("temperature_c") else None,
         "rested_s": round(entry.rested_s, 1),
         "data": {offer.name: offer.examples for offer in entry.data},
+        "data_kinds": {offer.name: offer.kind for offer in entry.data},
         "deleted": {offer.name: offer.deleted for offer in entry.data},
     }

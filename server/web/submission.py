@@ -46,17 +46,18 @@ def read_spec(body: bytes) -> RunSpec:
 
 
 def list_workloads() -> list[JsonObject]:
-    """The installed workloads. Each preset has its number of rounds, and whether it can use the workers' own data."""
+    """The installed workloads. Each preset has its number of rounds, and the kinds of private data that it can use."""
     found: list[JsonObject] = []
     for name in registry.available():
         try:
             workload = registry.load(name)
         except NeuroFedError:  # of another package, and broken
             continue
-        presets = {
-            preset: {"rounds": settings.rounds, "takes_data": registry.find_layout(settings) is not None}
-            for preset, settings in workload.presets.items()
-        }
+        presets = {}
+        for preset, settings in workload.presets.items():
+            layout = registry.find_layout(settings)
+            kinds = list(layout.kinds) if layout else []
+            presets[preset] = {"rounds": settings.rounds, "takes_data": layout is not None, "data_kinds": kinds}
         found.append({"name": name, "summary": workload.summary, "presets": presets})
     return found
 

@@ -14,9 +14,10 @@ from typing import Any
 import pytest
 from support_browser import NASTY, OPERATOR, VIEWER, WORKERS, Look, finished_run, guarded, submit
 
+from benchmarks.support.datasets import write_digits
 from neurofed import units
 from neurofed.client import AggregatorClient
-from neurofed.local_fleet import LocalFleet
+from neurofed.local_fleet import LocalData, LocalFleet
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(600)]
 
@@ -118,6 +119,29 @@ def test_a_run_is_started_from_the_page(look: Look, federation: LocalFleet) -> N
     page.get_by_role("button", name="Start", exact=True).click()
     name = page.get_by_role("alert").filter(has_text="is in the queue").inner_text().split()[0]
     page.get_by_role("heading", name=f"{name} completed").wait_for()
+
+
+def test_a_new_run_uses_the_boards_data_if_the_workload_can(look: Look, tmp_path: Path) -> None:
+    write_digits(tmp_path / "parts/worker-1", classes=2)
+    data, chips = LocalData("signs", tmp_path / "parts"), ("core20_28nm",) * 2
+    with LocalFleet("127.0.0.1:0", tmp_path / "runs", tmp_path / "logs", chips, http="0", data=data) as fleet:
+        page = look.at(fleet.url)
+        for name in ("worker-0", "worker-1"):
+            board(page, name).wait_for()
+        page.get_by_role("button", name="New run").click()
+        page.locator("#start-workload").select_option("tclsta")
+        assert page.locator("#start-data").is_hidden()
+        assert page.locator("#start-workers").input_value() == "2"
+        page.locator("#start-workload").select_option("image-classification")
+        page.get_by_label("Preset").select_option("traffic-signs")
+        assert page.locator("#start-data").input_value() == "signs"
+        assert page.locator("#start-workers").input_value() == "1"
+        page.get_by_role("spinbutton", name="Rounds").fill("1")
+        page.get_by_role("button", name="Start", exact=True).click()
+        name = page.get_by_role("alert").filter(has_text="is in the queue").inner_text().split()[0]
+        page.get_by_role("heading", name=f"{name} completed").wait_for()
+        assert "vcu128" in page.locator("#run-what").inner_text()
+        page.context.close()
 
 
 def test_a_board_is_added(look: Look, federation: LocalFleet) -> None:

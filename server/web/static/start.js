@@ -32,7 +32,6 @@ async function open() {
     }
   }
   redraw(field("workload"), workloads.map((one) => one.name), () => workloads.map((one) => h("option", { selected: one.name === "video-classification" }, one.name)));
-  field("workers").value = Math.max(1, boards.length);
   choosePreset();
 }
 
@@ -46,20 +45,27 @@ function choosePreset() {
   chooseData();
 }
 
+/** The boards whose data of this name the preset can use. A board may keep the kind of its data to itself. */
+const holders = (name) => boards.filter((board) => name in board.data && ["", ...preset().data_kinds].includes(board.data_kinds[name]));
+
+/** List the private data that the preset can use, and select those that most boards have. */
 function chooseData() {
   field("rounds").value = preset().rounds;
-  const offered = preset().takes_data ? [...new Set(boards.flatMap((board) => Object.keys(board.data)))].sort() : [];
+  const names = preset().takes_data ? [...new Set(boards.flatMap((board) => Object.keys(board.data)))].sort() : [];
+  const offered = names.filter((name) => holders(name).length).sort((a, b) => holders(b).length - holders(a).length);
   show(field("data").parentNode, offered.length > 0);
-  redraw(field("data"), [workload().name, offered], () => [h("option", { value: "" }, "of the workload"), ...offered.map((name) => h("option", { value: name }, `${name}, on the boards`))]);
+  redraw(field("data"), [workload().name, offered], () => [...offered.map((name) => h("option", { value: name }, `${name}, on the boards`)), h("option", { value: "" }, "of the workload")]);
+  chooseWorkers();
+}
+
+function chooseWorkers() {
+  field("workers").value = Math.max(1, (field("data").value ? holders(field("data").value) : boards).length);
   estimateSoon();
 }
 
 field("workload").onchange = choosePreset;
 field("preset").onchange = chooseData;
-field("data").onchange = () => {
-  if (field("data").value) field("workers").value = boards.filter((board) => field("data").value in board.data).length;
-  estimateSoon();
-};
+field("data").onchange = chooseWorkers;
 field("workers").oninput = estimateSoon;
 field("rounds").oninput = drawEstimate;
 

@@ -206,7 +206,7 @@ def test_starting_a_run_takes_an_operator(folder: Path) -> None:
 def test_the_workloads_to_choose_from(folder: Path) -> None:
     (found,) = ask(folder, ("GET", "/api/workloads", {}))
     presets = {one["name"]: one["presets"] for one in found.json()["workloads"]}
-    assert presets["image-classification"]["small"] == {"rounds": 20, "takes_data": True}
+    assert presets["image-classification"]["small"] == {"rounds": 20, "takes_data": True, "data_kinds": ["images"]}
 
 
 def test_a_run_that_has_ended_is_resumed(folder: Path) -> None:
