@@ -9,7 +9,8 @@ whose weights equal those of `neurofed run`.
     new classes   train on the first 32 classes, then fine-tune on all 43 with `--initial`. Both models are scored on
                   all test images, so the first gets every new sign wrong.
 
-`--keep FILE` also keeps data and runs beside the file: a stopped run continues after its last round.
+`--keep FILE` also keeps data and runs beside the file: a stopped run continues after its last round. Its CPU
+time is then unknown. Start the command once for each core. `--figure FILE` draws the curves of the first seed as SVG.
 """
 
 from __future__ import annotations
@@ -26,8 +27,12 @@ from typing import Any
 
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.datasets import split_folder, write_digits
+from benchmarks.support.figures import write_figure
 from benchmarks.support.ledger import Ledger, Row, make_parser
+from neurofed import units
 from neurofed.cli import cli
+from neurofed.report.baselines import FEDERATED, POOLED
+from neurofed.report.charts import ChartLine, line_chart
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,9 +67,11 @@ class Experiment:
 
     def train_federation(self, seed: int) -> Row:
         """Accuracy and modelled cost of the preset."""
+        resumed = (self.folder / f"runs/seed-{seed}").exists()
         report = self._train(f"seed-{seed}", seed)
         quality = report["quality"]
         return {
+            **({"resumed": True} if resumed else {}),
             "accuracy_measured": quality["accuracy"],
             "interval": quality["accuracy_interval"],
             "balanced_accuracy_measured": quality["balanced_accuracy"],
@@ -148,30 +155,48 @@ def list_targets(rows: Sequence[Row]) -> list[Row]:
     gain = baselines["federated_measured"] - baselines["best_alone_measured"]
     loss = baselines["pooled_measured"] - baselines["federated_measured"]
     accuracy = statistics.mean(row["accuracy_measured"] for row in federated)
+    cpu_minutes = max((row["cpu_s"] / 60 for row in federated if "resumed" not in row), default=None)
     return [
         must("accuracy of five workers on traffic signs, mean of the seeds", accuracy, ">=", 0.965),
-        must("CPU minutes of the slowest seed", max(row["cpu_s"] for row in federated) / 60, "<=", 60),
+        must("CPU minutes of the slowest seed", cpu_minutes, "<=", 60),
         must("federated minus the best worker alone, in points", 100 * gain, ">=", 5),
         must("pooled minus federated, in points", 100 * loss, "<=", 1.5),
         must("accuracy on old and new classes after fine-tuning", new["all_classes_after_measured"], ">=", 0.94),
     ]
 
 
+def draw_curves(path: Path, baselines: Row) -> None:
+    """Draw the federated curve over those of the pooled model and of each worker alone."""
+    colours, alone = {FEDERATED: 0, POOLED: 1}, 7
+    lines = [
+        ChartLine(model["name"], model["curve"], colours.get(model["name"], alone))
+        for model in reversed(baselines["models"])
+    ]
+    title = "Accuracy on the test images by round (measured)"
+    chart = line_chart(lines, title, units.percent, lambda share: f"{100 * share:.0f} %", ceiling=1)
+    write_figure(path, chart, title, {**colours, "each worker alone": alone})
+
+
 def main() -> None:
     """Run the benchmark."""
-    options = make_parser(__doc__).parse_args()
+    parser = make_parser(__doc__)
+    parser.add_argument("--figure", type=Path, help="SVG file for the curves")
+    options = parser.parse_args()
     size, ledger = QUICK if options.quick else FULL, Ledger.open(options.keep)
     with tempfile.TemporaryDirectory() as temporary:
         folder = options.keep.with_suffix(".parts") if options.keep else Path(temporary)
         folder.mkdir(parents=True, exist_ok=True)
         write_signs(folder / "signs", options.quick)
         experiment, first = Experiment(size, folder.absolute()), size.seeds[0]
+        baselines = {"variant": "baselines", "seed": first}
         for seed in size.seeds:
-            ledger.once({"variant": "federated", "seed": seed}, partial(experiment.train_federation, seed))
+            row = ledger.once({"variant": "federated", "seed": seed}, partial(experiment.train_federation, seed))
+            if seed == first and "curve" in row:  # the longest row starts as soon as its run is complete
+                ledger.once(baselines, partial(experiment.train_baselines, first))
         ledger.once({"variant": "new classes", "seed": first}, partial(experiment.add_classes, first))
-        ledger.once({"variant": "federated", "seed": first}, partial(experiment.train_federation, first), needed=True)
-        ledger.once({"variant": "baselines", "seed": first}, partial(experiment.train_baselines, first))
         rows = ledger.everything()
+    if options.figure:
+        draw_curves(options.figure, next(row for row in rows if row["variant"] == "baselines"))
     finish("paper_federation", options, size.seeds, rows, list_targets(rows))
 
 
