@@ -1,0 +1,24 @@
+"""Images that calibrate a conversion. They are nobody's private data, and need no download."""
+
+from __future__ import annotations
+
+import numpy as np
+import torch
+from PIL import Image
+from sklearn.datasets import load_sample_images
+from torch import Tensor
+
+
+def make_calibration_images(count: int, size: int) -> Tensor:
+    """Make RGB images (count, 3, size, size) in [0, 1]. They are the same at each call."""
+    rng = np.random.default_rng(0)
+    photos = [Image.fromarray(pixels) for pixels in load_sample_images().images]
+    images = np.stack([_crop(photos[n % len(photos)], size, rng) for n in range(count)])
+    return torch.from_numpy(images).permute(0, 3, 1, 2) / 255
+
+
+def _crop(photo: Image.Image, size: int, rng: np.random.Generator) -> np.ndarray:
+    side = min(photo.size) * rng.uniform(0.2, 1)
+    left, top = (rng.uniform(0, length - side) for length in photo.size)
+    pixels = np.asarray(photo.resize((size, size), Image.Resampling.BICUBIC, (left, top, left + side, top + side)))
+    return np.rot90(pixels, rng.integers(4))[..., rng.permutation(3)]

@@ -1,0 +1,139 @@
+"""Converts a ResNet to spikes, layer after layer, with the ReLU network beside it as the target.
+
+All neurons fire at 0.5 and lose 1 with each spike, so they round their current. What a spike stands for in each channel
+is part of the weights. The weights of a neuron are multiples of a power of two, so that float32 adds its inputs without
+rounding. So an image gives the same spikes in any batch, with any kernel and on any CPU.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import safetensors.torch
+import torch
+import torch.nn.functional as F
+from torch import Tensor
+
+from neuro_engine.layer_names import prefix_errors
+from neuro_engine.models.backbone import prepare_input
+from neuro_engine.models.pretrained.calibration_images import make_calibration_images
+from neuro_engine.models.pretrained.converted import load_backbone
+from neuro_engine.models.pretrained.header import read_bytes, read_header
+from neuro_engine.models.pretrained.info import DEFAULT_SPIKES, MAX_SPIKES, METADATA_KEY, BackboneInfo
+from neuro_engine.models.pretrained.layout import BlockLayout, ConvLayout
+from neuro_engine.models.pretrained.relu_resnet import STEM_POOL, ReluResNet, load_relu_network
+from neuro_engine.models.pretrained.source import Source, find_source
+from neuro_engine.models.pretrained.spiking_resnet import INPUT_LIMIT, INPUT_STEP, round_input
+from neuro_engine.spike_units import fit_bias, fit_units, round_to_spikes
+
+_CALIBRATION_IMAGES = 32
+_EXACT_HALF, _EXACT_SINGLE = 2.0**11, 2.0**24  # float16 and float32 have all whole numbers up to these
+_SMALLEST_HALF = 2.0**-24
+
+
+def convert_backbone(name: str | Source, *, max_spikes: int = DEFAULT_SPIKES) -> bytes:
+    """Convert a pretrained ResNet to spikes, and return the content of a file for `load_backbone`.
+
+    A machine always gives the same bytes. Another CPU may round otherwise, so keep the file.
+
+    Args:
+        name: a name on the hub, or a safetensors file with timm's keys. A converted file is checked and returned.
+        max_spikes: most spikes of a neuron in its one time step.
+
+    Raises:
+        ValueError: if `max_spikes` is out of range or not that of a converted file, or the weights cannot be loaded.
+    """
+    if not 1 <= max_spikes <= MAX_SPIKES:
+        raise ValueError(f"expected from 1 to {MAX_SPIKES} spikes in a step, got {max_spikes}")
+    source = name if isinstance(name, Source) else find_source(name)
+    if METADATA_KEY in read_header(source.path).metadata:
+        content = read_bytes(source.path)
+    else:
+        network = load_relu_network(source)
+        images = prepare_input(make_calibration_images(_CALIBRATION_IMAGES, source.input.size), source.input)
+        info = BackboneInfo(source.name, source.sha256, source.licence, max_spikes, source.input, network.layout)
+        content = safetensors.torch.save(convert_resnet(network, images, max_spikes), info.to_metadata())
+    with prefix_errors(source.name):
+        if (found := load_backbone(content).info.max_spikes) != max_spikes:
+            raise ValueError(f"it is converted for {found} spikes in a step, not {max_spikes}; choose {found}")
+    return content
+
+
+@torch.no_grad()
+def convert_resnet(network: ReluResNet, images: Tensor, max_spikes: int) -> dict[str, Tensor]:
+    """The tensors of the spiking network, calibrated on scaled images (B, 3, H, W)."""
+    converter, layout = _Converter(network, max_spikes), network.layout
+    x = converter.convert_stem(images.contiguous(memory_format=torch.channels_last))
+    for stage in layout.stages:
+        for block in layout.blocks(stage):
+            x = converter.convert_block(block, x)
+        converter.tensors[f"layer{stage}.units"] = x.units
+    return converter.tensors
+
+
+class _LayerOutput(NamedTuple):
+    """A layer's output in both networks (B, C, H, W), and the activation that a spike stands for (C,)."""
+
+    activations: Tensor
+    spikes: Tensor
+    units: Tensor
+
+
+class _Converter:
+    def __init__(self, network: ReluResNet, max_spikes: int) -> None:
+        self.tensors: dict[str, Tensor] = {}
+        self._network, self._max_spikes = network, max_spikes
+        self._steps: dict[ConvLayout, Tensor] = {}
+
+    def convert_stem(self, images: Tensor) -> _LayerOutput:
+        conv, x = self._network.layout.stem, _LayerOutput(images, round_input(images), torch.ones(3))
+        target = self._network.convolve(conv, images).relu_()
+        pooled = F.max_pool2d(target, *STEM_POOL)
+        units = fit_units(pooled, self._max_spikes)
+        current = F.max_pool2d(self._convert_synapse(conv, x, units), *STEM_POOL)  # rounding keeps the order
+        return self._fire(conv, current, pooled, units)
+
+    def convert_block(self, block: BlockLayout, x: _LayerOutput) -> _LayerOutput:
+        inner, last = x, block.body[-1]
+        for conv in block.body[:-1]:
+            target = self._network.convolve(conv, inner.activations).relu_()
+            units = fit_units(target, self._max_spikes)
+            inner = self._fire(conv, self._convert_synapse(conv, inner, units), target, units)
+        target = self._network.convolve(last, inner.activations)
+        target += self._network.convolve(block.projection, x.activations) if block.projection else x.activations
+        units = fit_units(target.relu_(), self._max_spikes)
+        current = self._convert_synapse(last, inner, units)
+        if block.projection:
+            current += self._convert_synapse(block.projection, x, units)
+        else:
+            factor = self.tensors[f"{block.name}.shortcut"] = x.units / units
+            current.addcmul_(x.spikes, factor.view(-1, 1, 1))
+        return self._fire(last, current, target, units)
+
+    def _convert_synapse(self, conv: ConvLayout, x: _LayerOutput, units: Tensor) -> Tensor:
+        """Store the weights from spikes to a current in `units`, and return that current."""
+        weight, bias = self._network.fold(conv)
+        weight, bias = weight * x.units.view(-1, 1, 1) / units.view(-1, 1, 1, 1), bias / units
+        steps = self._steps[conv] = self._choose_steps(conv, weight.flatten(1), bias)
+        weight, bias = _round_to(weight, steps.view(-1, 1, 1, 1)), _round_to(bias, steps)
+        self.tensors |= {f"{conv.name}.weight": weight.half().contiguous(), f"{conv.name}.bias": bias}
+        return F.conv2d(x.spikes, weight, bias, conv.stride, conv.kernel // 2)
+
+    def _choose_steps(self, conv: ConvLayout, rows: Tensor, bias: Tensor) -> Tensor:
+        """For each neuron, the smallest power of two whose multiples hold its weights and every sum of its inputs."""
+        if conv == self._network.layout.stem:
+            largest_sum = (rows.abs().sum(1) * INPUT_LIMIT + bias.abs() + 1) / INPUT_STEP
+        else:  # spikes are not negative, so the weights of one sign give the largest sum
+            largest_sum = rows.relu().sum(1).maximum(rows.neg().relu().sum(1)) * self._max_spikes + bias.abs() + 1
+        step = torch.maximum(rows.abs().amax(1) / _EXACT_HALF, 1.1 * largest_sum / _EXACT_SINGLE)  # 1.1: for rounding
+        return step.clamp_min(_SMALLEST_HALF).log2().ceil().exp2()
+
+    def _fire(self, conv: ConvLayout, current: Tensor, target: Tensor, units: Tensor) -> _LayerOutput:
+        """Correct the bias of `conv`, and fire its neurons."""
+        correction = _round_to(fit_bias(current, target / units.view(-1, 1, 1), self._max_spikes), self._steps[conv])
+        self.tensors[f"{conv.name}.bias"] += correction
+        return _LayerOutput(target, round_to_spikes(current.add_(correction.view(-1, 1, 1)), self._max_spikes), units)
+
+
+def _round_to(x: Tensor, steps: Tensor) -> Tensor:
+    return (x / steps).round_().mul_(steps)

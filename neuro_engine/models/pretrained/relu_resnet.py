@@ -1,0 +1,101 @@
+"""A pretrained ResNet in plain torch: what is converted, and the baseline of the conversion."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import safetensors.torch
+import torch
+import torch.nn.functional as F
+from torch import Tensor, nn
+
+from neuro_engine.layer_names import prefix_errors
+from neuro_engine.models.pretrained.header import read_bytes, read_header
+from neuro_engine.models.pretrained.layout import ConvLayout, ResNetLayout, infer_layout
+from neuro_engine.models.pretrained.source import Source, find_source
+
+STEM_POOL = (3, 2, 1)
+"""Kernel size, stride and padding of the maximum after the first convolution."""
+
+
+class ReluResNet(nn.Module):
+    """A ResNet without its classifier: images (B, 3, H, W) to maps. `state_dict` has timm's keys.
+
+    Args:
+        layout: its shape.
+        tensors: its `state_dict`. Other tensors are ignored.
+    """
+
+    def __init__(self, layout: ResNetLayout, tensors: Mapping[str, Tensor]) -> None:
+        super().__init__()
+        self.layout = layout
+        with torch.random.fork_rng(devices=[]):
+            for conv in layout.convs():
+                sizes = conv.inputs, conv.outputs, conv.kernel, conv.stride, conv.kernel // 2
+                self._add(conv.name, nn.Conv2d(*sizes, bias=False))
+                self._add(conv.norm_name, nn.BatchNorm2d(conv.outputs))
+        self.load_state_dict(tensors, strict=False)
+        for parameter in self.parameters():
+            if parameter.dim() == 4:
+                parameter.data = parameter.data.contiguous(memory_format=torch.channels_last)
+
+    def _add(self, path: str, module: nn.Module) -> None:
+        *parents, name = path.split(".")
+        parent: nn.Module = self
+        for part in parents:
+            if not hasattr(parent, part):
+                parent.add_module(part, nn.Module())
+            parent = parent.get_submodule(part)
+        parent.add_module(name, module)
+
+    def convolve(self, conv: ConvLayout, x: Tensor) -> Tensor:
+        """Apply one convolution and its batch norm."""
+        return self.get_submodule(conv.norm_name)(self.get_submodule(conv.name)(x))  # type: ignore[no-any-return]
+
+    def fold(self, conv: ConvLayout) -> tuple[Tensor, Tensor]:
+        """The weights and the bias of a convolution that includes its batch norm."""
+        state = self.get_submodule(conv.norm_name).state_dict()
+        gain = state["weight"] * torch.rsqrt(state["running_var"] + 1e-5)
+        weight = self.get_parameter(f"{conv.name}.weight").detach()
+        return weight * gain.view(-1, 1, 1, 1), state["bias"] - gain * state["running_mean"]
+
+    def maps(self, x: Tensor) -> dict[int, Tensor]:
+        """The output of each stage (B, C, H', W'), by its number."""
+        x, outputs = F.max_pool2d(self.convolve(self.layout.stem, x).relu(), *STEM_POOL), {}
+        for stage in self.layout.stages:
+            for block in self.layout.blocks(stage):
+                skip = self.convolve(block.projection, x) if block.projection else x
+                for conv in block.body[:-1]:
+                    x = self.convolve(conv, x).relu()
+                x = (self.convolve(block.body[-1], x) + skip).relu()
+            outputs[stage] = x
+        return outputs
+
+    def forward(self, x: Tensor) -> Tensor:
+        """The output of the last stage."""
+        return self.maps(x)[self.layout.stages[-1]]
+
+
+def load_relu_network(name: str | Source) -> ReluResNet:
+    """Load a ResNet by its name on the hub or from a safetensors file, in evaluation mode.
+
+    Raises:
+        ValueError: as `find_source`, or if the file is not a ResNet with finite weights.
+    """
+    source = name if isinstance(name, Source) else find_source(name)
+    with prefix_errors(source.name):
+        layout = infer_layout(read_header(source.path).shapes)
+        return ReluResNet(layout, load_finite_tensors(read_bytes(source.path))).eval()
+
+
+def load_finite_tensors(content: bytes) -> dict[str, Tensor]:
+    """The tensors of a safetensors file. Raises a ValueError if it is damaged or a value is NaN or infinite."""
+    try:
+        tensors = safetensors.torch.load(content)
+        # A sum is finite only if all its terms are, and needs less memory than `isfinite`.
+        finite = all(tensor.sum(dtype=torch.float32).isfinite() for tensor in tensors.values())
+    except (safetensors.SafetensorError, KeyError, RuntimeError):
+        raise ValueError("the file is damaged or incomplete; get it again") from None
+    if not finite:
+        raise ValueError("the weights contain NaN or infinity")
+    return tensors

@@ -1,0 +1,108 @@
+"""Finds the weights of a pretrained network: in a local file, or by name on the Hugging Face hub."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import re
+from dataclasses import dataclass
+from pathlib import Path
+
+from neuro_engine.layer_names import prefix_errors
+from neuro_engine.models.pretrained.header import MAX_FILE_BYTES, read_header
+from neuro_engine.models.pretrained.info import MAX_TEXT_LENGTH
+from neuro_engine.models.registry import InputSpec
+
+DEFAULT_BACKBONE = "timm/resnet18.a1_in1k"
+_SUFFIX = ".safetensors"
+_WEIGHTS_FILE = "model.safetensors"
+_HUB_NAME = re.compile(r"\w[\w.-]{0,95}/\w[\w.-]{0,95}", re.ASCII)
+_PLAIN_RESNET = re.compile(r"resnet\d+|wide_resnet\d+_2")
+_IMAGENET_INPUT = InputSpec(3, 128, (0.485, 0.456, 0.406), (0.229, 0.224, 0.225))
+_LICENCES = {  # by digest, so that a copy of the file has its licence too
+    "80c49dee3da4822c009c5a7fe591e9223c5a2cfcf95a4067ca4dfb5a7b89c612": "Apache-2.0",  # timm/resnet18.a1_in1k
+    "773525d5821de224f8f30c33377b7a795d7863e08522698200d3217d3f2a41bb": "Apache-2.0",  # timm/resnet50.a1_in1k
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """A file of pretrained weights on this machine.
+
+    Attributes:
+        name: the name on the hub, or the file's base name.
+        path: the file.
+        sha256: its digest.
+        licence: its licence, or "unknown".
+        input: the scaling of the network's input. That of a local file is ImageNet's.
+    """
+
+    name: str
+    path: Path
+    sha256: str
+    licence: str
+    input: InputSpec
+
+
+def is_pretrained_name(name: str) -> bool:
+    """True for a name on the hub, OWNER/MODEL, and for the path of a safetensors file. Nothing is opened."""
+    return name.endswith(_SUFFIX) or _HUB_NAME.fullmatch(name) is not None
+
+
+def find_source(name: str) -> Source:
+    """Find a local safetensors file, or the weights of a name on the hub, which are downloaded once.
+
+    Raises:
+        ValueError: if the name is neither, the hub cannot supply it, or the file is not a safetensors file.
+    """
+    if not is_pretrained_name(name):
+        raise ValueError(f"expected a name on the hub, such as {DEFAULT_BACKBONE}, or a {_SUFFIX} file, got {name!r}")
+    local = name.endswith(_SUFFIX)
+    with prefix_errors(name):
+        spec, licence = (_IMAGENET_INPUT, "") if local else _parse_config(_download(name, "config.json"))
+        path = Path(os.path.expanduser(name)) if local else _download(name, _WEIGHTS_FILE)  # noqa: PTH111 (never raises)
+        header = read_header(path)
+    with path.open("rb") as stream:
+        digest = hashlib.file_digest(stream, "sha256").hexdigest()
+    licence = _LICENCES.get(digest) or licence or header.metadata.get("license") or "unknown"
+    return Source(_printable(path.name if local else name), path, digest, _printable(str(licence)), spec)
+
+
+def _printable(text: str) -> str:
+    return "".join(letter if letter.isprintable() else "?" for letter in text[:MAX_TEXT_LENGTH])
+
+
+def _parse_config(path: Path) -> tuple[InputSpec, str]:
+    """The input and the licence, if it is given, in timm's `config.json`."""
+    try:
+        config = json.loads(path.read_bytes())
+        settings = config["pretrained_cfg"]
+        if _PLAIN_RESNET.fullmatch(config["architecture"]):  # some variants have the same keys, but compute otherwise
+            mean, std = (tuple(map(float, settings[key])) for key in ("mean", "std"))
+            return InputSpec(3, _IMAGENET_INPUT.size, mean, std), settings.get("license", "")
+    except (ValueError, TypeError, KeyError):
+        pass
+    raise ValueError(f"only timm's plain ResNets can be converted to spikes; choose one such as {DEFAULT_BACKBONE}")
+
+
+def _download(name: str, file: str) -> Path:
+    """A file of a model on the hub. If it is in the hub's cache, the network is not used."""
+    import huggingface_hub as hub  # here, because a board never needs it
+
+    if isinstance(cached := hub.try_to_load_from_cache(name, file), str):
+        return Path(cached)
+    url = hub.hf_hub_url(name, file)
+    try:
+        # `hf_hub_download` alone would retry for long without a network, and would take a file of any size.
+        if (size_bytes := hub.get_hf_file_metadata(url).size or 0) <= MAX_FILE_BYTES:
+            return Path(hub.hf_hub_download(name, file))
+    except Exception as error:  # the client passes on the errors of its HTTP library
+        status = getattr(getattr(error, "response", None), "status_code", None)
+        reason = f"the hub answers {status}; check the name" if status else f"no connection: {type(error).__name__}"
+        raise ValueError(
+            f"cannot download it from the Hugging Face hub ({reason}). Without the hub, fetch "
+            f"https://huggingface.co/{name}/resolve/main/{_WEIGHTS_FILE} on another machine, copy it here, and give "
+            f"the file's path instead of the name"
+        ) from None
+    raise ValueError(f"expected a file of at most {MAX_FILE_BYTES >> 20} MiB, got {size_bytes >> 20} MiB")

@@ -1,0 +1,55 @@
+"""How numbers of spikes stand for a ReLU's outputs: the value of one spike, and the correction of the mean."""
+
+from __future__ import annotations
+
+import torch
+from torch import Tensor
+
+_SAMPLES = 2048
+_MIN_ACTIVE = 200
+_MAX_SPREAD = 16
+_CANDIDATES = 12
+_BISECTIONS = 6
+
+
+def sample_channels(x: Tensor) -> Tensor:
+    """Up to 2048 values of each channel of (B, C, ...), as (N, C). The places depend only on the shape."""
+    rows = x.movedim(1, -1).flatten(0, -2)
+    if len(rows) <= _SAMPLES:
+        return rows
+    return rows[torch.randperm(len(rows), generator=torch.Generator().manual_seed(0))[:_SAMPLES].to(x.device)]
+
+
+def round_to_spikes(current: Tensor, levels: int) -> Tensor:
+    """The spikes of neurons that fire at 0.5 and lose 1 with each spike, up to `levels`."""
+    return (current + 0.5).floor_().clamp_(0, levels)
+
+
+def fit_units(activations: Tensor, levels: int) -> Tensor:
+    """For each channel of a ReLU's outputs (B, C, ...), the value of a spike with the least squared error (C,)."""
+    rows = sample_channels(activations)
+    common = _search_units(rows.reshape(-1, 1), levels)
+    own = _search_units(rows, levels).maximum(common / _MAX_SPREAD)
+    return own.where((rows > 0).sum(0) >= _MIN_ACTIVE, common)
+
+
+def _search_units(rows: Tensor, levels: int) -> Tensor:
+    peaks = rows.amax(0)
+    candidates = torch.logspace(-1.2, 0, _CANDIDATES)[:, None] * peaks.where(peaks > 0, 1.0) / levels
+    errors = [round_to_spikes(rows / unit, levels).mul_(unit).sub_(rows).square_().sum(0) for unit in candidates]
+    return candidates.gather(0, torch.stack(errors).argmin(0, keepdim=True))[0]
+
+
+def fit_bias(current: Tensor, target: Tensor, levels: int) -> Tensor:
+    """The bias (C,) with which each channel fires as many spikes on average as it should.
+
+    Args:
+        current: the neurons' current (B, C, ...), in units of one spike.
+        target: the ReLU's outputs (B, C, ...), in the same units.
+        levels: most spikes of a neuron.
+    """
+    rows, mean = sample_channels(current), sample_channels(target).mean(0)
+    bias = torch.zeros_like(mean)
+    for n in range(1, _BISECTIONS + 1):
+        bias += (mean - round_to_spikes(rows + bias, levels).mean(0)).sign() / 2**n
+    return bias
