@@ -1,10 +1,13 @@
 # `make run` and `make test` are all the set-up there is: each creates .venv, installs, and goes.
 PYTHON ?= python3
 BIN := .venv/bin
-PROCESSES := $(shell expr \( 3 \* $$(nproc) + 1 \) / 2)# more than cores: many tests wait for processes of their own
+PROCESSES := $(shell expr \( 3 \* $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1 \) / 2)# more than cores: many tests wait for processes of their own
 TEST_THREADS := OMP_NUM_THREADS=1 OMP_WAIT_POLICY=passive # the cores are busy with processes
 PYTEST_OPTIONS := --numprocesses $(PROCESSES) --maxprocesses 4 --dist loadfile --no-loadscope-reorder -p no:cloudcoil
 SLOW := # whether the slow tests run too
+# uv knows where the torch without CUDA is
+INSTALL_CPU_TORCH = $(BIN)/python -m pip install -q -c constraints.txt uv && \
+	$(BIN)/uv pip install -q --python $(BIN)/python --torch-backend cpu -c constraints.txt torch
 unexport PYTHONDONTWRITEBYTECODE # hundreds of processes import the same
 
 .PHONY: run test coverage lint docs release bench protos format clean help
@@ -19,14 +22,17 @@ help:
 	@echo "make protos  generate neurofed/v1 from proto/"
 	@echo "make format  format the code"
 
-.venv/cpu: constraints.txt # before the first `make run`: torch without CUDA, from where uv knows that it is
+.venv/cpu: constraints.txt # before the first `make run`: torch without CUDA, also beside a GPU
 	$(PYTHON) -m venv .venv
-	$(BIN)/python -m pip install -q -c constraints.txt uv
-	$(BIN)/uv pip install -q --python $(BIN)/python --torch-backend cpu -c constraints.txt torch
+	$(INSTALL_CPU_TORCH)
 	@touch $@
 
 .venv/run: pyproject.toml constraints.txt
 	$(PYTHON) -m venv .venv
+	@if deploy/wants_cpu_torch.sh $(BIN)/python; then \
+		echo "no NVIDIA GPU: installing torch without CUDA"; \
+		$(INSTALL_CPU_TORCH) || echo "that failed: pip installs its own torch, which may have 2.7 GB of CUDA"; \
+	fi
 	$(BIN)/python -m pip install -q -c constraints.txt -e ".[images]"
 	@touch $@
 
@@ -34,8 +40,10 @@ help:
 	$(BIN)/python -m pip install -q -c constraints.txt -e ".[dev,docker,images]"
 	@touch $@
 
-.venv/interop: .venv/dev
+.venv/interop: .venv/dev .ci/peers.txt
 	$(BIN)/python -m pip install -q -c constraints.txt -e ".[interop]"
+	rm -rf .venv/peers
+	$(BIN)/python -m pip install -q --no-deps --target .venv/peers -r .ci/peers.txt
 	@touch $@
 
 .venv/docs: .venv/dev

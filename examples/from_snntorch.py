@@ -1,6 +1,6 @@
 """Runs a network of snnTorch in NeuroFed, compares the spikes of both, and prints the cost of training on the chip.
 
-pip install 'neurofed[interop]'
+.venv/bin/python -m pip install -e '.[interop]'
 python examples/from_snntorch.py
 """
 
@@ -13,11 +13,12 @@ from torch import Tensor, nn
 from neuro_engine.chip import Chip
 from neuro_engine.convert import from_snntorch
 from neuro_engine.core_group import CoreGroup
+from neuro_engine.extras import install_command
 
 try:
     import snntorch as snn
 except ImportError:
-    sys.exit("this example needs snnTorch: run pip install 'neurofed[interop]'")
+    sys.exit(f"this example needs snnTorch: run {install_command('interop')}")
 
 torch.manual_seed(0)
 theirs = nn.Sequential(

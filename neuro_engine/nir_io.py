@@ -18,6 +18,7 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.engines.storage import widen
+from neuro_engine.extras import install_command
 from neuro_engine.interop.nir_import import from_nir
 from neuro_engine.interop.nir_neuron import DT, Population, node_reset, to_node
 from neuro_engine.layer_names import iter_children, prefix_errors
@@ -55,7 +56,7 @@ def _import_nir() -> Any:
     try:
         import nir
     except ImportError:
-        raise ImportError("the package nir is not installed: run pip install 'neurofed[interop]'") from None
+        raise ImportError(f"the package nir is not installed: run {install_command('interop')}") from None
     return nir
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from importlib.metadata import EntryPoint, entry_points
 from typing import Any
 
+from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, UnknownNameError, nearest
 
 
@@ -56,4 +57,4 @@ def import_extra(module: str, extra: str) -> Any:
     try:
         return importlib.import_module(module)
     except ImportError as error:
-        raise ConfigError(f"the extra `{extra}` is not installed ({error}): pip install 'neurofed[{extra}]'") from None
+        raise ConfigError(f"the extra `{extra}` is not installed ({error}): {install_command(extra)}") from None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import resource
+import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -13,6 +14,7 @@ from neurofed.v1 import fleet_pb2
 
 THERMAL_FOLDER = Path("/sys/class/thermal")
 PROCESS_FOLDER = Path("/proc/self")
+_MAXRSS_UNIT_BYTES = 1 if sys.platform == "darwin" else 1024
 _PLAUSIBLE_C = (-40.0, 150.0)
 """Drivers without a reading report values far outside this range."""
 _LOG = logging.getLogger(__name__)
@@ -35,7 +37,7 @@ def heartbeat(
     usage = resource.getrusage(resource.RUSAGE_SELF)
     return fleet_pb2.Heartbeat(
         cpu_s=usage.ru_utime + usage.ru_stime,
-        rss_bytes=_resident_bytes(process, usage.ru_maxrss * 1024),
+        rss_bytes=_resident_bytes(process, usage.ru_maxrss * _MAXRSS_UNIT_BYTES),
         temperature_c=temperature_c(thermal),
         rested_s=rested_s,
     )

@@ -29,8 +29,10 @@ def set_limit(limit_mib: int, status: Path = Path("/proc/self/status")) -> None:
         status: Linux's file with the memory use of this process.
 
     Raises:
-        ConfigError: if the limit is too small for any task.
+        ConfigError: if the limit is too small for any task, or the system is not Linux.
     """
+    if not status.exists():
+        raise ConfigError(f"--memory-limit-mib needs Linux's {status}; remove the option")
     used_mib = int(status.read_text().partition("VmData:")[2].split()[0]) // 1024
     if limit_mib < used_mib + _MIN_FREE_MIB:
         raise ConfigError(

@@ -1,6 +1,6 @@
 """Trains a network of snnTorch, which has a forward method of its own, on two workers, and prints the cost.
 
-pip install 'neurofed[interop]' ./examples/own_forward
+.venv/bin/python -m pip install -e '.[interop]' ./examples/own_forward
 python -m own_forward
 """
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from neurofed.local_fleet import LocalData
+from neurofed.processors import count_cores
 
 _LINE_INTERVAL_S = 10.0
 
@@ -34,6 +34,6 @@ def train_with_progress(
             echo(line)
 
     if processes is None:
-        processes = len(os.sched_getaffinity(0)) if set(devices) == {"cpu"} else len(devices)
+        processes = count_cores() if set(devices) == {"cpu"} else len(devices)
     echo("baselines: training the workers alone, and one model on all data")
     train_baselines(folder, data, processes=processes, devices=devices, show=show)

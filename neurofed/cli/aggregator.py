@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from neuro_engine.extras import install_command
 from neurofed import units
 from neurofed.api.options import require_portable_chip
 from neurofed.cli.live.follow import follow_any_run, print_connection_state
@@ -181,7 +182,7 @@ def _can_use_full_screen() -> bool:
     if not sys.stdout.encoding.lower().startswith("utf"):  # the screen is drawn with characters of Unicode
         return False
     if importlib.util.find_spec("textual") is None:
-        click.echo("neurofed: the full-screen monitor needs an extra: pip install 'neurofed[tui]'", err=True)
+        click.echo(f"neurofed: the full-screen monitor needs an extra: {install_command('tui')}", err=True)
         return False
     return True
 

@@ -22,6 +22,8 @@ from neurofed.siblings import SIBLING_PACKAGES, import_siblings
 
 _AGGREGATOR_MODULES, _WORKER_MODULES = ("flwr.app", "torch"), ("worker.app",)
 """Modules to import before the first fork, which is the aggregator, and before the others."""
+_CAN_FORK = sys.platform != "darwin"
+"""The system libraries of macOS may crash in a fork. There each command is a new process."""
 
 
 def main() -> None:
@@ -45,7 +47,7 @@ def main() -> None:
 
 
 def _preload_modules(modules: tuple[str, ...]) -> None:
-    for module in modules:
+    for module in modules if _CAN_FORK else ():
         importlib.import_module(module)
     gc.freeze()
 
@@ -60,7 +62,7 @@ def _poll_exit_code(pid: int, running: set[int]) -> int | None:
 
 def _fork_command(request: tuple[str, list[str]], running: set[int]) -> int:
     log, arguments = request
-    if pid := os.fork():
+    if pid := os.fork() if _CAN_FORK else _spawn_command(log, arguments):
         running.add(pid)
         return pid
     with Path(os.devnull).open() as nothing, Path(log).open("ab") as output:
@@ -70,6 +72,13 @@ def _fork_command(request: tuple[str, list[str]], running: set[int]) -> int:
     sys.argv = ["neurofed", *arguments, "--parent-pid", str(os.getppid())]
     cli.main()
     sys.exit()
+
+
+def _spawn_command(log: str, arguments: list[str]) -> int:
+    command = [sys.executable, "-P", "-m", "neurofed", *arguments, "--parent-pid", str(os.getpid())]
+    with Path(os.devnull).open() as nothing, Path(log).open("ab") as output:
+        streams = [(os.POSIX_SPAWN_DUP2, file.fileno(), n) for n, file in enumerate((nothing, output, output))]
+        return os.posix_spawn(sys.executable, command, os.environ, file_actions=streams)
 
 
 if __name__ == "__main__":

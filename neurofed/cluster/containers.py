@@ -8,6 +8,7 @@ import socket
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from neuro_engine.extras import install_command
 from neurofed.errors import EngineError
 
 if TYPE_CHECKING:
@@ -26,7 +27,7 @@ def connect() -> DockerClient:
     try:
         import docker
     except ImportError:
-        raise EngineError("the package `docker` is not installed: pip install 'neurofed[docker]'") from None
+        raise EngineError(f"the package `docker` is not installed: {install_command('docker')}") from None
     try:
         _probe_socket(os.environ.get("DOCKER_HOST") or _DEFAULT_DOCKER_HOST)
         client = docker.from_env(timeout=_ENGINE_TIMEOUT_S)

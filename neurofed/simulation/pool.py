@@ -10,6 +10,7 @@ import logging
 import multiprocessing
 import os
 import signal
+import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from multiprocessing.connection import Connection, wait
@@ -103,7 +104,8 @@ class ProcessExecutor:
         self._sent_digests: dict[Connection, bytes] = {}
         self._processes: list[BaseProcess] = []
         # Fork from a process that has only imported modules, because a fork with torch's threads may hang
-        context = multiprocessing.get_context("forkserver")
+        # The system libraries of macOS may crash in a fork
+        context = multiprocessing.get_context("spawn" if sys.platform == "darwin" else "forkserver")
         context.set_forkserver_preload(["neurofed.simulation.host"])
         os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # a fork has no copy of numpy's threads
         os.environ.setdefault("PYTHONSAFEPATH", "1")  # the user's folder may contain a worker.py

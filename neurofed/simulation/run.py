@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import math
-import os
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
@@ -17,6 +16,7 @@ from neurofed.compatibility import RunSetup, require_compatible
 from neurofed.errors import ConfigError, DataError, RunNotFoundError, StoppedError
 from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.local_fleet import LocalData, count_processes_per_device, require_same_data
+from neurofed.processors import count_cores
 from neurofed.simulation.clock import ClockStore, SimulatedClock
 from neurofed.simulation.grid import SimulatedGrid
 from neurofed.simulation.pool import InProcessExecutor, ProcessExecutor, TaskExecutor
@@ -192,7 +192,7 @@ def train(
 
 def most_processes(per_round: int, devices: Sequence[str] = ("cpu",)) -> int:
     """The default number of processes: one for each core or GPU, but at most one for each client in a round."""
-    fitting = len(os.sched_getaffinity(0)) if set(devices) == {"cpu"} else len(devices)
+    fitting = count_cores() if set(devices) == {"cpu"} else len(devices)
     return max(1, min(fitting, per_round))
 
 

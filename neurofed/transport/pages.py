@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import math
 import mmap
+import sys
 import weakref
 
 import numpy as np
@@ -19,7 +20,7 @@ from neurofed.transport.tensors import Array
 _HUGE_PAGE_BYTES = 2 << 20
 _MIN_HUGE_ARRAY_BYTES = 8 * _HUGE_PAGE_BYTES
 """Smaller arrays get usual memory, because they would waste much of their last page."""
-_MAP_NORESERVE = 0x4000
+_MAP_NORESERVE = 0x4000 if sys.platform == "linux" else 0
 """Flag of Linux's mmap(2). Python has a constant for it since version 3.13."""
 
 _spare_blocks: list[mmap.mmap] = []
@@ -58,7 +59,7 @@ def _map_huge_pages(size_bytes: int) -> mmap.mmap:
     """Private memory of whole huge pages, which the kernel then aligns to them."""
     flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | _MAP_NORESERVE
     block = mmap.mmap(-1, _round_up_to_pages(size_bytes), flags)
-    with contextlib.suppress(OSError):  # a kernel without huge pages
+    with contextlib.suppress(OSError, AttributeError):  # a kernel without huge pages, or macOS
         block.madvise(mmap.MADV_HUGEPAGE)
     return block
 

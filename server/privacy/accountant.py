@@ -15,6 +15,7 @@ from __future__ import annotations
 import math
 from typing import Any
 
+from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError
 
 MAX_NOISE = 1000.0
@@ -70,5 +71,5 @@ def _import_library() -> Any:
     try:
         import dp_accounting
     except ImportError as error:
-        raise ConfigError(f"differential privacy needs an extra ({error}): pip install 'neurofed[privacy]'") from None
+        raise ConfigError(f"differential privacy needs an extra ({error}): {install_command('privacy')}") from None
     return dp_accounting

@@ -58,7 +58,7 @@ def test_from_snntorch_agrees() -> None:
 
 def test_from_snntorch_says_what_it_needs(tmp_path: Path) -> None:
     (tmp_path / "snntorch.py").write_text("raise ModuleNotFoundError(name='snntorch')")
-    with pytest.raises(AssertionError, match=r"needs snnTorch: run pip install 'neurofed\[interop\]'"):
+    with pytest.raises(AssertionError, match=r"needs snnTorch: run .*pip install .*\[interop\]'"):
         printed("from_snntorch.py", packages=tmp_path)
 
 

@@ -20,6 +20,7 @@ from numpy.typing import NDArray
 from PIL import ExifTags, UnidentifiedImageError
 from PIL import Image as Pillow
 
+from neuro_engine.extras import install_command
 from neurofed.errors import DataError
 from neurofed.memory import reserve_memory
 from workloads.data.image_repair import complete_jpeg, strip_png_metadata
@@ -158,7 +159,7 @@ def _identify(path: Path, file: BinaryIO) -> Pillow.Image:
         try:
             from pillow_heif import register_heif_opener
         except ImportError:
-            raise DataError(f"{path}: HEIC images need an extra: run pip install 'neurofed[heic]'") from None
+            raise DataError(f"{path}: HEIC images need an extra: run {install_command('heic')}") from None
         register_heif_opener()
     try:
         image = Pillow.open(file)

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, DataError
 from neurofed.memory import reserve_memory
 from workloads.notices import warn_once
@@ -243,7 +244,7 @@ def import_av() -> Any:
         import av.sidedata.sidedata
         import av.video.reformatter
     except ImportError:
-        raise ConfigError("video files need PyAV: run pip install 'neurofed[video]'") from None
+        raise ConfigError(f"video files need PyAV: run {install_command('video')}") from None
     return av
 
 

@@ -5,7 +5,6 @@ The input `image` is float32 (N, 3, H, W), RGB from 0 to 1. The output `enlarged
 
 from __future__ import annotations
 
-import importlib
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +14,7 @@ from torch import Tensor
 
 from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError
+from neurofed.plugins import import_extra
 from neurofed.storage.files import write_atomically
 from workloads.super_resolution.model import Student
 from workloads.super_resolution.networks.latent import BLOCK
@@ -28,10 +28,7 @@ class _GraphBuilder:
     """Collects nodes. A value is its name; numbers and tensors become constants."""
 
     def __init__(self) -> None:
-        try:
-            self._onnx = importlib.import_module("onnx")
-        except ImportError:
-            raise ConfigError("ONNX files need the extra `onnx`: pip install 'neurofed[onnx]'") from None
+        self._onnx = import_extra("onnx", "onnx")
         self._nodes: list[Any] = []
         self._constants: list[Any] = []
 

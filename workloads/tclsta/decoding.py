@@ -17,6 +17,7 @@ from typing import Any, Literal, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
+from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, StorageError
 from neurofed.storage.files import write_atomically
 from workloads.data.events.frames import Floats, emulate_events
@@ -120,4 +121,4 @@ def _import_extra(name: str) -> Any:
         return importlib.import_module(name)
     except ImportError:
         package, extra = ("OpenCV", "video") if name == "cv2" else ("scikit-image", "images")
-        raise ConfigError(f"optical flow needs {package}: run pip install 'neurofed[{extra}]'") from None
+        raise ConfigError(f"optical flow needs {package}: run {install_command(extra)}") from None

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, UnknownChipError, UnknownNameError
 from neurofed.storage.text_files import read_json
 
@@ -204,7 +205,7 @@ def _load_nir(path: Path, steps: int) -> NetworkShape:
     try:
         graph = read_nir(path)
     except ImportError:
-        raise ConfigError(f"{path}: NIR files need the package h5py: pip install 'neurofed[interop]'") from None
+        raise ConfigError(f"{path}: NIR files need the package h5py: {install_command('interop')}") from None
     except Exception as error:  # HDF5 raises many types
         reason = (str(error) or type(error).__name__).splitlines()[0]
         raise ConfigError(f"{path}: not a readable NIR file: {reason}") from None

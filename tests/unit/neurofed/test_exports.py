@@ -15,6 +15,7 @@ from support import need
 from support_monitor import a_round, a_spec, numbered
 from support_own_data import MEAN, own_run
 
+from neuro_engine.extras import install_command
 from neurofed.cli.reports import export
 from neurofed.errors import ConfigError, DataError
 from neurofed.events.fold import fold_all
@@ -211,4 +212,4 @@ def test_a_missing_extra_is_named(
     monkeypatch.setitem(sys.modules, module, None)
     done = CliRunner().invoke(export, ["r", "--out", str(log.parents[1]), option, str(tmp_path / "there")])
     assert isinstance(done.exception, ConfigError)
-    assert f"pip install 'neurofed[{extra}]'" in str(done.exception)
+    assert install_command(extra) in str(done.exception)

@@ -14,6 +14,7 @@ import pytest
 from click.testing import CliRunner, Result
 from support_monitor import Stage, a_round, a_spec, wait_until
 
+from neuro_engine.extras import install_command
 from neurofed.cli import aggregator
 from neurofed.cli.aggregator import monitor
 from neurofed.events.log import to_json_line
@@ -141,7 +142,7 @@ def test_without_textual_a_note_says_how_to_get_it(
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True, raising=False)
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
     assert not aggregator._can_use_full_screen()
-    assert capsys.readouterr().err == "neurofed: the full-screen monitor needs an extra: pip install 'neurofed[tui]'\n"
+    assert capsys.readouterr().err == f"neurofed: the full-screen monitor needs an extra: {install_command('tui')}\n"
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: object())
     assert aggregator._can_use_full_screen()
     monkeypatch.setenv("TERM", "dumb")

@@ -12,6 +12,7 @@ from typing import Final
 
 import numpy as np
 
+from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, DataError
 from workloads.data.events.common import (
     MAX_EVENTS,
@@ -89,7 +90,7 @@ def read_v4(path: Path, _sensor: Sensor | None) -> ReaderResult:
     The decoder runs in a process of its own, because some damaged files make it end its process.
     """
     if importlib.util.find_spec("aedat") is None:
-        raise ConfigError("AEDAT 4 files need a package: run pip install 'neurofed[events]'")
+        raise ConfigError(f"AEDAT 4 files need a package: run {install_command('events')}")
     root = Path(__file__).parents[3]
     command = [sys.executable, "-P", "-c", _DECODER_SCRIPT, str(root), str(path)]
     process = subprocess.run(command, capture_output=True, check=False)

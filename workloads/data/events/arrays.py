@@ -16,6 +16,7 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from neuro_engine.extras import pip_command
 from neurofed.errors import ConfigError, DataError
 from workloads.data.events.common import (
     MAX_EVENTS,
@@ -61,7 +62,7 @@ def read_hdf5(path: Path, _sensor: Sensor | None) -> ReaderResult:
     try:
         h5py = importlib.import_module("h5py")
     except ImportError:
-        raise ConfigError("HDF5 files need a package: run pip install h5py") from None
+        raise ConfigError(f"HDF5 files need a package: run {pip_command('h5py')}") from None
     with wrap_errors(path, "events in HDF5"), h5py.File(path, "r") as file:
         node = file["CD/events"] if "CD" in file else file["events"]
         tables = {name: node[name] for name in node} if isinstance(node, h5py.Group) else {"": node}
@@ -87,7 +88,7 @@ def _require_filters(path: Path, h5py: Any, table: Any) -> None:
                 f"{path}: the events have Prophesee's compression ECF: use the RAW or DAT file, or set "
                 "HDF5_PLUGIN_PATH to the folder of its plug-in from OpenEB"
             )
-        raise DataError(f"{path}: the events have the compression {number} of HDF5: run pip install hdf5plugin")
+        raise DataError(f"{path}: the events have the compression {number} of HDF5: run {pip_command('hdf5plugin')}")
 
 
 def _guess_order(table: Array) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -10,6 +9,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from neurofed.errors import DataError
+from neurofed.processors import count_cores
 from workloads.data.events import Sensor, read_recording
 from workloads.data.private.duplicates import THUMBNAIL_SIDE, create_thumbnail
 from workloads.data.private.examples import Decode, describe_read_error
@@ -56,7 +56,7 @@ def inspect_files(
         ConfigError: if a library for files of this kind is not installed.
     """
     inspections = []
-    pool = ThreadPoolExecutor(len(os.sched_getaffinity(0)))  # decoders release the GIL
+    pool = ThreadPoolExecutor(count_cores())  # decoders release the GIL
     try:
         for start in range(0, len(examples), _BATCH_FILES):
             paths = [folder / example.path for example in examples[start : start + _BATCH_FILES]]

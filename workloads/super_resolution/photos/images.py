@@ -14,6 +14,7 @@ from typing import Literal
 import numpy as np
 import numpy.typing as npt
 
+from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, DataError
 from workloads.data.images import ENDINGS, read_image
 from workloads.data.private.folders import list_files, list_files_recursively
@@ -45,7 +46,6 @@ PACKAGE_PHOTOS: dict[Split, tuple[tuple[str, str], ...]] = {
     ),
 }
 """Images in the packages scikit-image and scikit-learn, as (package, path). No scene is in both splits."""
-_INSTALL_HINT = "run pip install 'neurofed[images]', or use --set workload.data=leaves, which needs no packages"
 
 
 def iter_package_photos(split: Split) -> Iterator[tuple[str, Image]]:
@@ -57,7 +57,10 @@ def iter_package_photos(split: Split) -> Iterator[tuple[str, Image]]:
     for package, path in PACKAGE_PHOTOS[split]:
         spec = importlib.util.find_spec(package)
         if spec is None or spec.origin is None:
-            raise ConfigError(f"the package {package}, which contains the images, is not installed: {_INSTALL_HINT}")
+            raise ConfigError(
+                f"the package {package}, which contains the images, is not installed: "
+                f"run {install_command('images')}, or use --set workload.data=leaves, which needs no packages"
+            )
         yield Path(path).stem, read_image(Path(spec.origin).parent / path)
 
 

@@ -190,7 +190,7 @@ def test_an_epsilon_out_of_reach_is_refused_with_the_choices():
 
 def test_without_the_accountant_no_private_run_starts(monkeypatch):
     monkeypatch.setitem(sys.modules, "dp_accounting", None)
-    with pytest.raises(ConfigError, match=r"pip install 'neurofed\[privacy\]'"):
+    with pytest.raises(ConfigError, match=r"pip install .*\[privacy\]'"):
         validation.check(run_of(noise=1.0))
 
 

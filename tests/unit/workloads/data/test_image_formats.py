@@ -48,7 +48,7 @@ def test_a_heic_photo_is_upright(tmp_path):
 def test_heic_names_its_extra(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "pillow_heif", None)
     (tmp_path / "a.jpg").write_bytes(b"\0\0\0\x18ftypheic\0\0\0\0mif1heic")
-    with pytest.raises(DataError, match=r"a\.jpg: HEIC images need an extra: run pip install 'neurofed\[heic\]'"):
+    with pytest.raises(DataError, match=r"a\.jpg: HEIC images need an extra: run .*pip install .*\[heic\]'"):
         read_image(tmp_path / "a.jpg")
 
 

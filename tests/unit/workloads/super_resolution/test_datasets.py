@@ -35,7 +35,7 @@ def test_photos_are_read_in_colour() -> None:
 
 def test_photos_need_their_packages(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
-    with pytest.raises(ConfigError, match=r"the package skimage, .* is not installed.*neurofed\[images\].*data=leaves"):
+    with pytest.raises(ConfigError, match=r"the package skimage, .* is not installed.*\[images\].*data=leaves"):
         list(images.iter_package_photos("test"))
 
 

@@ -1,0 +1,35 @@
+"""The commands that install optional dependencies, for error messages. They name the running interpreter."""
+
+from __future__ import annotations
+
+import importlib.metadata
+import importlib.util
+import re
+import shlex
+import sys
+from pathlib import Path
+
+_ROOT = Path(__file__).resolve().parent.parent
+
+
+def install_command(extra: str) -> str:
+    """The shell command that installs an extra. It works in any folder, and asks no index for NeuroFed itself."""
+    if (_ROOT / "pyproject.toml").is_file() and (_ROOT / "hatch_build.py").is_file():
+        return pip_command("-e", f"{_ROOT}[{extra}]")
+    return pip_command(*_list_requirements(extra) or [f".[{extra}]"])
+
+
+def pip_command(*arguments: str) -> str:
+    """The shell command that installs packages for the running interpreter."""
+    if importlib.util.find_spec("pip") is None:  # uv makes environments without pip
+        return shlex.join(["uv", "pip", "install", "--python", sys.executable, *arguments])
+    return shlex.join([sys.executable, "-m", "pip", "install", *arguments])
+
+
+def _list_requirements(extra: str) -> list[str]:
+    try:
+        lines = importlib.metadata.requires("neurofed") or []
+    except importlib.metadata.PackageNotFoundError:
+        return []
+    marker = re.compile(rf"""extra == ['"]{re.escape(extra)}['"]""")
+    return [line.partition(";")[0].strip() for line in lines if marker.search(line)]
