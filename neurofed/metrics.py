@@ -7,6 +7,7 @@ Structured metrics have the names of their parts in their own name, separated by
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
 NUM_EXAMPLES = "num-examples"
 """Examples trained on: the update's weight (Flower's own name)."""
@@ -43,6 +44,15 @@ CORE_BUSY = "core-busy"
 """`core-busy/NN`: fraction of `cycles` in which an engine of core NN had work, from `core-busy/00`. Modelled."""
 ENGINES = ("fp", "bp", "wg", "update")
 """The engines of a core, as they are named in structured numbers."""
+BACKBONE = "backbone"
+"""Stands in place of an engine for the passes of a frozen backbone, which the FP engine does."""
+COST_PARTS = (*ENGINES, BACKBONE)
+"""The first parts of the structured costs."""
+BACKBONE_EXAMPLES = "backbone-examples"
+"""Examples whose pass through a frozen backbone is in the cost of this round. Counted."""
+BACKBONE_J, BACKBONE_S = "backbone-j", "backbone-s"
+BACKBONE_SHARES = {ENERGY_J: BACKBONE_J, CHIP_S: BACKBONE_S}
+"""The names of those passes' shares, by the name of the total. Modelled."""
 LINK_BYTES_PER_S = "link-bytes-per-s"
 """Bandwidth of the emulated board's link to the aggregator. From the chip's description."""
 LINK_PJ_PER_BIT = "link-pj-per-bit"
@@ -71,6 +81,15 @@ DELTA = f"{PRIVACY}/delta"
 """Probability that epsilon does not hold, in a private run."""
 CLIP = f"{PRIVACY}/clip"
 """Norm to which the next round of a private run clips its updates. If adaptive, this value is noisy, too."""
+
+
+def subtract_backbone(metrics: Mapping[str, Any]) -> dict[str, Any]:
+    """The metrics with the energy and time that a next round would need again. Values that are no numbers stay."""
+    rest = dict(metrics)
+    for total, share in BACKBONE_SHARES.items():
+        if isinstance(rest.get(total), float) and isinstance(rest.get(share), float):
+            rest[total] -= rest.pop(share)
+    return rest
 
 
 def parts(metrics: Mapping[str, float], name: str) -> dict[str, float]:

@@ -48,6 +48,8 @@ The upper aggregator waits as long as its round took. The relay's scores must ar
 """
 _SUMMED_METRICS = (
     metrics.ENERGY_J,
+    metrics.BACKBONE_J,
+    metrics.BACKBONE_EXAMPLES,
     metrics.DRAM_BYTES,
     metrics.OPS_DENSE,
     metrics.OPS_EXECUTED,
@@ -56,7 +58,7 @@ _SUMMED_METRICS = (
     metrics.OUTDATED_WORKERS,
 )
 """A relay reports the sum of these metrics over its workers."""
-_MAX_METRICS = (metrics.CHIP_S, metrics.CYCLES)
+_MAX_METRICS = (metrics.CHIP_S, metrics.BACKBONE_S, metrics.CYCLES)
 """A relay reports the maximum of these times, because its workers train in parallel."""
 
 

@@ -44,6 +44,7 @@ from neurofed.transport.record_names import (
 )
 from neurofed.v1 import records_pb2
 from neurofed.v1.control_pb2 import RunSpec
+from worker.backbone_cost import add_backbone_cost
 from worker.continual.replay import ReplayMemory
 from worker.disclosure import CLASS_COUNTS, disclose_scores, disclose_training
 from worker.gradient_correction import ScaffoldCorrection, add_proximal_term
@@ -149,6 +150,7 @@ def _train(
     replay = _create_replay_memory(run, state, task)
     options = LocalOptions(task.work, personal, replay)
     result = trainer.train(arrays, task.partition, task.partitions, task.round_number, on_step, prepare, options)
+    add_backbone_cost(result.metrics, trainer, task, state, own_data)
     if replay:
         state.save(_REPLAY, replay.arrays)
     if own_data is not None:

@@ -22,7 +22,7 @@ CLASS_COUNTS: Final = "class-counts"
 _MEAN_DIGITS: Final = 3
 _MEANS: Final = (metrics.LOSS, metrics.SPIKE_RATE, metrics.GRADIENT_DENSITY)
 _EXACT_METRICS: Final = (metrics.STEPS, metrics.OWN_LIST, metrics.LINK_BYTES_PER_S, metrics.LINK_PJ_PER_BIT)
-_COSTS: Final = (metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.CYCLES, metrics.CHIP_S)
+_COSTS: Final = (metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.CYCLES, metrics.CHIP_S, metrics.BACKBONE_J)
 """Without `--local-steps`, the number of steps allows an estimate anyway. Then these are reported with one digit."""
 
 
@@ -32,10 +32,12 @@ def disclose_training(run: RunSpec, values: Mapping[str, float]) -> dict[str, fl
         return dict(values)
     if not run.data:  # the aggregator can compute the partitions itself
         return {name: value for name, value in values.items() if name != metrics.NUM_EXAMPLES}
-    exact = (*_EXACT_METRICS, metrics.CHIP_S) if run.scale_work else _EXACT_METRICS
+    exact = {name: value for name, value in values.items() if name in _EXACT_METRICS}
+    if run.scale_work and metrics.CHIP_S in values:  # the backbone's time is a multiple of the number of examples
+        exact[metrics.CHIP_S] = metrics.subtract_backbone(values)[metrics.CHIP_S]
     means = {name: _round(value, _MEAN_DIGITS) for name, value in values.items() if name.partition("/")[0] in _MEANS}
     costs = {name: _round(value, 1) for name, value in values.items() if name in _COSTS and not run.local_steps}
-    return means | costs | {name: value for name, value in values.items() if name in exact}
+    return means | costs | exact
 
 
 def disclose_scores(

@@ -29,6 +29,7 @@ from workloads.footprint import describe_shortage
 from workloads.optimizers import spare_compiler
 from workloads.parameters import state_arrays
 from workloads.personal import personal_names
+from workloads.prediction.chip_cost import prediction_cost
 from workloads.task import AnyTask, as_task
 
 _ENVELOPE_BYTES = 2000
@@ -86,13 +87,18 @@ def estimate(run: RunSpec) -> Estimate:
     sizes = task.partition_sizes(run.workers)
     relative = [1.0 if run.local_steps else size / sizes[0] for size in sizes]  # steps, compared with the first worker
     rounds, link = run.rounds or settings.rounds, group.chip.link.bandwidth_bytes_per_s
+    backbone_j = backbone_s = 0.0
+    if (passes := task.trace_backbone(0, run.workers)) and passes.samples:
+        once = prediction_cost(passes, group.chip)
+        backbone_j = once.energy_j * sum(sizes) / passes.samples
+        backbone_s = once.seconds(group.chip) * max(sizes) / passes.samples
     return Estimate(
         rounds,
         run.workers,
         sum(array.nbytes for array in before.values()),
         rounds * run.workers * sent_bytes,
-        rounds * steps * sum(relative) * cost.energy_j,
-        rounds * (steps * max(relative) * cost.seconds(group.chip) + sent_bytes / link),
+        rounds * steps * sum(relative) * cost.energy_j + backbone_j,
+        rounds * (steps * max(relative) * cost.seconds(group.chip) + sent_bytes / link) + backbone_s,
     )
 
 

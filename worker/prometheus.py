@@ -96,12 +96,12 @@ class WorkerCollector(Collector):
 
 
 def _cost_counters(sums: dict[str, float]) -> Iterator[Metric]:
-    energy = limit_series(split_paths(metrics.parts(sums, metrics.ENERGY_J), 2, metrics.ENGINES))
+    energy = limit_series(split_paths(metrics.parts(sums, metrics.ENERGY_J), 2, metrics.COST_PARTS))
     description = "Energy of the emulated chip and its DRAM, modelled."
     yield counter("worker_energy_joules", description, energy, ("engine", "component"))
     dram = limit_series(split_paths(metrics.parts(sums, metrics.DRAM_BYTES), 1))
     yield counter("worker_dram_bytes", "DRAM traffic of the emulated chip, modelled.", dram, ("tensor_class",))
-    cycles = limit_series(split_paths(metrics.parts(sums, metrics.CYCLES), 1, metrics.ENGINES))
+    cycles = limit_series(split_paths(metrics.parts(sums, metrics.CYCLES), 1, metrics.COST_PARTS))
     yield counter("worker_engine_cycles", "Busy core-cycles of the emulated engines, modelled.", cycles, ("engine",))
 
 

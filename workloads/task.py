@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from torch.optim import Optimizer
 
     from neuro_engine.network import SpikingNetwork
+    from neuro_engine.trace import Trace
     from workloads.base import Batch, FederatedTask
     from workloads.own_data import OwnData
     from workloads.prediction import FileAnswer, FileInput
@@ -175,6 +176,18 @@ class BaseTask(ABC, Generic[S, M]):
             return []
         name, readout = layers[-1]
         return [f"layers.{name}.{tensor}" for tensor in readout.state_dict()]
+
+    def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
+        """Count one batch of a partition in a frozen network that runs before the model, without any cache.
+
+        The trace needs its `steps` and `samples`. `worker.backbone_cost` scales it to all examples.
+        """
+        return None
+
+    @property
+    def has_frozen_backbone(self) -> bool:
+        """Whether the task defines `trace_backbone`."""
+        return type(self).trace_backbone is not BaseTask.trace_backbone
 
     def personal(self, model: M) -> Collection[str]:
         """The `state_dict` names of the tensors that stay on their worker, see `workloads.personal`."""

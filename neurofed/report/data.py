@@ -9,6 +9,7 @@ from typing import Any, Final, TypeAlias
 
 from neurofed import metrics
 from neurofed.events.summary import finite, is_finished, reduce_known, run_state_name, worker_state_name
+from neurofed.report.backbone import describe_backbone_cost
 from neurofed.report.baselines import summarize_baselines
 from neurofed.report.best import summarize_best_round
 from neurofed.report.own_data import (
@@ -44,6 +45,7 @@ PROVENANCE: Final[Mapping[str, str]] = {
     "updates": "counted",
     "ops": "counted",
     "energy_j": "modelled",
+    "backbone_j": "modelled",
     "energy_by_part": "modelled",
     "dram_bytes": "modelled",
     "dram_by_class": "modelled",
@@ -160,6 +162,7 @@ def worker_data(worker_round: WorkerRound) -> JsonObject:
         "bytes_up": worker_round.bytes_up,
         "bytes_down": worker_round.bytes_down,
         "energy_j": _get_finite(worker_round.metrics, metrics.ENERGY_J),
+        "backbone_j": _get_finite(worker_round.metrics, metrics.BACKBONE_J),
         "dram_bytes": _get_finite(worker_round.metrics, metrics.DRAM_BYTES),
         "cycles": _get_finite(worker_round.metrics, metrics.CYCLES),
         "chip_s": chip_s,
@@ -186,12 +189,14 @@ def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject]) -> JsonO
     finished = [row for row in rounds if row["wall_s"] is not None]
     newest = finished[-1] if finished else {"round": 0, "train_loss": None, **initial}
     traced = next((row for row in reversed(rounds) if row["spike_rates"] or row["spike_rate"] is not None), None)
+    totals = _compute_totals(rounds, together=sum)
     return {
         "rounds": len(finished),
         **{name: newest[name] for name in ("round", "accuracy", "loss", "metrics", "train_loss")},
         "accuracy_interval": newest.get("accuracy_interval"),
         "evaluated_by": find_evaluator(newest["metrics"]),
-        **_compute_totals(rounds, together=sum),
+        **totals,
+        "cost_remark": describe_backbone_cost(totals["backbone_j"]),
         "wall_s": reduce_known(sum, (row["wall_s"] for row in rounds)),
         "updates": sum(row["updates"] for row in rounds),
         "privacy": next((row["privacy"] for row in reversed(rounds) if row["privacy"]), {}),
@@ -314,6 +319,7 @@ def _compute_totals(rows: Sequence[JsonObject], together: Callable[[list[float]]
         "bytes_up": sum(row["bytes_up"] for row in rows),
         "bytes_down": sum(row["bytes_down"] for row in rows),
         "energy_j": reduce_known(sum, (row["energy_j"] for row in rows)),
+        "backbone_j": reduce_known(sum, (row["backbone_j"] for row in rows)),
         "link_j": reduce_known(sum, (row["link_j"] for row in rows)),
         "dram_bytes": reduce_known(sum, (row["dram_bytes"] for row in rows)),
         "cycles": reduce_known(together, (row["cycles"] for row in rows)),

@@ -234,7 +234,8 @@ def _render_chip_costs(report: JsonObject) -> str:
         "Totals of the emulated chips over all workers and rounds. "
         "FP: forward propagation, BP: back-propagation, WG: weight gradient."
     )
-    return render_section("Cost on the chips", about, filter(None, figures))
+    remark = f'<div class="sheet"><p>{escape(text)}</p></div>' if (text := final.get("cost_remark")) else ""
+    return render_section("Cost on the chips", about, filter(None, figures), remark)
 
 
 def _render_firing_rates(report: JsonObject) -> str:
@@ -281,7 +282,7 @@ def _render_bar_figure(
 
 def _sort_engines(by_engine: Mapping[str, _T]) -> list[tuple[str, _T]]:
     """The engines in the order of their work. Unknown names come last."""
-    known = {name: place for place, name in enumerate(metrics.ENGINES)}
+    known = {name: place for place, name in enumerate(metrics.COST_PARTS)}
     return sorted(by_engine.items(), key=lambda item: (known.get(item[0], len(known)), item[0]))
 
 

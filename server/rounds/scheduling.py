@@ -90,7 +90,7 @@ class StepTimeScaler:
 
     def record_time(self, worker: str, worker_metrics: Mapping[str, float | int]) -> None:
         """Record the speed that a worker has reported with its update. Invalid numbers are ignored."""
-        chip_s, steps = worker_metrics.get(metrics.CHIP_S), worker_metrics.get(metrics.STEPS)
+        chip_s, steps = metrics.subtract_backbone(worker_metrics).get(metrics.CHIP_S), worker_metrics.get(metrics.STEPS)
         if isinstance(chip_s, int | float) and isinstance(steps, int) and chip_s > 0 and steps > 0:
             step_s = chip_s / steps
             if 0 < step_s < math.inf:
@@ -119,7 +119,7 @@ class EpochTimeScaler(StepTimeScaler):
 
     def record_time(self, worker: str, worker_metrics: Mapping[str, float | int]) -> None:
         """Record the time that a worker has reported with its update. Invalid numbers are ignored."""
-        chip_s = worker_metrics.get(metrics.CHIP_S)
+        chip_s = metrics.subtract_backbone(worker_metrics).get(metrics.CHIP_S)
         if isinstance(chip_s, int | float) and 0 < chip_s < math.inf:
             self.step_s[worker] = chip_s / self._fractions.get(worker, 1.0)
 

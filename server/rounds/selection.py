@@ -297,9 +297,9 @@ class WorkerSelector:
 
     def record_update(self, round_number: int, name: str, worker_metrics: Mapping[str, Any]) -> None:
         """Record what a worker has reported with an accepted update. Missing and invalid numbers count as 0."""
-        keys = metrics.LOSS, metrics.CHIP_S, metrics.ENERGY_J
-        loss, chip_s, energy_j = (_sanitize_metric(worker_metrics.get(key)) for key in keys)
-        spent_j = self.stats.get(name, WorkerStats()).spent_j + energy_j
+        keys, recurring = (metrics.LOSS, metrics.CHIP_S, metrics.ENERGY_J), metrics.subtract_backbone(worker_metrics)
+        loss, chip_s, energy_j = (_sanitize_metric(recurring.get(key)) for key in keys)
+        spent_j = self.stats.get(name, WorkerStats()).spent_j + _sanitize_metric(worker_metrics.get(metrics.ENERGY_J))
         self.stats[name] = WorkerStats(round_number, loss, chip_s, energy_j, spent_j)
 
     @property

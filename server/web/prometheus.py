@@ -17,7 +17,7 @@ from prometheus_client.process_collector import ProcessCollector
 from prometheus_client.registry import Collector, CollectorRegistry
 
 from neurofed.events.summary import run_state_name
-from neurofed.metrics import ENGINES
+from neurofed.metrics import COST_PARTS
 from neurofed.prometheus import LabelValues, build_info, counter, gauge, limit_series, split_paths
 from neurofed.report.data import JsonObject
 from neurofed.report.quality import WARNING_TITLES
@@ -257,7 +257,7 @@ def _standing_metrics(run: JsonObject, boards: list[JsonObject]) -> Iterator[Met
 
 
 def _sum_by_engine(rounds: list[JsonObject], name: str, parts: int = 1) -> list[tuple[LabelValues, float]]:
-    return limit_series(_sum_parts(rounds, name, parts, ENGINES))
+    return limit_series(_sum_parts(rounds, name, parts, COST_PARTS))
 
 
 def _sum_parts(

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 if TYPE_CHECKING:
     import torch
 
+    from neuro_engine.network import SpikingNetwork
     from neurofed.evaluation import Comparison
     from workloads.prediction.scan import FileScan
 
@@ -26,6 +27,7 @@ class FileInput:
             `DataError` or `OSError` if the file cannot be read.
         settings: settings that build the same network without the training data. None: those of the run need no data.
         attention: draws where and when the network looks in an input, as a PNG file. None if it has no attention.
+        backbone: a frozen network through which `read` runs each file. Its pass is part of a prediction's cost.
     """
 
     classes: tuple[str, ...]
@@ -33,6 +35,7 @@ class FileInput:
     read: Callable[[Path], torch.Tensor]
     settings: Any = None
     attention: Callable[[Any, torch.Tensor], bytes] | None = None
+    backbone: SpikingNetwork | None = None
 
 
 @runtime_checkable

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -64,15 +65,18 @@ class Predictor:
         """
         if attention and not (isinstance(self.reading, FileInput) and self.reading.attention):
             raise ConfigError("--attention: this model has no attention; train one with --workload tclsta")
-        trace = Trace()
-        trace.steps = trace.samples = 1
+        trace, backbone_trace = Trace(), Trace()
+        trace.steps = trace.samples = backbone_trace.steps = backbone_trace.samples = 1
+        backbone = self.reading.backbone if isinstance(self.reading, FileInput) else None
         try:
             self._check_file_kind(file)
-            with torch.no_grad():
+            with torch.no_grad(), backbone.recording(backbone_trace) if backbone else nullcontext():
                 prediction = self._run_model(file, trace, attention)
         except (ConfigError, DataError, OSError) as error:
             return Prediction(file, (), describe_read_error(file, error))
         cost = prediction_cost(trace, self.chip)
+        if backbone:
+            cost += prediction_cost(backbone_trace, self.chip)
         return replace(prediction, chip_s=cost.seconds(self.chip), energy_j=cost.energy_j)
 
     def _run_model(self, file: Path, trace: Trace, attention: bool) -> Prediction:

@@ -151,7 +151,7 @@ def render_final_table(snapshot: Snapshot) -> RenderableType:
         table.add_column(Text(head), Text(foot), justify="right", vertical="bottom", no_wrap=True)
     for row in report["rounds"]:
         table.add_row(str(row["round"]), *format_cells(row))
-    return table
+    return Group(table, Text(final["cost_remark"], "dim")) if final["cost_remark"] else table
 
 
 def render_curve(snapshot: Snapshot, name: str, width: int = CURVE_CELLS) -> Text:

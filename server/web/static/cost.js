@@ -7,6 +7,7 @@ import { byFirst, summed } from "./state.js";
 import { inRound, wholeRun } from "./tiles.js";
 
 const ENGINES = [["fp", "FP", "forward"], ["bp", "BP", "backward"], ["wg", "WG", "weight gradient"], ["update", "UPDATE", "update"]];
+const BACKBONE = ["backbone", "backbone", "passes of the frozen backbone"];
 const NO_COSTS = "No data yet. It comes with the first update, if the run counts operations (--trace).";
 const sum = (parts) => Object.values(parts).reduce((a, b) => a + b, 0);
 const by = (parts) => Object.entries(parts).sort((a, b) => b[1] - a[1]);
@@ -32,12 +33,13 @@ export function costCharts() {
 
 export function drawCosts(state, charts) {
   const rounds = state.list, numbers = rounds.map((round) => round.round);
-  const engines = rounds.map((round) => byFirst(round.energy_by_part));
+  // The FP engine does the backbone's passes
+  const engines = rounds.map((round) => byFirst(round.energy_by_part)).map((parts) => (parts.backbone ? { ...parts, fp: parts.fp + parts.backbone } : parts));
   charts.energy.show(numbers, ENGINES.map(([key]) => engines.map((parts) => parts[key] ?? null)));
   charts.bytes.show(numbers, ["bytes_up", "bytes_down"].map((name) => rounds.map((round) => round[name])));
   const energy = summed(rounds, "energy_by_part"), dram = summed(rounds, "dram_by_class");
   const { figures } = state.run, whole = wholeRun(state);
-  redraw(at("energy"), [energy, figures.energy_j, whole], () => energySplit(energy, figures.energy_j, whole));
+  redraw(at("energy"), [energy, figures.energy_j, figures.cost_remark, whole], () => energySplit(energy, figures, whole));
   redraw(at("dram"), [dram, figures.dram_bytes, whole], () => dramClasses(dram, figures.dram_bytes, whole));
   const traced = rounds.filter((round) => Object.keys(round.spike_rates).length);
   redraw(at("layers"), [traced.map((round) => round.spike_rates), figures.gradient_densities], () => layers(traced, figures));
@@ -45,9 +47,9 @@ export function drawCosts(state, charts) {
 
 const nothing = (words) => h("p", { class: "soft nothing" }, words);
 
-function energySplit(parts, energy, whole) {
+function energySplit(parts, { energy_j: energy, cost_remark: remark }, whole) {
   const all = sum(parts);
-  if (!all) return nothing(NO_COSTS);
+  if (!all) return nothing(remark || NO_COSTS);
   const components = {};
   for (const [path, value] of Object.entries(parts)) {
     const component = path.split("/")[1];
@@ -55,7 +57,7 @@ function energySplit(parts, energy, whole) {
   }
   const order = by(components).map(([name]) => name), totals = byFirst(parts), most = Math.max(...Object.values(totals));
   const tone = (name) => `c${order.indexOf(name) % 8}`;
-  const rows = ENGINES.filter(([key]) => key in totals).map(([key, label, about]) => {
+  const rows = [BACKBONE, ...ENGINES].filter(([key]) => key in totals).map(([key, label, about]) => {
     const pieces = order.filter((name) => parts[`${key}/${name}`] > 0).map((name) => {
       const value = parts[`${key}/${name}`], piece = h("i", { class: tone(name), title: `${label} ${name}: ${joules(value)}` });
       piece.style.flexGrow = value / totals[key];
@@ -70,6 +72,7 @@ function energySplit(parts, energy, whole) {
     h("p", { class: "big" }, joules(energy), h("span", { class: "soft" }, ` ${whole}, all workers`)),
     h("table", { class: "bars" }, h("caption", { class: "hidden" }, "Energy by engine"), h("tbody", {}, ...rows)),
     h("ul", { class: "legend" }, ...legend),
+    ...(remark ? [h("p", { class: "soft hint" }, remark)] : []),
   ];
 }
 

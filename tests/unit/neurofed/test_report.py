@@ -125,6 +125,7 @@ def test_a_round_sums_its_workers_but_takes_the_slowest_ones_cycles(snapshot: m.
         "bytes_up": 5,
         "bytes_down": 20,
         "energy_j": 6.0,
+        "backbone_j": None,
         "dram_bytes": 200.0,
         "cycles": 2000.0,
         "chip_s": 8.0,
@@ -180,7 +181,7 @@ def test_what_nobody_reported_is_none_and_not_zero() -> None:
 def test_every_figure_has_a_provenance(snapshot: m.Snapshot) -> None:
     report = report_data(snapshot)
     assert set(PROVENANCE.values()) == {"measured", "counted", "modelled"}
-    words = {"straggler", "model_sha256", "name", "state", "reason", "evaluated_by"}
+    words = {"straggler", "model_sha256", "name", "state", "reason", "evaluated_by", "cost_remark"}
     figures = {"rounds", "workers", "round", "spike_round", "step", "steps"} | words
     for row in (report["final"], report["rounds"][0], report["rounds"][0]["workers"][0]):
         assert row.keys() - figures <= PROVENANCE.keys()

@@ -1,0 +1,57 @@
+"""Adds the passes of a frozen backbone to the cost of a round.
+
+A run pays one pass for each training example, in the first round in which a worker has it. That a cache may spare the
+emulator this work does not matter. So runs can be compared, and a repeated round reports the same cost.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+
+import numpy as np
+import xxhash
+
+from neuro_engine.chip import Chip
+from neuro_engine.trace import Engine, Trace
+from neurofed import metrics
+from worker.task import RoundState, TaskConfig
+from worker.trainer import Trainer, compute_cost_metrics, compute_trace_metrics
+from workloads.own_data import OwnData
+from workloads.prediction.chip_cost import prediction_cost
+
+_PAID = "backbone-paid"
+"""Name of the state with a number for each example whose pass has been counted."""
+_ADDITIVE = (
+    *(metrics.ENERGY_J, metrics.DRAM_BYTES, metrics.CYCLES, metrics.CHIP_S),
+    *(metrics.OPS_DENSE, metrics.OPS_EXECUTED),
+)
+
+
+def add_backbone_cost(
+    values: dict[str, float | int], trainer: Trainer, task: TaskConfig, state: RoundState, own_data: OwnData | None
+) -> None:
+    """Add the passes of the examples that are new in this round to its metrics `values`."""
+    if not (trainer.run.trace and trainer.task.has_frozen_backbone):
+        return
+    if own_data is None:
+        examples = np.arange(trainer.task.partition_sizes(task.partitions)[task.partition])
+    else:
+        examples = np.array([xxhash.xxh3_64_intdigest(os.fsencode(one.path)) >> 1 for one in own_data.train], np.int64)
+    new = len(np.setdiff1d(examples, state.load(_PAID).get(_PAID, examples[:0])))
+    if new and (trace := trainer.task.trace_backbone(task.partition, task.partitions)) and trace.samples:
+        for name, value in compute_backbone_metrics(trace, new, trainer.chip).items():
+            values[name] = values.get(name, 0.0) + value
+        state.save(_PAID, {_PAID: examples})
+
+
+def compute_backbone_metrics(trace: Trace, examples: int, chip: Chip) -> Mapping[str, float]:
+    """The cost of `examples` passes like those of `trace`. In the parts of a metric, the backbone is an engine."""
+    counted = compute_trace_metrics(trace) | compute_cost_metrics(prediction_cost(trace, chip), chip)
+    values = {
+        name.replace(f"/{Engine.FP}", f"/{metrics.BACKBONE}"): value * examples / trace.samples
+        for name, value in counted.items()
+        if name.partition("/")[0] in _ADDITIVE
+    }
+    shares = {share: values[total] for total, share in metrics.BACKBONE_SHARES.items()}
+    return {**values, **shares, metrics.BACKBONE_EXAMPLES: float(examples)}
