@@ -23,6 +23,7 @@ from neurofed.scores import Evaluation
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from numpy.typing import NDArray
     from torch import Tensor, nn
     from torch.optim import Optimizer
 
@@ -193,6 +194,28 @@ class BaseTask(ABC, Generic[S, M]):
         """The `state_dict` names of the tensors that stay on their worker, see `workloads.personal`."""
         return ()
 
+    def constant_names(self, model: M) -> Collection[str]:
+        """The `state_dict` names of the tensors that no round trains. A worker gets them once, not in each round."""
+        return ()
+
+    def sum_sizes(self, model: M) -> Sequence[int]:
+        """The number of elements of each step's sums, if a round of sums sets the initial model.
+
+        In each step, all workers call `compute_sums`, secure aggregation adds the results, and the aggregator calls
+        `apply_totals`. Where that is not possible, the model stays as `calibrate` has left it.
+        """
+        return ()
+
+    def compute_sums(
+        self, model: M, step: int, partition: int, partitions: int, report: Callable[[int, int], None]
+    ) -> NDArray[np.int64]:
+        """A step's sums over a partition, at most 2^52 in magnitude. `report` takes the work done and the total."""
+        raise NotImplementedError
+
+    def apply_totals(self, model: M, step: int, totals: NDArray[np.int64]) -> None:
+        """Set the model in place from the totals of a step, from 0. Raises `UpdateError` if they are impossible."""
+        raise NotImplementedError
+
     def samples(self, model: M) -> Sequence[Sample] | None:
         """Images of test examples for the web page, see `workloads.samples`. None if the task never shows any."""
         return None
@@ -336,6 +359,7 @@ class _ManualLoop:
 _FORWARDED = (
     *("build_model", "train_batches", "optimizer", "loss"),
     *("batches_in_pass", "use_own_data", "head_names", "personal", "samples", "file_input", "file_answer"),
+    *("constant_names", "sum_sizes", "compute_sums", "apply_totals"),
 )
 """Methods of a plug-in that replace those of `BaseTask`, if it has them."""
 

@@ -1,0 +1,268 @@
+"""What the summed statistics of fixed features give: their scaling, a linear classifier, and a detector of outliers.
+
+    step 0   X'X, the sum and the number of each class   ->  mean, scale, ridge regression, Mahalanobis distance
+    step 1   a histogram of leave-one-out distances      ->  the distance above which an example is unknown
+
+Features are rounded to integers first. So the totals are exact, and the same for any partition of the examples.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple, TypeAlias
+
+import numpy as np
+import numpy.typing as npt
+import torch
+from torch import Tensor, nn
+
+from neurofed.errors import DataError, UpdateError
+
+Sums: TypeAlias = npt.NDArray[np.int64]
+Batches: TypeAlias = Iterable[tuple[Tensor, Tensor]]
+"""Features (B, F) and class indices (B,)."""
+
+FALSE_ALARM_RATE: Final = 0.05
+"""The fraction of new examples like the training data that are marked as unknown."""
+_LEVELS: Final = 1 << 15
+"""Features are rounded to this many steps. The products of 2^22 examples then add up exactly in float64."""
+_MAX_EXAMPLES: Final = (1 << 63) // _LEVELS**2
+_CHUNK_EXAMPLES, _BLOCK_ROWS = 512, 256
+_SCALE_FLOOR: Final = 0.1
+"""This part of the mean standard deviation is added to each, so that a feature that is rarely active stays small."""
+_RIDGES: Final = tuple(2 ** (exponent / 2) for exponent in range(-8, 13))
+"""The ridge terms to choose from, in units of a feature's variance. Duplicates would favour ever smaller ones."""
+_DETECTOR_RIDGE: Final = 0.3
+_BINS_PER_OCTAVE, _OCTAVES = 32, 24
+"""The histogram of distances. Its middle is a squared distance of one per feature."""
+
+
+class RidgeHead(NamedTuple):
+    """A linear classifier of standardised features. Its scores are near 1 for an example's class, and else near 0.
+
+    Attributes:
+        weight: (classes, features).
+        bias: (classes,).
+        ridge: the ridge term for each example, chosen by generalised cross-validation.
+    """
+
+    weight: Tensor
+    bias: Tensor
+    ridge: float
+
+
+class FeatureStatistics(nn.Module):
+    """Standardises features, and scores how unlike the training data they are. It has only buffers.
+
+    Args:
+        features: number of features, F.
+        classes: number of classes.
+        limit: the largest magnitude of a feature. Larger values are clipped in the sums.
+
+    Attributes:
+        mean: (F,) what is subtracted from the features.
+        scale: (F,) what they are then divided by.
+        whitening: the rows of a lower triangle W. The Mahalanobis distance of standardised features z is |W z|.
+        examples: the number of examples in the totals.
+        threshold: the squared distance above which an example is unknown; 0 if there is no detector.
+    """
+
+    mean: Tensor
+    scale: Tensor
+    whitening: Tensor
+    examples: Tensor
+    threshold: Tensor
+
+    def __init__(self, features: int, classes: int, limit: float) -> None:
+        super().__init__()
+        self.features, self.classes, self._unit = features, classes, limit / _LEVELS
+        self.register_buffer("mean", torch.zeros(features))
+        self.register_buffer("scale", torch.ones(features))
+        self.register_buffer("whitening", torch.zeros(_count_triangle(features), dtype=torch.float16))
+        self.register_buffer("examples", torch.zeros(1))
+        self.register_buffer("threshold", torch.zeros(1))
+
+    def forward(self, features: Tensor) -> Tensor:
+        """Standardise features (..., F)."""
+        return (features - self.mean) / self.scale
+
+    def calibrate(self, mean: Tensor, std: Tensor) -> None:
+        """Set the scaling from the features' mean and standard deviation, (F,) each."""
+        floor = _SCALE_FLOOR * float(std.mean())
+        self.mean.copy_(mean)
+        self.scale.copy_(std + floor if floor > 0 else torch.ones_like(std))
+
+    def unknown_scores(self, features: Tensor) -> Tensor | None:
+        """(B,) scores of features (B, F): above 1 is unlike the training data. None if no totals were applied."""
+        if not self.threshold > 0:
+            return None
+        return self._compute_distances(features, self._unpack_whitening()) / self.threshold
+
+    def _unpack_whitening(self) -> Tensor:
+        lower = _mask_triangle(0, self.features).to(self.whitening.device)
+        return torch.zeros_like(lower, dtype=torch.float32).masked_scatter(lower, self.whitening.float())
+
+    def _compute_distances(self, features: Tensor, whitening: Tensor) -> Tensor:
+        """Squared Mahalanobis distances."""
+        whitened: Tensor = self(features.float()) @ whitening.T
+        return whitened.square().sum(dim=-1)
+
+    # -- on a worker
+
+    @property
+    def sum_sizes(self) -> tuple[int, int]:
+        """The number of elements of each step's sums."""
+        return _count_triangle(self.features) + self.classes * (self.features + 1), _BINS_PER_OCTAVE * _OCTAVES
+
+    @torch.no_grad()
+    def compute_sums(self, step: int, batches: Batches) -> Sums:
+        """A step's sums over a worker's training examples. Step 1 needs the buffers that step 0 has set.
+
+        Raises:
+            DataError: if a feature is not finite.
+        """
+        sums = torch.zeros(self.sum_sizes[step], dtype=torch.int64)
+        whitening = self._unpack_whitening() if step else None
+        for features, labels in _join_batches(batches):
+            if not features.isfinite().all():
+                raise DataError("the features of an example are not finite")
+            levels = (features.double() / self._unit).round().clamp(-_LEVELS, _LEVELS)
+            if whitening is None:
+                self._add_moments(sums, levels, labels)
+            else:
+                sums += self._count_distances((levels * self._unit).to(whitening.device), whitening)
+        return sums.numpy()
+
+    def _split_moments(self, sums: Tensor) -> tuple[Tensor, Tensor, Tensor]:
+        """Views of the triangle of X'X, the sums (classes, F) and the counts (classes,)."""
+        products, class_sums, counts = sums.tensor_split([_count_triangle(self.features), -self.classes])
+        return products, class_sums.view(self.classes, self.features), counts
+
+    def _add_moments(self, sums: Tensor, levels: Tensor, labels: Tensor) -> None:
+        products, class_sums, counts = self._split_moments(sums)
+        for first in range(0, self.features, _BLOCK_ROWS):  # the whole square would take 100 MB for ResNet-50
+            end = min(first + _BLOCK_ROWS, self.features)
+            rows = levels[:, first:end].T @ levels[:, :end]
+            products[_count_triangle(first) : _count_triangle(end)] += rows[_mask_triangle(first, end)].long()
+        class_sums.index_add_(0, labels, levels.long())
+        counts += labels.bincount(minlength=self.classes)
+
+    def _count_distances(self, features: Tensor, whitening: Tensor) -> Tensor:
+        """The histogram of the distances that the examples would have if they were not part of the totals.
+
+        Their own distances are far too small, unless there are many more examples than features. The formula of
+        Sherman and Morrison takes one example out of the mean and the covariance.
+        """
+        others = max(float(self.examples) - 1, 1.0)
+        own = self._compute_distances(features, whitening).double().cpu()
+        left_out = own * (others + 1) / (others - own).clamp_min(1e-9)
+        bins = ((left_out / self.features).log2() + _OCTAVES / 2) * _BINS_PER_OCTAVE
+        return bins.clamp(0, self.sum_sizes[1] - 1).long().bincount(minlength=self.sum_sizes[1])
+
+    # -- on the aggregator
+
+    @torch.no_grad()
+    def apply_totals(self, step: int, totals: Sums, *, balanced: bool = False) -> RidgeHead | None:
+        """Set the buffers from the totals of a step. Step 0 also returns the classifier.
+
+        Args:
+            step: 0, and then 1.
+            totals: the sum of all workers' `compute_sums`.
+            balanced: whether the classifier treats all classes as equally frequent.
+
+        Raises:
+            UpdateError: if no examples can have these totals.
+        """
+        if step:
+            self._set_threshold(totals)
+            return None
+        products, class_sums, counts = self._split_moments(torch.from_numpy(totals))
+        examples = sum(counts.tolist())
+        _require_possible(int(counts.min()) >= 0 and 0 < examples < _MAX_EXAMPLES)
+        mean = class_sums.double().sum(dim=0) * (self._unit / examples)
+        covariance = torch.zeros(self.features, self.features, dtype=torch.float64)  # only its lower triangle is used
+        covariance.masked_scatter_(_mask_triangle(0, self.features), products.double())
+        covariance.mul_(self._unit**2 / examples)
+        _require_possible(float(covariance.diagonal().max()) <= (1.001 * self._unit * _LEVELS) ** 2)
+        covariance.addr_(mean, mean, alpha=-1)
+        self.calibrate(mean, covariance.diagonal().clamp_min(0).sqrt())
+        self.examples.fill_(examples)
+        scale = self.scale.double().cpu()
+        covariance.div_(scale).div_(scale[:, None])
+        self._set_whitening(covariance)
+        shares = counts.double() / examples
+        targets = (class_sums.double() * (self._unit / examples) - shares[:, None] * mean) / scale
+        return _fit_ridge(covariance, targets, shares, examples, balanced=balanced)
+
+    def _set_whitening(self, covariance: Tensor) -> None:
+        identity = torch.eye(self.features, dtype=torch.float64)
+        factor, failed = torch.linalg.cholesky_ex(covariance.add(identity, alpha=_DETECTOR_RIDGE))
+        _require_possible(not failed)
+        inverse = torch.linalg.solve_triangular(factor, identity, upper=False, out=identity)
+        self.whitening.copy_(inverse[_mask_triangle(0, self.features)])
+        _require_possible(bool(self.whitening.isfinite().all()))
+
+    def _set_threshold(self, histogram: Sums) -> None:
+        """The quantile of conformal prediction: the end of its bin."""
+        examples = sum(histogram.tolist())
+        _require_possible(int(histogram.min()) >= 0 and 0 < examples <= 1.001 * float(self.examples))
+        rank = min(examples, math.ceil((examples + 1) * (1 - FALSE_ALARM_RATE)))
+        end = int(np.searchsorted(histogram.cumsum(), rank)) + 1
+        self.threshold.fill_(self.features * 2 ** (end / _BINS_PER_OCTAVE - _OCTAVES / 2))
+
+
+def _fit_ridge(covariance: Tensor, targets: Tensor, shares: Tensor, examples: int, *, balanced: bool) -> RidgeHead:
+    """Ridge regression on one-hot labels, with the term of least generalised cross-validation error (Golub 1979).
+
+    Args:
+        covariance: (F, F) of the features; its lower triangle.
+        targets: (classes, F) the covariance of the one-hot labels with the features.
+        shares: (classes,) the fraction of the examples in each class.
+        examples: their number.
+        balanced: see `FeatureStatistics.apply_totals`.
+    """
+    variances, axes = torch.linalg.eigh(covariance)
+    variances, projected = variances.clamp_min(0), targets @ axes
+    explained, label_variance = projected.square().sum(dim=0), float((shares * (1 - shares)).sum())
+
+    def estimate_error(ridge: float) -> float:
+        residual = label_variance - float((explained * (variances + 2 * ridge) / (variances + ridge) ** 2).sum())
+        freedom = 1 + float((variances / (variances + ridge)).sum())
+        return residual / max(1 - freedom / examples, 1e-9) ** 2
+
+    ridge = min(_RIDGES, key=estimate_error)
+    weight, bias = (projected / (variances + ridge)) @ axes.T, shares
+    if balanced:  # a score estimates the probability of a class, which is proportional to its share
+        factors = torch.where(shares > 0, 1 / (shares * shares.count_nonzero()), 0)
+        weight, bias = weight * factors[:, None], bias * factors
+    _require_possible(float(weight.abs().max()) <= _LEVELS)
+    return RidgeHead(weight.float(), bias.float(), ridge)
+
+
+def _join_batches(batches: Batches) -> Iterator[tuple[Tensor, Tensor]]:
+    """Larger batches on the CPU, because each batch costs a pass over all sums."""
+    features: list[Tensor] = []
+    labels: list[Tensor] = []
+    for batch_features, batch_labels in batches:
+        features.append(batch_features.cpu())
+        labels.append(batch_labels.long().cpu())
+        if sum(map(len, labels)) >= _CHUNK_EXAMPLES:
+            yield torch.cat(features), torch.cat(labels)
+            features, labels = [], []
+    if labels:
+        yield torch.cat(features), torch.cat(labels)
+
+
+def _count_triangle(rows: int) -> int:
+    return rows * (rows + 1) // 2
+
+
+def _mask_triangle(first: int, end: int) -> Tensor:
+    """(end - first, end): where these rows of a square belong to its lower triangle."""
+    return torch.arange(end) <= torch.arange(first, end)[:, None]
+
+
+def _require_possible(possible: bool) -> None:
+    if not possible:
+        raise UpdateError("no examples can have these totals, so a worker has sent wrong sums")
