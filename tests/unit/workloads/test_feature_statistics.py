@@ -33,6 +33,7 @@ def fit(x, y, parts=None, classes=CLASSES, **options):
 def test_the_head_is_central_ridge_regression_with_the_term_of_least_cross_validation_error():
     x, y = draw(320, 1)
     x = (x * 1024).round() / 1024  # the sums round them like this
+    y[:80] = y[:80].roll(1)  # wrong labels need a ridge term above the smallest
     statistics, head = fit(x, y)
     z, targets = statistics(x).double(), torch.eye(CLASSES).double()[y]
 
