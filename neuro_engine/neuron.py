@@ -10,6 +10,7 @@ For t = 1..T, with all state 0 before, and the synapse's current I:
            h - reset_by s   reset "soft"
            h                reset "none"
 
+With `max_spikes`, s counts how many of the thresholds, which are reset_by apart, h has reached.
 With `reset_after_leak`, v is h, and the next h is reduced by reset_by s. With leak 1 the neuron is IF, with leak 0 it
 has no memory. With `synapse_leak` it is the current-based LIF, with `adaptation` it is ALIF (Bellec et al. 2020), with
 `learn_leak` it is PLIF (Fang et al. 2021).
@@ -29,8 +30,10 @@ from neuro_engine.surrogate import Surrogate
 __all__ = [
     "LIF",
     "Reset",
+    "above_threshold",
     "after_reset",
     "alif",
+    "count_spikes",
     "fire",
     "fire_backward",
     "if_node",
@@ -123,15 +126,8 @@ def fire(
             it at each step, before it is compared with the threshold.
 
     Returns:
-        Spikes (T, B, ...) as 0.0 or 1.0, and the membrane before the reset h (T, B, ...). BP needs nothing else.
-
-    Raises:
-        ValueError: if the neuron has several spikes in a step.
+        Numbers of spikes (T, B, ...), and the membrane before the reset h (T, B, ...). BP needs nothing else.
     """
-    if neuron.max_spikes > 1:
-        raise ValueError(
-            f"max_spikes={neuron.max_spikes} is not supported here; use the layer Neurons for several spikes"
-        )
     storage = storage or current.dtype
     dtype = _compute_type(storage)
     factor, gain = _leak_and_gain(neuron, leak, dtype)
@@ -151,8 +147,28 @@ def fire(
             a = _adapt(a, s, neuron)
         if storage != dtype:
             h.copy_(membrane[t].copy_(h))
-        torch.ge(h, neuron.threshold + neuron.adaptation * a, out=spikes[t])
+        if neuron.max_spikes > 1:
+            spikes[t] = count_spikes(h, neuron.threshold + neuron.adaptation * a, neuron)
+        else:
+            torch.ge(h, neuron.threshold + neuron.adaptation * a, out=spikes[t])
     return spikes, membrane
+
+
+def count_spikes(h: Tensor, threshold: float | Tensor, neuron: LIF) -> Tensor:
+    """The number of spikes that belongs to a stored membrane, in at least float32."""
+    h = h.to(_compute_type(h.dtype))
+    if neuron.max_spikes == 1:
+        return (h >= threshold).to(h.dtype)
+    passed = ((h - threshold) / neuron.drop).floor_().add_(1).clamp_(max=neuron.max_spikes)
+    return passed.where(h >= threshold, 0.0)
+
+
+def above_threshold(h: Tensor, threshold: float | Tensor, neuron: LIF) -> Tensor:
+    """The argument of the surrogate gradient: h minus the threshold, or minus the nearest one of several."""
+    above = h - threshold
+    if neuron.max_spikes == 1:
+        return above
+    return above - (above / neuron.drop).round_().clamp_(0, neuron.max_spikes - 1) * neuron.drop
 
 
 def after_reset(h: Tensor, s: Tensor, neuron: LIF) -> Tensor:
@@ -160,7 +176,7 @@ def after_reset(h: Tensor, s: Tensor, neuron: LIF) -> Tensor:
     if neuron.reset == "hard":
         return h * (1 - s)
     if neuron.reset == "soft" and not neuron.reset_after_leak:
-        return torch.sub(h, s, alpha=neuron.drop)
+        return h - s * neuron.drop if neuron.max_spikes > 1 else torch.sub(h, s, alpha=neuron.drop)  # never fused
     return h
 
 
@@ -177,14 +193,8 @@ def _thresholds(membrane: Tensor, neuron: LIF) -> list[float | Tensor]:
     thresholds: list[float | Tensor] = []
     for h in membrane:
         thresholds.append(neuron.threshold + neuron.adaptation * a)
-        a = _adapt(a, _spikes_from_membrane(h, thresholds[-1]), neuron)
+        a = _adapt(a, count_spikes(h, thresholds[-1], neuron), neuron)
     return thresholds
-
-
-def _spikes_from_membrane(h: Tensor, threshold: float | Tensor) -> Tensor:
-    """The spikes that belong to a stored membrane, compared in the same type as in `fire`."""
-    h = h.to(_compute_type(h.dtype))
-    return (h >= threshold).to(h.dtype)
 
 
 def fire_backward(
@@ -224,7 +234,8 @@ def fire_backward(
     for t in reversed(range(len(membrane))):
         h = membrane[t].to(dtype)
         grad_s = _spike_gradient(grad_spikes[t].to(dtype), grad_v, grad_a, h, neuron)
-        grad_h = torch.mul(grad_s, surrogate.derivative(h - thresholds[t]), out=grad_membrane[t])
+        phi = surrogate.derivative(above_threshold(h, thresholds[t], neuron))
+        grad_h = torch.mul(grad_s, phi, out=grad_membrane[t])
         if neuron.adaptation and not neuron.detach_reset:
             grad_a = grad_h * -neuron.adaptation + (0.0 if grad_a is None else neuron.adaptation_leak * grad_a)
         if grad_v is not None:
@@ -233,7 +244,7 @@ def fire_backward(
     grad_leak = None
     if leak is not None:
         pairs = zip(membrane, thresholds, strict=True)
-        states = (after_reset(h.to(dtype), _spikes_from_membrane(h, threshold), neuron) for h, threshold in pairs)
+        states = (after_reset(h.to(dtype), count_spikes(h, threshold, neuron), neuron) for h, threshold in pairs)
         grad_leak = _leak_gradient(grad_membrane, membrane, states, neuron, leak)
     return _current_gradient(grad_membrane, gain, neuron), grad_leak
 

@@ -32,7 +32,7 @@ class LIF:
             neurons run step by step, which is slower.
         max_spikes: most spikes of a neuron in one time step. It fires again while a soft reset leaves the membrane
             at the threshold or above. The surrogate gradient is that of the nearest of these thresholds. With more
-            than 1, neurons run step by step, and their output counts as values.
+            than 1, their output counts as values.
 
     Raises:
         ValueError: if a leak is outside 0..1, a learned leak is 0 or 1, the reset is unknown, an option for learned

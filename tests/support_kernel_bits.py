@@ -20,6 +20,10 @@ STEPS, BATCH, SIDE = 3, 2, 7
 SYNAPSES = (ConvSynapse(1, 1), ConvSynapse(2, 0), ConvTransposeSynapse(2, 1, 1), LinearSynapse())
 CHANNELS = ((1, 16), (17, 5), (70, 33))
 NEURONS = ((LIF(), Surrogate("triangle", 1.0)), (LIF(reset="soft", detach_reset=False), Surrogate("atan", 2.0)))
+SEVERAL_SPIKES = (
+    (LIF(1.0, threshold=0.5, reset="soft", reset_by=1.0, max_spikes=31), Surrogate("rectangle", 1.0)),
+    (LIF(0.9, 0.7, 0.2, "soft", False, reset_by=0.3, max_spikes=5), Surrogate("triangle", 0.3)),
+)
 
 
 def _layer(draw, synapse, channels, neuron, number_format, *, graded):
@@ -47,7 +51,9 @@ def main():
     torch.set_num_threads(1)
     assert native.library() is not None, native.unavailable_reason()
     formats = precision("fp16"), precision("fp32")
-    cases = itertools.product(SYNAPSES, CHANNELS, NEURONS, formats, (False, True))
+    cases = itertools.chain.from_iterable(
+        itertools.product(SYNAPSES, CHANNELS, neurons, formats, (False, True)) for neurons in (NEURONS, SEVERAL_SPIKES)
+    )
     for number, (synapse, channels, neuron, number_format, graded) in enumerate(cases):
         draw = np.random.RandomState(number)
         tensors, counted = _layer(draw, synapse, channels, neuron, number_format, graded=graded)

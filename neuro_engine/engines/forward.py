@@ -144,7 +144,7 @@ def adds_bias(x: Tensor, weight: Tensor, spec: LayerSpec) -> bool:
 def _fire(
     current: Tensor, spec: LayerSpec, surrogate: Surrogate, leak: Tensor | None, bias: Tensor | None
 ) -> tuple[Tensor, Tensor, Tensor]:
-    """Spikes, membrane, and the number of spikes at each step."""
+    """Spikes, membrane, and the number of neurons that fired at each step."""
     steps, batch = current.shape[:2]
     kernels = kernels_of(current)
     if kernels is not None and runs_native(current, spec):
@@ -156,7 +156,8 @@ def _fire(
         return spikes.unflatten(0, (steps, batch)), membrane.unflatten(0, (steps, batch)), fired
     storage = current.dtype if current.dtype == torch.float64 else spec.precision.storage
     spikes, membrane = fire(current, spec.neuron, leak, storage)
-    return spikes, membrane, spikes.flatten(1).sum(1, dtype=torch.float64).to(torch.int64)
+    fired = spikes != 0 if spec.neuron.max_spikes > 1 else spikes
+    return spikes, membrane, fired.flatten(1).sum(1, dtype=torch.float64).to(torch.int64)
 
 
 def input_count(operand: Operand, nonzeros: int, spec: LayerSpec) -> dict[TensorClass, TensorCount]:
@@ -212,10 +213,11 @@ def _map_size(shape: torch.Size) -> tuple[int, int]:
 
 
 def count_neuron(elements: int, fired: Steps, spec: LayerSpec) -> None:
-    """Record the neuron's part of FP in the trace, from its number of outputs and of spikes at each step."""
+    """Record the neuron's part of FP in the trace, from its numbers of outputs and of those that fired, by step."""
     assert spec.trace is not None
+    stored = TensorCount.values if spec.neuron.max_spikes > 1 else TensorCount.bitmap
     writes = {
         TensorClass.MEMBRANE: TensorCount.values(elements, elements),
-        TensorClass.SPIKES: TensorCount.bitmap(elements, sum(fired)),
+        TensorClass.SPIKES: stored(elements, sum(fired)),
     }
     spec.trace.record(spec.name, Engine.FP, EngineCount(neuron_updates=elements, step_events=fired, writes=writes))

@@ -95,7 +95,7 @@ def neuron_forward(
     """See `native.neuron_forward`."""
     over_time = current.expand(steps, *current.shape) if constant else current.unflatten(0, (steps, -1))
     spikes, membrane = fire(over_time, neuron, None, dtype)
-    return spikes.flatten(0, 1), membrane.flatten(0, 1), spikes.flatten(1).to(torch.float64).sum(1).to(torch.int64)
+    return spikes.flatten(0, 1), membrane.flatten(0, 1), spikes.flatten(1).count_nonzero(1)
 
 
 def neuron_backward(

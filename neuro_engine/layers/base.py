@@ -94,7 +94,7 @@ class EngineLayer(TemporalLayer):
     @property
     def _stepwise(self) -> bool:
         """True if the neurons need what only `neuro_engine.layers.stepping` does."""
-        return self.neuron.learn_threshold or self.neuron.max_spikes > 1 or self._watched
+        return self.neuron.learn_threshold or self._watched
 
     @property
     def _whole(self) -> bool:

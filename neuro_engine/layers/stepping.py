@@ -1,4 +1,4 @@
-"""Neurons that run step by step: for recurrence, learned thresholds, several spikes, kept state and recordings.
+"""Neurons that run step by step: for recurrence, learned thresholds, kept state and recordings.
 
 They use plain torch operations with the equations of `neuro_engine.neuron`, so that autograd can go back through time.
 """
@@ -19,9 +19,8 @@ from neuro_engine.engines.function import run_neuron, run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.storage import widen
 from neuro_engine.geometry import Geometry
-from neuro_engine.kernels.native import Steps
 from neuro_engine.layers.base import EngineLayer, StateVariables, apply_mask
-from neuro_engine.neuron import LIF, after_reset
+from neuro_engine.neuron import LIF, above_threshold, after_reset, count_spikes
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
 
 _RECURRENT = ".recurrent"
@@ -78,20 +77,13 @@ class _FireFunction(torch.autograd.Function):
     def forward(ctx: Any, h: Tensor, threshold: Tensor, spec: LayerSpec) -> tuple[Tensor, Tensor]:
         storage = h.dtype if h.dtype == torch.float64 else spec.precision.storage
         membrane = h.to(storage).to(h.dtype)
-        above = membrane - threshold
-        spikes = (above >= 0).to(storage)
-        if spec.neuron.max_spikes > 1:
-            levels, max_spikes = above / spec.neuron.drop, spec.neuron.max_spikes
-            spikes = (levels.floor() + 1).clamp(0, max_spikes).to(storage)
-            above = above - levels.round().clamp(0, max_spikes - 1) * spec.neuron.drop
-        ctx.save_for_backward(above)
+        spikes = count_spikes(membrane, threshold, spec.neuron).to(storage)
+        ctx.save_for_backward(above_threshold(membrane, threshold, spec.neuron))
         ctx.spec = spec
         if spec.trace is not None:
             elements = h.numel()
             fired = read_counts(torch.count_nonzero(spikes).view(1))
-            spec.record_when_known(
-                Engine.FP, [fired], lambda step_counts: _count_firing(elements, step_counts[0], spec)
-            )
+            spec.record_when_known(Engine.FP, [fired], lambda step_counts: count_neuron(elements, step_counts[0], spec))
         return spikes, membrane
 
     @staticmethod
@@ -107,15 +99,6 @@ class _FireFunction(torch.autograd.Function):
             spec.trace.record(spec.name, Engine.BP, count)
         through_spikes = widen(grad_spikes) * spec.surrogate.derivative(above)
         return through_spikes + grad_membrane, -through_spikes, None
-
-
-def _count_firing(elements: int, fired: Steps, spec: LayerSpec) -> None:
-    count_neuron(elements, fired, spec)
-    if spec.trace is not None and spec.neuron.max_spikes > 1:  # numbers of spikes are stored as values, not as bits
-        extra_bytes = TensorCount.values(elements, 0).bytes - TensorCount.bitmap(elements, 0).bytes
-        spec.trace.record(
-            spec.name, Engine.FP, EngineCount(writes={TensorClass.SPIKES: TensorCount(bytes=extra_bytes)})
-        )
 
 
 def fire_once(h: Tensor, threshold: float | Tensor, spec: LayerSpec) -> tuple[Tensor, Tensor]:

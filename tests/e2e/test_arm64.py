@@ -113,5 +113,5 @@ def test_kernels_compute_the_same_bits(python: tuple[list[str], dict[str, str]],
             ([*command, program], environment | {"NEUROFED_CACHE": str(tmp_path)}),
         )
     )
-    assert len(here) == 96
+    assert len(here) == 192
     assert there == here

@@ -37,7 +37,7 @@ INLINE void forward(const neuron *n, const currents *x, void *spikes, void *memb
     }
 }
 
-/* current [steps or 1][pixels][c] -> spikes, membrane [steps][pixels][c]; fired[task][steps] counts the spikes. */
+/* current [steps or 1][pixels][c] -> spikes, membrane [steps][pixels][c]; fired[task][steps] counts who fired. */
 int neuron_forward(const neuron *n, const void *current, int current_is_half, int constant, const float *scale,
                    const float *shift, void *spikes, void *membrane, int is_half, int64_t *fired, int64_t steps,
                    int64_t pixels, int64_t c, int threads) {
@@ -97,6 +97,13 @@ INLINE vec surrogate(vec x, const neuron *n) {
     return 1.f / (y * y);
 }
 
+/* The membrane minus the nearest threshold. */
+INLINE vec above_threshold(vec h, const neuron *n) {
+    if (!fires_several(n)) return h - n->threshold;
+    vec nearest = (clamp_level(level_of(h, n), n) + 0x1p23f) - 0x1p23f; /* rounds to a whole number, ties to even */
+    return (h - n->threshold) - unfused(nearest * n->drop);
+}
+
 /* For a current that is used elsewhere, too: its gradient from there or NULL, and where the sum of both goes before it is
  * rounded. */
 typedef struct {
@@ -118,9 +125,12 @@ INLINE void backward(const neuron *n, const void *grad, const void *membrane, vo
                 int64_t j = p * c + i, at = t * pixels * c + j, left = c - i;
                 int64_t k = (p - begin) * (c + LANES) + i;
                 vec h = load(membrane, at, is_half, left);
-                vec phi = surrogate(h - n->threshold, n);
+                vec phi = surrogate(above_threshold(h, n), n);
                 vec dh = load(grad, at, is_half, left) * phi;
-                if (t < steps - 1) {
+                if (t < steps - 1 && fires_several(n)) { /* rounds as neuron.py does */
+                    vec dv = load_float(state + k), ds = load(grad, at, is_half, left);
+                    dh = unfused((n->detach ? ds : ds - unfused(dv * n->drop)) * phi) + dv;
+                } else if (t < steps - 1) {
                     vec dv = load_float(state + k);
                     mask fired = h >= n->threshold;
                     vec through = n->reset == HARD ? blend(fired, splat(0.f), dv) : dv;
@@ -174,7 +184,11 @@ int neuron_backward(const neuron *n, const void *grad, const void *membrane, voi
                 k.reset = HARD, k.detach = 1, k.surrogate = TRIANGLE;
                 backward(&k, grad, membrane, grad_current, 0, constant, current, uses, sum, nonzeros, steps, pixels, c,
                          begin, end, state, state + size);
+            } else if (fires_several(&k)) {
+                backward(&k, grad, membrane, grad_current, is_half, constant, current, uses, sum, nonzeros, steps, pixels, c,
+                         begin, end, state, state + size);
             } else {
+                k.max_spikes = 1; /* the branch for several would change which products the compiler fuses */
                 backward(&k, grad, membrane, grad_current, is_half, constant, current, uses, sum, nonzeros, steps, pixels, c,
                          begin, end, state, state + size);
             }

@@ -33,6 +33,17 @@ INLINE void store_float(float *p, vec x) { *(unaligned_vec *)p = x; }
 INLINE vec blend(mask m, vec a, vec b) { return (vec)((m & (mask)a) | (~m & (mask)b)); }
 INLINE vec absolute(vec x) { return (vec)((mask)x & 0x7fffffff); }
 INLINE vec positive(vec x) { return blend(x > 0.f, x, splat(0.f)); }
+INLINE vec at_most(vec x, float limit) { return blend(x < limit, x, splat(limit)); }
+
+/* A product that is rounded: the compiler cannot fuse it with a sum. */
+INLINE vec unfused(vec x) {
+#if defined(__aarch64__)
+    __asm__("" : "+w"(x));
+#else
+    __asm__("" : "+v"(x));
+#endif
+    return x;
+}
 
 INLINE vec load_half(const half *p) {
 #if LANES == 16

@@ -15,6 +15,7 @@ from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
 
 _NEURONS = 2048  # as in csrc
+_MAX_SPIKES = 2**23  # csrc rounds smaller numbers by adding this one
 _RESETS = {"hard": 0, "soft": 1, "none": 2}
 _SURROGATES = {"rectangle": 0, "triangle": 1, "atan": 2, "fast_sigmoid": 3, "sigmoid": 4}
 
@@ -24,23 +25,22 @@ class NeuronStruct(ctypes.Structure):
 
     _fields_ = (
         *((name, ctypes.c_float) for name in ("leak", "gain", "threshold", "drop", "scale")),
-        *((name, ctypes.c_int32) for name in ("reset", "detach", "surrogate")),
+        *((name, ctypes.c_int32) for name in ("reset", "detach", "surrogate", "max_spikes")),
     )
 
 
 def supports(neuron: LIF, surrogate: Surrogate | None, *, gpu: bool = False) -> bool:
-    """True if the kernels support this neuron and its surrogate. Those for GPUs have no sigmoid."""
-    plain = not (neuron.synapse_leak or neuron.adaptation or neuron.learn_leak)
-    return (
-        plain and surrogate is not None and surrogate.name in _SURROGATES and not (gpu and surrogate.name == "sigmoid")
-    )
+    """True if the kernels support this neuron and its surrogate. Those for GPUs have no sigmoid, and one spike."""
+    if neuron.synapse_leak or neuron.adaptation or neuron.learn_leak or neuron.max_spikes > (1 if gpu else _MAX_SPIKES):
+        return False
+    return surrogate is not None and surrogate.name in _SURROGATES and not (gpu and surrogate.name == "sigmoid")
 
 
 def neuron_struct(neuron: LIF, surrogate: Surrogate) -> NeuronStruct:
     """The kernels' parameters of a neuron. `supports` must accept it."""
     return NeuronStruct(
         neuron.leak, neuron.gain, neuron.threshold, neuron.drop, surrogate.scale,
-        _RESETS[neuron.reset], neuron.detach_reset, _SURROGATES[surrogate.name],
+        _RESETS[neuron.reset], neuron.detach_reset, _SURROGATES[surrogate.name], neuron.max_spikes,
     )  # fmt: skip
 
 
@@ -76,8 +76,8 @@ def neuron_forward(
         shift: added to each channel afterwards (C,). Give it together with `scale`.
 
     Returns:
-        Spikes, membrane before the reset (both (steps N, C, ...)), and the number of spikes at each step (steps,)
-        int64.
+        Spikes, membrane before the reset (both (steps N, C, ...)), and the number of neurons that fired at each step
+        (steps,) int64.
     """
     current = check_map("current", current)
     shape = (current.shape[0] * steps, *current.shape[1:]) if constant else tuple(current.shape)
