@@ -32,7 +32,7 @@ from server.rounds.evaluation import MIN_WAIT_S, combine_scores
 from server.rounds.grid import FleetGrid
 from server.rounds.strategy import RoundPolicy, RuleStrategy
 from server.runs.joining import await_workers
-from server.runs.outdated import describe_outdated
+from server.runs.outdated import describe_outdated, is_refused
 from workloads.own_data import parse_class_names
 
 _LOG = logging.getLogger(__name__)
@@ -183,7 +183,9 @@ class Relay:
     def _begin_run(self, run_id: str, run: RunSpec) -> None:
         flower.set_identity(LOCAL_RUN_NUMBER, flower.SERVER_NODE_ID)
         participants = Participants.from_run(run)
-        self._grid = FleetGrid(self._fleet, run_id, takes_part=participants.include)
+        self._grid = FleetGrid(
+            self._fleet, run_id, takes_part=lambda worker: participants.include(worker) and not is_refused(run, worker)
+        )
         members = sum(map(participants.include, self._fleet.workers())) if run.data else self._workers
         policy = RoundPolicy(
             partitions=self._workers,

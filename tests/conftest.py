@@ -21,10 +21,10 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    # Tests and the processes that they start keep decoded examples out of the user's home
+    # Tests and the processes that they start keep decoded examples and frozen files out of the user's home
     cache = tempfile.TemporaryDirectory(prefix="neurofed-tests-", ignore_cleanup_errors=True)
     config.add_cleanup(cache.cleanup)
-    os.environ["NEUROFED_EXAMPLE_CACHE"] = cache.name
+    os.environ["NEUROFED_EXAMPLE_CACHE"] = os.environ["NEUROFED_FROZEN_CACHE"] = cache.name
     os.environ.pop("NEUROFED_EXAMPLE_CACHE_MIB", None)
     if path := config.getoption("--passed"):
         config.pluginmanager.register(PassedTests(path))

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from neurofed.link.addresses import split_address
 from neurofed.security.options import Security
+from neurofed.storage.frozen_store import FrozenStore
 from neurofed.telemetry.live import trace_work
 from neurofed.v1.fleet_pb2 import Heartbeat
 from worker import board, memory
@@ -123,6 +124,7 @@ def main(options: WorkerOptions) -> None:
         still_wanted=lambda: not options.parent_pid or os.getppid() == options.parent_pid,
         heartbeat=lambda: _make_heartbeat(cooling, hours),
         offers=lambda: watch.offers,
+        frozen_store=FrozenStore(state_dir),
     )
     with closing:
         asyncio.run(_serve_until_signal(client))

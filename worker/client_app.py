@@ -34,6 +34,7 @@ from neurofed.transport.record_names import (
     CONTROL,
     DIGEST,
     EVALUATED,
+    FROZEN_PIECE,
     HAND_OUT,
     LACKS,
     METRICS,
@@ -47,6 +48,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from worker.backbone_cost import add_backbone_cost
 from worker.continual.replay import ReplayMemory
 from worker.disclosure import CLASS_COUNTS, disclose_scores, disclose_training
+from worker.frozen_files_app import open_store, receive_piece
 from worker.gradient_correction import ScaffoldCorrection, add_proximal_term
 from worker.jobs import RunningTask
 from worker.own_data import FOLDER_PREFIX, OwnFolder, compute_data_metrics, hide_private_errors
@@ -54,6 +56,7 @@ from worker.secagg_app import SecAggClient
 from worker.task import RoundState, TaskConfig
 from worker.trainer import Arrays, LocalOptions, LocalResult, ProgressCallback, ReceivedModel, Trainer, run_key
 from worker.update_codec import DownloadDecoder, UpdateEncoder, estimate_activity
+from workloads import frozen, registry
 from workloads.own_data import DecodeCache, OwnData
 
 ModelCallback = Callable[[ReceivedModel], object]
@@ -79,6 +82,7 @@ def build_app(
     app = ClientApp()
     trainers = _TrainerCache(chip_name)
     secagg = SecAggClient(app)
+    app.query(FROZEN_PIECE)(receive_piece)
 
     @app.train()
     def train(message: Message, context: Context) -> Message:
@@ -208,7 +212,9 @@ class _TrainerCache:
     def get(self, config: _Config, context: Context) -> Trainer:
         """The trainer for a task. The first task of a run deletes the trainers and the data of the previous run."""
         key = run_key(config), str(context.node_config.get("chip", self._chip_name))
+        open_store(context)
         if key not in self._trainers:
+            frozen.list_digests(registry.resolve_settings(spec.from_run_config(config)))  # no task may name a path
             if all(run != key[0] for run, _ in self._trainers):
                 self._trainers.clear()
                 self._folders.clear()

@@ -24,6 +24,7 @@ from neurofed.health import touch_health_file
 from neurofed.link import channels
 from neurofed.revision import version
 from neurofed.sdnotify import notify
+from neurofed.storage.frozen_store import FrozenStore
 from neurofed.transport import protocol
 from neurofed.transport.buffers import as_rope
 from neurofed.transport.framing import Chunk, Frame, read_frame, serialize_chunk_frame
@@ -32,7 +33,8 @@ from neurofed.transport.transfer import MAX_BLOB_BYTES, WINDOW_BYTES, BlobReceiv
 from neurofed.v1 import fleet_pb2
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 from worker import board
-from worker.jobs import Execute, FinishedTask, RunningTask, TaskRunner
+from worker.frozen_files import fetch_files
+from worker.jobs import Execute, FinishedTask, RunningTask, TaskCancelled, TaskRunner
 
 if TYPE_CHECKING:
     from neurofed.security.credentials import Credentials
@@ -42,6 +44,8 @@ _BACKOFF_S = (0.2, 10.0)
 _TICK_S = 0.2
 _JOIN_TIMEOUT_S = 10.0
 _LEAVE_S = 2.0
+_RETRIED_CODES = frozenset({grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.CANCELLED})
+"""A request for a frozen file that ends like this is repeated when the worker has joined again."""
 _WORK_METHOD = f"/{fleet_pb2.DESCRIPTOR.services_by_name['FleetService'].full_name}/Work"
 
 
@@ -74,12 +78,16 @@ class _Stream:
 
     Attributes:
         node_id: Flower's number of this worker.
+        session: the secret that the aggregator gave this worker when it joined.
+        channel: the connection of the stream.
         outbox: frames and chunks to be sent.
         announced_task_id: id of the task announced last on this stream. Only the result of this task may be sent on it.
         incoming: this task, until its blob has arrived.
     """
 
     node_id: int
+    session: str
+    channel: grpc.aio.Channel
     outbox: Outbox[bytes] = field(default_factory=Outbox)
     announced_task_id: str = ""
     incoming: fleet_pb2.Task | None = None
@@ -114,6 +122,7 @@ class FleetClient:
         still_wanted: called regularly. If it returns False, the worker ends.
         heartbeat: creates a heartbeat.
         offers: returns the private data that this worker currently offers.
+        frozen_store: keeps the frozen files that tasks name; None: this machine's cache.
     """
 
     def __init__(
@@ -127,12 +136,14 @@ class FleetClient:
         still_wanted: Callable[[], bool] = lambda: True,
         heartbeat: Callable[[], fleet_pb2.Heartbeat] = board.heartbeat,
         offers: Callable[[], Sequence[fleet_pb2.DataOffer]] = tuple,
+        frozen_store: FrozenStore | None = None,
     ) -> None:
         self._address, self._identity, self._credentials = address, identity, credentials
         self._give_up_after_s, self._still_wanted = give_up_after_s, still_wanted
         self._heartbeat, self._offers = heartbeat, offers
         self._offered: Sequence[fleet_pb2.DataOffer] = ()
-        self._jobs = TaskRunner(execute, self._offer)
+        self._jobs = TaskRunner(execute, self._offer, self._fetch_files)
+        self._frozen_store = frozen_store
         self._stream: _Stream | None = None
         self._blob: BlobReceiver | None = None
         self._evaluated: BlobReceiver | None = None
@@ -229,7 +240,7 @@ class FleetClient:
         call: Any = channel.stream_stream(
             _WORK_METHOD, response_deserializer=partial(read_frame, fleet_pb2.WorkResponse)
         )()
-        stream = self._stream = _Stream(joined.node_id)
+        stream = self._stream = _Stream(joined.node_id, joined.session, channel)
         stream.send(fleet_pb2.WorkRequest(hello=fleet_pb2.Hello(session=joined.session)))
         reports = self._report(call, stream, joined.heartbeat_s)
         background_tasks = [asyncio.create_task(_write(call, stream)), asyncio.create_task(reports)]
@@ -362,6 +373,32 @@ class FleetClient:
         self._jobs.cancel(task_id)
         if stream.incoming and stream.incoming.task_id == task_id:
             self._blob = stream.incoming = None
+
+    async def _fetch_files(self, running: RunningTask) -> None:
+        await fetch_files(running.task, self._frozen_store, self._identity.name, partial(self._read_piece, running))
+
+    async def _read_piece(self, running: RunningTask, digest: str, offset: int) -> fleet_pb2.ReadFrozenFileResponse:
+        """Ask for a piece of a frozen file. After a lost connection, ask again when the task is announced again.
+
+        Raises:
+            DataError: if the aggregator refuses.
+            TaskCancelled: if the task was withdrawn.
+        """
+        while not running.cancelled:
+            if (stream := self._stream) and stream.announced_task_id == running.task.task_id:
+                request = fleet_pb2.ReadFrozenFileRequest(session=stream.session, sha256=digest, offset=offset)
+                stub: Any = FleetServiceStub(stream.channel)
+                call = asyncio.ensure_future(stub.ReadFrozenFile(request))
+                await asyncio.wait([call])  # closing the channel cancels the call, which must not cancel this task
+                error = None if call.cancelled() else call.exception()
+                if isinstance(error, grpc.aio.AioRpcError) and error.code() not in _RETRIED_CODES:
+                    if self._stream is stream:
+                        raise DataError(f"cannot fetch a frozen file: {error.details()}")
+                elif not call.cancelled() and not isinstance(error, grpc.aio.AioRpcError):
+                    piece: fleet_pb2.ReadFrozenFileResponse = call.result()
+                    return piece
+            await asyncio.sleep(_TICK_S)
+        raise TaskCancelled(running.task.task_id)
 
     def _offer(self, finished: FinishedTask) -> None:
         """Announce a result if this stream asked for it. Otherwise it waits until the task is announced again."""

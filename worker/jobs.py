@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
 from neurofed.transport.buffers import Buffer, Rope
@@ -84,10 +84,16 @@ class TaskRunner:
     Args:
         execute: does a task. If it raises an exception, the result is an error.
         done: called with each result.
+        prepare: awaited before `execute`. An exception has the same effect.
     """
 
-    def __init__(self, execute: Execute, done: Callable[[FinishedTask], None]) -> None:
-        self._execute, self._done = execute, done
+    def __init__(
+        self,
+        execute: Execute,
+        done: Callable[[FinishedTask], None],
+        prepare: Callable[[RunningTask], Awaitable[None]] | None = None,
+    ) -> None:
+        self._execute, self._done, self._prepare = execute, done, prepare
         self._running: RunningTask | None = None
         self._finished: FinishedTask | None = None
         self._waiting: set[asyncio.Task[None]] = set()
@@ -150,6 +156,8 @@ class TaskRunner:
         task = running.task
         try:
             async with self._one_at_a_time:  # a cancelled task holds it until its next step
+                if self._prepare and not running.cancelled:
+                    await self._prepare(running)
                 if running.cancelled:
                     return
                 content, blob = await asyncio.to_thread(self._execute, running)

@@ -48,9 +48,11 @@ def load_latest_checkpoint(folder: Path, choice: ModelChoice = None) -> Checkpoi
     Raises:
         CheckpointError: if there is none.
     """
+    from neurofed.storage import frozen_store
     from server.rounds.lineage import Lineage
     from server.rounds.versions import load_version
 
+    frozen_store.search_in(folder)  # the model needs them
     checkpoint = load_version(folder, choice)
     if checkpoint is None:
         raise CheckpointError(f"{folder} has no checkpoint yet: wait until the run has finished a round")

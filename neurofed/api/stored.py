@@ -102,8 +102,10 @@ class Run:
             ConfigError: if the workload is not installed here.
         """
         settings = self.settings()
+        from neurofed.storage import frozen_store
         from workloads import registry
 
+        frozen_store.search_in(self.folder)
         return registry.load(self._snapshot.spec.workload).prepare(settings, self._snapshot.spec.seed)
 
     def model(self, version: int | Literal["best"] | None = None) -> nn.Module:

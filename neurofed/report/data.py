@@ -38,6 +38,7 @@ PROVENANCE: Final[Mapping[str, str]] = {
     "gradient_densities": "measured",
     "bytes_up": "measured",
     "bytes_down": "measured",
+    "frozen_bytes_down": "measured",
     "wall_s": "measured",
     "scores": "measured",
     "examples": "counted",
@@ -108,6 +109,11 @@ def report_data(snapshot: Snapshot) -> JsonObject:
             for w in snapshot.workers
         ],
         "data": summarize_private_data(snapshot),
+        "frozen_files": [
+            {"setting": file.setting, "value": file.value, "sha256": file.sha256, "size_bytes": file.size_bytes}
+            for file in snapshot.frozen_files
+        ],
+        "frozen_bytes_down": snapshot.frozen_bytes_down,
         "samples": [{"file": sample.file, "caption": sample.caption} for sample in snapshot.samples.samples],
         "notes": list(snapshot.notes),
         "events": snapshot.seq,

@@ -11,6 +11,7 @@ from neurofed import flower
 from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.local_fleet import LocalData
 from neurofed.simulation.population import Client
+from neurofed.storage import frozen_store
 from worker.client_app import build_app
 from worker.disclosure import CLASS_COUNTS
 from worker.own_data import FOLDER_PREFIX
@@ -32,6 +33,7 @@ class ClientHost:
 
     def __init__(self, folder: Path, check: Callable[[], None] = lambda: None, data: LocalData | None = None) -> None:
         self._folder, self._data, self._app = folder, data, build_app(lambda _done, _steps, _metrics: check())
+        frozen_store.search_in(folder)  # all clients read the run's frozen files
 
     def do(self, client: Client, records: RecordDict, kind: str, round_number: int) -> RecordDict:
         """Do a task.

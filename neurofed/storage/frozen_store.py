@@ -60,6 +60,11 @@ def list_task_files(config: Mapping[str, object]) -> list[str]:
     return digests
 
 
+def search_in(parent: Path) -> None:
+    """Let `find` and `read` look in the store of a folder too, such as that of a run."""
+    _opened[parent.absolute() / FOLDER_NAME] = None
+
+
 class FrozenStore:
     """The frozen files in a folder. Once it is opened, `find` and `read` look there.
 
@@ -69,7 +74,7 @@ class FrozenStore:
 
     def __init__(self, parent: Path) -> None:
         self.folder = parent.absolute() / FOLDER_NAME
-        _opened[self.folder] = None
+        search_in(parent)
 
     def get_path(self, digest: str) -> Path:
         """Where the store has this file, or would have it."""
@@ -118,9 +123,9 @@ class FrozenStore:
 
 
 def open_cache() -> FrozenStore | None:
-    """The store in this machine's cache; None if the user has no home folder."""
+    """The store in $NEUROFED_FROZEN_CACHE, or else in this machine's cache; None if the user has no home folder."""
     try:
-        return FrozenStore(cache_folder())
+        return FrozenStore(Path(os.environ.get("NEUROFED_FROZEN_CACHE") or cache_folder()))
     except FileNotFoundError:
         return None
 
@@ -222,8 +227,6 @@ class Download:
         if len(data) > max(0, size_bytes - self.offset) or (not data and self.offset < size_bytes):
             raise DataError(f"expected the next piece of {size_bytes} bytes at {self.offset}, got {len(data)} bytes")
         make_folder(self._store.folder)
-        if not self.offset:
-            self._store.prune([self._digest])
         with convert_write_errors(self._part):
             with self._part.open("ab") as file:
                 file.write(data)

@@ -20,7 +20,11 @@ ROUND_STATE = "round-state/1"
 """The worker continues from the state that a task names. `server.runs.outdated` lists what else came with this."""
 CLASS_SCORES = "class-scores/1"
 """The worker reports the balanced accuracy of a classifier."""
-CAPABILITIES = frozenset({NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, *(f"codec/{name}" for name in spec.CODECS)})
+FROZEN_FILES = "frozen-files/1"
+"""The worker fetches the frozen files that a task names."""
+CAPABILITIES = frozenset(
+    {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
+)
 REQUIRED = frozenset({NUMERICS})
 _MAX_CHARS = 40
 

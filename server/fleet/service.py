@@ -29,6 +29,7 @@ from neurofed.transport.framing import Frame, read_frame
 from neurofed.v1 import fleet_pb2, monitor_pb2
 from neurofed.v1.fleet_pb2_grpc import FleetServiceServicer
 from server.fleet.flow_control import FlowControl
+from server.fleet.frozen_files import send_piece
 from server.fleet.quarantine import Quarantine
 from server.fleet.roster_file import encode_roster, load_roster, save_roster
 from server.fleet.stream import Context, WorkStream
@@ -98,6 +99,11 @@ class FleetService(FleetServiceServicer):
                 response_serializer=fleet_pb2.JoinResponse.SerializeToString,
             ),
             "Work": grpc.stream_stream_rpc_method_handler(self.Work, request_deserializer=_READ_FRAME),
+            "ReadFrozenFile": grpc.unary_unary_rpc_method_handler(
+                self.ReadFrozenFile,
+                request_deserializer=fleet_pb2.ReadFrozenFileRequest.FromString,
+                response_serializer=fleet_pb2.ReadFrozenFileResponse.SerializeToString,
+            ),
         }
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, handlers),))
 
@@ -194,6 +200,13 @@ class FleetService(FleetServiceServicer):
             code = StatusCode.DATA_LOSS if isinstance(stream_error, DamagedError) else StatusCode.INVALID_ARGUMENT
             await context.abort(code, str(stream_error))
 
+    async def ReadFrozenFile(  # noqa: N802
+        self, request: fleet_pb2.ReadFrozenFileRequest, context: Context
+    ) -> fleet_pb2.ReadFrozenFileResponse:
+        """Send a piece of a frozen file. `fleet.proto` describes the call."""
+        worker = await self._find_session(request.session, context)
+        return await send_piece(worker, request, context, self._flow_control, self.emit)
+
     async def _serve(self, worker: Worker, stream: WorkStream) -> None:
         """Handle a worker's frames until it ends the stream or opens another one."""
         async for frame in stream.frames():
@@ -261,7 +274,9 @@ class FleetService(FleetServiceServicer):
             first: object = await asyncio.wait_for(context.read(), SILENCE_S)
         except TimeoutError:
             first = None
-        session = first.message.hello.session if isinstance(first, Frame) else ""
+        return await self._find_session(first.message.hello.session if isinstance(first, Frame) else "", context)
+
+    async def _find_session(self, session: str, context: Context) -> Worker:
         worker = next((w for w in self._workers.values() if session and w.session == session), None)
         if worker is None:
             await context.abort(StatusCode.UNAUTHENTICATED, "unknown session; call Join first")

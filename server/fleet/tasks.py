@@ -13,6 +13,7 @@ from neurofed.errors import DamagedError, DataError, StorageError
 from neurofed.events.summary import one_line
 from neurofed.transport.record_names import HAND_OUT
 from neurofed.v1 import fleet_pb2, monitor_pb2
+from server.fleet.frozen_files import emit_files_sent
 from server.fleet.quarantine import Quarantine
 from server.fleet.stream import ResultState, WorkerFrame, WorkStream
 from server.fleet.workers import Assignment, TaskOutcome, Worker
@@ -76,6 +77,8 @@ def handle_frame(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame: 
 def emit_task_sent(fleet: FleetEvents, worker: Worker) -> None:
     """Emit `TaskSent` with the bytes that were sent for the worker's task since the last such event."""
     assignment = worker.assignment
+    if assignment:
+        emit_files_sent(worker.name, assignment, fleet.emit)
     if assignment and assignment.bytes_down:
         task, bytes_down = assignment.task, assignment.bytes_down
         assignment.bytes_down = 0
@@ -146,6 +149,8 @@ def _start_upload(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame:
         DataError: if the result breaks a rule.
     """
     result, assignment = frame.message.result, worker.assignment
+    if assignment:
+        emit_files_sent(worker.name, assignment, fleet.emit)
     state = stream.record_result(result.task_id)
     if state is ResultState.WITHDRAWN:  # no fault of the worker, so it does not go into quarantine
         reason = "too late: the task had been withdrawn"

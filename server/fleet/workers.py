@@ -79,6 +79,27 @@ class TaskOutcome:
 
 
 @dataclass(slots=True)
+class FileTransfer:
+    """The transfer of a frozen file for one task.
+
+    Attributes:
+        size_bytes: the size of the file.
+        offset: the end of the piece that was sent last.
+        sent_bytes: the size of all messages with its pieces.
+        reported_bytes: how much of that is in `FrozenFileSent` events.
+        reported_s: the time of the last such event, on the monotonic clock.
+        has_ended: True after the last piece was sent.
+    """
+
+    size_bytes: int
+    offset: int = 0
+    sent_bytes: int = 0
+    reported_bytes: int = 0
+    reported_s: float = 0.0
+    has_ended: bool = False
+
+
+@dataclass(slots=True)
 class Assignment:
     """The task of one worker.
 
@@ -90,6 +111,7 @@ class Assignment:
         moved_s: the time of the last progress, on the monotonic clock. Progress is a finished training step, or the
             arrival of a part of the task or its result.
         had_bad_acknowledgement: True after an acknowledgement that cannot be true.
+        transfers: the frozen files that the worker has asked for, by digest.
     """
 
     task: fleet_pb2.Task
@@ -98,6 +120,7 @@ class Assignment:
     bytes_down: int = 0
     moved_s: float = field(default_factory=time.monotonic)
     had_bad_acknowledgement: bool = False
+    transfers: dict[str, FileTransfer] = field(default_factory=dict)
 
 
 @dataclass(slots=True)

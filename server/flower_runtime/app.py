@@ -25,6 +25,7 @@ from neurofed.errors import ConfigError, RunFailedError
 from neurofed.revision import commit, version
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
+from server.flower_runtime.frozen_files import FrozenFileSender
 from server.flower_runtime.grid import ObservedGrid
 from server.flower_runtime.monitor import serve_monitor
 from server.own_data import agree_on_data, lacks_classes
@@ -72,7 +73,8 @@ def run_alone(grid: Grid, context: Context) -> None:
     """
     folder = Path(os.environ.get(RUNS_VARIABLE, "runs")) / f"flower-{context.run_id}"
     run = new_run(folder, spec.from_run_config(context.run_config))
-    observed = ObservedGrid(grid, run.log.emit)
+    files = FrozenFileSender(grid, run.log.emit, run.snapshot.spec.round_timeout_s)
+    observed = ObservedGrid(grid, run.log.emit, files=files)
 
     def work() -> None:
         _agree_on_data(run)

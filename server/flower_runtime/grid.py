@@ -15,6 +15,7 @@ from neurofed.errors import DataError
 from neurofed.events.summary import one_line
 from neurofed.transport.record_names import EVALUATE
 from neurofed.v1 import monitor_pb2
+from server.flower_runtime.frozen_files import FrozenFileSender
 from server.rounds.grid import BaseGrid, create_received_event, read_round
 
 
@@ -25,9 +26,17 @@ class ObservedGrid(BaseGrid):
         grid: the engine's grid.
         emit: writes an event to the run's log.
         chips: the chips of the workers, by worker name, as far as they are known.
+        files: sends the frozen files that tasks name; None if the workers can read the run's folder.
     """
 
-    def __init__(self, grid: Grid, emit: Callable[[Payload], object], chips: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        grid: Grid,
+        emit: Callable[[Payload], object],
+        chips: Mapping[str, str] | None = None,
+        files: FrozenFileSender | None = None,
+    ) -> None:
+        self._files = files
         self._grid, self._emit, self._chips = grid, emit, chips or {}
         self._names: dict[int, str] = {}
 
@@ -72,6 +81,8 @@ class ObservedGrid(BaseGrid):
     def send_and_receive(self, messages: Iterable[Message], *, timeout: float | None = None) -> Iterable[Message]:
         """Send the messages, and return an iterator over the replies."""
         messages = list(messages)
+        if self._files:
+            self._files.send_missing(messages, self._names)
         for message in messages:
             self._emit(
                 monitor_pb2.TaskSent(
@@ -95,6 +106,8 @@ class ObservedGrid(BaseGrid):
             if request is None:
                 continue
             unanswered.pop(request.metadata.dst_node_id, None)
+            if self._files and reply.has_error():
+                self._files.forget(request.metadata.dst_node_id)
             self._emit_reply(request, reply)
             yield reply
         for node_id, request in unanswered.items():

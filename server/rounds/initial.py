@@ -8,7 +8,7 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -16,13 +16,14 @@ from neurofed import spec
 from neurofed.best import BEST, SELECTED, split_model_choice
 from neurofed.errors import ConfigError, DataError, NeuroFedError
 from neurofed.events.log import fold_beginning
+from neurofed.storage import frozen_store
 from neurofed.storage.files import make_folder, write_atomically
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import Array, Model
 from server.privacy import resolve_protection
 from server.rounds.lineage import UNKNOWN_DATA, Lineage, PrivacySpent, get_data_key
 from server.rounds.versions import load_version
-from workloads import registry
+from workloads import frozen, registry
 from workloads.own_data import names_of
 from workloads.task import as_task
 
@@ -40,6 +41,7 @@ class InitialModel:
         privacy_spent: what its training has spent.
         typical_distance: the size of its updates; 0 if it is not known.
         random_head: whether its last layer is untrained.
+        settings: those of its workload; None if they are not known.
     """
 
     title: str
@@ -48,6 +50,7 @@ class InitialModel:
     privacy_spent: PrivacySpent
     typical_distance: float = 0.0
     random_head: bool = False
+    settings: Any = None
 
 
 def load_initial(runs: Path, name: str) -> InitialModel:
@@ -69,7 +72,10 @@ def load_initial(runs: Path, name: str) -> InitialModel:
         )
     events = path / "events.jsonl"
     run = fold_beginning(events).spec if events.exists() else RunSpec()
-    lineage = Lineage.read(run, checkpoint)
+    lineage, settings = Lineage.read(run, checkpoint), None
+    frozen_store.search_in(path)
+    with contextlib.suppress(NeuroFedError):  # its workload may be gone
+        settings = registry.resolve_settings(run)
     return InitialModel(
         f"{name} after round {checkpoint.model_round}" + (f", {SELECTED}" if choice == BEST else ""),
         checkpoint.model,
@@ -77,6 +83,7 @@ def load_initial(runs: Path, name: str) -> InitialModel:
         lineage.privacy_spent(run, checkpoint),
         float(checkpoint.state.get("typical", 0.0)),
         lineage.is_untrained(checkpoint),
+        settings,
     )
 
 
@@ -88,7 +95,9 @@ def _read_model_file(path: Path) -> InitialModel:
     except DataError as error:
         raise ConfigError(f"--initial: {error}") from None
     spent = {UNKNOWN_DATA: None} if model.privacy_spent is None else model.privacy_spent
-    return InitialModel(f"the model file {path.name}", model.weights, model.read_output_names(), spent)
+    return InitialModel(
+        f"the model file {path.name}", model.weights, model.read_output_names(), spent, settings=model.settings
+    )
 
 
 def _find_classes(run: RunSpec) -> tuple[str, ...]:
@@ -136,7 +145,35 @@ def check_initial(runs: Path, run: RunSpec, rounds: int) -> None:
         ConfigError: if not.
     """
     if run.initial:
-        resolve_protection(run, rounds, load_initial(runs, run.initial).privacy_spent.get(get_data_key(run)) or 0.0)
+        initial = load_initial(runs, run.initial)
+        resolve_protection(run, rounds, initial.privacy_spent.get(get_data_key(run)) or 0.0)
+        inherit_frozen_files(run, initial)
+
+
+def inherit_frozen_files(run: RunSpec, initial: InitialModel) -> dict[str, str]:
+    """The pinned settings that a run takes from its initial model, whose weights fit only these bytes.
+
+    Raises:
+        ConfigError: if the run's settings ask for another file.
+    """
+    settings, inherited = registry.resolve_settings(run), {}
+    for name, declared in frozen.list_files(settings).items():
+        if name not in frozen.list_files(initial.settings):
+            continue
+        inherited[name] = getattr(initial.settings, name)
+        source, digest = frozen.split_pin(getattr(settings, name))
+        its_source, its_digest = frozen.split_pin(inherited[name])
+        is_same = digest == its_digest if digest else Path(source).name == Path(its_source).name
+        differing = [name] if name in run.settings and not is_same else []
+        differing += [
+            one for one in declared.depends_on if getattr(settings, one) != getattr(initial.settings, one, None)
+        ]
+        for one in differing:
+            raise ConfigError(
+                f"--initial: {initial.title} was trained with {one}={getattr(initial.settings, one, None)}, but the "
+                f"run has {getattr(settings, one)}: use the same value of workload.{one}, or start without --initial"
+            )
+    return inherited
 
 
 class TransferResult(NamedTuple):

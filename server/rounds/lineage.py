@@ -9,11 +9,12 @@ from typing import Any, Final
 
 from neurofed import spec
 from neurofed.errors import ConfigError
-from neurofed.transport.record_names import BEGUN
+from neurofed.transport.record_names import BEGUN, FROZEN_FILE
 from neurofed.v1.control_pb2 import RunSpec
 from server.privacy import resolve_protection
 from server.privacy.central import ROUNDS_KEY, DPSettings
 from server.rounds.checkpoint import Checkpoint
+from workloads import frozen, registry
 
 _STATE_KEY: Final = "lineage"
 UNKNOWN_DATA: Final = "*"
@@ -84,8 +85,14 @@ class Lineage:
 
     def task_config(self, run: RunSpec, begun_unix_s: float) -> dict[str, Any]:
         """The configuration that each task of the run carries."""
+        files = {FROZEN_FILE + name: sha for name, sha in frozen.list_digests(registry.resolve_settings(run)).items()}
         # Workers predict with the model of round 0 only if the run has `initial`
-        return {**spec.to_task_config(run), BEGUN: begun_unix_s, **({"initial": ""} if self.random_head else {})}
+        return {
+            **spec.to_task_config(run),
+            **files,
+            BEGUN: begun_unix_s,
+            **({"initial": ""} if self.random_head else {}),
+        }
 
 
 def get_data_key(run: RunSpec) -> str:

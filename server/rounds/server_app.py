@@ -37,6 +37,7 @@ from server.rounds.initial import load_initial, transfer_weights
 from server.rounds.lineage import Lineage
 from server.rounds.loop import LoopHooks, RoundLoop
 from server.rounds.model_exchange import ModelExchange
+from server.rounds.pinning import pin_files
 from server.rounds.samples import publish_samples
 from server.rounds.secagg_strategy import SecAggStrategy
 from server.rounds.selection import WorkerSelector, find_selection
@@ -65,6 +66,7 @@ class AppServices:
         evaluation_thread: evaluates during the next round. Wait for it before the run pauses.
         begun_unix_s: when the run was submitted. It distinguishes the run from an earlier one with the same name.
         best_round: returns the best round so far, whose checkpoint is not deleted.
+        pinned: the settings whose frozen files the run's log has recorded.
     """
 
     emit: Callable[[Payload], object]
@@ -76,6 +78,7 @@ class AppServices:
     evaluated_round: int = -1
     evaluation_thread: BackgroundThread = field(default_factory=BackgroundThread)
     best_round: Callable[[], int | None] = lambda: None
+    pinned: frozenset[str] = frozenset()
 
 
 def build_app(services: AppServices) -> ServerApp:
@@ -103,6 +106,7 @@ def run_app(services: AppServices, grid: Grid, run: RunSpec, run_number: int) ->
 
 
 def _run(grid: Grid, run: RunSpec, services: AppServices) -> None:
+    pin_files(run, services.checkpoints.folder.parent, services.emit, services.pinned)
     settings = registry.resolve_settings(run)
     task = as_task(registry.load(run.workload).prepare(settings, run.seed))
     unknown_classes: Mapping[str, int] = {}

@@ -1,4 +1,4 @@
-"""Finds the options of a run that a worker of an older version cannot honour. Such a worker still takes part."""
+"""Finds the options of a run that a worker of an older version cannot honour. Most such workers still take part."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from typing import Final
 
 from neurofed.compatibility import is_masked
 from neurofed.metrics import BALANCED_ACCURACY
-from neurofed.transport.protocol import CLASS_SCORES, OWN_DATA, ROUND_STATE
+from neurofed.transport.protocol import CLASS_SCORES, FROZEN_FILES, OWN_DATA, ROUND_STATE
 from neurofed.v1.control_pb2 import RunSpec
 from server.fleet.workers import Worker
+from workloads import frozen, registry
 
 _REQUIREMENTS: Final[tuple[tuple[str, Callable[[RunSpec], object], str], ...]] = (
     (OWN_DATA, lambda run: run.local_steps, "ignores --local-steps"),
@@ -33,8 +34,15 @@ _REQUIREMENTS: Final[tuple[tuple[str, Callable[[RunSpec], object], str], ...]] =
 """A capability, when a run needs it, and what a worker without it does."""
 
 
+def is_refused(run: RunSpec, worker: Worker) -> bool:
+    """Whether a worker is too old to take part at all."""
+    return FROZEN_FILES not in worker.capabilities and bool(frozen.list_files(registry.resolve_settings(run)))
+
+
 def describe_outdated(run: RunSpec, worker: Worker) -> str:
     """A line for the user that names the worker and what it does wrong in this run; empty if it is new enough."""
+    if is_refused(run, worker):
+        return f"{worker.name} has neurofed {worker.version}, which cannot get a backbone: update it to take part"
     faults = [
         fault for capability, needed, fault in _REQUIREMENTS if capability not in worker.capabilities and needed(run)
     ]

@@ -2,6 +2,7 @@
 
 runs/ID/events.jsonl            the events, from which all other data is made
 runs/ID/checkpoints/            the newest global models
+runs/ID/frozen/                 the frozen files, such as a pretrained backbone
 runs/ID/report.json, .html      made from the events when the run ends or pauses
 """
 
@@ -23,6 +24,7 @@ from neurofed.events.log import EventLog
 from neurofed.events.summary import is_finished, is_over
 from neurofed.report import write_report
 from neurofed.standing import format_wait_condition
+from neurofed.storage import frozen_store
 from neurofed.storage.files import make_folder
 from neurofed.telemetry.live import trace_run
 from neurofed.transport import heap
@@ -31,10 +33,10 @@ from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import RunFinished, Snapshot
 from server.fleet.service import FleetService
 from server.fleet.workers import joined_event, set_emulated_chip
-from server.own_data import Participants
 from server.rounds.checkpoint import CheckpointStore
 from server.rounds.evaluation import BackgroundThread
 from server.rounds.grid import FleetGrid
+from server.rounds.pinning import pin_files
 from server.rounds.server_app import AppServices, run_app
 from server.runs.index import EVENTS_FILE
 from server.runs.joining import await_run, describe_device_change
@@ -78,6 +80,7 @@ class Run:
         self._evaluation_thread = BackgroundThread()
         self._wait_policy: WaitPolicy | None = None
         self.checkpoints = CheckpointStore(folder / "checkpoints")
+        frozen_store.search_in(folder)
 
     @property
     def snapshot(self) -> Snapshot:
@@ -122,6 +125,7 @@ class Run:
             _find_newest_evaluated(snapshot),
             self._evaluation_thread,
             best_round=lambda: find_best_round(self.recent_snapshot),
+            pinned=_list_pinned(snapshot),
         )
 
     @property
@@ -205,6 +209,8 @@ class Run:
 
     def _train_on(self, fleet: FleetService, run_number: int) -> None:
         """Train to the end. If a round lacks workers that left for maintenance, wait for them and repeat the round."""
+        recent = self.recent_snapshot
+        pin_files(recent.spec, self.folder, self.log.emit, _list_pinned(recent))  # while the workers start
         while True:
             try:
                 return self._train_while_quorum(fleet, run_number)
@@ -222,7 +228,7 @@ class Run:
         self._data_tracker = data = RunDataTracker(self.log, fleet)
         wait_policy = self._get_wait_policy(fleet)
         fleet.absence_s = self.recent_snapshot.spec.join_timeout_s
-        self._await_workers(fleet, data.participants)
+        self._await_workers(fleet, data)
         data.agree_on_data()
         snapshot = self.recent_snapshot
         stall_timeout_s = snapshot.spec.stall_timeout_s or math.inf
@@ -232,7 +238,7 @@ class Run:
             self.run_id,
             stall_timeout_s=stall_timeout_s,
             earlier_attempts=earlier_attempts,
-            takes_part=data.participants.include,
+            takes_part=data.takes_part,
             may_train=wait_policy.may_train,
         )
         # A checkpoint has only the failures of complete rounds.
@@ -319,18 +325,21 @@ class Run:
             self._storage_error = self._storage_error or error
             self.stop()
 
-    def _await_workers(self, fleet: FleetService, participants: Participants) -> None:
+    def _await_workers(self, fleet: FleetService, data: RunDataTracker) -> None:
         """Wait for the run's workers, and record in the log which have joined."""
 
         def joined() -> list[str]:
             self._handle_requests()
-            return [w.name for w in fleet.workers() if w.connected and participants.include(w)]
+            data.note_refused()
+            return [w.name for w in fleet.workers() if w.connected and data.takes_part(w)]
 
         recent = self.recent_snapshot
         before = _get_devices(recent) if recent.rounds else {}
-        await_run(
-            self.log, recent.spec, joined, fleet.await_change, begun=fleet.workers_return and recent.parameters > 0
-        )
+        begun = fleet.workers_return and recent.parameters > 0
+        try:
+            await_run(self.log, recent.spec, joined, fleet.await_change, begun=begun)
+        except NotEnoughWorkersError as error:
+            raise NotEnoughWorkersError("; ".join([str(error), *data.note_refused()[:3]])) from None
         for worker in fleet.workers():
             self._record_event(joined_event(worker, rejoined=False))
         if text := describe_device_change(before, _get_devices(self.recent_snapshot)):
@@ -341,6 +350,10 @@ def _find_newest_evaluated(snapshot: Snapshot) -> int:
     """The newest round whose model was evaluated; 0 for the initial model, and -1 if there is none."""
     finished = (view.round for view in snapshot.rounds if is_finished(view))
     return max(finished, default=0 if snapshot.initial_metrics else -1)
+
+
+def _list_pinned(snapshot: Snapshot) -> frozenset[str]:
+    return frozenset(file.setting for file in snapshot.frozen_files)
 
 
 def _get_devices(snapshot: Snapshot) -> dict[str, str]:

@@ -10,8 +10,9 @@ from neurofed.events.summary import one_line
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.fleet.service import FleetService
+from server.fleet.workers import Worker
 from server.own_data import Participants, advise_on_data, agree_on_data
-from server.runs.outdated import describe_outdated
+from server.runs.outdated import describe_outdated, is_refused
 
 
 class RunDataTracker:
@@ -32,6 +33,18 @@ class RunDataTracker:
         self._run, self._notes = snapshot.spec, set(snapshot.notes)
         self._file_digests = _read_file_digests(snapshot)
 
+    def takes_part(self, worker: Worker) -> bool:
+        """Whether a worker has the run's data, and is new enough for it."""
+        return self.participants.include(worker) and not is_refused(self._run, worker)
+
+    def note_refused(self) -> list[str]:
+        """Tell the user which workers are too old to take part. Returns a line for each."""
+        workers = filter(self.participants.include, self._fleet.workers())
+        lines = [describe_outdated(self._run, worker) for worker in workers if is_refused(self._run, worker)]
+        for line in lines:
+            self._note_once(line)
+        return lines
+
     def agree_on_data(self) -> None:
         """Agree on the run's data and classes, once for all rounds.
 
@@ -41,7 +54,7 @@ class RunDataTracker:
         snapshot, _ = self._log.summary()
         if not snapshot.spec.data or snapshot.HasField("data"):
             return
-        members = [worker for worker in self._fleet.workers() if self.participants.include(worker)]
+        members = [worker for worker in self._fleet.workers() if self.takes_part(worker)]
         self._log.emit(agree_on_data(snapshot.spec, members))
         for text in advise_on_data(snapshot.spec, members):
             self._log.emit(monitor_pb2.RunNoted(text=text))

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from neurofed.codecs.base import digest
-from neurofed.errors import ConfigError, StorageError
+from neurofed.errors import ConfigError, DataError, StorageError
 from worker.serving import MAX_REQUESTS
 from worker.trainer import ReceivedModel, run_key
 from workloads import registry
@@ -89,8 +89,8 @@ class ServedModel:
             self._use(predictor, dataclasses.replace(older, weights=model.weights, round_number=model.round_number))
         if self._usable and self._newest and self._path:
             try:
-                model_file.write(self._newest[1], self._path)
-            except StorageError as error:
+                model_file.write(self._newest[1], self._path, embed=False)
+            except (DataError, StorageError) as error:
                 _LOG.warning("the model is not stored for a restart: %s", error)
 
     def predict(self, file: Path) -> tuple[Prediction, ModelInfo]:

@@ -15,21 +15,24 @@ import numpy as np
 from neuro_engine.chip import Chip, ChipError
 from neurofed import spec
 from neurofed.errors import ConfigError, DataError, UnknownChipError
-from neurofed.storage import state_file
+from neurofed.storage import frozen_store, state_file
+from neurofed.storage.frozen_store import FOLDER_NAME, FrozenStore
 from neurofed.transport.tensors import Array
 from neurofed.version import __version__
-from workloads import registry
+from workloads import frozen, registry
 from workloads.base import FederatedTask
 from workloads.own_data import KINDS
 from workloads.prediction import FileAnswer, FileInput
 from workloads.prediction.predictor import Predictor
 from workloads.task import as_task
 
-FORMAT: Final = 1
-"""Version of model files. A reader refuses later ones."""
+FORMAT: Final = 2
+"""Version of model files. A reader refuses later ones. A file without frozen files has version 1."""
 _VERSION_KEY: Final = "neurofed_model"
 _FILE_PREFIX: Final = "file/"
 """Prefix of the tensors that hold `TrainedModel.files`."""
+_FROZEN_PREFIX: Final = "frozen/"
+"""Prefix of the tensors that hold frozen files (`workloads.frozen`), by setting."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,15 +134,22 @@ class TrainedModel:
         )
 
 
-def write(model: TrainedModel, path: Path) -> None:
+def write(model: TrainedModel, path: Path, *, embed: bool = True) -> None:
     """Write the result of `TrainedModel.make_standalone` as a model file.
+
+    Args:
+        model: the model.
+        path: the file.
+        embed: whether the file contains the model's frozen files. Otherwise they are stored beside it, once for all
+            models that replace it.
 
     Raises:
         StorageError: if the file cannot be written.
     """
-    settings = model.settings
+    pinned = {name: frozen.pin(model.settings, name) for name in frozen.list_files(model.settings)}
+    settings = dataclasses.replace(model.settings, **pinned) if pinned else model.settings
     metadata = {
-        _VERSION_KEY: FORMAT,
+        _VERSION_KEY: FORMAT if pinned else 1,
         "neurofed": __version__,
         "workload": model.workload,
         "preset": model.preset,
@@ -157,6 +167,11 @@ def write(model: TrainedModel, path: Path) -> None:
         "round": model.round_number,
     }
     files = {_FILE_PREFIX + name: np.frombuffer(content, np.uint8) for name, content in model.files.items()}
+    for name, digest in frozen.list_digests(settings).items():
+        if embed:
+            files[_FROZEN_PREFIX + name] = np.frombuffer(frozen.read_digest(digest), np.uint8)
+        else:
+            FrozenStore(path.parent).adopt(digest)
     state_file.write(path, {**model.weights, **files}, metadata)
 
 
@@ -172,7 +187,7 @@ def read(path: Path) -> TrainedModel:
         ConfigError: if its workload is not installed, or refuses its settings.
     """
     arrays, metadata = state_file.read(path)
-    weights = {name: array for name, array in arrays.items() if not name.startswith(_FILE_PREFIX)}
+    weights = {name: array for name, array in arrays.items() if not name.startswith((_FILE_PREFIX, _FROZEN_PREFIX))}
     version = metadata.get(_VERSION_KEY) if isinstance(metadata, dict) else None
     if not isinstance(version, int):
         raise DataError(f"{path} is not a model file; make one with `neurofed export RUN --model`")
@@ -180,6 +195,7 @@ def read(path: Path) -> TrainedModel:
         raise DataError(f"{path}: model files of version {version} are not supported; install a newer NeuroFed")
     try:
         settings = registry.load(metadata["workload"]).settings(metadata["preset"], metadata["settings"])
+        _load_frozen_files(path, settings, arrays)
         spent = metadata.get("privacy_spent")
         return TrainedModel(
             metadata["workload"],
@@ -203,3 +219,18 @@ def read(path: Path) -> TrainedModel:
         )
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise DataError(f"{path}: the model file is damaged ({error!r}); export it again") from None
+
+
+def _load_frozen_files(path: Path, settings: Any, arrays: Mapping[str, Array]) -> None:
+    """Let the model's task find its frozen files: in the model file, or beside it."""
+    for name, digest in frozen.list_digests(settings).items():
+        if _FROZEN_PREFIX + name in arrays:
+            if frozen.hold(arrays[_FROZEN_PREFIX + name].tobytes()) != digest:
+                raise DataError(f"{path}: the model file is damaged (its {name} has another digest); export it again")
+            continue
+        frozen_store.search_in(path.parent)
+        if not frozen_store.find(digest):
+            raise DataError(
+                f"{path} does not contain its {name}: keep the worker's folder `{FOLDER_NAME}` beside it, or make a "
+                "complete file with `neurofed export RUN --model`"
+            )

@@ -18,7 +18,7 @@ from neurofed.events.summary import one_line
 from neurofed.local_fleet import LocalData
 from neurofed.report.baselines import ACCURACY_HIGH, ACCURACY_LOW, FEDERATED, POOLED
 from neurofed.simulation.baselines.plan import Baseline, Progress
-from neurofed.storage import state_file
+from neurofed.storage import frozen_store, state_file
 from neurofed.storage.folders import BASELINES_FOLDER
 from neurofed.transport.tensors import select_prefixed
 from server.own_data import load_test_data
@@ -81,6 +81,7 @@ class BaselineTrainer:
     def __init__(self, folder: Path, data: LocalData | None) -> None:
         self._folder, self._data, self._beginning = folder, data, fold_beginning(folder / "events.jsonl")
         self._run = run = self._beginning.spec
+        frozen_store.search_in(folder)
         local = spec.default_spec()
         local.settings.update(run.settings)
         for name in _TRAINING_OPTIONS:

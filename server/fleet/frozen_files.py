@@ -1,0 +1,75 @@
+"""Gives a worker the frozen files that its task names, piece by piece. It can read no other file."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from typing import Any
+
+import grpc
+from google.protobuf.message import Message as Payload
+from grpc import StatusCode
+
+from neurofed.storage import frozen_store
+from neurofed.transport.record_names import FROZEN_FILE
+from neurofed.transport.transfer import WINDOW_BYTES
+from neurofed.v1 import fleet_pb2, monitor_pb2
+from server.fleet.flow_control import FlowControl
+from server.fleet.workers import Assignment, FileTransfer, Worker
+
+_PROGRESS_INTERVAL_S = 2.0
+_MAX_COPIES = 4
+"""How often a worker may read a file for one task. It repeats a piece after a lost connection."""
+
+
+async def send_piece(
+    worker: Worker,
+    request: fleet_pb2.ReadFrozenFileRequest,
+    context: grpc.aio.ServicerContext[Any, Any],
+    flow_control: FlowControl,
+    emit: Callable[[Payload], object],
+) -> fleet_pb2.ReadFrozenFileResponse:
+    """Answer `ReadFrozenFile`, see `fleet.proto`."""
+    assignment, digest = worker.assignment, request.sha256
+    if assignment is None or not _names_file(assignment.task, digest):
+        await context.abort(StatusCode.NOT_FOUND, "the worker's task names no such frozen file")
+    if request.offset < 0 or request.offset > frozen_store.MAX_FILE_BYTES:
+        await context.abort(StatusCode.OUT_OF_RANGE, f"the offset {request.offset} is outside the file")
+    release = await flow_control.acquire_download()
+    context.add_done_callback(lambda _context: release())  # gRPC keeps the piece in memory until then
+    piece = await asyncio.to_thread(_read_piece, digest, request.offset)
+    if piece is None:
+        await context.abort(StatusCode.NOT_FOUND, f"the aggregator's frozen file {digest} is missing or damaged")
+    transfer = assignment.transfers.setdefault(digest, FileTransfer(piece.size_bytes))
+    if transfer.sent_bytes > _MAX_COPIES * piece.size_bytes + WINDOW_BYTES:
+        await context.abort(StatusCode.RESOURCE_EXHAUSTED, f"the frozen file was already sent {_MAX_COPIES} times")
+    transfer.sent_bytes += piece.ByteSize()
+    transfer.offset = min(piece.size_bytes, request.offset + len(piece.data))
+    assignment.moved_s = now_s = time.monotonic()
+    is_first_end = transfer.offset == piece.size_bytes and not transfer.has_ended
+    transfer.has_ended |= is_first_end
+    if is_first_end or now_s - transfer.reported_s >= _PROGRESS_INTERVAL_S:
+        emit_files_sent(worker.name, assignment, emit)
+    return piece
+
+
+def emit_files_sent(worker: str, assignment: Assignment, emit: Callable[[Payload], object]) -> None:
+    """Emit `FrozenFileSent` with the bytes that were sent since the last such event."""
+    for digest, transfer in assignment.transfers.items():
+        if new_bytes := transfer.sent_bytes - transfer.reported_bytes:
+            transfer.reported_bytes, transfer.reported_s = transfer.sent_bytes, time.monotonic()
+            position = {"offset": transfer.offset, "size_bytes": transfer.size_bytes}
+            emit(monitor_pb2.FrozenFileSent(worker=worker, sha256=digest, bytes_down=new_bytes, **position))
+
+
+def _names_file(task: fleet_pb2.Task, digest: str) -> bool:
+    entries = (entry for config in task.content.configs.values() for entry in config.values.items())
+    return any(key.startswith(FROZEN_FILE) and value.text == digest for key, value in entries)
+
+
+def _read_piece(digest: str, offset: int) -> fleet_pb2.ReadFrozenFileResponse | None:
+    if (path := frozen_store.find(digest)) is None:
+        return None
+    data, size_bytes = frozen_store.read_piece(path, offset)
+    return fleet_pb2.ReadFrozenFileResponse(size_bytes=size_bytes, data=data)

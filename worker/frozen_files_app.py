@@ -1,0 +1,34 @@
+"""Receives frozen files on Flower's own engines, whose nodes cannot call the aggregator."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from flwr.app import ConfigRecord, Context, Message, RecordDict
+
+from neurofed import flower
+from neurofed.storage import frozen_store
+from neurofed.storage.frozen_store import Download, FrozenStore
+from neurofed.transport.record_names import ARRAYS, CONFIG
+from worker.frozen_files import require_cache
+
+
+def open_store(context: Context) -> FrozenStore | None:
+    """Open the store in the node's state folder, if it names one. Flower starts a new process for each message."""
+    folder = context.node_config.get("state-dir")
+    return FrozenStore(Path(str(folder))) if folder else None
+
+
+def receive_piece(message: Message, context: Context) -> Message:
+    """Store the piece in a message, if it is the next one. The reply says how many bytes the node has."""
+    config, store = flower.config_records(message.content)[CONFIG], open_store(context)
+    digest, size_bytes = frozen_store.require_digest(config["sha256"]), int(str(config["size"]))
+    offset, complete = size_bytes, True
+    if not frozen_store.find(digest):
+        store = store or require_cache()
+        store.prune([digest])
+        download = Download(store, digest, str(message.metadata.dst_node_id))
+        if (piece := flower.array_records(message.content).get(ARRAYS)) and config["offset"] == download.offset:
+            download.append(flower.to_numpy(piece)["piece"].tobytes(), size_bytes)
+        offset, complete = download.offset, download.complete
+    return Message(RecordDict({CONFIG: ConfigRecord({"offset": offset, "complete": complete})}), reply_to=message)
