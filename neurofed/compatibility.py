@@ -192,6 +192,15 @@ def find_conflicts(run: RunSpec, setup: RunSetup, *, refused: bool) -> list[str]
     return [row.text.format(run=run, setup=setup) for row in rows]
 
 
+def find_sums_obstacle(run: RunSpec) -> str:
+    """Why the options of a run allow no round of sums (`server.rounds.sums`); empty if they do."""
+    if _is_private(run) and not is_masked(run):
+        return f"exact sums would break the promise of --privacy {run.privacy}"
+    if run.strategy not in ("", *MEAN_RULES, "scaffold", "tree"):
+        return f"--strategy {run.strategy} could not limit what one worker adds to masked sums"
+    return "with --buffer, no round waits for all workers" if run.buffer else ""
+
+
 def require_compatible(run: RunSpec, setup: RunSetup = RunSetup()) -> None:
     """Check that the options of a run work together.
 

@@ -21,7 +21,17 @@ from neurofed.errors import ConfigError, DataError, NotEnoughWorkersError, Stopp
 from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.own_data import MAX_OFFERS, limit_offer_size
 from neurofed.score_counts import pack_counts
-from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATE, EVALUATED, METRICS
+from neurofed.transport.record_names import (
+    ARRAYS,
+    CONFIG,
+    EVALUATE,
+    EVALUATED,
+    METRICS,
+    SUMS_QUERY,
+    SUMS_SIZE,
+    SUMS_STEP,
+)
+from neurofed.transport.transfer import MAX_BLOB_BYTES
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
@@ -31,6 +41,7 @@ from server.own_data import CLASSES_SETTING, Participants, merge_offers
 from server.rounds.evaluation import MIN_WAIT_S, combine_scores
 from server.rounds.grid import FleetGrid
 from server.rounds.strategy import RoundPolicy, RuleStrategy
+from server.rounds.sums import SumsCollector, create_totals_record
 from server.runs.joining import await_workers
 from server.runs.outdated import describe_outdated, is_refused
 from workloads.own_data import parse_class_names
@@ -124,6 +135,7 @@ class Relay:
         self._run_id, self._all_joined = "", False
         self._grid: FleetGrid
         self._strategy: _RelayStrategy
+        self._sums: SumsCollector | None = None
         self._reported: list[Mapping[str, float]] = []
         fleet.emit = self._record_event
 
@@ -150,6 +162,7 @@ class Relay:
 
         Returns:
             After training, the sum of the updates and the workers' metrics. After evaluation, their mean scores.
+            In the round of sums, their totals.
 
         Raises:
             ConfigError: if the run does not have the strategy `tree`.
@@ -157,7 +170,7 @@ class Relay:
             NotEnoughWorkersError: if too few workers have joined, or sent an update.
         """
         arrays, configs = flower.array_records(records), flower.config_records(records)
-        if list(arrays) != [ARRAYS] or list(configs) != [CONFIG]:
+        if list(arrays) != [ARRAYS] * (kind != SUMS_QUERY) or list(configs) != [CONFIG]:
             raise DataError(f"the task must have one model and one configuration, but has {sorted(records)}")
         config = configs[CONFIG]
         run = spec.from_run_config(config)
@@ -171,6 +184,8 @@ class Relay:
             scores = self._strategy.evaluate_round(int(str(config[EVALUATED])), arrays[ARRAYS], config, self._grid)
             return RecordDict({METRICS: scores})
         self._strategy.position = int(str(config["partition-id"])), int(str(config["num-partitions"]))
+        if kind == SUMS_QUERY:
+            return self._collect_sums(config)
         self._reported = []
         round_number = int(str(config["server-round"]))
         total, means = self._strategy.train_round(round_number, arrays[ARRAYS], config, self._grid)
@@ -179,6 +194,16 @@ class Relay:
             _LOG.warning("%s", "; ".join(outdated))
             task_metrics[metrics.OUTDATED_WORKERS] = task_metrics.get(metrics.OUTDATED_WORKERS, 0) + len(outdated)
         return RecordDict({_SUM_RECORD: total, METRICS: MetricRecord(task_metrics)})
+
+    def _collect_sums(self, config: Mapping[str, Any]) -> RecordDict:
+        """The totals of this relay's workers, by secure aggregation."""
+        if not isinstance(size := config.get(SUMS_SIZE), int) or not 0 < 8 * size <= MAX_BLOB_BYTES:
+            raise DataError(f"{SUMS_SIZE}: expected a number from 1 to {MAX_BLOB_BYTES // 8}, got {size!r}")
+        if not config.get(SUMS_STEP):
+            self._sums = SumsCollector(self._strategy.create_pool(self._grid), position=self._strategy.position)
+        if self._sums is None:
+            raise DataError("this relay has restarted during the round of sums")
+        return create_totals_record(self._sums.collect_masked(config))
 
     def _begin_run(self, run_id: str, run: RunSpec) -> None:
         flower.set_identity(LOCAL_RUN_NUMBER, flower.SERVER_NODE_ID)
@@ -196,7 +221,7 @@ class Relay:
             classes=parse_class_names(run.settings.get(CLASSES_SETTING, "")),
         )
         self._strategy = _RelayStrategy(tree.PARTIAL, policy, self._grid.quarantine, self._record_event)
-        self._run_id = run_id
+        self._run_id, self._sums = run_id, None
 
     def _await_workers(self) -> None:
         def joined() -> list[str]:

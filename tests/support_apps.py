@@ -1,5 +1,7 @@
 """Flower ClientApps in this process, as a grid sees them."""
 
+from collections import defaultdict
+
 from flwr.app import Context, Error, Message, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
 from flwr.serverapp import Grid
@@ -15,7 +17,7 @@ class AppGrid(Grid):
     """
 
     def __init__(self, apps, fails=(), changes=None):
-        self.apps = dict(apps)
+        self.apps, self.states = dict(apps), defaultdict(RecordDict)
         self.fails, self.changes, self.seen = set(fails), changes or {}, []
         flower.set_identity(1, flower.SERVER_NODE_ID)
 
@@ -35,13 +37,13 @@ class AppGrid(Grid):
                 request = flower.task_message(
                     _over_the_wire(message.content), task_id=kind, run_number=1, node_id=number, kind=kind, group="1"
                 )
-                records = self.apps[number](request, Context(1, number, {}, RecordDict(), {})).content
+                records = self.apps[number](request, Context(1, number, {}, self.states[number], {})).content
                 records = self.changes.get((kind, number), lambda r: r)(_over_the_wire(records))
                 self.seen.append((kind, number, records))
-                failed = (kind, number) in self.fails
-            except NeuroFedError:
-                failed = True
-            reply = Message(Error(2, "gone"), reply_to=request) if failed else Message(records, reply_to=request)
+                failure = "gone" if (kind, number) in self.fails else ""
+            except NeuroFedError as error:
+                failure = str(error)
+            reply = Message(Error(2, failure), reply_to=request) if failure else Message(records, reply_to=request)
             flower.set_identity(1, flower.SERVER_NODE_ID)
             yield reply
 

@@ -5,6 +5,7 @@ The app runs in NeuroFed's own worker, which keeps the trainer between rounds, a
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import json
 from collections.abc import Callable, Mapping
@@ -41,22 +42,26 @@ from neurofed.transport.record_names import (
     MODEL_ROUND,
     NUMBERS,
     PURPOSE,
+    SUMS,
+    SUMS_STEP,
     UPDATE,
 )
+from neurofed.transport.tensors import Array
 from neurofed.v1 import records_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from worker.backbone_cost import add_backbone_cost
 from worker.continual.replay import ReplayMemory
-from worker.disclosure import CLASS_COUNTS, disclose_scores, disclose_training
+from worker.disclosure import CLASS_COUNTS, allow_sums, disclose_progress, disclose_scores, disclose_training
 from worker.frozen_files_app import open_store, receive_piece
 from worker.gradient_correction import ScaffoldCorrection, add_proximal_term
 from worker.jobs import RunningTask
 from worker.own_data import FOLDER_PREFIX, OwnFolder, compute_data_metrics, hide_private_errors
-from worker.secagg_app import SecAggClient
+from worker.secagg_app import add_secagg_queries, mask_update, mask_vector, restore_worker
 from worker.task import RoundState, TaskConfig
 from worker.trainer import Arrays, LocalOptions, LocalResult, ProgressCallback, ReceivedModel, Trainer, run_key
 from worker.update_codec import DownloadDecoder, UpdateEncoder, estimate_activity
 from workloads import frozen, registry
+from workloads.constants import load_constants, omit_tensors
 from workloads.own_data import DecodeCache, OwnData
 
 ModelCallback = Callable[[ReceivedModel], object]
@@ -81,20 +86,42 @@ def build_app(
     """
     app = ClientApp()
     trainers = _TrainerCache(chip_name)
-    secagg = SecAggClient(app)
+    add_secagg_queries(app)
     app.query(FROZEN_PIECE)(receive_piece)
 
     @app.train()
     def train(message: Message, context: Context) -> Message:
         with _hide_errors_if_private(message):
-            return _train(message, context, trainers, on_model, report, secagg)
+            return _train(message, context, trainers, on_model, report)
 
     @app.evaluate()
     def evaluate(message: Message, context: Context) -> Message:
         with _hide_errors_if_private(message):
             return _evaluate(message, context, trainers, on_model)
 
+    @app.query(SUMS)
+    def add_up(message: Message, context: Context) -> Message:
+        (config,) = flower.config_records(message.content).values()
+        allow_sums(restore_worker(context, config).threshold, config)
+        with _hide_errors_if_private(message):
+            sums = _compute_sums(message, config, context, trainers, report)
+        return Message(RecordDict(mask_vector(context, config, sums.view(np.uint64), {})), reply_to=message)
+
     return app
+
+
+def _compute_sums(
+    message: Message, config: _Config, context: Context, trainers: _TrainerCache, report: ProgressCallback
+) -> Array:
+    task, trainer = TaskConfig.parse(config, context.node_config), trainers.get(config, context)
+    if task.data:
+        trainers.use_own_data(trainer, config, context, RoundState(context, message, task), task.round_number)
+
+    def on_progress(done: int, total: int, _metrics: Mapping[str, float]) -> None:
+        report(*disclose_progress(trainer.run, done, total), {})
+
+    constants, step = load_constants(config), int(config[SUMS_STEP])
+    return trainer.compute_sums(constants, step, task.partition, task.partitions, on_progress)
 
 
 def _evaluate(message: Message, context: Context, trainers: _TrainerCache, on_model: ModelCallback) -> Message:
@@ -106,6 +133,7 @@ def _evaluate(message: Message, context: Context, trainers: _TrainerCache, on_mo
     arrays = exchange.decode_model(received, trainer.build_initial_shared) if exchange else received
     if arrays is None:
         return _reply_lacks_model(message, task)
+    arrays = {**load_constants(config), **arrays}
     personal = state.load(_PERSONAL) if trainer.initial_personal else {}
     if purpose != CANDIDATE:
         _pass_on_model(on_model, state, config, trainer, arrays, personal)
@@ -126,7 +154,6 @@ def _train(
     trainers: _TrainerCache,
     on_model: ModelCallback,
     report: ProgressCallback,
-    secagg: SecAggClient,
 ) -> Message:
     received, control, config = _read_inputs(message)
     task = TaskConfig.parse(config, context.node_config)
@@ -141,7 +168,8 @@ def _train(
     own_data = trainers.use_own_data(trainer, config, context, state, task.round_number) if config.get("data") else None
     if own_data is not None and not own_data.train:
         raise PrivateError("this worker has no training examples of the run's classes")
-    _pass_on_model(on_model, state, config, trainer, arrays, personal)
+    constants = load_constants(config)
+    _pass_on_model(on_model, state, config, trainer, {**constants, **arrays}, personal)
 
     def prepare(network: nn.Module, optimizer: Optimizer) -> None:
         if scaffold:
@@ -153,7 +181,9 @@ def _train(
 
     replay = _create_replay_memory(run, state, task)
     options = LocalOptions(task.work, personal, replay)
-    result = trainer.train(arrays, task.partition, task.partitions, task.round_number, on_step, prepare, options)
+    model = {**constants, **arrays}
+    result = trainer.train(model, task.partition, task.partitions, task.round_number, on_step, prepare, options)
+    result = dataclasses.replace(result, arrays=omit_tensors(result.arrays, constants))
     add_backbone_cost(result.metrics, trainer, task, state, own_data)
     if replay:
         state.save(_REPLAY, replay.arrays)
@@ -162,7 +192,7 @@ def _train(
     records: dict[str, ArrayRecord | MetricRecord | ConfigRecord]
     if SESSION in config:
         weight = 1 if run.equal_weights else int(result.metrics[metrics.NUM_EXAMPLES])
-        records = secagg.mask_update(config, result.arrays, weight, disclose_training(run, result.metrics))
+        records = mask_update(context, config, result.arrays, weight, disclose_training(run, result.metrics))
     else:
         records = exchange.encode_update(result, arrays)
     if scaffold:
@@ -258,13 +288,15 @@ class _ModelExchange:
     def __init__(self, config: _Config, state: RoundState, task: TaskConfig) -> None:
         self._codecs, self._seed = _choose_codecs_and_seed(run_key(config))
         self._state, self._round_number, self._partition = state, task.round_number, task.partition
-        self._digest = config.get(DIGEST)
+        self._digest, self._constants = config.get(DIGEST), load_constants(config)
 
     def decode_model(self, received: Arrays, initial: Callable[[], Arrays]) -> Arrays | None:
         """The model to train. None if only a change was received, and the worker does not have its model."""
         if self._codecs.down is None:
             return received
-        decoder = DownloadDecoder(self._codecs.down, self._state.with_all_rounds(), initial)
+        decoder = DownloadDecoder(
+            self._codecs.down, self._state.with_all_rounds(), lambda: omit_tensors(initial(), self._constants)
+        )
         if not isinstance(self._digest, bytes):
             decoder.save(received)
             return received
@@ -324,6 +356,7 @@ def create_executor(
         class_counts: whether the aggregator gets the confusion matrix of the held-out examples.
     """
     current: list[RunningTask] = []
+    node_state = RecordDict()  # has the secrets of secure aggregation between its messages
 
     def report(done: int, steps: int, task_metrics: Mapping[str, float]) -> None:
         running = current[0]
@@ -338,7 +371,7 @@ def create_executor(
         try:
             node_config: UserConfig = {"state-dir": str(state_dir), "run-id": running.task.run_id, **folders}
             node_config[CLASS_COUNTS] = class_counts
-            context = Context(LOCAL_RUN_NUMBER, running.node_id, node_config, RecordDict(), {})
+            context = Context(LOCAL_RUN_NUMBER, running.node_id, node_config, node_state, {})
             return flower.records_to_content(app(_create_message(running), context).content)
         finally:
             current.clear()  # else the received model stays in memory until the next task

@@ -7,16 +7,21 @@ then leave the worker, and they are rounded.
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import Mapping
 from typing import Final
 
 from neurofed import metrics
 from neurofed.compatibility import is_masked
+from neurofed.errors import UpdateError
 from neurofed.score_counts import pack_counts
 from neurofed.scores import Evaluation
+from neurofed.secagg.messages import MIN_WORKERS
+from neurofed.transport.record_names import SUMS_STEP
 from neurofed.v1.control_pb2 import RunSpec
 
+_LOG = logging.getLogger(__name__)
 CLASS_COUNTS: Final = "class-counts"
 """Entry in a node's configuration: true if its owner allows counts by class. A task cannot ask for them."""
 _MEAN_DIGITS: Final = 3
@@ -38,6 +43,26 @@ def disclose_training(run: RunSpec, values: Mapping[str, float]) -> dict[str, fl
     means = {name: _round(value, _MEAN_DIGITS) for name, value in values.items() if name.partition("/")[0] in _MEANS}
     costs = {name: _round(value, 1) for name, value in values.items() if name in _COSTS and not run.local_steps}
     return means | costs | exact
+
+
+def allow_sums(threshold: int, config: Mapping[str, object]) -> None:
+    """Check that sums will be hidden among those of other workers, and tell the worker's owner that they are sent.
+
+    Raises:
+        UpdateError: if the secure aggregation would open a total of too few workers.
+    """
+    if threshold < MIN_WORKERS:
+        raise UpdateError(f"sums leave this worker only for a total of at least {MIN_WORKERS} workers, not {threshold}")
+    if config.get("data") and not config.get(SUMS_STEP):
+        text = (
+            "data %r: sending masked sums over the training examples; only a total of at least %d workers is revealed"
+        )
+        _LOG.info(text, config["data"], threshold)
+
+
+def disclose_progress(run: RunSpec, done: int, total: int) -> tuple[int, int]:
+    """The progress of a task of sums. Under secure aggregation it is in tenths, as `total` counts examples."""
+    return (10 * done // max(total, 1), 10) if is_masked(run) else (done, total)
 
 
 def disclose_scores(

@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import secrets
 from collections.abc import Callable, Collection, Mapping
-from typing import Literal
+from typing import Any, Literal
 
 from neurofed.errors import UpdateError
 from neurofed.secagg import keys as crypto
@@ -38,7 +38,7 @@ class MaskedWorker:
         session: bytes,
         random_bytes: Callable[[int], bytes] = secrets.token_bytes,
     ) -> None:
-        self._index, self._threshold, self._session = index, threshold, session
+        self._index, self.threshold, self.session = index, threshold, session
         self._sealing_key, self._masking_key = (
             random_bytes(crypto.PUBLIC_KEY_BYTES),
             random_bytes(crypto.PUBLIC_KEY_BYTES),
@@ -47,6 +47,31 @@ class MaskedWorker:
         self._roster: Mapping[int, Keys] = {}
         self._shares: dict[int, tuple[bytes, bytes]] = {}
         self._next: Step = "keys"
+
+    @property
+    def state(self) -> dict[str, Any]:
+        """All that this worker knows, with its secrets, as values of a Flower `ConfigRecord`."""
+        return {
+            "index": self._index.to_bytes(8),
+            "threshold": self.threshold,
+            "session": self.session,
+            "secrets": [self._sealing_key, self._masking_key, self._seed],
+            "roster": messages.pack({other: keys.to_bytes() for other, keys in self._roster.items()}),
+            "shares": messages.pack({other: messages.pack_letter(*pair) for other, pair in self._shares.items()}),
+            "next": self._next,
+        }
+
+    @classmethod
+    def from_state(cls, state: Mapping[str, Any]) -> MaskedWorker:
+        """The inverse of `state`."""
+        stored = iter(state["secrets"])
+        worker = cls(int.from_bytes(state["index"]), state["threshold"], state["session"], lambda _size: next(stored))
+        roster = messages.unpack(state["roster"], messages.KEYS_BYTES)
+        letters = messages.unpack(state["shares"], messages.LETTER_BYTES)
+        worker._roster = {other: Keys.from_bytes(keys) for other, keys in roster.items()}
+        worker._shares = {other: messages.read_letter(letter) for other, letter in letters.items()}
+        worker._next = state["next"]
+        return worker
 
     @property
     def workers(self) -> int:
@@ -85,8 +110,8 @@ class MaskedWorker:
         if len(set(public)) != len(public):
             raise UpdateError("secure aggregation: a public key appears twice")
         self._roster = roster
-        key_shares = shamir.split(self._masking_key, self._threshold, len(roster))
-        seed_shares = shamir.split(self._seed, self._threshold, len(roster))
+        key_shares = shamir.split(self._masking_key, self.threshold, len(roster))
+        seed_shares = shamir.split(self._seed, self.threshold, len(roster))
         sealed = {}
         for other, key_share, seed_share in zip(sorted(roster), key_shares, seed_shares, strict=True):
             if other == self._index:
@@ -94,7 +119,7 @@ class MaskedWorker:
                 continue
             letter = messages.pack_letter(key_share, seed_share)
             sealed[other] = crypto.seal(
-                self._sealing_key, roster[other].sealing, self._session, self._index, other, letter
+                self._sealing_key, roster[other].sealing, self.session, self._index, other, letter
             )
         return sealed
 
@@ -118,12 +143,12 @@ class MaskedWorker:
                 raise UpdateError(f"secure aggregation: sender {sender} is not one of the round's other workers")
         for sender, sealed in letters.items():
             letter = crypto.unseal(
-                self._sealing_key, self._roster[sender].sealing, self._session, sender, self._index, sealed
+                self._sealing_key, self._roster[sender].sealing, self.session, sender, self._index, sealed
             )
             self._shares[sender] = messages.read_letter(letter)
         Keystream(self._seed).mask(vector, 1)
         for other in letters:
-            key = crypto.mask_key(self._masking_key, self._roster[other].masking, self._session, self._index, other)
+            key = crypto.mask_key(self._masking_key, self._roster[other].masking, self.session, self._index, other)
             Keystream(key).mask(vector, 1 if self._index < other else -1)
         return vector
 
@@ -151,8 +176,8 @@ class MaskedWorker:
         )
 
     def _require_threshold(self, count: int, what: str) -> None:
-        if count < self._threshold:
-            raise UpdateError(f"secure aggregation needs at least {self._threshold} {what}, but has {count}")
+        if count < self.threshold:
+            raise UpdateError(f"secure aggregation needs at least {self.threshold} {what}, but has {count}")
 
     def _advance(self, step: Step, then: Step) -> None:
         """Check that `step` is the next one, and set the step after it. A step that fails cannot be repeated."""

@@ -1,12 +1,13 @@
-"""Secure aggregation in the worker's ClientApp: answers queries for keys, letters and shares, and masks the update.
+"""Secure aggregation in the worker's ClientApp: answers queries for keys, letters and shares, and masks vectors.
 
-The secrets of a round are only in the memory of this process, so the process must live for the whole round. If it
-restarts, it answers with an error, and the other workers continue without it.
+The secrets of a round are in the state of Flower's `Context`, which stays in the node's memory between messages. If the
+node restarts, it answers with an error, and the other workers continue without it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any
 
 from flwr.app import ArrayRecord, ConfigRecord, Context, Message, MetricRecord, RecordDict
@@ -15,94 +16,109 @@ from flwr.clientapp import ClientApp
 from neurofed import flower
 from neurofed.errors import UpdateError
 from neurofed.secagg import fixed, messages
+from neurofed.secagg.keystream import Words
 from neurofed.secagg.messages import Keys
 from neurofed.transport.record_names import CONFIG, METRICS
 from worker.secagg import MaskedWorker
 from worker.trainer import Arrays
 
 _Config = Mapping[str, Any]
+Records = dict[str, ArrayRecord | MetricRecord | ConfigRecord]
+_SECRETS, _METRICS = "secagg-secrets", "secagg-metrics"
+"""Records of the context's state."""
 
 
-class SecAggClient:
-    """Adds secure aggregation to a ClientApp.
+def add_secagg_queries(app: ClientApp) -> None:
+    """Give an app a handler for each query of the protocol."""
+    steps = {messages.KEYS: _create_keys, messages.LETTERS: _create_letters, messages.SHARES: _reveal_shares}
+    for name, step in steps.items():
+        app.query(name)(_create_handler(step))
+
+
+def restore_worker(context: Context, config: _Config) -> MaskedWorker:
+    """This worker in the session of a message.
+
+    Raises:
+        UpdateError: if it has no secrets of this session.
+    """
+    stored = context.state.config_records.get(_SECRETS)
+    worker = MaskedWorker.from_state(stored) if stored else None
+    if worker is None or config.get(messages.SESSION) != worker.session:
+        raise UpdateError(messages.RESTARTED)
+    return worker
+
+
+def mask_update(context: Context, config: _Config, model: Arrays, weight: int, metrics: Mapping[str, float]) -> Records:
+    """The reply to a training task: the model, masked with its weight in the mean. See `mask_vector`."""
+    vector = fixed.encode_weighted(model, weight, restore_worker(context, config).workers)
+    return mask_vector(context, config, vector, metrics)
+
+
+def mask_vector(context: Context, config: _Config, vector: Words, metrics: Mapping[str, float]) -> Records:
+    """The reply to a task: the masked vector, and the metrics.
 
     Args:
-        app: the app. It gets a handler for each query of the protocol.
+        context: has the secrets.
+        config: the task's configuration.
+        vector: is changed in place.
+        metrics: the metrics that the aggregator may see.
+
+    Raises:
+        UpdateError: if the letters belong to another round.
     """
-
-    def __init__(self, app: ClientApp) -> None:
-        self._session = b""
-        self._worker: MaskedWorker | None = None
-        self._metrics: dict[str, Any] = {}
-        steps: Mapping[str, Callable[[int, _Config], dict[str, bytes]]] = {
-            messages.KEYS: self._create_keys,
-            messages.LETTERS: self._create_letters,
-            messages.SHARES: self._reveal_shares,
-        }
-        for name, step in steps.items():
-            app.query(name)(_create_handler(step, self._metrics))
-
-    def mask_update(
-        self, config: _Config, model: Arrays, weight: int, metrics: Mapping[str, float]
-    ) -> dict[str, ArrayRecord | MetricRecord | ConfigRecord]:
-        """The reply to a task: the masked model, and its metrics.
-
-        Args:
-            config: the task's configuration.
-            model: the trained model.
-            weight: its weight in the mean, which is masked too.
-            metrics: the metrics that the aggregator may see.
-
-        Raises:
-            UpdateError: if the model cannot be masked, or the letters belong to another round.
-        """
-        worker = self._require_worker(config)
-        vector = fixed.encode_weighted(model, weight, worker.workers)
-        letters = messages.unpack(_read_bytes(config, messages.LETTERS), messages.SEALED_BYTES)
-        masked = worker.mask(letters, vector)
-        self._metrics.update(metrics)
-        array = flower.to_record({messages.MASKED: masked.view("<i8")})
-        return {messages.MASKED: array, METRICS: MetricRecord(dict(self._metrics))}
-
-    def _create_keys(self, node_id: int, config: _Config) -> dict[str, bytes]:
-        """Begin a round: delete the secrets of the last one, and create new keys."""
-        session, threshold = _read_bytes(config, messages.SESSION), config.get(messages.THRESHOLD)
-        if not isinstance(threshold, int) or threshold < 1:
-            raise UpdateError(f"{messages.THRESHOLD}: expected a positive number, got {threshold!r}")
-        self._session, self._worker = session, MaskedWorker(node_id, threshold, session)
-        self._metrics.clear()
-        return {messages.KEYS: self._worker.keys().to_bytes()}
-
-    def _create_letters(self, _node_id: int, config: _Config) -> dict[str, bytes]:
-        table = messages.unpack(_read_bytes(config, messages.ROSTER), messages.KEYS_BYTES)
-        roster = {worker: Keys.from_bytes(keys) for worker, keys in table.items()}
-        return {messages.LETTERS: messages.pack(self._require_worker(config).letters(roster))}
-
-    def _reveal_shares(self, _node_id: int, config: _Config) -> dict[str, bytes]:
-        arrived = messages.unpack(_read_bytes(config, messages.ARRIVED), 0)
-        shares = self._require_worker(config).shares(arrived)
-        self._worker = None
-        return {messages.SHARES: messages.pack(shares.seeds), messages.KEY_SHARES: messages.pack(shares.keys)}
-
-    def _require_worker(self, config: _Config) -> MaskedWorker:
-        if self._worker is None or _read_bytes(config, messages.SESSION) != self._session:
-            raise UpdateError("secure aggregation: this worker has no keys for the round, because it restarted")
-        return self._worker
+    with _advance_worker(context, config) as worker:
+        masked = worker.mask(messages.unpack(_read_bytes(config, messages.LETTERS), messages.SEALED_BYTES), vector)
+    context.state[_METRICS] = MetricRecord(dict(metrics))
+    array = flower.to_record({messages.MASKED: masked.view("<i8")})
+    return {messages.MASKED: array, METRICS: MetricRecord(dict(metrics))}
 
 
-def _create_handler(
-    step: Callable[[int, _Config], dict[str, bytes]], metrics: Mapping[str, Any]
-) -> Callable[[Message, Context], Message]:
+@contextmanager
+def _advance_worker(context: Context, config: _Config) -> Iterator[MaskedWorker]:
+    """Context manager: stores the worker after a step. A step that fails counts too."""
+    worker = restore_worker(context, config)
+    try:
+        yield worker
+    finally:
+        context.state[_SECRETS] = ConfigRecord(worker.state)
+
+
+def _create_keys(node_id: int, context: Context, config: _Config) -> dict[str, bytes]:
+    """Begin a round: delete the secrets of the last one, and create new keys."""
+    session, threshold = _read_bytes(config, messages.SESSION), config.get(messages.THRESHOLD)
+    if not isinstance(threshold, int) or threshold < 1:
+        raise UpdateError(f"{messages.THRESHOLD}: expected a positive number, got {threshold!r}")
+    worker = MaskedWorker(node_id, threshold, session)
+    keys = worker.keys()
+    context.state[_SECRETS], context.state[_METRICS] = ConfigRecord(worker.state), MetricRecord()
+    return {messages.KEYS: keys.to_bytes()}
+
+
+def _create_letters(_node_id: int, context: Context, config: _Config) -> dict[str, bytes]:
+    table = messages.unpack(_read_bytes(config, messages.ROSTER), messages.KEYS_BYTES)
+    with _advance_worker(context, config) as worker:
+        letters = worker.letters({other: Keys.from_bytes(keys) for other, keys in table.items()})
+    return {messages.LETTERS: messages.pack(letters)}
+
+
+def _reveal_shares(_node_id: int, context: Context, config: _Config) -> dict[str, bytes]:
+    with _advance_worker(context, config) as worker:
+        shares = worker.shares(messages.unpack(_read_bytes(config, messages.ARRIVED), 0))
+    del context.state[_SECRETS]
+    return {messages.SHARES: messages.pack(shares.seeds), messages.KEY_SHARES: messages.pack(shares.keys)}
+
+
+def _create_handler(step: Callable[[int, Context, _Config], dict[str, bytes]]) -> Callable[[Message, Context], Message]:
     """Create the handler of a query.
 
     Each reply repeats the round's metrics, because the run's snapshot only keeps those of the last reply.
     """
 
-    def answer(message: Message, _context: Context) -> Message:
+    def answer(message: Message, context: Context) -> Message:
         (config,) = flower.config_records(message.content).values()
-        answers: dict[str, Any] = dict(step(message.metadata.dst_node_id, config))
-        records = RecordDict({CONFIG: ConfigRecord(answers), METRICS: MetricRecord(dict(metrics))})
-        return Message(records, reply_to=message)
+        answers: dict[str, Any] = dict(step(message.metadata.dst_node_id, context, config))
+        metrics = MetricRecord(dict(context.state.metric_records[_METRICS]))
+        return Message(RecordDict({CONFIG: ConfigRecord(answers), METRICS: metrics}), reply_to=message)
 
     return answer
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any
 
+import numpy as np
 import numpy.typing as npt
 from torch.optim import Optimizer
 
@@ -22,7 +23,7 @@ from neuro_engine.cost import Cost
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.trace import Engine, TensorClass, Trace
 from neurofed import metrics, spec
-from neurofed.errors import ConfigError, UnknownChipError
+from neurofed.errors import ConfigError, DataError, UnknownChipError
 from neurofed.scores import Evaluation
 from worker.continual.replay import ReplayMemory
 from worker.cores import core_busy
@@ -34,7 +35,7 @@ from workloads.own_data import Layout, OwnData
 from workloads.parameters import load_state, state_arrays
 from workloads.personal import personal_names
 from workloads.prediction.chip_cost import drop_membrane_writes
-from workloads.task import as_task
+from workloads.task import as_task, evaluation_mode
 
 ProgressCallback = Callable[[int, int, Mapping[str, float]], None]
 """Called after each step with the number of finished steps, the number of all steps, and the current metrics. It may
@@ -43,6 +44,8 @@ Arrays = dict[str, npt.NDArray[Any]]
 PrepareCallback = Callable[[SpikingNetwork, Optimizer], object]
 """Called before the first step with the network and its new optimizer. The network has the values of the global model.
 `worker.gradient_correction` uses this."""
+_MAX_SUM = 1 << 52
+"""The sums of 2047 workers then fit into 64 bits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +138,34 @@ class Trainer:
         network = self._group.network
         load_state(network, {**self.initial_personal, **personal, **arrays})
         return self.task.score(network)
+
+    def compute_sums(
+        self,
+        constants: Mapping[str, npt.NDArray[Any]],
+        step: int,
+        partition: int,
+        partitions: int,
+        report: ProgressCallback,
+    ) -> npt.NDArray[np.int64]:
+        """The sums of a step of the round of sums. `constants` are those that earlier steps have set.
+
+        Raises:
+            DataError: if the task has no such step, or its sums could overflow in the totals.
+        """
+        network = self.task.build_model()
+        if not 0 <= step < len(sizes := self.task.sum_sizes(network)):
+            raise DataError(f"expected one of the {len(sizes)} steps of the workload's sums, got {step}")
+        load_state(network, {**state_arrays(network), **constants})
+        device.place(network)
+        with evaluation_mode(network):
+            sums = self.task.compute_sums(network, step, partition, partitions, lambda *work: report(*work, {}))
+        if (sums.dtype, sums.shape) != (
+            np.int64,
+            (sizes[step],),
+        ) or not -_MAX_SUM <= sums.min() <= sums.max() <= _MAX_SUM:
+            raise DataError(f"expected {sizes[step]} sums of the type int64 and of at most 2^52 from the workload")
+        trim_heap()
+        return np.require(sums, requirements="CW")
 
     def build_initial_shared(self) -> Arrays:
         """The initial model before calibration, without its personal parts."""

@@ -209,7 +209,10 @@ class BaseTask(ABC, Generic[S, M]):
     def compute_sums(
         self, model: M, step: int, partition: int, partitions: int, report: Callable[[int, int], None]
     ) -> NDArray[np.int64]:
-        """A step's sums over a partition, at most 2^52 in magnitude. `report` takes the work done and the total."""
+        """A step's sums over a partition, at most 2^52 in magnitude. `report` takes the work done and the total.
+
+        The model is that of `build_model`, with the constants that earlier steps have set.
+        """
         raise NotImplementedError
 
     def apply_totals(self, model: M, step: int, totals: NDArray[np.int64]) -> None:

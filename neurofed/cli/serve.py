@@ -167,7 +167,9 @@ def worker() -> None:
     default="classes",
     show_default=True,
     help="What the aggregator learns about private data. name: only NAME; size: also the number of examples; classes: "
-    "also the names of the classes; counts: also the confusion matrix of the held-out examples.",
+    "also the names of the classes; counts: also the confusion matrix of the held-out examples. "
+    "With any choice, a pretrained backbone's first round sends masked sums, of which only the total of three or more "
+    "workers is revealed.",
 )
 @give_up_option
 @click.option("--device-sharers", type=numbers.WORKERS, default=1, hidden=True)

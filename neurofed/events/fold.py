@@ -11,7 +11,7 @@ from typing import Any, Final
 from neurofed.best import forget_best_rounds, record_best_round
 from neurofed.events.summary import is_over, one_line
 from neurofed.standing import format_wait_condition
-from neurofed.transport.record_names import IN_USE
+from neurofed.transport.record_names import IN_USE, SUMS_QUERY
 from neurofed.v1 import control_pb2, monitor_pb2
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerRound, WorkerView
 
@@ -134,11 +134,13 @@ def _on_round_started(snapshot: Snapshot, event: monitor_pb2.RoundStarted) -> No
 
 
 def _on_task_sent(snapshot: Snapshot, event: monitor_pb2.TaskSent) -> None:
+    if not event.round and event.kind.startswith("query"):
+        snapshot.sums_round.SetInParent()
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
     if worker_round is None:
         return
     worker_round.bytes_down += event.bytes_down
-    if event.kind.startswith("train"):
+    if event.kind.startswith("train") or event.kind == SUMS_QUERY:
         worker_round.state = monitor_pb2.WORKER_STATE_RECEIVING
         worker_round.step = 0
         for field in ("reason", "began_unix_s", "began_step", "moved_unix_s"):
@@ -358,6 +360,8 @@ def _get_or_add_worker(snapshot: Snapshot, name: str) -> WorkerView:
 
 
 def _find_round(snapshot: Snapshot, round_number: int) -> RoundView | None:
+    if not round_number:
+        return snapshot.sums_round if snapshot.HasField("sums_round") else None
     # Almost always the newest round.
     return next((view for view in reversed(snapshot.rounds) if view.round == round_number), None)
 

@@ -60,6 +60,8 @@ PROVENANCE: Final[Mapping[str, str]] = {
 }
 """Source of each figure: measured on the host, counted by the emulator, or modelled from the counts."""
 
+_BYTES: Final = ("bytes_up", "bytes_down")
+
 EMULATED_RULE: Final = (
     "chip time of a worker: the time of its chip plus the time of its transfers on the board's link; of a round: "
     "the time of its slowest worker; of the run: the sum of its rounds"
@@ -81,6 +83,8 @@ def report_data(snapshot: Snapshot) -> JsonObject:
         Data for JSON. An unknown number is None, never 0.
     """
     rounds, initial = [round_data(view) for view in snapshot.rounds], _scores_to_dict(snapshot.initial_metrics)
+    if summing := snapshot.sums_round.workers:
+        initial |= {name: sum(getattr(worker, name) for worker in summing) for name in _BYTES}
     quality = assess_model(snapshot)
     return {
         **_describe_run(snapshot),
@@ -185,7 +189,7 @@ def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject]) -> JsonO
     """The figures of a run: its newest measurements, and its costs so far. All that show a run take them from here.
 
     Args:
-        initial: the scores of the initial model.
+        initial: the scores of the initial model, and the bytes of the round of sums that has set it.
         rounds: the rounds, as from `round_data`.
 
     Returns:
@@ -196,6 +200,7 @@ def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject]) -> JsonO
     newest = finished[-1] if finished else {"round": 0, "train_loss": None, **initial}
     traced = next((row for row in reversed(rounds) if row["spike_rates"] or row["spike_rate"] is not None), None)
     totals = _compute_totals(rounds, together=sum)
+    totals |= {name: totals[name] + initial.get(name, 0) for name in _BYTES}
     return {
         "rounds": len(finished),
         **{name: newest[name] for name in ("round", "accuracy", "loss", "metrics", "train_loss")},

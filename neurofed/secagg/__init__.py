@@ -19,6 +19,6 @@ secrets of the same worker.
     messages   the messages, as values and as bytes
     fixed      models as vectors of integers
 
-The two sides are `worker.secagg` and `server.privacy.secagg`. `worker.secagg_app` and `server.rounds.secagg_strategy`
+The two sides are `worker.secagg` and `server.privacy.secagg`. `worker.secagg_app` and `server.rounds.secagg_session`
 connect them by Flower's messages. `docs/explanation/privacy.md` describes the protection and its limits.
 """

@@ -20,6 +20,10 @@ KEY_SHARES = "secagg_key_shares"
 """Shares of masking keys. `SHARES` has the shares of seeds."""
 MASKED = "masked"
 """Name of the vector in a masked update, and of its record."""
+RESTARTED = "secure aggregation: this worker has no keys for the round, because it restarted"
+"""The error of a worker that can take part in the next session."""
+MIN_WORKERS = 3
+"""With two workers, each could compute the other's vector from the sum."""
 
 DIGEST_BYTES = 32
 KEYS_BYTES = 2 * PUBLIC_KEY_BYTES + DIGEST_BYTES

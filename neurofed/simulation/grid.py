@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Iterator
 
-from flwr.app import Message, MetricRecord, RecordDict
+from flwr.app import Message, MessageType, MetricRecord, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
 
 from neurofed import flower, metrics
@@ -17,7 +17,7 @@ from neurofed.errors import ConfigError, NotEnoughWorkersError
 from neurofed.simulation.clock import ClockStore, SimulatedClock
 from neurofed.simulation.pool import ClientTask, TaskExecutor
 from neurofed.simulation.population import Client, Population
-from neurofed.transport.record_names import EVALUATE, METRICS
+from neurofed.transport.record_names import METRICS
 from server.rounds.grid import BaseGrid, read_round
 
 
@@ -66,8 +66,8 @@ class SimulatedGrid(BaseGrid):
     def send_and_receive(self, messages: Iterable[Message], *, timeout: float | None = None) -> Iterable[Message]:
         """Simulate the clients. Iterate over the result to get their replies."""
         messages = list(messages)
-        scores = all(message.metadata.message_type == EVALUATE for message in messages)
-        return self._evaluate(messages) if scores else self._train(messages)
+        trains = any(message.metadata.message_type == MessageType.TRAIN for message in messages)
+        return self._train(messages) if trains else self._answer_at_once(messages)
 
     # -- time
 
@@ -99,11 +99,11 @@ class SimulatedGrid(BaseGrid):
                 "change `online` or the trace in the population file"
             )
 
-    def _evaluate(self, messages: list[Message]) -> Iterator[Message]:
-        """Scores of a model. They take no simulated time. Clients that have dropped out of the round give none."""
+    def _answer_at_once(self, messages: list[Message]) -> Iterator[Message]:
+        """Scores and sums. They take no simulated time. Clients that have dropped out of the round give none."""
         requests = {message.metadata.dst_node_id: message for message in messages}
         tasks = [
-            ClientTask(client, message.content, EVALUATE, read_round(message))
+            ClientTask(client, message.content, message.metadata.message_type, read_round(message))
             for node_id, message in requests.items()
             if not self._population.drops_out(client := self._clients[node_id], read_round(message))
         ]

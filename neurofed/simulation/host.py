@@ -33,6 +33,8 @@ class ClientHost:
 
     def __init__(self, folder: Path, check: Callable[[], None] = lambda: None, data: LocalData | None = None) -> None:
         self._folder, self._data, self._app = folder, data, build_app(lambda _done, _steps, _metrics: check())
+        self._states: dict[int, RecordDict] = {}
+        """The secrets of secure aggregation, by client."""
         frozen_store.search_in(folder)  # all clients read the run's frozen files
 
     def do(self, client: Client, records: RecordDict, kind: str, round_number: int) -> RecordDict:
@@ -55,6 +57,7 @@ class ClientHost:
         }
         if self._data:
             node_config[f"{FOLDER_PREFIX}{self._data.name}"] = str(self._data.folder / client.name)
+        state = self._states.setdefault(client.node_id, RecordDict())
         flower.set_identity(LOCAL_RUN_NUMBER, client.node_id)
         try:
             message = flower.task_message(
@@ -65,7 +68,7 @@ class ClientHost:
                 kind=kind,
                 group=str(round_number),
             )
-            return self._app(message, Context(LOCAL_RUN_NUMBER, client.node_id, node_config, RecordDict(), {})).content
+            return self._app(message, Context(LOCAL_RUN_NUMBER, client.node_id, node_config, state, {})).content
         finally:
             flower.set_identity(LOCAL_RUN_NUMBER, flower.SERVER_NODE_ID)
 

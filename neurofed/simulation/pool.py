@@ -18,7 +18,7 @@ from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import Protocol
 
-from flwr.app import RecordDict
+from flwr.app import MessageType, RecordDict
 
 from neurofed import flower
 from neurofed.errors import NeuroFedError, RunFailedError, StoppedError
@@ -121,17 +121,27 @@ class ProcessExecutor:
 
     def run_tasks(self, jobs: Iterable[ClientTask]) -> Iterator[TaskResult]:
         """Do tasks; each process has one at a time."""
-        waiting, running = iter(jobs), dict[Connection, ClientTask]()
+        waiting, running = self._divide_tasks(list(jobs)), dict[Connection, ClientTask]()
         for connection in self._sent_digests:
-            self._send(connection, waiting, running)
+            self._send(connection, waiting[connection], running)
         while running:
             for ready in wait(list(running)):
                 assert isinstance(ready, Connection)
                 job = running.pop(ready)
                 result = fleet_pb2.Result.FromString(_receive_bytes(ready))
                 blob = _receive_bytes(ready) if result.HasField("content") else b""
-                self._send(ready, waiting, running)  # so the process is busy while this one aggregates
+                self._send(ready, waiting[ready], running)  # so the process is busy while this one aggregates
                 yield job, result.error.reason or flower.content_to_records(result.content, blob)
+
+    def _divide_tasks(self, jobs: list[ClientTask]) -> dict[Connection, Iterator[ClientTask]]:
+        """Any free process takes the next task. But a client's queries all go to the one that has its secrets."""
+        if not any(job.kind.startswith(MessageType.QUERY) for job in jobs):
+            return dict.fromkeys(self._sent_digests, iter(jobs))
+        count = len(self._sent_digests)
+        return {
+            connection: iter([job for job in jobs if job.client.index % count == index])
+            for index, connection in enumerate(self._sent_digests)
+        }
 
     def _send(
         self, connection: Connection, waiting: Iterator[ClientTask], running: dict[Connection, ClientTask]

@@ -1934,6 +1934,7 @@ class Snapshot(_message.Message):
     BASELINE_SCORES_FIELD_NUMBER: _builtins.int
     FROZEN_FILES_FIELD_NUMBER: _builtins.int
     FROZEN_BYTES_DOWN_FIELD_NUMBER: _builtins.int
+    SUMS_ROUND_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     version: _builtins.str
@@ -2040,6 +2041,10 @@ class Snapshot(_message.Message):
     def frozen_files(self) -> _containers.RepeatedCompositeFieldContainer[Global___FrozenFilePinned]:
         """frozen_files are the frozen files that the workload's settings name."""
 
+    @_builtins.property
+    def sums_round(self) -> Global___RoundView:
+        """sums_round has the workers of round 0, if the run has a round of sums. Its bytes include interrupted attempts."""
+
     def __init__(
         self,
         *,
@@ -2079,10 +2084,11 @@ class Snapshot(_message.Message):
         baseline_scores: _abc.Iterable[Global___BaselineEvaluated] | None = ...,
         frozen_files: _abc.Iterable[Global___FrozenFilePinned] | None = ...,
         frozen_bytes_down: _builtins.int = ...,
+        sums_round: Global___RoundView | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["baselines", b"baselines", "burst", b"burst", "data", b"data", "samples", b"samples", "spec", b"spec"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["baselines", b"baselines", "burst", b"burst", "data", b"data", "samples", b"samples", "spec", b"spec", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "classes", b"classes", "commit", b"commit", "confusion", b"confusion", "confusion_round", b"confusion_round", "data", b"data", "exit_code", b"exit_code", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "initial_metrics", b"initial_metrics", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "reason", b"reason", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "classes", b"classes", "commit", b"commit", "confusion", b"confusion", "confusion_round", b"confusion_round", "data", b"data", "exit_code", b"exit_code", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "initial_metrics", b"initial_metrics", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "reason", b"reason", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums_round", b"sums_round", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -20,15 +20,12 @@ from neurofed.errors import ConfigError, UpdateError
 from neurofed.secagg import keys as crypto
 from neurofed.secagg import messages
 from neurofed.secagg.keystream import Keystream, Words
-from neurofed.secagg.messages import Keys, Shares, Table
+from neurofed.secagg.messages import MIN_WORKERS, Keys, Shares, Table
 from neurofed.secagg.shamir import ShareCombiner, parse_share
 from neurofed.transport.tensors import select_float_tensors, value_limit
 from server.aggregation.base import MAX_EXAMPLES, Array, Model
 from server.aggregation.exact import FRACTION_BITS
 from server.rounds.collection import create_quorum_error
-
-MIN_WORKERS = 3
-"""With two workers, each could compute the other's update from the sum."""
 
 
 def compute_threshold(workers: int, wanted: int = 0) -> int:

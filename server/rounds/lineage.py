@@ -32,18 +32,21 @@ class Lineage:
         random_head: whether the initial model is trained, but its last layer is not.
         inherited_privacy: what the runs before this one have spent.
         noise: this run's noise multiplier; 0 without differential privacy.
+        summed: whether a round of sums has set this run's initial model.
     """
 
     classes: tuple[str, ...] = ()
     random_head: bool = False
     inherited_privacy: PrivacySpent = field(default_factory=dict)
     noise: float = 0.0
+    summed: bool = False
 
     @classmethod
     def read(cls, run: RunSpec, checkpoint: Checkpoint) -> Lineage:
         """The lineage in a checkpoint. Checkpoints of 0.2.0 and earlier have none, so it comes from the run."""
         if stored := checkpoint.state.get(_STATE_KEY):
-            return cls(tuple(stored["classes"]), stored["random_head"], stored["inherited_privacy"], stored["noise"])
+            origin = tuple(stored["classes"]), stored["random_head"], stored["inherited_privacy"]
+            return cls(*origin, stored["noise"], stored.get("summed", False))
         noise = 0.0
         with contextlib.suppress(ConfigError):  # without the extra `privacy`, the noise is not known
             protection = resolve_protection(run, run.rounds)
@@ -76,7 +79,7 @@ class Lineage:
     def privacy_spent(self, run: RunSpec, checkpoint: Checkpoint) -> PrivacySpent:
         """What this run has spent until a checkpoint, with the runs before it."""
         before = self.inherited_privacy.get(get_data_key(run), 0.0)
-        if not checkpoint.round_number:
+        if not checkpoint.round_number and not self.summed:
             return self.inherited_privacy
         spent = (
             before + int(checkpoint.memory[ROUNDS_KEY]) / self.noise**2 if before is not None and self.noise else None

@@ -42,7 +42,9 @@ from server.rounds.samples import publish_samples
 from server.rounds.secagg_strategy import SecAggStrategy
 from server.rounds.selection import WorkerSelector, find_selection
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
+from server.rounds.sums import run_round_of_sums
 from workloads import device, registry
+from workloads.constants import omit_tensors, store_constants
 from workloads.late_layers import find_frozen_names
 from workloads.parameters import loaded_state, release, state_arrays
 from workloads.personal import personal_names
@@ -133,25 +135,37 @@ def _create_loop(
     is_new = start is None
     start = start or _create_first_checkpoint(run, task, network, rounds, services)
     lineage = Lineage.read(run, start)
-    personal = {name: start.model[name] for name in sorted(personal_names(task, network))}
-    shared = {name: array for name, array in start.model.items() if name not in personal}
+    personal, constant = personal_names(task, network), _find_constant_names(task, network)
+    shared = omit_tensors(start.model, personal | constant)
     frozen = find_frozen_names(network, run.late_layers).intersection(shared)
     strategy = _create_strategy(grid, run, task, _create_policy(run, task, services, frozen), rounds, lineage, services)
+    config = {**lineage.task_config(run, services.begun_unix_s), "num-server-rounds": rounds}
+    folder = services.checkpoints.folder.parent
+    services.emit(_create_started_event(grid, shared, start.round_number + 1, task, unknown_classes))
+    if is_new and task.sum_sizes(network) and not run.initial:
+        if run_round_of_sums(run, task, network, strategy.create_pool(grid), config, folder):
+            lineage = replace(lineage, summed=True)
+            start = Checkpoint(0, {**start.model, **omit_tensors(state_arrays(network), personal)}, lineage.state)
+            shared = omit_tensors(start.model, personal | constant)
+        else:  # the workers keep their partitions
+            start = replace(start, state={**strategy.state, **start.state})
+    unsent = omit_tensors(start.model, shared)
+    config |= store_constants(folder, {name: unsent[name] for name in constant})
 
     def save(checkpoint: Checkpoint) -> None:
-        whole = replace(checkpoint, model={**checkpoint.model, **personal}, state={**checkpoint.state, **lineage.state})
+        whole = replace(checkpoint, model={**checkpoint.model, **unsent}, state={**checkpoint.state, **lineage.state})
         _save_checkpoint(whole, run, services)
 
     def test(model: GlobalModel) -> Scores:
-        with loaded_state(network, {**flower.to_numpy(model.arrays), **personal}):
+        with loaded_state(network, {**flower.to_numpy(model.arrays), **unsent}):
             scores = task.score(network)
             if scores.scores:
                 scores[metrics.BALANCED_ACCURACY] = scores.scores.balanced_accuracy
             if model.round_number:
-                publish_samples(task, network, model.round_number, services.checkpoints.folder.parent, services.emit)
+                publish_samples(task, network, model.round_number, folder, services.emit)
         return scores
 
-    if is_new and run.initial:  # stored, so that a restart does not need the other run
+    if is_new and (run.initial or lineage.summed):  # stored, so that a restart needs neither the other run nor sums
         strategy.start_from(shared)
         start = replace(start, state={**strategy.state, **start.state}, memory=strategy.arrays)
         services.checkpoints.save(start)
@@ -159,10 +173,8 @@ def _create_loop(
     device.place(network)
     has_test_data = services.test_folder or not run.data
     evaluator = Evaluator(test if has_test_data else None, services.emit, services.evaluation_thread)
-    config = {**lineage.task_config(run, services.begun_unix_s), "num-server-rounds": rounds}
     loop = RoundLoop(run, config, strategy, grid, evaluator, LoopHooks(services.emit, save, services.between_rounds))
     loop.start_at(replace(start, model=shared), services.evaluated_round)
-    services.emit(_create_started_event(grid, shared, start.round_number + 1, task, unknown_classes))
     return loop
 
 
@@ -180,6 +192,8 @@ def _create_first_checkpoint(
         lineage = Lineage(task.classes, random_head, initial.privacy_spent)
         state = {"inherited": initial.typical_distance}
         notes.append(note)
+        if task.sum_sizes(network):
+            notes.append("--initial has no round of sums: what is unknown to its model stays so, new classes included")
     if isinstance(protection := resolve_protection(run, rounds, lineage.inherited_cost(run)), DPSettings):
         lineage = replace(lineage, noise=protection.noise)
         notes.extend(lineage.describe_privacy(run))
@@ -233,10 +247,14 @@ def _create_selector(run: RunSpec, task: AnyTask, worker_examples: Mapping[str, 
 
 
 def _build_initial_parameters(task: AnyTask) -> Model:
-    """The network's initial parameters, before calibration and without personal parts."""
-    model = task.build_model()
-    personal = personal_names(task, model)
-    return {name: array for name, array in state_arrays(model).items() if name not in personal}
+    """The network's initial parameters, before calibration, and without personal parts and constants."""
+    network = task.build_model()
+    return omit_tensors(state_arrays(network), personal_names(task, network) | _find_constant_names(task, network))
+
+
+def _find_constant_names(task: AnyTask, network: SpikingNetwork) -> frozenset[str]:
+    """The tensors that workers get once, and not in each round."""
+    return frozenset(task.constant_names(network)) - personal_names(task, network)
 
 
 def _save_checkpoint(checkpoint: Checkpoint, run: RunSpec, services: AppServices) -> None:

@@ -29,6 +29,7 @@ from server.rounds.collection import RoundInputs, RoundResult, UpdateCollector
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.rounds.model_exchange import ModelExchange
 from server.rounds.scheduling import FixedPartitions, GrowingPartitions
+from server.rounds.secagg_session import WorkerPool
 from server.rounds.selection import WorkerSelector
 
 
@@ -145,6 +146,10 @@ class RuleStrategy(Strategy):
     def start_from(self, model: Model) -> None:
         """Begin with a trained model, which the workers cannot compute themselves."""
         self._exchange.start_from(model)
+
+    def create_pool(self, grid: Grid) -> WorkerPool:
+        """The workers, for a secure sum."""
+        return WorkerPool(grid, self._assigner, self._quarantine, self._emit, self._policy.timeout_s)
 
     # -- training
 

@@ -59,13 +59,12 @@ class Workers:
     """A grid of ClientApps. Tasks end in a seeded order; with --buffer, the last worker is slow."""
 
     def __init__(self, run, folder, spy, emit):
-        shared = build_app()  # as in a simulation; but the secrets of secure aggregation are in an app's memory
-        self.apps = {2 + n: build_app() if run.privacy == "secure-aggregation" else shared for n in range(run.workers)}
+        self.app, self.states = build_app(), {2 + n: RecordDict() for n in range(run.workers)}  # as in a simulation
         self.folder, self.spy, self.order = folder, spy, random.Random(run.seed)
         self.open, self.replies, self.emit = {}, [], emit
 
     def get_nodes(self):
-        return [NodeInfo(node_id=node, name=f"worker-{node - 2}") for node in self.apps]
+        return [NodeInfo(node_id=node, name=f"worker-{node - 2}") for node in self.states]
 
     def push_messages(self, messages):
         tasks = {f"{m.metadata.group_id}/{m.metadata.dst_node_id}": m for m in messages}
@@ -98,7 +97,7 @@ class Workers:
             task = flower.task_message(
                 over_the_wire(message.content), task_id=kind, run_number=1, node_id=node, kind=kind, group=group
             )
-            records = over_the_wire(self.apps[node](task, Context(1, node, place, RecordDict(), {})).content)
+            records = over_the_wire(self.app(task, Context(1, node, place, self.states[node], {})).content)
         finally:
             flower.set_identity(1, flower.SERVER_NODE_ID)
         config, size = dict(message.content["config"]), flower.size_bytes(records)

@@ -108,7 +108,7 @@ def render_live_table(snapshot: Snapshot) -> RenderableType:
     parts += [render_curve(snapshot, name) for name in (headline(snapshot), metrics.LOSS)]
     parts += filter(None, [render_score_line(snapshot), render_warning_titles(snapshot)])
     parts += [_make_clipped_text(line, "") for line in format_standing_run(snapshot)]
-    if snapshot.rounds:
+    if snapshot.rounds or snapshot.sums_round.workers:
         parts.append(_render_round_table(snapshot))
     elif snapshot.workers:
         parts.append(_render_fleet_table(snapshot.workers))
@@ -229,7 +229,7 @@ def _render_progress(snapshot: Snapshot) -> RenderableType:
 
 
 def _render_round_table(snapshot: Snapshot) -> RenderableType:
-    view, own = snapshot.rounds[-1], snapshot.HasField("data")
+    view, own = snapshot.rounds[-1] if snapshot.rounds else snapshot.sums_round, snapshot.HasField("data")
     name = headline(snapshot)
     scores = get_worker_scores(snapshot, name)
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=0)

@@ -120,7 +120,8 @@ class MonitoredRun:
         """The cost so far of the run, or of one worker."""
         known = self._costs.get(worker, RunningCost())
         total = RunningCost(known.bytes_up, known.bytes_down, known.energy_j)
-        for worker_round in self.snapshot.rounds[-1].workers if self.snapshot.rounds else ():
+        newest = self.snapshot.rounds[-1].workers if self.snapshot.rounds else ()
+        for worker_round in (*self.snapshot.sums_round.workers, *newest):
             if worker in ("", worker_round.name):
                 total.add(RunningCost.of(worker_round))
         return total

@@ -24,12 +24,14 @@ from neurofed.transport.tensors import select_prefixed
 from server.own_data import load_test_data
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.rounds.initial import load_initial, transfer_weights
+from server.rounds.lineage import Lineage
 from server.rounds.versions import load_version
 from worker.continual.replay import ReplayMemory
 from worker.disclosure import disclose_scores
 from worker.state import StateStore
 from worker.trainer import Arrays, LocalOptions, Trainer
 from workloads import device
+from workloads.constants import omit_tensors
 from workloads.data.private.pooled import PooledData
 from workloads.own_data import DecodeCache, OwnData, list_examples
 from workloads.parameters import load_state, state_arrays
@@ -104,7 +106,7 @@ class BaselineTrainer:
             report(Progress(FEDERATED, rounds, 0, [(rounds, self._score_federated())]))
             return
         path = self._folder / BASELINES_FOLDER / f"{baseline.name}.safetensors"
-        state = _State.load(path) or _State(self._initial_model)
+        state = _State.load(path) or _State(self._create_first_model(baseline))
         interval, done, reported_s = math.ceil(rounds / MAX_EVALUATIONS), sum(baseline.steps[: state.round]), 0.0
 
         def on_step(step: int, _steps: int, _metrics: Mapping[str, float]) -> None:
@@ -133,8 +135,7 @@ class BaselineTrainer:
         self, baseline: Baseline, state: _State, steps: int, on_step: Callable[[int, int, Mapping[str, float]], None]
     ) -> None:
         run, replay = self._run, None
-        if self._data:
-            self._task.use_own_data(self._pooled if baseline.name == POOLED else self._workers[baseline.name])
+        self._use_data_of(baseline)
         if run.replay:
             key = run.seed, baseline.partition, state.round
             replay = ReplayMemory(run.replay, state.replay, key, replays=state.round > run.warm_up)
@@ -144,9 +145,28 @@ class BaselineTrainer:
         )
         state.model, state.personal, state.replay = result.arrays, result.personal, replay.arrays if replay else {}
 
+    def _use_data_of(self, baseline: Baseline) -> None:
+        if self._data:
+            self._task.use_own_data(self._pooled if baseline.name == POOLED else self._workers[baseline.name])
+
+    def _create_first_model(self, baseline: Baseline) -> Arrays:
+        """If the run had a round of sums, a baseline starts from the sums of its own examples."""
+        checkpoint = load_version(self._folder)
+        if checkpoint is None or not Lineage.read(self._run, checkpoint).summed:
+            return self._initial_model
+        task, network, constants = self._task, self._task.build_model(), Arrays()
+        task.calibrate(network)
+        self._use_data_of(baseline)
+        for step in range(len(task.sum_sizes(network))):
+            sums = self._trainer.compute_sums(constants, step, baseline.partition, baseline.partitions, lambda *_: None)
+            task.apply_totals(network, step, sums)
+            model = state_arrays(network)
+            constants = {name: model[name] for name in task.constant_names(network)}
+        return omit_tensors(state_arrays(network), self._trainer.initial_personal)
+
     @functools.cached_property
     def _initial_model(self) -> Arrays:
-        """The model with which the run began, without its personal parts."""
+        """The model with which the run began, before any sums and without its personal parts."""
         task, network = self._task, self._task.build_model()
         task.calibrate(network)
         model = state_arrays(network)
@@ -159,7 +179,7 @@ class BaselineTrainer:
                     "now: go back to those with `neurofed models --use`, or start a new run"
                 )
             model = dict(transferred.model)
-        return {name: array for name, array in model.items() if name not in self._trainer.initial_personal}
+        return omit_tensors(model, self._trainer.initial_personal)
 
     # -- data
 

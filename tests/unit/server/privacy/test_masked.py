@@ -17,7 +17,7 @@ from server.fleet.quarantine import Quarantine
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.secagg_strategy import SecAggStrategy
 from server.rounds.strategy import RoundPolicy
-from worker.secagg_app import SecAggClient
+from worker.secagg_app import add_secagg_queries, mask_update
 
 STEP = {number: 0.1 * number for number in range(1, 6)}
 EXAMPLES = {number: 10 + number for number in STEP}
@@ -30,15 +30,15 @@ def local_model(arrays, number):
 
 def client(number):
     app = ClientApp()
-    masking = SecAggClient(app)
+    add_secagg_queries(app)
 
     @app.train()
-    def train(message, _context):
+    def train(message, context):
         ((_, arrays),) = flower.array_records(message.content).items()
         ((_, config),) = flower.config_records(message.content).items()
         numbers = {metrics.LOSS: float(number), metrics.STEPS: 2, metrics.CHIP_S: 2.0 * number}
         model = local_model(flower.to_numpy(arrays), number)
-        return Message(RecordDict(masking.mask_update(config, model, EXAMPLES[number], numbers)), reply_to=message)
+        return Message(RecordDict(mask_update(context, config, model, EXAMPLES[number], numbers)), reply_to=message)
 
     return app
 
@@ -122,7 +122,7 @@ def test_a_worker_that_was_started_again_has_vanished():
     grid = workers()
 
     def restart(records):
-        grid.apps[3] = client(3)
+        grid.states[3].clear()
         return records
 
     grid.changes[LETTERS, 3] = restart

@@ -1,0 +1,213 @@
+"""Round 0, the round of sums: the totals of the workers' statistics set the initial model (`BaseTask.sum_sizes`).
+
+One worker's sums reveal more than an update, so they are always masked, whatever the run's `--privacy`. They bypass
+the aggregation rule, the codec and the selection of workers.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import numpy as np
+from flwr.app import ConfigRecord, Message, RecordDict
+
+from neurofed import flower
+from neurofed.compatibility import find_sums_obstacle
+from neurofed.errors import NotEnoughWorkersError, UpdateError
+from neurofed.secagg import messages
+from neurofed.secagg.messages import MIN_WORKERS
+from neurofed.transport.record_names import CONFIG, MODEL_BYTES, SUMS, SUMS_QUERY, SUMS_SIZE, SUMS_STEP
+from neurofed.transport.tensors import Array
+from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import RunNoted
+from server.aggregation import tree
+from server.privacy import SecAggSettings, resolve_protection
+from server.privacy.secagg import compute_threshold
+from server.rounds.grid import FleetGrid
+from server.rounds.secagg_session import SecAggSession, WorkerPool, read_vector
+from workloads.constants import store_constants
+from workloads.parameters import state_arrays
+
+if TYPE_CHECKING:
+    from neuro_engine.network import SpikingNetwork
+    from workloads.task import AnyTask
+
+MAX_GROUP: Final = 20
+"""The most workers in one secure sum. A worker computes a mask for each other one, so more workers form groups."""
+_ROUND: Final = 0
+_MAX_NAMES: Final = 4
+
+
+class _Member(NamedTuple):
+    """A worker that takes part."""
+
+    name: str
+    partition: int
+
+
+class SumsCollector:
+    """Collects the totals of the steps, one after the other. A step asks the workers that were in the previous one.
+
+    Args:
+        pool: the workers.
+        threshold: that of the run's secure aggregation; 0 if it has none.
+        position: the number of this relay, from 0, and how many relays there are.
+
+    Attributes:
+        invited: the names of the workers that were asked in the first step.
+    """
+
+    def __init__(self, pool: WorkerPool, threshold: int = 0, position: tuple[int, int] = (0, 1)) -> None:
+        self._pool, self._threshold = pool, threshold
+        nodes, partitions = pool.assigner.assign_partitions(pool.grid)
+        off_duty = pool.grid.list_off_duty() if isinstance(pool.grid, FleetGrid) else ()
+        (relay, relays), count = position, pool.assigner.partitions.count
+        self._partitions = relays * count
+        self._members = {
+            nodes[name]: _Member(name, partition + relay * count)
+            for name, partition in partitions.items()
+            if name not in off_duty
+        }
+        self.invited = self.contributors
+        self._failures: list[str] = []
+
+    @property
+    def contributors(self) -> list[str]:
+        """The names of the workers that are in all totals so far."""
+        return [member.name for member in self._members.values()]
+
+    def collect_masked(self, config: Mapping[str, Any]) -> Array:
+        """The totals of the step that `config` names, by secure aggregation.
+
+        Raises:
+            NotEnoughWorkersError: if too few workers are left.
+            UpdateError: if a worker has sent wrong shares.
+        """
+        if len(self._members) < MIN_WORKERS:
+            raise NotEnoughWorkersError(
+                f"its secure aggregation needs at least {MIN_WORKERS} workers, but there are {len(self._members)}"
+            )
+        sessions = self._add_masked(config)
+        if any(messages.RESTARTED in failure for failure in self._failures):
+            sessions = self._add_masked(config)  # nothing is unmasked yet, so a second attempt reveals nothing
+        totals, summed = np.zeros(config[SUMS_SIZE], np.int64), []
+        for session in sessions:
+            try:
+                arrived = session.finish_vectors()
+                totals += session.unmask(arrived).view(np.int64)
+                summed += arrived
+            except NotEnoughWorkersError:
+                if len(sessions) == 1:
+                    raise
+        self._keep_members(summed)
+        return totals
+
+    def _add_masked(self, config: Mapping[str, Any]) -> list[SecAggSession]:
+        """Exchange the keys of each group, and then let all workers compute their sums at the same time."""
+        nodes, self._failures = list(self._members), []
+        count = 1 if self._threshold else math.ceil(len(nodes) / MAX_GROUP)
+        sessions, by_node, entries = [], dict[int, SecAggSession](), dict[int, dict[str, bytes]]()
+        for group in (nodes[first::count] for first in range(count)):
+            threshold = max(MIN_WORKERS, self._threshold or compute_threshold(len(group)))
+            session = SecAggSession(self._pool, _ROUND, threshold, config[SUMS_SIZE], self._failures)
+            with contextlib.suppress(NotEnoughWorkersError):  # `_keep_members` decides whether enough are left
+                entries |= session.exchange_keys(group)
+                by_node |= dict.fromkeys(group, session)
+                sessions.append(session)
+        for reply in self._send(config, entries):
+            if reply.metadata.src_node_id in by_node:
+                by_node[reply.metadata.src_node_id].add(reply)
+        return sessions
+
+    def collect_from_relays(self, config: Mapping[str, Any]) -> Array:
+        """The totals of a step in a tree. Each relay sends the result of a secure sum among its own workers.
+
+        Raises:
+            NotEnoughWorkersError: if too few relays have one.
+        """
+        totals, summed, self._failures = np.zeros(config[SUMS_SIZE], np.int64), [], []
+
+        def add(node_id: int, records: RecordDict) -> None:
+            vector = read_vector(records, SUMS)
+            if (vector.dtype, vector.shape) != (totals.dtype, totals.shape):
+                raise UpdateError(f"expected {totals.size} sums of 64 bits, got {vector.dtype} {vector.shape}")
+            np.add(totals, vector, out=totals)
+            summed.append(node_id)
+
+        for reply in self._send(config, {node_id: {} for node_id in self._members}):
+            self._pool.accept(_ROUND, reply, add, self._failures)
+        self._keep_members(summed)
+        return totals
+
+    def _send(self, config: Mapping[str, Any], entries: Mapping[int, Mapping[str, bytes]]) -> Iterable[Message]:
+        """Send the task to these nodes. It uses the files of round 1; `MODEL_BYTES` allows a reply of its size."""
+        common = {**config, "server-round": 1, "num-partitions": self._partitions, MODEL_BYTES: 8 * config[SUMS_SIZE]}
+        tasks = [
+            Message(
+                RecordDict({CONFIG: ConfigRecord({**common, **own, "partition-id": self._members[node].partition})}),
+                node,
+                SUMS_QUERY,
+                group_id=str(_ROUND),
+                ttl=self._pool.assigner.ttl_s,
+            )
+            for node, own in entries.items()
+        ]
+        return self._pool.grid.send_and_receive(tasks, timeout=self._pool.timeout_s) if tasks else ()
+
+    def _keep_members(self, summed: list[int]) -> None:
+        if len(summed) <= len(self.invited) // 2:
+            reason = f": {self._failures[0]}" if self._failures else ""
+            raise NotEnoughWorkersError(f"only {len(summed)} of {len(self.invited)} workers are in the sum{reason}")
+        self._members = {node_id: self._members[node_id] for node_id in sorted(summed)}
+
+
+def run_round_of_sums(
+    run: RunSpec, task: AnyTask, network: SpikingNetwork, pool: WorkerPool, config: Mapping[str, Any], folder: Path
+) -> bool:
+    """Set the network from the workers' totals. The run's notes say what has happened.
+
+    Args:
+        run: the options of the run.
+        task: has the steps.
+        network: the calibrated network.
+        pool: the workers.
+        config: the configuration that each task carries.
+        folder: the folder of the run.
+
+    Returns:
+        Whether the round was possible. If not, the network may have been changed in part.
+    """
+    if not (obstacle := find_sums_obstacle(run)):
+        protection = resolve_protection(run, run.rounds)
+        collector = SumsCollector(pool, protection.threshold if isinstance(protection, SecAggSettings) else 0)
+        collect = collector.collect_from_relays if run.strategy == tree.TREE.name else collector.collect_masked
+        pool.emit(RunNoted(text="round 0: the workers add up statistics of their examples, by secure aggregation"))
+        try:
+            for step, size in enumerate(task.sum_sizes(network)):
+                # The tasks carry no model: workers build the initial one, and get what earlier steps have set
+                model, names = state_arrays(network), task.constant_names(network) if step else ()
+                constants = store_constants(folder, {name: model[name] for name in names})
+                task.apply_totals(network, step, collect({**config, **constants, SUMS_STEP: step, SUMS_SIZE: size}))
+        except (NotEnoughWorkersError, UpdateError) as error:
+            obstacle = str(error)
+        else:
+            pool.emit(RunNoted(text=_describe_totals(collector)))
+            return True
+    pool.emit(RunNoted(text=f"starts from random weights, without a round of sums: {obstacle}"))
+    return False
+
+
+def _describe_totals(collector: SumsCollector) -> str:
+    text = f"round 0: the totals of {len(collector.contributors)} workers have set the initial model"
+    if absent := sorted(set(collector.invited) - set(collector.contributors)):
+        text += f"; they lack {', '.join(absent[:_MAX_NAMES])}{', ...' * (len(absent) > _MAX_NAMES)}"
+    return text
+
+
+def create_totals_record(totals: Array) -> RecordDict:
+    """A relay's reply to `SumsCollector.collect_from_relays`."""
+    return RecordDict({SUMS: flower.to_record({SUMS: totals})})
