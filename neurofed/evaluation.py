@@ -11,6 +11,7 @@ from neurofed import metrics, units
 from neurofed.scores import Scores, ScoreWarning
 
 CIDER, PSNR = "cider", "psnr-db"
+_UNKNOWN_SHOWN: Final = 3
 _SCORE_NAMES: Final = {CIDER: ("CIDEr-D", "{:.3f}"), PSNR: ("PSNR", "{:.2f} dB")}
 
 
@@ -93,6 +94,8 @@ class FolderEvaluation:
         mistakes: the worst first. Of a classifier they are all wrong answers, otherwise all answers.
         left_out: the reason for each file or folder that was not scored, except those of the training split.
         warnings: reasons not to trust the model or the scores.
+        unknown: the scored files that are unlike the training data, the most unlike first. None if the model cannot
+            tell.
     """
 
     folder: Path
@@ -107,6 +110,7 @@ class FolderEvaluation:
     mistakes: Sequence[ScoredFile]
     left_out: Mapping[str, str]
     warnings: Sequence[ScoreWarning]
+    unknown: Sequence[str] | None = None
 
     @property
     def examples(self) -> int:
@@ -136,6 +140,13 @@ class FolderEvaluation:
         """Which model was scored, in words."""
         return f"run {self.run}, round {self.round_number}"
 
+    def describe_unknown(self) -> str:
+        """How many files are unlike the training data, in words. Empty if the model cannot tell."""
+        if self.unknown is None:
+            return ""
+        names = ", ".join(self.unknown[:_UNKNOWN_SHOWN]) + " and others" * (len(self.unknown) > _UNKNOWN_SHOWN)
+        return f"{len(self.unknown)} of {self.examples} files are unlike the training data{': ' * bool(names)}{names}"
+
     def to_json(self) -> dict[str, Any]:
         """What `neurofed evaluate --json` prints. A classifier also has the keys of `Scores.to_json`."""
         return {
@@ -152,6 +163,7 @@ class FolderEvaluation:
             "metrics": self.metrics,
             **(self.scores.to_json() if self.scores else {}),
             **({"method": self.comparison.method} if self.comparison else {}),
+            **({} if self.unknown is None else {"unknown": list(self.unknown)}),
             "warnings": [warning._asdict() for warning in self.warnings],
             "left_out": dict(self.left_out),
             "mistakes": [

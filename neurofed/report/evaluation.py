@@ -29,6 +29,7 @@ def render_evaluation(result: FolderEvaluation, draw: Callable[[ScoredFile], byt
         cards.append((both.baseline_title, both.format(both.baseline), "without a model", "measured"))
     model = result.describe_model() + f", {SELECTED}" * result.selected
     facts = [("model", model), ("workload", result.workload), ("folder", str(result.folder)), ("layout", result.layout)]
+    facts += [("unknown", unknown)] if (unknown := result.describe_unknown()) else []
     header = (
         f"<header><h1>Evaluation</h1>{render_facts(facts)}"
         f'<p class="soft">Scored {escape(result.scored)} {escape(both.method) if both else ""}</p>'

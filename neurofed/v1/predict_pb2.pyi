@@ -63,6 +63,7 @@ class PredictResponse(_message.Message):
     RUN_ID_FIELD_NUMBER: _builtins.int
     ROUND_FIELD_NUMBER: _builtins.int
     WARNING_FIELD_NUMBER: _builtins.int
+    UNKNOWN_SCORE_FIELD_NUMBER: _builtins.int
     caption: _builtins.str
     """caption describes a clip."""
     png: _builtins.bytes
@@ -79,6 +80,8 @@ class PredictResponse(_message.Message):
     """round is the round that made the model."""
     warning: _builtins.str
     """warning says why the answer should not be trusted; empty if there is no reason."""
+    unknown_score: _builtins.float
+    """unknown_score is above 1 if the file is unlike the training data. It is not set if the model cannot tell."""
     @_builtins.property
     def classes(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClassScore]:
         """classes are the best classes, the best first."""
@@ -95,12 +98,15 @@ class PredictResponse(_message.Message):
         run_id: _builtins.str = ...,
         round: _builtins.int = ...,
         warning: _builtins.str = ...,
+        unknown_score: _builtins.float | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_unknown_score", b"_unknown_score", "unknown_score", b"unknown_score"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["caption", b"caption", "chip", b"chip", "classes", b"classes", "energy_j", b"energy_j", "png", b"png", "round", b"round", "run_id", b"run_id", "time_s", b"time_s", "warning", b"warning"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unknown_score", b"_unknown_score", "caption", b"caption", "chip", b"chip", "classes", b"classes", "energy_j", b"energy_j", "png", b"png", "round", b"round", "run_id", b"run_id", "time_s", b"time_s", "unknown_score", b"unknown_score", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__unknown_score: _TypeAlias = _typing.Literal["unknown_score"]  # noqa: Y015
+    _WhichOneofArgType__unknown_score: _TypeAlias = _typing.Literal["_unknown_score", b"_unknown_score"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__unknown_score) -> _WhichOneofReturnType__unknown_score | None: ...
 
 Global___PredictResponse: _TypeAlias = PredictResponse  # noqa: Y015
 

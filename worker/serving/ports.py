@@ -45,6 +45,7 @@ class _PredictService(PredictServiceServicer):
             classes=[ClassScore(name=name, confidence=value) for name, value in prediction.scores[: request.top or 1]],
             caption=prediction.caption,
             warning=prediction.warning,
+            unknown_score=prediction.unknown_score,
             png=prediction.png,
             chip=used.predictor.chip.name,
             time_s=prediction.chip_s,

@@ -6,7 +6,7 @@ import base64
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, Final, Protocol, runtime_checkable
 
 if TYPE_CHECKING:
     import torch
@@ -14,6 +14,9 @@ if TYPE_CHECKING:
     from neuro_engine.network import SpikingNetwork
     from neurofed.evaluation import Comparison
     from workloads.prediction.scan import FileScan
+
+UNKNOWN_ABOVE: Final = 1.0
+"""An example is unknown if its `Prediction.unknown_score` is higher."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +30,10 @@ class FileInput:
             `DataError` or `OSError` if the file cannot be read.
         settings: settings that build the same network without the training data. None: those of the run need no data.
         attention: draws where and when the network looks in an input, as a PNG file. None if it has no attention.
-        backbone: a frozen network through which `read` runs each file. Its pass is part of a prediction's cost.
+        complete: puts frozen layers before the task's model, and returns the whole network, which takes what `read`
+            returns. None if the model is the whole network.
+        classify: takes the whole network and an input. Returns its output, and each example's
+            `Prediction.unknown_score` or None. Without this function, no example is ever unknown.
     """
 
     classes: tuple[str, ...]
@@ -35,7 +41,13 @@ class FileInput:
     read: Callable[[Path], torch.Tensor]
     settings: Any = None
     attention: Callable[[Any, torch.Tensor], bytes] | None = None
-    backbone: SpikingNetwork | None = None
+    complete: Callable[[Any], SpikingNetwork] | None = None
+    classify: Callable[[Any, torch.Tensor], tuple[torch.Tensor, torch.Tensor | None]] | None = None
+
+    def apply(self, network: torch.nn.Module, inputs: torch.Tensor) -> tuple[torch.Tensor, list[float | None]]:
+        """The output (B, classes) of the whole network, and the `Prediction.unknown_score` of each example."""
+        outputs, scores = self.classify(network, inputs) if self.classify else (network(inputs), None)
+        return outputs, [None] * len(outputs) if scores is None else scores.tolist()
 
 
 @runtime_checkable
@@ -89,6 +101,8 @@ class Prediction:
         caption: the caption, if the model writes captions.
         png: the image as the bytes of a PNG file, if the model enlarges images or was asked for its attention.
         warning: why the answer should not be trusted; otherwise empty.
+        unknown_score: the file's distance from the training data, relative to the threshold of `unknown`. None if the
+            model has no statistics of its training data.
     """
 
     file: Path
@@ -99,6 +113,12 @@ class Prediction:
     caption: str = ""
     png: bytes = field(default=b"", repr=False)
     warning: str = ""
+    unknown_score: float | None = None
+
+    @property
+    def unknown(self) -> bool | None:
+        """Whether the file is unlike the training data, so that `label` says little. None if the model cannot tell."""
+        return None if self.unknown_score is None else self.unknown_score > UNKNOWN_ABOVE
 
     @property
     def label(self) -> str:
@@ -124,6 +144,8 @@ class Prediction:
             fields = {
                 "classes": [{"class": label, "confidence": confidence} for label, confidence in self.scores[:top]]
             }
+        if self.unknown_score is not None:
+            fields |= {"unknown": self.unknown, "unknown_score": self.unknown_score}
         if self.warning:
             fields["warning"] = self.warning
         return {**fields, "modelled": {"chip": chip, "time_s": self.chip_s, "energy_j": self.energy_j}}

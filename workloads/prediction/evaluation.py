@@ -18,7 +18,7 @@ from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.listing import Listing, read_folder
 from workloads.data.private.walk import Reason
 from workloads.own_data import KINDS, Example, Layout, describe_read_error
-from workloads.prediction import FileInput
+from workloads.prediction import UNKNOWN_ABOVE, FileInput
 from workloads.prediction.model_file import TrainedModel
 from workloads.prediction.predictor import Predictor
 from workloads.prediction.scan import FileScan
@@ -28,6 +28,8 @@ ShowProgress = Callable[[int], AbstractContextManager[Callable[[], object]]]
 _BATCH_VALUES = 600_000
 """A batch ends at this number of input values, which limits the memory: 49 images of 32x32 pixels in 4 time steps."""
 _NAMES_SHOWN = 3
+_MIN_UNLIKE_FILES, _MIN_UNLIKE_FRACTION = 5, 0.2
+"""So many unknown files are no chance: of files like the training data, about one in twenty is marked."""
 
 
 def evaluate_folder(
@@ -50,13 +52,15 @@ def evaluate_folder(
         examples, unknown = _match_classes(folder, examples, reading.classes)
     scores = comparison = None
     mistakes: Sequence[ScoredFile] = ()
+    unknown_scores: Mapping[str, float] = {}
     with progress(len(examples)) as advance, torch.no_grad():
         scan = FileScan(folder, examples, advance)
         if isinstance(reading, FileInput):
-            scores, mistakes = _classify(predictor.network, reading, scan)
+            scores, mistakes, unknown_scores = _classify(predictor.network, reading, scan)
         elif reading.compare:
             comparison = reading.compare(predictor.network, scan)
             mistakes = comparison.files
+    unlike = sorted((p for p, s in unknown_scores.items() if s > UNKNOWN_ABOVE), key=lambda p: -unknown_scores[p])
     unused = {path: f"{why}: {detail}" if detail else str(why) for path, (why, detail) in _list_unused(listing).items()}
     return FolderEvaluation(
         folder=folder,
@@ -69,10 +73,12 @@ def evaluate_folder(
         scores=scores,
         comparison=comparison,
         mistakes=mistakes,
+        unknown=unlike if unknown_scores else None,
         left_out=unused | {e.path: f"the model has no class {e.label!r}" for e in unknown} | scan.failed,
         warnings=[
             *(scores.find_warnings(balances=getattr(model.settings, "balance_classes", False)) if scores else ()),
             *(_warn_of_comparison(comparison) if comparison else ()),
+            *_warn_of_unlike(len(unlike), len(unknown_scores)),
             *_warn_of_left_out(listing, unknown, scan.failed),
         ],
     )
@@ -109,12 +115,16 @@ def _match_classes(
     return known, [example for example in spelt if example.label not in names]
 
 
-def _classify(network: torch.nn.Module, reading: FileInput, scan: FileScan) -> tuple[Scores | None, list[ScoredFile]]:
-    """The scores, and the wrong answers: the most confident first."""
+def _classify(
+    network: torch.nn.Module, reading: FileInput, scan: FileScan
+) -> tuple[Scores | None, list[ScoredFile], dict[str, float]]:
+    """The scores; the wrong answers, the most confident first; and each file's `unknown_score`, if it has one."""
+    unknown_scores: dict[str, float] = {}
     tally, mistakes, index = Tally(), [], {name: i for i, name in enumerate(reading.classes)}
     for batch in _iter_batches(scan.map(lambda _, path: reading.read(path))):
         examples, inputs = zip(*batch, strict=True)
-        outputs = network(_concatenate(inputs))
+        outputs, distances = reading.apply(network, _concatenate(inputs))
+        unknown_scores |= {e.path: score for e, score in zip(examples, distances, strict=True) if score is not None}
         predicted, confidences = outputs.argmax(1).tolist(), outputs.softmax(1).amax(1).nan_to_num().tolist()
         tally.add([index[e.label] for e in examples], predicted, [(e.label, e.unit) for e in examples])
         mistakes += [
@@ -122,7 +132,7 @@ def _classify(network: torch.nn.Module, reading: FileInput, scan: FileScan) -> t
             for example, guess, confidence in zip(examples, predicted, confidences, strict=True)
             if guess != index[example.label]
         ]
-    return tally.compute_scores(reading.classes), sorted(mistakes, key=lambda mistake: -mistake.score)
+    return tally.compute_scores(reading.classes), sorted(mistakes, key=lambda mistake: -mistake.score), unknown_scores
 
 
 def _iter_batches(items: Iterable[tuple[Example, Tensor]]) -> Iterator[list[tuple[Example, Tensor]]]:
@@ -167,6 +177,12 @@ def _warn_of_comparison(comparison: Comparison) -> Iterator[ScoreWarning]:
     if c.score <= c.baseline:
         scores = f"{c.title} is {c.format(c.score)}, against {c.format(c.baseline)}"
         yield ScoreWarning("baseline", f"The model is no better than {c.baseline_title}: {scores}.")
+
+
+def _warn_of_unlike(unlike: int, scored: int) -> Iterator[ScoreWarning]:
+    if unlike >= max(_MIN_UNLIKE_FILES, _MIN_UNLIKE_FRACTION * scored):
+        text = f"{unlike} of {scored} files are unlike the training data: train on files like these too."
+        yield ScoreWarning("unlike-training-data", text)
 
 
 def _warn_of_left_out(

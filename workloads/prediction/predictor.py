@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -31,6 +30,10 @@ class Predictor:
         weights: the trained model.
         chip: the chip whose time and energy are modelled.
 
+    Attributes:
+        trained: the task's model, which has the weights.
+        network: the whole network, from what `reading` reads to the answer. Most tasks train all of it.
+
     Raises:
         CheckpointError: if the weights belong to another network.
     """
@@ -39,7 +42,9 @@ class Predictor:
         self, task: FederatedTask, reading: FileInput | FileAnswer, weights: Mapping[str, npt.NDArray[Any]], chip: Chip
     ) -> None:
         self.reading, self.chip = reading, chip
-        self.network = task.build_model()
+        self.network = self.trained = task.build_model()
+        if isinstance(reading, FileInput) and reading.complete:
+            self.network = reading.complete(self.trained)
         self.network.eval()
         self.load_weights(weights)
 
@@ -50,7 +55,7 @@ class Predictor:
             CheckpointError: if the weights belong to another network.
         """
         try:
-            load_state(self.network, weights)
+            load_state(self.trained, weights)
         except RuntimeError as error:
             raise CheckpointError(
                 "the weights do not fit this workload's network: the workload, or the class folders of "
@@ -65,18 +70,15 @@ class Predictor:
         """
         if attention and not (isinstance(self.reading, FileInput) and self.reading.attention):
             raise ConfigError("--attention: this model has no attention; train one with --workload tclsta")
-        trace, backbone_trace = Trace(), Trace()
-        trace.steps = trace.samples = backbone_trace.steps = backbone_trace.samples = 1
-        backbone = self.reading.backbone if isinstance(self.reading, FileInput) else None
+        trace = Trace()
+        trace.steps = trace.samples = 1
         try:
             self._check_file_kind(file)
-            with torch.no_grad(), backbone.recording(backbone_trace) if backbone else nullcontext():
+            with torch.no_grad():
                 prediction = self._run_model(file, trace, attention)
         except (ConfigError, DataError, OSError) as error:
             return Prediction(file, (), describe_read_error(file, error))
         cost = prediction_cost(trace, self.chip)
-        if backbone:
-            cost += prediction_cost(backbone_trace, self.chip)
         return replace(prediction, chip_s=cost.seconds(self.chip), energy_j=cost.energy_j)
 
     def _run_model(self, file: Path, trace: Trace, attention: bool) -> Prediction:
@@ -87,10 +89,11 @@ class Predictor:
             return replace(empty, caption=answer) if isinstance(answer, str) else replace(empty, png=answer)
         inputs = self.reading.read(file)
         with self.network.recording(trace):
-            confidences = self.network(inputs)[0].softmax(0).tolist()
+            outputs, (unknown_score,) = self.reading.apply(self.network, inputs)
+        confidences = outputs[0].softmax(0).tolist()
         scores = sorted(zip(self.reading.classes, confidences, strict=True), key=lambda score: -score[1])
         png = self.reading.attention(self.network, inputs) if attention and self.reading.attention else b""
-        return Prediction(file, tuple(scores), png=png)
+        return Prediction(file, tuple(scores), png=png, unknown_score=unknown_score)
 
     def _check_file_kind(self, file: Path) -> None:
         """Refuse folders and files of other kinds. An unknown ending is no reason, because people rename files."""

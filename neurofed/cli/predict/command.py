@@ -177,6 +177,8 @@ class PredictionPrinter:
             best = ", ".join(
                 f"{label} {units.percent(confidence)}" for label, confidence in prediction.scores[: self._top]
             )
+            if prediction.unknown:
+                best = f"unknown (unlike the training data); nearest: {best}"
             line = f"{prediction.file}: {prediction.error or best or picture or prediction.caption}"
             line += f" ({picture})" if best and picture else ""
             click.echo(escape_line(line), err=bool(prediction.error))

@@ -71,6 +71,8 @@ def _print_result(result: FolderEvaluation) -> None:
         if scores.sums.groups < scores.examples:
             say(f"The interval is over {scores.sums.groups} sessions, because their files are alike.", "dim")
         console.print(render_classes(scores, _MAX_ROWS))
+    if unknown := result.describe_unknown():
+        say(f"unknown: {unknown}")
     if both := result.comparison:
         baseline = f"{both.baseline_title} {both.format(both.baseline)}"
         say(f"{both.title} {both.format(both.score)}, {baseline}, measured", "bold")

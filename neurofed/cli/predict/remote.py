@@ -46,4 +46,5 @@ def request_prediction(address: str, security: Security, file: Path, top: int) -
         ) from None
     scores = tuple((one_line(entry.name), entry.confidence) for entry in answer.classes)
     prediction = Prediction(file, scores, "", answer.time_s, answer.energy_j, one_line(answer.caption), answer.png)
-    return replace(prediction, warning=one_line(answer.warning)), one_line(answer.chip)
+    unknown_score = answer.unknown_score if answer.HasField("unknown_score") else None
+    return replace(prediction, warning=one_line(answer.warning), unknown_score=unknown_score), one_line(answer.chip)
