@@ -141,6 +141,7 @@ def advise_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> list[str]:
         class_fractions
         and sum(class_fractions) / len(class_fractions) < _NON_IID_CLASS_FRACTION
         and getattr(registry.resolve_settings(run), "optimizer", "") == "adam"
+        and not getattr(registry.resolve_settings(run), "backbone", "")  # it was measured for whole networks
     ):
         notes.append(f"the workers have different classes: in our measurements, {NON_IID_ADVICE} then learned more")
     if is_masked(run) and (known := [name for name, offer in offers.items() if offer.examples]):

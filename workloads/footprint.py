@@ -26,6 +26,7 @@ _BYTES_PER_ACTIVATION = 4
 _FORWARD_FRACTION = 1 / 8
 """Without a backward pass, only one layer is kept at a time. The largest takes at least this part of all."""
 _BYTES_PER_PROCESS = 20 << 20
+_HEAD_NEURONS, _BACKBONE_BYTES_PER_PIXEL = 128, 64
 _TRANSFORMER_STEM: tuple[Layer, ...] = (Conv(32), Pool(), Conv(64), Pool(), Conv(128), Pool(), *[Conv(128)] * 3)
 """The transformer has no list of layers. It is larger than these."""
 
@@ -73,8 +74,18 @@ def count_network(model: str, width: float, size: int, *, head: bool = True) -> 
 def estimate_image_classifier(model: str, width: float, size: int, steps: int, *, digits: bool) -> Footprint:
     """The footprint of a network that sees an image for some time steps. `digits`: on scikit-learn's digits."""
     parameters, activations = count_network(model, width, size)
-    data_bytes, examples = (1797 * 3 * size**2, 1437) if digits else (0, 0)
-    return Footprint(parameters, steps * activations, data_bytes, examples, calibration_examples=16)
+    return Footprint(parameters, steps * activations, *_count_digits(size, digits), calibration_examples=16)
+
+
+def estimate_feature_classifier(size: int, steps: int, *, digits: bool) -> Footprint:
+    """The same for a head of some time steps on any frozen backbone, which takes at least one image at a time."""
+    data_bytes, examples = _count_digits(size, digits)
+    return Footprint(0, steps * _HEAD_NEURONS, data_bytes + _BACKBONE_BYTES_PER_PIXEL * size**2, examples)
+
+
+def _count_digits(size: int, used: bool) -> tuple[int, int]:
+    """The memory of the digits, and the number of training examples."""
+    return (1797 * 3 * size**2, 1437) if used else (0, 0)
 
 
 def describe_shortage(

@@ -76,6 +76,14 @@ class FileDataset(Dataset[Labelled]):
         decoded = self._own.read([self._examples[index] for index in indices], self.decode)
         return [(array, self._indices[example.label]) for example, array in decoded]
 
+    def with_decode(self, decode: Decode) -> FileDataset:
+        """The same examples, read with another function."""
+        return FileDataset(self._own, self._examples, tuple(self._indices), decode)
+
+    def find_path(self, index: int) -> Path:
+        """The file of an example."""
+        return self._own.folder / self._examples[index].path
+
 
 @dataclass(frozen=True)
 class Splits(Generic[E]):

@@ -10,7 +10,7 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
     "image-classification",
     "images by class: each worker's own folder (--data), or handwritten digits",
     PRESETS,
-    "workloads.image_classification.task:ImageClassification",
+    "workloads.image_classification.task:create_task",
     file_reader="workloads.data.transforms:SquareReader.from_settings",
     chips={"traffic-signs": "vcu128"},
 )

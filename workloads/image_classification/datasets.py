@@ -1,4 +1,4 @@
-"""Images that every machine has: handwritten digits, and dead leaves for calibration."""
+"""The images of a run: those of a folder or handwritten digits, and dead leaves for calibration."""
 
 from __future__ import annotations
 
@@ -6,16 +6,36 @@ import functools
 
 import numpy as np
 
-from workloads.data.dataset import ArrayDataset, Labelled, Splits
+from workloads.data.dataset import ArrayDataset, Labelled, Splits, file_splits
 from workloads.data.synthetic.leaves import dead_leaves
 from workloads.data.synthetic.moving_actions import load_digit_scans
-from workloads.data.transforms import Pixels, fit_image
+from workloads.data.transforms import Pixels, SquareReader, fit_image
+from workloads.dataset_task import parse_classes
+from workloads.image_classification.settings import Settings
+from workloads.own_data import OwnData, list_examples
+from workloads.settings import data_folder, require
 
 DIGITS = tuple("0123456789")
 """Names of the classes of the handwritten digits."""
 _DIGITS_HELD_OUT = 360
 _LEAVES_SIDE, _LEAVES_STREAM = 64, 103
 _CALIBRATION_IMAGES = 16
+
+
+def load_images(settings: Settings, own: OwnData | None, own_classes: tuple[str, ...]) -> Splits[Labelled]:
+    """A worker's private images of the run's classes. Without them, those in the setting `folder`, or the digits."""
+    s, read = settings, SquareReader.from_settings(settings)
+    if own is not None:
+        return file_splits(own, own_classes, read)
+    folder, classes = data_folder(s.folder, s.data, used=s.data == "folder"), parse_classes(s.classes)
+    if s.data == "digits":
+        require(not classes, f"setting 'classes': the digits have fixed classes; remove {s.classes!r}")
+        return load_digits(s.size)
+    if s.data == "own":
+        return file_splits(None, classes, read)
+    shared = OwnData(folder, list_examples(folder, s.takes))
+    classes = classes or tuple(sorted({example.label for example in shared.train}))
+    return file_splits(shared, classes, read, partitioned=True)
 
 
 def load_digits(size: int) -> Splits[Labelled]:

@@ -7,11 +7,19 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal
 
+from neuro_engine.models.pretrained import DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES, is_pretrained_name
+from neurofed.errors import ConfigError
 from workloads.backbones import choose_width
 from workloads.data.fit import Fit
-from workloads.footprint import Footprint, estimate_image_classifier
+from workloads.footprint import Footprint, estimate_feature_classifier, estimate_image_classifier
+from workloads.frozen import FrozenFile, split_pin
 from workloads.own_data import Layout
-from workloads.settings import ClassificationSettings, Count, Range, Rounds
+from workloads.pretrained import FROZEN_FILES
+from workloads.settings import ClassificationSettings, Count, Range, Rounds, require
+
+_MAX_STAGES = 4
+_BACKBONE_SETTINGS = ("spikes", "stages", "train_stages", "start")
+_SETTINGS_WITHOUT_BACKBONE = ("model", "channels", "width", "norm", "local_contrast")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -20,6 +28,7 @@ class Settings(ClassificationSettings):
 
     takes: ClassVar[Layout] = Layout(("images",))
     """Workers may bring folders of images, one folder per class."""
+    frozen_files: ClassVar[Mapping[str, FrozenFile]] = FROZEN_FILES
 
     rounds: Rounds = 20
     data: Literal["digits", "folder", "own"] = "digits"
@@ -50,9 +59,52 @@ class Settings(ClassificationSettings):
     """Whether `augment` also rotates, zooms and blurs images, and changes their light."""
     local_contrast: bool = False
     """Whether brightness and contrast are normalised around each pixel, not once for the image. It removes shadows."""
+    backbone: str = ""
+    """A pretrained ResNet in place of `model`: its name on the Hugging Face hub, or a safetensors file on the
+    aggregator. It is converted to spikes and frozen, and a spiking head trains on its features."""
+    spikes: Annotated[int, Range(1, MAX_SPIKES)] = DEFAULT_SPIKES
+    """Most spikes of a neuron of the backbone in its one time step. Fewer are less accurate."""
+    stages: Annotated[int, Range(1, _MAX_STAGES)] = _MAX_STAGES
+    """Number of the backbone's stages that are used. The later ones are cut off."""
+    train_stages: Annotated[int, Range(0, _MAX_STAGES)] = 0
+    """Number of the last of these stages that are fine-tuned with the head."""
+    start: Literal["ridge", "random"] = "ridge"
+    """The backbone's first head. `ridge`: ridge regression on the workers' summed statistics. `random`: no sums."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        unused = _SETTINGS_WITHOUT_BACKBONE if self.backbone else _BACKBONE_SETTINGS
+        for name in (name for name in unused if getattr(self, name) != getattr(Settings, name)):
+            advice = "remove it, or use --preset " + ("small" if self.backbone else "pretrained")
+            raise ConfigError(f"setting {name!r} has no effect with{'out' * (not self.backbone)} a backbone; {advice}")
+        if self.backbone:
+            self._check_backbone()
+
+    def _check_backbone(self) -> None:
+        source, digest = split_pin(self.backbone)
+        require(
+            bool(digest) or is_pretrained_name(source),
+            f"setting 'backbone': expected a name such as {DEFAULT_BACKBONE} or a .safetensors file, got {source!r}",
+        )
+        for name in (name for name in ("augment", "distort") if getattr(self, name)):
+            raise ConfigError(
+                f"setting {name!r}: a backbone sees each image only once, so it cannot be varied; set "
+                f"workload.{name}=false, as --preset pretrained does"
+            )
+        require(
+            self.train_stages <= self.stages,
+            f"setting 'train_stages': expected at most workload.stages={self.stages}, got {self.train_stages}",
+        )
+
+    @property
+    def first_trained_stage(self) -> int:
+        """The first stage of the backbone that is not frozen, from 1. If all are, it is the one after the last."""
+        return self.stages - self.train_stages + 1
 
     def estimate_footprint(self) -> Footprint:
         """See `Footprint`."""
+        if self.backbone:  # its layers are not known before its file is read
+            return estimate_feature_classifier(self.size, self.steps, digits=self.data == "digits")
         width = choose_width(self.model, self.channels, self.width)
         return estimate_image_classifier(self.model, width, self.size, self.steps, digits=self.data == "digits")
 
@@ -61,6 +113,16 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
     {
         "small": Settings(),
         "tiny": Settings(rounds=2, size=16, steps=2, channels=4, lr=1e-2),
+        "pretrained": Settings(
+            rounds=5,
+            backbone=DEFAULT_BACKBONE,
+            size=128,
+            fit="stretch",
+            leak=1.0,
+            augment=False,
+            local_epochs=3,
+            lr=2e-4,
+        ),
         "fedsnn-cifar10": Settings(
             rounds=100,
             data="folder",
@@ -95,5 +157,6 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         ),
     }
 )
-"""`small` is the default. `tiny` is for tests: it takes seconds and learns little. `fedsnn-cifar10` is the protocol of
-Venkatesha et al. (2021). `traffic-signs` is the task of the federation in arXiv:2412.05302, for GTSRB."""
+"""`small` is the default. `tiny` is for tests: it takes seconds and learns little. `pretrained` is for photos.
+`fedsnn-cifar10` is the protocol of Venkatesha et al. (2021). `traffic-signs` is the task of the federation in
+arXiv:2412.05302, for GTSRB."""

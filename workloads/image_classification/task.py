@@ -2,30 +2,30 @@
 
 from __future__ import annotations
 
-import math
-from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import numpy as np
 import torch
 
 from neuro_engine.models import BuildOptions, Classifier, build_classifier, find_backbone, prepare_input
 from workloads.backbones import blame_setting, choose_channels, choose_width
-from workloads.data.dataset import Labelled, Splits, file_splits
+from workloads.data.dataset import Labelled, Splits
 from workloads.data.distortion import distort, normalize_contrast
-from workloads.data.transforms import Pixels, SquareReader, augment, encode
-from workloads.dataset_task import ClassificationTask, parse_classes
-from workloads.image_classification.datasets import generate_calibration_images, load_digits
+from workloads.data.transforms import Pixels, augment, encode
+from workloads.dataset_task import ClassificationTask
+from workloads.image_classification.datasets import generate_calibration_images, load_images
+from workloads.image_classification.inference import choose_samples, describe_file_input, draw_samples
 from workloads.image_classification.settings import Settings
-from workloads.own_data import KINDS, OwnData, format_class_names, list_examples
+from workloads.own_data import OwnData
 from workloads.prediction import FileInput
 from workloads.samples import Sample
-from workloads.settings import data_folder, require
+from workloads.settings import require
+
+if TYPE_CHECKING:
+    from workloads.image_classification.pretrained import PretrainedClassification
 
 _TEST_FRAMES = 200
 """Number of images in a test batch times time steps. It limits the memory."""
-_SAMPLES = 8
-_SAMPLE_SIDE = 96
-"""Least number of rows and columns of a published sample, in pixels."""
 
 
 class ImageClassification(ClassificationTask[Settings, Classifier]):
@@ -43,18 +43,7 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
 
     def datasets(self, own: OwnData | None) -> Splits[Labelled]:
         """A worker's private images, those in the setting `folder`, or handwritten digits."""
-        s, read = self.settings, SquareReader.from_settings(self.settings)
-        if own is not None:
-            return file_splits(own, self.classes, read)
-        folder, classes = data_folder(s.folder, s.data, used=s.data == "folder"), parse_classes(s.classes)
-        if s.data == "digits":
-            require(not classes, f"setting 'classes': the digits have fixed classes; remove {s.classes!r}")
-            return load_digits(s.size)
-        if s.data == "own":
-            return file_splits(None, classes, read)
-        shared = OwnData(folder, list_examples(folder, s.takes))
-        classes = classes or tuple(sorted({example.label for example in shared.train}))
-        return file_splits(shared, classes, read, partitioned=True)
+        return load_images(self.settings, own, self.classes if own else ())
 
     def encode(self, arrays: Pixels, rng: np.random.Generator | None = None) -> torch.Tensor:
         """Scale images (B, S, S, 3) as the network needs them, and repeat them in each time step."""
@@ -84,14 +73,18 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
 
     def samples(self, model: Classifier) -> list[Sample]:
         """A few test images, with the predicted class and the true one."""
-        chosen = np.random.default_rng(0).permutation(len(self.data.test))[:_SAMPLES]
-        examples = self.data.test.read(sorted(chosen))
-        zoom = math.ceil(_SAMPLE_SIDE / self.settings.size)
-        rows = zip(self.describe_predictions(model, examples), examples, strict=True)
-        return [Sample(text, image.repeat(zoom, 0).repeat(zoom, 1)) for text, (image, _) in rows]
+        examples = self.data.test.read(choose_samples(len(self.data.test)))
+        return draw_samples(self.describe_predictions(model, examples), [image for image, _ in examples])
 
     def file_input(self) -> FileInput:
         """See `BaseTask`."""
-        read = SquareReader.from_settings(self.settings)
-        standalone = replace(self.settings, data="own", folder="", classes=format_class_names(self.classes))
-        return FileInput(self.classes, KINDS["images"], lambda path: self.encode(read(path)[None]), standalone)
+        return describe_file_input(self.settings, self.classes, self.encode)
+
+
+def create_task(settings: Settings, seed: int) -> ImageClassification | PretrainedClassification:
+    """The task that trains a whole network, or the one on a pretrained backbone."""
+    if not settings.backbone:
+        return ImageClassification(settings, seed)
+    from workloads.image_classification.pretrained import PretrainedClassification
+
+    return PretrainedClassification(settings, seed)

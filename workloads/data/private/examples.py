@@ -6,6 +6,7 @@ import hashlib
 import logging
 import mmap
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
@@ -15,7 +16,7 @@ import numpy.typing as npt
 
 from neurofed.errors import DataError
 from workloads.data.private.class_names import create_class_matcher
-from workloads.data.private.disk_cache import DiskCache, read_file_version
+from workloads.data.private.disk_cache import CacheEntry, DiskCache, read_file_version
 from workloads.data.private.listing import Example
 
 CACHE_BYTES: Final = 64 << 20
@@ -29,6 +30,34 @@ Decode = Callable[[Path], Array]
 
 If it has an attribute `cache_key`, its results are also kept on the disk for later runs. That text must name everything
 but the file that the result depends on."""
+
+
+@dataclass(frozen=True, slots=True)
+class BatchDecode:
+    """A `Decode` with a second step that is faster in batches, such as a network. Only its result is cached.
+
+    Attributes:
+        decode: the first step. Without a `cache_key`, nothing is kept on the disk.
+        key: names everything that the second step depends on.
+        compute: the second step, from stacked arrays to one for each. No result may depend on the rest of its batch.
+        batch_size: most arrays that `compute` gets at once.
+    """
+
+    decode: Decode
+    key: str
+    compute: Callable[[Array], Array] = field(compare=False)
+    batch_size: int = field(compare=False)
+
+    @property
+    def cache_key(self) -> str:
+        """See `Decode`."""
+        first = getattr(self.decode, "cache_key", "")
+        return f"{first} {self.key}" if first else ""
+
+    def __call__(self, path: Path) -> Array:
+        """Both steps for one file."""
+        result: Array = self.compute(self.decode(path)[None])[0]
+        return result
 
 
 @runtime_checkable
@@ -79,9 +108,9 @@ class OwnData:
 
     def read(self, examples: Iterable[Example], decode: Decode) -> list[tuple[Example, Array]]:
         """Read examples with `decode`. Those that cannot be read are left out."""
-        results = []
-        for example in examples:
-            content = self._cache.read(self.folder / example.path, decode)
+        results, examples = [], list(examples)
+        contents = self._cache.read_all([self.folder / example.path for example in examples], decode)
+        for example, content in zip(examples, contents, strict=True):
             if content is None:
                 self.unreadable.add(example.path)
             else:
@@ -107,6 +136,14 @@ class _SlabArray(NamedTuple):
         return np.ndarray(self.shape, self.dtype, self.slab, self.offset)
 
 
+class _MissingFile(NamedTuple):
+    """A file that no cache has: its version from before it is decoded, and its place on the disk."""
+
+    path: Path
+    version: tuple[int, ...]
+    entry: CacheEntry | None
+
+
 class DecodeCache:
     """A cache of decoded files: as many as fit in memory, and others on the disk. A changed file is read again.
 
@@ -124,20 +161,34 @@ class DecodeCache:
 
     def read(self, path: Path, decode: Decode) -> Array | None:
         """Read a file with `decode`. Returns None if it cannot be read; the worker's log has the reason."""
+        return self.read_all([path], decode)[0]
+
+    def read_all(self, paths: Sequence[Path], decode: Decode) -> list[Array | None]:
+        """`read` for some files. A `BatchDecode` gets those that are not cached in batches."""
         if decode != self._decode:
-            self._decode, self._bytes, self._entries = decode, 0, {}
-        version = read_file_version(path)
-        if path in self._entries and self._entries[path][0] == version:
-            packed = self._entries[path][1]
-            return packed.array() if packed else None
-        content = None
-        try:
-            key = getattr(decode, "cache_key", "")
-            content = self._disk.read(path, key, decode) if key else decode(path)
-        except (DataError, OSError) as error:
-            _LOG.warning("%s is left out: %s", path, describe_read_error(path, error))
-        packed = self._store(path, version, content)
-        return packed.array() if packed else content
+            self._bytes, self._entries = 0, {}
+        self._decode, key = decode, getattr(decode, "cache_key", "")
+        found: dict[Path, Array | None] = {}
+        missing = []
+        for path in dict.fromkeys(paths):
+            version = read_file_version(path)
+            if path in self._entries and self._entries[path][0] == version:
+                packed = self._entries[path][1]
+                found[path] = packed.array() if packed else None
+                continue
+            entry = self._disk.locate(path, key) if key else None
+            if entry and (content := self._disk.load(entry)) is not None:
+                found[path] = self._keep(path, version, content)
+            else:
+                missing.append(_MissingFile(path, version, entry))
+        size = decode.batch_size if isinstance(decode, BatchDecode) else 1
+        for batch in (missing[start : start + size] for start in range(0, len(missing), size)):
+            decoded = _decode_batch([file.path for file in batch], decode)
+            for path, version, entry in batch:
+                if entry and path in decoded:
+                    self._disk.store(entry, decoded[path])
+                found[path] = self._keep(path, version, decoded.get(path))
+        return [found[path] for path in paths]
 
     def forget_others(self, folder: Path, paths: Collection[Path]) -> None:
         """Remove all other files of a folder from the cache, such as deleted ones."""
@@ -146,6 +197,10 @@ class DecodeCache:
         for path in stale:
             content = self._entries.pop(path)[1]
             self._bytes -= 0 if content is None else content.nbytes
+
+    def _keep(self, path: Path, version: tuple[int, ...], content: Array | None) -> Array | None:
+        packed = self._store(path, version, content)
+        return packed.array() if packed else content
 
     def _store(self, path: Path, version: tuple[int, ...], content: Array | None) -> _SlabArray | None:
         size_bytes = 0 if content is None else content.nbytes
@@ -168,6 +223,19 @@ class DecodeCache:
         packed.array()[...] = content
         self._used_bytes += content.nbytes + -content.nbytes % _ALIGNMENT_BYTES
         return packed
+
+
+def _decode_batch(paths: Sequence[Path], decode: Decode) -> dict[Path, Array]:
+    """The content of the files that can be read."""
+    decoded, read = {}, decode.decode if isinstance(decode, BatchDecode) else decode
+    for path in paths:
+        try:
+            decoded[path] = read(path)
+        except (DataError, OSError) as error:
+            _LOG.warning("%s is left out: %s", path, describe_read_error(path, error))
+    if decoded and isinstance(decode, BatchDecode):
+        return dict(zip(decoded, decode.compute(np.stack(list(decoded.values()))), strict=True))
+    return decoded
 
 
 def describe_read_error(path: Path, error: Exception) -> str:

@@ -1,0 +1,70 @@
+"""Data sets of the features that a frozen network computes from the examples of another data set."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import time
+from collections.abc import Callable, Sequence
+
+import numpy as np
+
+from neurofed.errors import DataError
+from workloads.data.dataset import Dataset, FileDataset, Labelled
+from workloads.data.private.examples import Array, BatchDecode
+
+_LOG = logging.getLogger(__name__)
+_PROGRESS_INTERVAL_S = 10.0
+
+
+class FeatureDataset(Dataset[Labelled]):
+    """Computes the features of an example when it is first read. Those of files are cached in memory and on the disk.
+
+    Args:
+        source: the examples, which are never varied.
+        extract: computes features (B, ...) from stacked examples. An example must get the same bits in any batch.
+        key: names everything that `extract` depends on, such as the digest of its weights.
+        batch_size: most examples that `extract` gets at once.
+    """
+
+    def __init__(self, source: Dataset[Labelled], extract: Callable[[Array], Array], key: str, batch_size: int) -> None:
+        self.labels, self.groups, self.independent = source.labels, source.groups, source.independent
+        self._source, self._extract, self._batch_size = source, extract, batch_size
+        self._in_memory: dict[int, Labelled] = {}
+        self._files: FileDataset | None = None
+        if isinstance(source, FileDataset):
+            self._files = source.with_decode(BatchDecode(source.decode, key, self._compute, batch_size))
+        self._computed, self._unreported_s = 0, 0.0
+
+    def read(self, indices: Sequence[int], variation: int = 0) -> list[Labelled]:
+        """See `Dataset`."""
+        if self._files is not None:
+            return self._files.read(indices)
+        missing = [index for index in indices if index not in self._in_memory]
+        for start in range(0, len(missing), self._batch_size):
+            batch = missing[start : start + self._batch_size]
+            arrays, labels = zip(*self._source.read(batch), strict=True)
+            self._in_memory.update(zip(batch, zip(self._compute(np.stack(arrays)), labels, strict=True), strict=True))
+        return [self._in_memory[index] for index in indices]
+
+    def read_source_batch(self, indices: Sequence[int]) -> list[Array]:
+        """A batch for `extract`: the first of these examples that can be read. The caches do not change."""
+        if not isinstance(self._source, FileDataset):
+            return [array for array, _ in self._source.read(indices[: self._batch_size])]
+        arrays: list[Array] = []
+        for index in indices:
+            with contextlib.suppress(DataError, OSError):
+                arrays.append(self._source.decode(self._source.find_path(index)))
+            if len(arrays) == self._batch_size:
+                break
+        return arrays
+
+    def _compute(self, arrays: Array) -> Array:
+        began_s = time.monotonic()
+        features = self._extract(arrays)
+        self._computed += len(arrays)
+        self._unreported_s += time.monotonic() - began_s
+        if self._unreported_s >= _PROGRESS_INTERVAL_S:
+            self._unreported_s = 0.0
+            _LOG.info("the backbone has computed the features of %d of at most %d examples", self._computed, len(self))
+        return features

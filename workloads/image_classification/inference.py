@@ -1,0 +1,39 @@
+"""How a trained image classifier reads files, and the samples that show it at work."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+import numpy as np
+from torch import Tensor
+
+from workloads.data.transforms import Pixels, SquareReader
+from workloads.image_classification.settings import Settings
+from workloads.own_data import KINDS, format_class_names
+from workloads.prediction import FileInput
+from workloads.samples import Sample
+
+_SAMPLES = 8
+_SAMPLE_SIDE = 96
+"""Least number of rows and columns of a published sample, in pixels."""
+
+
+def describe_file_input(settings: Settings, classes: tuple[str, ...], encode: Callable[[Pixels], Tensor]) -> FileInput:
+    """The `FileInput` of a network whose input `encode` makes from images (B, S, S, 3)."""
+    read = SquareReader.from_settings(settings)
+    standalone = replace(settings, data="own", folder="", classes=format_class_names(classes))
+    return FileInput(classes, KINDS["images"], lambda path: encode(read(path)[None]), standalone)
+
+
+def choose_samples(test_examples: int) -> list[int]:
+    """The indices of the test images that the page shows, the same in each round."""
+    return sorted(np.random.default_rng(0).permutation(test_examples)[:_SAMPLES].tolist())
+
+
+def draw_samples(captions: Sequence[str], images: Sequence[Pixels]) -> list[Sample]:
+    """Images (S, S, 3) with their captions. Small ones are enlarged."""
+    zooms = [math.ceil(_SAMPLE_SIDE / len(image)) for image in images]
+    rows = zip(captions, images, zooms, strict=True)
+    return [Sample(text, image.repeat(zoom, 0).repeat(zoom, 1)) for text, image, zoom in rows]

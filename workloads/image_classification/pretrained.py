@@ -1,0 +1,159 @@
+"""Image classification on the features of a pretrained backbone."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from functools import cached_property, partial
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from neuro_engine.models import prepare_input
+from neuro_engine.models.pretrained import ConvertedBackbone
+from neuro_engine.models.pretrained.calibration_images import make_calibration_images
+from neuro_engine.network import SpikingNetwork
+from neuro_engine.trace import Trace
+from workloads import device, frozen
+from workloads.backbones import blame_setting
+from workloads.data.dataset import Labelled, Splits
+from workloads.data.features import FeatureDataset
+from workloads.data.transforms import Pixels
+from workloads.dataset_task import ClassificationTask
+from workloads.feature_statistics import Sums
+from workloads.image_classification.datasets import load_images
+from workloads.image_classification.inference import choose_samples, describe_file_input, draw_samples
+from workloads.image_classification.model import FeatureClassifier, PretrainedClassifier, build_frozen_stages
+from workloads.image_classification.settings import Settings
+from workloads.own_data import Array, OwnData
+from workloads.prediction import FileInput
+from workloads.pretrained import open_backbone
+from workloads.samples import Sample
+
+_BATCH_PIXELS, _MAX_BATCH_IMAGES = 10 * 128**2, 20
+"""The size of a batch in the backbone. It limits the memory."""
+_CALIBRATION_IMAGES = 20
+_FEATURES_VERSION = 1
+"""Raise it when the same backbone and image give other features, so that caches are renewed."""
+
+
+class PretrainedClassification(ClassificationTask[Settings, FeatureClassifier]):
+    """Runs each image through the frozen stages once. The examples of `data` are their output, in float16."""
+
+    def __init__(self, settings: Settings, seed: int) -> None:
+        by_memory = min(max(1, _BATCH_PIXELS // settings.size**2), _MAX_BATCH_IMAGES)
+        self._batch_images = min(by_memory, settings.micro_batch or by_memory)
+        super().__init__(settings, seed)
+        if settings.train_stages:
+            self.test_batch_size = self._batch_images
+
+    @cached_property
+    def backbone(self) -> ConvertedBackbone:
+        """The converted backbone. Errors are those of `open_backbone`, also if it has too few stages."""
+        backbone = open_backbone(self.settings)
+        with blame_setting("stages"):
+            backbone.info.check_stage(self.settings.stages)
+        return backbone
+
+    @cached_property
+    def _frozen(self) -> SpikingNetwork:
+        network = SpikingNetwork({"backbone": build_frozen_stages(self.backbone, self.settings)}).eval()
+        device.place(network)
+        return network
+
+    @cached_property
+    def _features_key(self) -> str:
+        s = self.settings
+        digest = frozen.find_digest(s, "backbone")
+        return f"features {_FEATURES_VERSION} {digest} {s.first_trained_stage} {s.train_stages > 0}"
+
+    def datasets(self, own: OwnData | None) -> Splits[Labelled]:
+        """The features of a worker's private images, of those in the setting `folder`, or of handwritten digits."""
+        images = load_images(self.settings, own, self.classes if own else ())
+        self._train, self._test = (
+            FeatureDataset(part, self.extract_features, self._features_key, self._batch_images)
+            for part in (images.train, images.test)
+        )
+        return replace(images, train=self._train, test=self._test)
+
+    def scale_images(self, pixels: Tensor) -> Tensor:
+        """Turn images (B, S, S, 3) with values up to 255 into the input of the whole network (1, B, 3, S, S)."""
+        return prepare_input(pixels.movedim(3, 1) / 255, self.backbone.info.input)[None]
+
+    @torch.no_grad()
+    def extract_features(self, pixels: Pixels) -> Array:
+        """The output of the frozen stages (B, F) for images (B, S, S, 3)."""
+        vectors: Tensor = self._frozen(self.scale_images(torch.tensor(pixels)))
+        return vectors[0].half().numpy()
+
+    def encode(self, arrays: Array, rng: np.random.Generator | None = None) -> Tensor:
+        """Features (B, F) as one time step. The model repeats it."""
+        return torch.from_numpy(arrays).float()[None]
+
+    def create_model(self) -> FeatureClassifier:
+        """The part that trains, with a random head."""
+        return FeatureClassifier(self.backbone, self.settings, len(self.classes))
+
+    def calibrate(self, model: FeatureClassifier) -> None:
+        """Standardise the features as those of generated images. A round of sums replaces this."""
+        images = make_calibration_images(_CALIBRATION_IMAGES, self.settings.size).movedim(1, 3) * 255
+        batches = (self.extract_features(part.numpy()) for part in images.round().byte().split(self._batch_images))
+        features = torch.cat([model.compute_features(self.encode(batch)) for batch in batches])
+        std = features.std(0)
+        model.statistics.calibrate(features.mean(0), (std + std.mean()) / 2)  # a few images give a noisy estimate
+
+    def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
+        """See `BaseTask`."""
+        images = self._train.read_source_batch(self.partition_indices(partitions)[partition].tolist())
+        if not images or self.settings.first_trained_stage == 1:
+            return None
+        trace = Trace()
+        with self._frozen.recording(trace):
+            self.extract_features(np.stack(images))
+        trace.steps, trace.samples = 1, len(images)
+        return trace
+
+    def constant_names(self, model: FeatureClassifier) -> list[str]:
+        """The statistics."""
+        return [f"layers.statistics.{name}" for name in model.statistics.state_dict()]
+
+    def sum_sizes(self, model: FeatureClassifier) -> Sequence[int]:
+        """See `BaseTask`."""
+        return model.statistics.sum_sizes if self.settings.start == "ridge" else ()
+
+    def compute_sums(
+        self, model: FeatureClassifier, step: int, partition: int, partitions: int, report: Callable[[int, int], None]
+    ) -> Sums:
+        """See `BaseTask`."""
+        indices = self.partition_indices(partitions)[partition].tolist()
+
+        def read_batches() -> Iterator[tuple[Tensor, Tensor]]:
+            for start in range(0, len(indices), self._batch_images):
+                chosen = indices[start : start + self._batch_images]
+                if examples := self._train.read(chosen):
+                    batch = self.collate(examples)
+                    yield model.compute_features(batch.inputs), batch.targets
+                report(start + len(chosen), len(indices))
+
+        return model.statistics.compute_sums(step, read_batches())
+
+    def apply_totals(self, model: FeatureClassifier, step: int, totals: Sums) -> None:
+        """See `BaseTask`."""
+        if ridge := model.statistics.apply_totals(step, totals, balanced=self.settings.balance_classes):
+            model.load_ridge(ridge)
+
+    def samples(self, model: FeatureClassifier) -> list[Sample]:
+        """A few test images, with the predicted class and the true one."""
+        found = [(self._test.read([i]), self._test.read_source_batch([i])) for i in choose_samples(len(self._test))]
+        readable = [(examples[0], images[0]) for examples, images in found if examples and images]
+        captions = self.describe_predictions(model, [example for example, _ in readable])
+        return draw_samples(captions, [image for _, image in readable])
+
+    def file_input(self) -> FileInput:
+        """See `BaseTask`."""
+        return replace(
+            describe_file_input(self.settings, self.classes, lambda pixels: self.scale_images(torch.tensor(pixels))),
+            complete=partial(PretrainedClassifier, self.backbone, self.settings),
+            classify=PretrainedClassifier.classify,
+        )
