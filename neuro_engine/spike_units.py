@@ -8,6 +8,8 @@ from torch import Tensor
 _SAMPLES = 2048
 _MIN_ACTIVE = 200
 _MAX_SPREAD = 16
+_COARSE_LEVELS = 31
+"""With more levels, rounding costs so little that some of them are better kept for outputs above all that were seen."""
 _CANDIDATES = 12
 _BISECTIONS = 6
 
@@ -26,11 +28,16 @@ def round_to_spikes(current: Tensor, levels: int) -> Tensor:
 
 
 def fit_units(activations: Tensor, levels: int) -> Tensor:
-    """For each channel of a ReLU's outputs (B, C, ...), the value of a spike with the least squared error (C,)."""
-    rows = sample_channels(activations)
+    """For each channel of a ReLU's inputs or outputs (B, C, ...), the output that a spike should stand for (C,).
+
+    It has the least squared error of rounding and clipping. A channel that was seldom active here may be active for
+    other inputs, so it gets the value that is best for all channels together.
+    """
+    rows = sample_channels(activations).relu()
     common = _search_units(rows.reshape(-1, 1), levels)
     own = _search_units(rows, levels).maximum(common / _MAX_SPREAD)
-    return own.where((rows > 0).sum(0) >= _MIN_ACTIVE, common)
+    headroom: float = max(1.0, levels / _COARSE_LEVELS) ** 0.2
+    return own.where((rows > 0).sum(0) >= _MIN_ACTIVE, common) * headroom
 
 
 def _search_units(rows: Tensor, levels: int) -> Tensor:
@@ -40,15 +47,16 @@ def _search_units(rows: Tensor, levels: int) -> Tensor:
     return candidates.gather(0, torch.stack(errors).argmin(0, keepdim=True))[0]
 
 
-def fit_bias(current: Tensor, target: Tensor, levels: int) -> Tensor:
+def fit_bias(current: Tensor, target: Tensor, units: Tensor, levels: int) -> Tensor:
     """The bias (C,) with which each channel fires as many spikes on average as it should.
 
     Args:
         current: the neurons' current (B, C, ...), in units of one spike.
-        target: the ReLU's outputs (B, C, ...), in the same units.
+        target: the ReLU's outputs (B, C, ...).
+        units: the output that one spike stands for (C,).
         levels: most spikes of a neuron.
     """
-    rows, mean = sample_channels(current), sample_channels(target).mean(0)
+    rows, mean = sample_channels(current), sample_channels(target).mean(0) / units
     bias = torch.zeros_like(mean)
     for n in range(1, _BISECTIONS + 1):
         bias += (mean - round_to_spikes(rows + bias, levels).mean(0)).sign() / 2**n

@@ -19,7 +19,14 @@ from neuro_engine.models.backbone import prepare_input
 from neuro_engine.models.pretrained.calibration_images import make_calibration_images
 from neuro_engine.models.pretrained.converted import load_backbone
 from neuro_engine.models.pretrained.header import read_bytes, read_header
-from neuro_engine.models.pretrained.info import DEFAULT_SPIKES, MAX_SPIKES, METADATA_KEY, BackboneInfo
+from neuro_engine.models.pretrained.info import (
+    DEFAULT_SPIKES,
+    MAX_SPIKES,
+    METADATA_KEY,
+    STEM_SPIKES,
+    BackboneInfo,
+    choose_weight_bits,
+)
 from neuro_engine.models.pretrained.layout import BlockLayout, ConvLayout
 from neuro_engine.models.pretrained.relu_resnet import STEM_POOL, ReluResNet, load_relu_network
 from neuro_engine.models.pretrained.source import Source, find_source
@@ -29,6 +36,7 @@ from neuro_engine.spike_units import fit_bias, fit_units, round_to_spikes
 _CALIBRATION_IMAGES = 32
 _EXACT_HALF, _EXACT_SINGLE = 2.0**11, 2.0**24  # float16 and float32 have all whole numbers up to these
 _SMALLEST_HALF = 2.0**-24
+_ROUNDING_MARGIN = 1.1  # rounding can make weights larger
 
 
 def convert_backbone(name: str | Source, *, max_spikes: int = DEFAULT_SPIKES) -> bytes:
@@ -72,11 +80,12 @@ def convert_resnet(network: ReluResNet, images: Tensor, max_spikes: int) -> dict
 
 
 class _LayerOutput(NamedTuple):
-    """A layer's output in both networks (B, C, H, W), and the activation that a spike stands for (C,)."""
+    """A layer's output in both networks (B, C, H, W), the activation that a spike stands for (C,), and its limit."""
 
     activations: Tensor
     spikes: Tensor
     units: Tensor
+    max_spikes: int
 
 
 class _Converter:
@@ -86,53 +95,69 @@ class _Converter:
         self._steps: dict[ConvLayout, Tensor] = {}
 
     def convert_stem(self, images: Tensor) -> _LayerOutput:
-        conv, x = self._network.layout.stem, _LayerOutput(images, round_input(images), torch.ones(3))
-        target = self._network.convolve(conv, images).relu_()
-        pooled = F.max_pool2d(target, *STEM_POOL)
-        units = fit_units(pooled, self._max_spikes)
-        current = F.max_pool2d(self._convert_synapse(conv, x, units), *STEM_POOL)  # rounding keeps the order
-        return self._fire(conv, current, pooled, units)
+        conv, x = self._network.layout.stem, _LayerOutput(images, round_input(images), torch.ones(3), 0)
+        target = F.max_pool2d(self._network.convolve(conv, images), *STEM_POOL)  # ReLU and rounding keep the order
+        units = fit_units(target, STEM_SPIKES)
+        current = F.max_pool2d(self._convert_synapse(conv, x, units), *STEM_POOL)
+        return self._fire(conv, current, target, units, STEM_SPIKES)
 
     def convert_block(self, block: BlockLayout, x: _LayerOutput) -> _LayerOutput:
         inner, last = x, block.body[-1]
         for conv in block.body[:-1]:
-            target = self._network.convolve(conv, inner.activations).relu_()
+            target = self._network.convolve(conv, inner.activations)
             units = fit_units(target, self._max_spikes)
-            inner = self._fire(conv, self._convert_synapse(conv, inner, units), target, units)
+            inner = self._fire(conv, self._convert_synapse(conv, inner, units), target, units, self._max_spikes)
         target = self._network.convolve(last, inner.activations)
         target += self._network.convolve(block.projection, x.activations) if block.projection else x.activations
-        units = fit_units(target.relu_(), self._max_spikes)
+        units = fit_units(target, self._max_spikes)
         current = self._convert_synapse(last, inner, units)
         if block.projection:
             current += self._convert_synapse(block.projection, x, units)
         else:
             factor = self.tensors[f"{block.name}.shortcut"] = x.units / units
             current.addcmul_(x.spikes, factor.view(-1, 1, 1))
-        return self._fire(last, current, target, units)
+        return self._fire(last, current, target, units, self._max_spikes)
 
     def _convert_synapse(self, conv: ConvLayout, x: _LayerOutput, units: Tensor) -> Tensor:
         """Store the weights from spikes to a current in `units`, and return that current."""
         weight, bias = self._network.fold(conv)
         weight, bias = weight * x.units.view(-1, 1, 1) / units.view(-1, 1, 1, 1), bias / units
-        steps = self._steps[conv] = self._choose_steps(conv, weight.flatten(1), bias)
-        weight, bias = _round_to(weight, steps.view(-1, 1, 1, 1)), _round_to(bias, steps)
-        self.tensors |= {f"{conv.name}.weight": weight.half().contiguous(), f"{conv.name}.bias": bias}
-        return F.conv2d(x.spikes, weight, bias, conv.stride, conv.kernel // 2)
+        dtype = getattr(torch, f"int{choose_weight_bits(conv)}")
+        self._steps[conv], scale = _choose_grid(weight.flatten(1), bias, x.max_spikes, dtype)
+        whole, bias = (weight / scale.view(-1, 1, 1, 1)).round_(), _round_to(bias, self._steps[conv])
+        for key, tensor in {"weight": whole.to(dtype).contiguous(), "scale": scale, "bias": bias}.items():
+            self.tensors[f"{conv.name}.{key}"] = tensor
+        return F.conv2d(x.spikes, whole.mul_(scale.view(-1, 1, 1, 1)), bias, conv.stride, conv.kernel // 2)
 
-    def _choose_steps(self, conv: ConvLayout, rows: Tensor, bias: Tensor) -> Tensor:
-        """For each neuron, the smallest power of two whose multiples hold its weights and every sum of its inputs."""
-        if conv == self._network.layout.stem:
-            largest_sum = (rows.abs().sum(1) * INPUT_LIMIT + bias.abs() + 1) / INPUT_STEP
-        else:  # spikes are not negative, so the weights of one sign give the largest sum
-            largest_sum = rows.relu().sum(1).maximum(rows.neg().relu().sum(1)) * self._max_spikes + bias.abs() + 1
-        step = torch.maximum(rows.abs().amax(1) / _EXACT_HALF, 1.1 * largest_sum / _EXACT_SINGLE)  # 1.1: for rounding
-        return step.clamp_min(_SMALLEST_HALF).log2().ceil().exp2()
-
-    def _fire(self, conv: ConvLayout, current: Tensor, target: Tensor, units: Tensor) -> _LayerOutput:
-        """Correct the bias of `conv`, and fire its neurons."""
-        correction = _round_to(fit_bias(current, target / units.view(-1, 1, 1), self._max_spikes), self._steps[conv])
+    def _fire(self, conv: ConvLayout, current: Tensor, target: Tensor, units: Tensor, max_spikes: int) -> _LayerOutput:
+        """Correct the bias of `conv`, and fire its neurons. `target` is the ReLU's input."""
+        correction = _round_to(fit_bias(current, target.relu_(), units, max_spikes), self._steps[conv])
         self.tensors[f"{conv.name}.bias"] += correction
-        return _LayerOutput(target, round_to_spikes(current.add_(correction.view(-1, 1, 1)), self._max_spikes), units)
+        spikes = round_to_spikes(current.add_(correction.view(-1, 1, 1)), max_spikes)
+        return _LayerOutput(target, spikes, units, max_spikes)
+
+
+def _choose_grid(rows: Tensor, bias: Tensor, max_spikes: int, dtype: torch.dtype) -> tuple[Tensor, Tensor]:
+    """Choose how the weights of each neuron are rounded.
+
+    Args:
+        rows: the weights (O, fan-in).
+        bias: (O,).
+        max_spikes: most spikes of an input; 0 for pixels.
+        dtype: the whole numbers in which the weights are stored.
+
+    Returns:
+        The step: a power of two, in whose multiples float16 holds every weight and float32 every sum. And the scale: the
+        multiple of the step that a stored 1 stands for.
+    """
+    if max_spikes:  # spikes are not negative, so the weights of one sign give the largest sum
+        largest_sum = rows.relu().sum(1).maximum(rows.neg().relu().sum(1)) * max_spikes + bias.abs() + 1
+    else:
+        largest_sum = (rows.abs().sum(1) * INPUT_LIMIT + bias.abs() + 1) / INPUT_STEP
+    largest = rows.abs().amax(1)
+    step = _ROUNDING_MARGIN * torch.maximum(largest / _EXACT_HALF, largest_sum / _EXACT_SINGLE)
+    step = step.clamp_min(_SMALLEST_HALF).log2().ceil().exp2()
+    return step, (largest / step / torch.iinfo(dtype).max).ceil().clamp_min(1) * step
 
 
 def _round_to(x: Tensor, steps: Tensor) -> Tensor:

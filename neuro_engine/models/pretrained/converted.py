@@ -11,7 +11,7 @@ from torch import Tensor, nn
 
 from neuro_engine.models.pretrained.header import read_bytes
 from neuro_engine.models.pretrained.info import BackboneInfo, read_info
-from neuro_engine.models.pretrained.relu_resnet import load_finite_tensors
+from neuro_engine.models.pretrained.relu_resnet import check_finite, load_tensors
 from neuro_engine.models.pretrained.spiking_resnet import SpikingResNet, build_stage
 from neuro_engine.models.registry import BackboneSpec
 from neuro_engine.models.topology import BuildOptions, Custom
@@ -67,4 +67,9 @@ def load_backbone(file: bytes | Path) -> ConvertedBackbone:
         ValueError: if it is not such a file, is too large or damaged, or a weight is not finite.
     """
     content = read_bytes(file)
-    return ConvertedBackbone(read_info(content), hashlib.sha256(content).hexdigest(), load_finite_tensors(content))
+    info, tensors = read_info(content), load_tensors(content)
+    for conv in info.layout.convs():
+        key = f"{conv.name}.weight"
+        tensors[key] = tensors[key].float().mul_(tensors.pop(f"{conv.name}.scale").view(-1, 1, 1, 1)).half()
+    check_finite(tensors)
+    return ConvertedBackbone(info, hashlib.sha256(content).hexdigest(), tensors)

@@ -9,17 +9,20 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from neuro_engine.models.pretrained.header import Header, Shape, read_header
-from neuro_engine.models.pretrained.layout import ResNetLayout
+from neuro_engine.models.pretrained.layout import ConvLayout, ResNetLayout
 from neuro_engine.models.registry import InputSpec
 
 METADATA_KEY = "neurofed.backbone"
-CONVERSION_VERSION = 1
+CONVERSION_VERSION = 2
 """Raised whenever the same source gives another file, so that caches of conversions are renewed."""
 DEFAULT_SPIKES = 31
 MAX_SPIKES = 255
 """Most spikes of a neuron in one step. A feature map then fits into bytes."""
+STEM_SPIKES = MAX_SPIKES
+"""The first layer always has as many levels as a pixel. Its rounding would cause more error than all others together."""
 MAX_TEXT_LENGTH = 200
 _FORMAT = 1
+_SMALL_CONV_WEIGHTS = 100_000
 _MAX_SIZE = 4096
 
 
@@ -31,7 +34,7 @@ class BackboneInfo:
         origin: the name on the hub, or the base name of the file, from which it was converted.
         source_sha256: digest of the ReLU network's file.
         licence: licence of the weights, or "unknown".
-        max_spikes: most spikes of a neuron in its one time step.
+        max_spikes: most spikes of a neuron in its one time step, after the stem.
         input: the scaling of its input, and the size at which it was calibrated. It takes any size.
         layout: its shape.
     """
@@ -108,12 +111,17 @@ def _check_fields(info: BackboneInfo) -> BackboneInfo:
     return info
 
 
+def choose_weight_bits(conv: ConvLayout) -> int:
+    """Bits of a stored weight. The small convolutions are the early ones, whose errors matter most."""
+    return 16 if math.prod(conv.shape) < _SMALL_CONV_WEIGHTS else 8
+
+
 def _list_tensors(layout: ResNetLayout) -> dict[str, tuple[str, Shape]]:
     """The type and the shape of each tensor in the file."""
     tensors: dict[str, tuple[str, Shape]] = {}
     for conv in layout.convs():
-        tensors[f"{conv.name}.weight"] = "F16", conv.shape
-        tensors[f"{conv.name}.bias"] = "F32", (conv.outputs,)
+        tensors[f"{conv.name}.weight"] = f"I{choose_weight_bits(conv)}", conv.shape
+        tensors[f"{conv.name}.scale"] = tensors[f"{conv.name}.bias"] = "F32", (conv.outputs,)
     for stage, channels in enumerate(layout.channels, 1):
         by_channel = [f"{block.name}.shortcut" for block in layout.blocks(stage) if not block.projection]
         tensors |= dict.fromkeys([*by_channel, f"layer{stage}.units"], ("F32", (channels,)))

@@ -84,18 +84,23 @@ def load_relu_network(name: str | Source) -> ReluResNet:
     """
     source = name if isinstance(name, Source) else find_source(name)
     with prefix_errors(source.name):
-        layout = infer_layout(read_header(source.path).shapes)
-        return ReluResNet(layout, load_finite_tensors(read_bytes(source.path))).eval()
+        layout, tensors = infer_layout(read_header(source.path).shapes), load_tensors(read_bytes(source.path))
+        if not all(tensor.is_floating_point() for name, tensor in tensors.items() if not name.endswith("_tracked")):
+            raise ValueError("expected weights in floating point, got a quantised network")
+        network = ReluResNet(layout, tensors)
+        check_finite(network.state_dict())
+    return network.eval()
 
 
-def load_finite_tensors(content: bytes) -> dict[str, Tensor]:
-    """The tensors of a safetensors file. Raises a ValueError if it is damaged or a value is NaN or infinite."""
+def load_tensors(content: bytes) -> dict[str, Tensor]:
+    """The tensors of a safetensors file. Raises a ValueError if it is damaged."""
     try:
-        tensors = safetensors.torch.load(content)
-        # A sum is finite only if all its terms are, and needs less memory than `isfinite`.
-        finite = all(tensor.sum(dtype=torch.float32).isfinite() for tensor in tensors.values())
+        return safetensors.torch.load(content)
     except (safetensors.SafetensorError, KeyError, RuntimeError):
         raise ValueError("the file is damaged or incomplete; get it again") from None
-    if not finite:
+
+
+def check_finite(tensors: Mapping[str, Tensor]) -> None:
+    """Raise a ValueError if a value is NaN or infinite. Then so is the sum, which takes less memory to check."""
+    if not all(tensor.sum(dtype=torch.float32).isfinite() for tensor in tensors.values()):
         raise ValueError("the weights contain NaN or infinity")
-    return tensors

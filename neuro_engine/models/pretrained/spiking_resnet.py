@@ -9,7 +9,7 @@ from torch import Tensor, nn
 
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers import Chain, Current, MaxPool2d, Norm, SpikingConv2d, follow
-from neuro_engine.models.pretrained.info import BackboneInfo
+from neuro_engine.models.pretrained.info import STEM_SPIKES, BackboneInfo
 from neuro_engine.models.pretrained.layout import BlockLayout, ConvLayout
 from neuro_engine.models.pretrained.relu_resnet import STEM_POOL
 from neuro_engine.network import SpikingNetwork
@@ -99,12 +99,12 @@ def build_stage(info: BackboneInfo, tensors: Mapping[str, Tensor], stage: int, *
     """Build one stage from the tensors of a converted backbone. The first includes the stem."""
     layers: dict[str, nn.Module] = {}
     if stage == 1:
-        stem = _ConvertedConv2d(info.layout.stem, tensors, info.max_spikes, trainable)
+        stem = _ConvertedConv2d(info.layout.stem, tensors, STEM_SPIKES, trainable)
         layers |= {"input": _InputRounding(), "stem": stem, "pool": MaxPool2d(*STEM_POOL)}
     for n, block in enumerate(info.layout.blocks(stage), 1):
         layers[f"block{n}"] = _ResidualBlock(block, tensors, info.max_spikes, trainable)
     chain = Chain(layers)
-    chain.follow(info.max_spikes > 1)
+    chain.follow(stage == 1 or info.max_spikes > 1)
     return chain
 
 
