@@ -147,8 +147,8 @@ def _choose_grid(rows: Tensor, bias: Tensor, max_spikes: int, dtype: torch.dtype
         dtype: the whole numbers in which the weights are stored.
 
     Returns:
-        The step: a power of two, in whose multiples float16 holds every weight and float32 every sum. And the scale: the
-        multiple of the step that a stored 1 stands for.
+        The step: a power of two, in whose multiples float16 holds every weight and float32 every sum. And the scale:
+        the multiple of the step that a stored 1 stands for.
     """
     if max_spikes:  # spikes are not negative, so the weights of one sign give the largest sum
         largest_sum = rows.relu().sum(1).maximum(rows.neg().relu().sum(1)) * max_spikes + bias.abs() + 1

@@ -19,7 +19,7 @@ DEFAULT_SPIKES = 31
 MAX_SPIKES = 255
 """Most spikes of a neuron in one step. A feature map then fits into bytes."""
 STEM_SPIKES = MAX_SPIKES
-"""The first layer always has as many levels as a pixel. Its rounding would cause more error than all others together."""
+"""The first layer always has as many levels as a pixel. With fewer, it causes more error than all other layers."""
 MAX_TEXT_LENGTH = 200
 _FORMAT = 1
 _SMALL_CONV_WEIGHTS = 100_000
