@@ -20,21 +20,32 @@ from torch import Tensor, nn
 from neuro_engine.engines.storage import widen
 from neuro_engine.extras import install_command
 from neuro_engine.interop.nir_import import from_nir
-from neuro_engine.interop.nir_neuron import DT, Population, node_reset, to_node
+from neuro_engine.interop.nir_neuron import (
+    DT,
+    FIRING,
+    USUAL_RESET,
+    Population,
+    check_neuron,
+    mark_analog_input,
+    to_node,
+)
 from neuro_engine.layer_names import iter_children, prefix_errors
 from neuro_engine.layers import (
     AvgPool2d,
     BatchNorm,
     Chain,
     Current,
+    Delay,
     Dropout,
     Flatten,
     GlobalAvgPool2d,
     Graph,
     Loop,
+    MaxPool2d,
     Neurons,
     Readout,
     Residual,
+    Scale,
     SpikingConv1d,
     SpikingLayer,
     SpikingRecurrent,
@@ -50,6 +61,7 @@ if TYPE_CHECKING:
 
 __all__ = ["DT", "from_nir", "to_nir"]
 _LOG = logging.getLogger(__name__)
+_KNOWN_FORWARDS = (SpikingLayer.forward, SpikingConv1d.forward, SpikingRecurrent.forward, Readout.forward)
 
 
 def _import_nir() -> Any:
@@ -65,8 +77,9 @@ def to_nir(network: SpikingNetwork, input_shape: Sequence[int], dt: float = DT) 
     """Convert a network, as it runs in evaluation mode, to a NIR graph.
 
     Each layer becomes two nodes: a synapse with the layer's name, in which _ replaces dots, and a neuron NAME_neuron.
-    The norm is folded into the weights. Dropout is left out. The layer after a residual block has edges from both of
-    its branches. The log has a warning if other libraries would reset the neurons differently.
+    A readout without a leak is only a synapse. The norm is folded into the weights. Dropout is left out. A max pool of
+    spikes becomes an average pool, and neurons that fire at any input. The layer after a residual block has edges from
+    both of its branches. The log has a warning if other libraries would reset the neurons differently.
 
     Args:
         network: the network. It is not changed.
@@ -77,6 +90,7 @@ def to_nir(network: SpikingNetwork, input_shape: Sequence[int], dt: float = DT) 
         ImportError: if the package nir is not installed.
         ValueError: if NIR has no node for a layer, a connection or a neuron.
     """
+    check_neurons(network)
     frozen = copy.deepcopy(network).eval()
     frozen.set_precision("fp32")
     like = widen(next(iter(frozen.parameters()), torch.zeros(())))
@@ -85,14 +99,20 @@ def to_nir(network: SpikingNetwork, input_shape: Sequence[int], dt: float = DT) 
     y, last = exporter.layer("", frozen.layers, like.new_zeros(1, 1, *input_shape), ["input"])
     of_steps = y.dim() > 2  # a readout returns the mean over time (B, O)
     exporter.add("output", exporter.nir.Output({"output": np.array(y.shape[1 + of_steps :])}), last)
-    for reset, meant in sorted(exporter.lost_resets):
+    for reset in sorted(exporter.lost_resets):
         _LOG.warning(
-            "NIR has no field for the neurons' reset %r: only NeuroFed reads it from the metadata. Libraries that "
-            "follow this version of nir use a %r reset and get other spikes; set the reset there after the import",
+            "NIR has no field for the neurons' reset %r: only NeuroFed reads it from the metadata. Other libraries set "
+            "the membrane to 0 and get other spikes; set the reset there after the import",
             reset,
-            meant,
         )
     return exporter.nir.NIRGraph(exporter.nodes, exporter.edges)
+
+
+def check_neurons(network: SpikingNetwork) -> None:
+    """Raise a ValueError if NIR lacks a layer's neurons. No change to the other layers could make up for that."""
+    for name, layer in network.engine_layers():
+        with prefix_errors(name):
+            check_neuron(layer.neuron)
 
 
 class _Exporter:
@@ -102,7 +122,7 @@ class _Exporter:
         self.nir, self.dt, self.dtype = _import_nir(), dt, dtype
         self.nodes: dict[str, Any] = {"input": self.nir.Input({"input": np.array(input_shape)})}
         self.edges: list[tuple[str, str]] = []
-        self.lost_resets: set[tuple[str, str]] = set()
+        self.lost_resets: set[str] = set()
 
     def add(self, name: str, node: Any, sources: Sequence[str]) -> list[str]:
         key = name.replace(".", "_")
@@ -146,10 +166,9 @@ class _Exporter:
     def add_leaf(self, name: str, layer: nn.Module, x: Tensor, sources: list[str]) -> tuple[Tensor, list[str]]:
         """Add a layer that contains no other layers."""
         if isinstance(layer, SpikingLayer | Readout):
-            y = layer(x)
-            shape = y.shape[2:] if layer.surrogate else y.shape[-1:]
-            synapse, neuron = self.synapse(layer, x), self.neuron(layer, shape)
-            return y, self.add(f"{name}.neuron", neuron, self.add(name, synapse, sources))
+            return self.add_engine_layer(name, layer, x, sources)
+        if type(layer) is MaxPool2d:
+            return self.add_max_pool(name, layer, x, sources)
         if isinstance(layer, Current):
             return layer(x), self.add(name, self.synapse(layer.layer, x), sources)
         if type(layer) is Neurons:
@@ -165,12 +184,39 @@ class _Exporter:
         elif isinstance(layer, AvgPool2d | SumPool2d):
             sizes = (np.array([size] * 2) for size in (layer.kernel_size, layer.stride, layer.padding))
             node = (self.nir.AvgPool2d if isinstance(layer, AvgPool2d) else self.nir.SumPool2d)(*sizes)
+        elif isinstance(layer, Loop | Scale | Delay):
+            raise ValueError(f"NIR export does not support {type(layer).__name__}; only the import has such layers")
         else:
             raise ValueError(
-                f"NIR has no node for {type(layer).__name__}: use average pools, flattening, linear and convolutional "
-                f"layers, and readouts"
+                f"NIR has no node for {type(layer).__name__}: use pools, flattening, linear and convolutional layers, "
+                f"and readouts"
             )
         return layer(x), self.add(name, node, sources)
+
+    def add_engine_layer(
+        self, name: str, layer: SpikingLayer | Readout, x: Tensor, sources: list[str]
+    ) -> tuple[Tensor, list[str]]:
+        """Add a synapse and its neurons. Integrators without a leak change nothing, and several readers lack them."""
+        if type(layer).forward not in _KNOWN_FORWARDS:
+            raise ValueError(f"NIR has no node for {type(layer).__name__}, which has a forward method of its own")
+        y, synapse = layer(x), self.synapse(layer, x)
+        if isinstance(layer, Readout) and not layer.neuron.leak:
+            if layer.analog_input:
+                mark_analog_input(synapse)
+            return y, self.add(name, synapse, sources)
+        neuron = self.neuron(layer, y.shape[2:] if layer.surrogate else y.shape[-1:])
+        return y, self.add(f"{name}.neuron", neuron, self.add(name, synapse, sources))
+
+    def add_max_pool(self, name: str, pool: MaxPool2d, x: Tensor, sources: list[str]) -> tuple[Tensor, list[str]]:
+        """The maximum of spikes is an OR. Neurons that each input makes fire and reset never have a membrane left."""
+        if len(sources) > 1 or type(self.nodes[sources[0]]).__name__ not in FIRING:
+            raise ValueError(
+                "NIR has no node for MaxPool2d, and neurons can replace it only directly after spiking neurons: use an "
+                "average pool"
+            )
+        y, neurons = pool(x), Neurons(LIF(threshold=0.5 / pool.kernel_size**2))
+        _, means = self.add_leaf(name, AvgPool2d(pool.kernel_size, pool.stride, pool.padding), x, sources)
+        return y, self.add(f"{name}.neuron", self.neuron(neurons, y.shape[2:]), means)
 
     def synapse(self, layer: SpikingLayer | Readout, x: Tensor) -> Any:
         if isinstance(layer, SpikingRecurrent) or not isinstance(layer.synapse, LinearSynapse | ConvSynapse):
@@ -197,8 +243,8 @@ class _Exporter:
         node = to_node(self.nir, population, tuple(shape), self.dtype, self.dt)
         neuron = population.neuron
         reset = "subtract" if neuron.reset == "soft" and neuron.drop != neuron.threshold else neuron.reset
-        if layer.surrogate and reset != node_reset(node):
-            self.lost_resets.add((reset, node_reset(node)))
+        if layer.surrogate and reset != USUAL_RESET:
+            self.lost_resets.add(reset)
         return node
 
 

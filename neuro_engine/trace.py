@@ -95,7 +95,8 @@ class EngineCount:
 
     Attributes:
         dense_ops: synaptic operations if nothing were skipped, padding included.
-        executed_ops: synaptic operations with two non-zero operands, padding left out.
+        executed_ops: synaptic operations that the chip does not skip, padding left out. It skips zeros among spikes,
+            inputs and gradients. It does not skip a weight that is 0, so pruning changes no count.
         multiplies: True if an operation multiplies and adds. False if the operand is a spike, so that it only adds.
         neuron_updates: neurons times time steps whose membrane (FP) or membrane gradient (BP) was computed; for
             UPDATE, the number of weights.

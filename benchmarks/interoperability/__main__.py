@@ -1,7 +1,8 @@
-"""Converts networks of snnTorch, SpikingJelly and NIR, and compares outputs and gradients.
+"""Converts networks of snnTorch, SpikingJelly and NIR, and exports ours to ONNX and NIR. It compares the results.
 
-Each row's `source` says whether the network is the real one or was rebuilt. All weights are random. NIR's tests are in
-the source archive of the installed version; without `--nir-source` their targets are not measured.
+Each row's `source` says whether the network is the real one or was rebuilt. Converted networks have random weights.
+NIR's tests are in the source archive of the installed version; without `--nir-source` their targets are not measured.
+`make .venv/interop` installs the other libraries.
 
 pip download --no-deps --no-binary nir nir==1.0.4 && tar xf nir-1.0.4.tar.gz
 python -m benchmarks.interoperability --nir-source nir-1.0.4 --json benchmarks/results/interoperability.json
@@ -14,13 +15,21 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
-from benchmarks.interoperability import gradients, nir_graphs, snntorch_networks, spikingjelly_networks
+from benchmarks.interoperability import (
+    exports,
+    gradients,
+    nir_files,
+    nir_graphs,
+    snntorch_networks,
+    spikingjelly_networks,
+)
 from benchmarks.interoperability.kind import NetworkKind, compare_outputs
 from benchmarks.interoperability.snntorch_tutorials import TUTORIALS
 from benchmarks.interoperability.spikingjelly_examples import EXAMPLES, MODELS
 from benchmarks.support import common
 
 _LIMIT = 1e-5
+_PACKAGES = ("nir", "onnxruntime", "snntorch", "spikingjelly")
 Row = dict[str, Any]
 
 
@@ -56,8 +65,15 @@ def main() -> None:
             musts.append(
                 common.must(f"largest relative error of a gradient of {what}, {precision}", worst, "<=", limit)
             )
-    rows = counted + others + paper + graphs + layers
-    common.finish("interoperability", options, [0], rows, musts, packages=("nir", "snntorch", "spikingjelly"))
+    folder = common.data_folder() / "nir_paper"
+    recorded = list(nir_files.compare_recordings(folder)) if folder.is_dir() else []
+    same = _share([not row["different_spikes"] for row in recorded])
+    musts.append(common.must("share of the NIR paper's recordings that its files give by default", same, ">=", 1.0))
+    rows = counted + others + paper + recorded + graphs + layers
+    for measure in (exports.measure,):
+        more_rows, more_musts = measure(options.quick)
+        rows, musts = rows + more_rows, musts + more_musts
+    common.finish("interoperability", options, [0], rows, musts, packages=_PACKAGES)
 
 
 def _rows(source: str, kinds: Sequence[NetworkKind]) -> list[Row]:

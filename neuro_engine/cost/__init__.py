@@ -32,8 +32,8 @@ class LayerCost:
         balanced_cycles: the same if the lanes did not wait for each other.
         ideal_cycles: the same if also every lane worked in every cycle (the roofline).
         dense_ops: synaptic operations if nothing were skipped; for UPDATE, the number of weights.
-        executed_ops: synaptic operations with two non-zero operands and, in BP, a result that is needed; for UPDATE,
-            the number of weights.
+        executed_ops: synaptic operations whose spike, input or gradient is not 0 and, in BP, whose result is needed;
+            for UPDATE, the number of weights.
         multiplies: True if an operation is a multiplication and an addition.
         energy_pj: energy by component, in pJ.
         dram_reads: bytes read from DRAM by tensor class.

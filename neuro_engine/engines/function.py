@@ -12,13 +12,13 @@ import torch
 from torch import Tensor
 from torch.autograd.function import once_differentiable
 
-from neuro_engine.engines import whole_layer
+from neuro_engine.engines import exporting, whole_layer
 from neuro_engine.engines.backward import fold_gradient, neuron_backward, synapse_backward
 from neuro_engine.engines.forward import LayerSpec, adds_bias, neuron_forward, synapse_forward
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.storage import round_weights, widen
 from neuro_engine.engines.weight_gradient import weight_gradient
-from neuro_engine.kernels.choice import as_on_gpu
+from neuro_engine.kernels.choice import as_on_gpu, is_exporting
 
 # Gradients of the arguments of `_Layer`, `_Synapse` and `_Neuron`, with None for the specification.
 _LayerGradients = tuple[Tensor | None, Tensor | None, Tensor | None, Tensor | None, None]
@@ -135,6 +135,8 @@ def run_synapse(x: Tensor, weight: Tensor, bias: Tensor | None, spec: LayerSpec)
     Returns:
         The synaptic current (T, B, ...).
     """
+    if is_exporting():
+        return exporting.compute_current(x, weight, bias, spec)
     current: Tensor = _SynapseFunction.apply(x, weight, bias, spec)  # type: ignore[no-untyped-call]
     return current
 

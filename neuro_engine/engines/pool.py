@@ -11,7 +11,7 @@ from torch.autograd.function import once_differentiable
 
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.kernels import native
-from neuro_engine.kernels.choice import kernels_of
+from neuro_engine.kernels.choice import is_exporting, kernels_of
 
 
 class _MaxPool(torch.autograd.Function):
@@ -44,7 +44,7 @@ def max_pool(x: Tensor, kernel_size: int) -> Tensor:
         (N, C, H // kernel_size, W // kernel_size).
     """
     narrow = kernel_size <= native.WIDEST_POOL
-    if kernels_of(x) is None or not narrow or x.dtype not in (torch.float32, torch.float16):
+    if is_exporting() or kernels_of(x) is None or not narrow or x.dtype not in (torch.float32, torch.float16):
         return F.max_pool2d(x, kernel_size)
     pooled: Tensor = _MaxPool.apply(x, kernel_size)  # type: ignore[no-untyped-call]
     return pooled

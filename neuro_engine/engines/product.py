@@ -18,11 +18,13 @@ import torch
 from torch import Tensor
 from torch.autograd.function import once_differentiable
 
+from neuro_engine.engines import exporting
 from neuro_engine.engines.counting import StepCounts, read_counts
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.storage import to_storage
 from neuro_engine.geometry import Geometry
+from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.kernels.native import Steps
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount
 
@@ -137,5 +139,7 @@ def run_product(a: Tensor, b: Tensor, values: tuple[bool, bool], spec: LayerSpec
     Returns:
         (T, B, ..., M, N), at least float32.
     """
+    if is_exporting():
+        return exporting.compute_product(a, b, spec)
     product: Tensor = _ProductFunction.apply(a, b, values, spec)  # type: ignore[no-untyped-call]
     return product

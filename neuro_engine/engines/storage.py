@@ -84,4 +84,4 @@ def _round_stochastically(x: Tensor) -> Tensor:
 
 def widen(x: Tensor) -> Tensor:
     """Convert stored values to the type in which they are computed: at least float32."""
-    return x if x.dtype == torch.float64 else x.to(torch.float32)
+    return x if x.dtype in (torch.float32, torch.float64) else x.to(torch.float32)

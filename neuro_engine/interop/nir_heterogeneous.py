@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from neuro_engine.interop.nir_neuron import FIRING, Reset, decay_rate, node_reset
+from neuro_engine.interop.nir_neuron import FIRING, Reset, decay_rate
 from neuro_engine.neuron import LIF
 
 _CONSTANTS = ("tau", "tau_mem", "r", "w_in", "v_threshold", "v_leak")
@@ -42,13 +42,13 @@ def is_heterogeneous(node: Any) -> bool:
     return any(np.unique(value).size > 1 for value in values) or bool(np.any(getattr(node, "v_leak", 0.0)))
 
 
-def read_heterogeneous(node: Any, dt: float, reset: Reset | None) -> HeterogeneousNeurons:
+def read_heterogeneous(node: Any, dt: float, reset: Reset) -> HeterogeneousNeurons:
     """The neurons of a node.
 
     Args:
         node: a node of `FIRING` or `SILENT`.
         dt: duration of a time step in seconds.
-        reset: what a spike does to the membrane. None follows the installed nir.
+        reset: what a spike does to the membrane.
 
     Raises:
         ValueError: if the neurons reset to another potential than 0, differ within a map or in `tau_syn`, or have a
@@ -73,7 +73,7 @@ def read_heterogeneous(node: Any, dt: float, reset: Reset | None) -> Heterogeneo
     neuron = LIF(float(leak[0]) if same_leak else 0.5, reset="none", synapse_leak=1.0 - synapse)
     neuron = neuron if same_leak else replace(neuron, learn_leak=True)
     if kind in FIRING:
-        neuron = _with_reset(neuron, reset or node_reset(node))
+        neuron = _with_reset(neuron, reset)
     factor, shift, leak = np.broadcast_arrays(gain / threshold, (1.0 - leak) * rest / threshold, leak)
     if np.any(shift) and synapse < 1.0:
         raise ValueError("neurons with tau_syn and a resting potential are not supported; v_leak must be 0")

@@ -11,6 +11,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.interop.nir_defaults import choose_dt, choose_reset
 from neuro_engine.interop.nir_graph import (
     add_missing_ports,
     check_shapes,
@@ -26,7 +27,7 @@ from neuro_engine.interop.nir_layers import (
     build_spiking_layer,
     convert_stateless,
 )
-from neuro_engine.interop.nir_neuron import DT, FIRING, SILENT, Population, Reset, from_node
+from neuro_engine.interop.nir_neuron import FIRING, SILENT, Population, Reset, from_node, has_analog_input
 from neuro_engine.interop.nir_wiring import inline_subgraphs, read_wiring
 from neuro_engine.layer_names import prefix_errors
 from neuro_engine.layers import (
@@ -52,7 +53,7 @@ _SYNAPSES = (*_LINEAR, "Conv1d", "Conv2d")
 
 
 def from_nir(
-    graph: nir.NIRGraph, dt: float = DT, *, reset: Reset | None = None, analog_input: bool = False
+    graph: nir.NIRGraph, dt: float | None = None, *, reset: Reset | None = None, analog_input: bool = False
 ) -> SpikingNetwork:
     """Convert a NIR graph to a network. Its layers have `norm="none"` and the names of the synapse nodes.
 
@@ -63,10 +64,9 @@ def from_nir(
 
     Args:
         graph: the graph. It may have nested graphs and loops.
-        dt: duration of a time step in seconds.
+        dt: duration of a time step in seconds. None means 0.1 ms, or 1 if all neurons are IF with r = 1.
         reset: what a spike does to the membrane of neurons that `to_nir` did not write: "hard", "soft", "none", or
-            "subtract" for snnTorch's reset, after the leak. None follows the installed version of nir: up to 1.0.4 a
-            spike subtracts the threshold, in later versions it resets the membrane.
+            "subtract" for snnTorch's reset, after the leak. None means "hard".
         analog_input: True if the network's input is analog values, not spikes.
 
     Raises:
@@ -85,9 +85,10 @@ def from_nir(
 class _Importer:
     """Builds the layers node by node, and stores which layers feed each of them."""
 
-    def __init__(self, graph: Any, dt: float, reset: Reset | None) -> None:
+    def __init__(self, graph: Any, dt: float | None, reset: Reset | None) -> None:
         nodes, edges = add_missing_ports(*inline_subgraphs(graph.nodes, graph.edges))
-        self.nodes, self.dt, self.reset = {name: _with_arrays(node) for name, node in nodes.items()}, dt, reset
+        self.nodes = {name: _with_arrays(node) for name, node in nodes.items()}
+        self.dt, self.reset = choose_dt(self.nodes) if dt is None else dt, reset or choose_reset(self.nodes)
         self.recurrent = {neurons: synapse for synapse, neurons in self._find_loops(edges)}
         back = set(self.recurrent.values())
         nodes = {name: node for name, node in nodes.items() if name not in back}
@@ -159,7 +160,8 @@ class _Importer:
             self.add_neurons(name)
         elif kind in _SYNAPSES:
             if kind in _LINEAR and self.is_output(name):
-                self.add_layer(name, build_readout(node, Population(LIF(leak=0.0, reset="none"))), name)
+                integrators = Population(LIF(leak=0.0, reset="none"), None, has_analog_input(node))
+                self.add_layer(name, build_readout(node, integrators), name)
             elif not self.feeds_neurons(name):
                 self.add_layer(name, Current(build_spiking_layer(node, Population(LIF()))), name)
         else:

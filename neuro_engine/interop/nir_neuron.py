@@ -7,6 +7,7 @@ With a time step dt, forward Euler turns them into the neurons of `neuro_engine.
     CubaLIF     leak = 1 - dt / tau_mem      gain = r dt / tau_mem  w_in dt / tau_syn
                 synapse_leak = 1 - dt / tau_syn
 
+The export writes the gain that other libraries assume, and scales the threshold so that the spikes stay the same.
 A NIR node has no place for the reset, the surrogate and the last bit of the leak. They are stored in its metadata.
 """
 
@@ -24,13 +25,15 @@ from neuro_engine.surrogate import Surrogate
 
 DT = 1e-4
 """Default duration of a time step in seconds, as in most libraries that read NIR."""
-_METADATA = "neurofed"
+_METADATA, _ANALOG_INPUT = "neurofed", "neurofed_analog_input"
 _ROUNDING = 1e-6
 """Largest relative error of a time constant that was rounded to float32."""
 FIRING, SILENT = ("LIF", "IF", "CubaLIF"), ("LI", "I")
 """Types of the nodes that fire, and of those that do not."""
 Reset = neurons.Reset | Literal["subtract"]
 """What a spike does to the membrane. "subtract" is snnTorch's reset, which subtracts the threshold after the leak."""
+USUAL_RESET: Reset = "hard"
+"""The reset of NIR's equations after version 1.0.4, and that of the other libraries when they read a LIF node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,12 +51,17 @@ class Population:
     analog_input: bool = False
 
 
-def _node_constants(neuron: LIF, dt: float, fires: bool) -> tuple[str, dict[str, float]]:
-    """The type of the NIR node for a neuron, and the node's constants."""
+def check_neuron(neuron: LIF) -> None:
+    """Raise a ValueError if the neuron has a mechanism that no node of NIR has."""
     if neuron.adaptation:
         raise ValueError("NIR has no neuron with adaptation: set adaptation to 0")
     if neuron.max_spikes > 1:
-        raise ValueError("NIR has no neuron with several spikes in a step: set max_spikes to 1")
+        raise ValueError(f"NIR has no neuron with several spikes in a step, and these fire up to {neuron.max_spikes}")
+
+
+def _node_constants(neuron: LIF, dt: float, fires: bool) -> tuple[str, dict[str, float]]:
+    """The type of the NIR node for a neuron, and the node's constants."""
+    check_neuron(neuron)
     fired = {"v_threshold": neuron.threshold} if fires else {}
     if not neuron.synapse_leak and neuron.leak == 1.0:
         return ("IF" if fires else "I"), {"r": neuron.gain / dt, **fired}
@@ -65,6 +73,14 @@ def _node_constants(neuron: LIF, dt: float, fires: bool) -> tuple[str, dict[str,
         return ("LIF" if fires else "LI"), {"tau": tau, **constants}
     tau_syn = dt / (1.0 - neuron.synapse_leak)
     return "CubaLIF", {"tau_mem": tau, "tau_syn": tau_syn, "w_in": tau_syn / dt, **constants}
+
+
+def _with_usual_gain(neuron: LIF, fires: bool) -> LIF:
+    """The neuron with the gain that all readers support: r = 1 for a LIF, and the gain 1 for the others."""
+    if not fires or neuron.gain <= 0:
+        return neuron
+    gain = 1.0 if neuron.synapse_leak or neuron.leak == 1.0 else 1.0 - neuron.leak
+    return replace(neuron, gain=gain, threshold=neuron.threshold * gain / neuron.gain)
 
 
 def to_node(nir: Any, population: Population, shape: tuple[int, ...], dtype: np.dtype[Any], dt: float) -> Any:
@@ -80,19 +96,20 @@ def to_node(nir: Any, population: Population, shape: tuple[int, ...], dtype: np.
     Raises:
         ValueError: if NIR has no node for such a neuron.
     """
-    kind, constants = _node_constants(population.neuron, dt, population.surrogate is not None)
+    fires = population.surrogate is not None
+    kind, constants = _node_constants(_with_usual_gain(population.neuron, fires), dt, fires)
     node = getattr(nir, kind)(**{name: np.full(shape, value, dtype) for name, value in constants.items()})
     node.metadata = {_METADATA: json.dumps(asdict(population))}
     return node
 
 
-def from_node(node: Any, dt: float, reset: Reset | None) -> Population:
+def from_node(node: Any, dt: float, reset: Reset) -> Population:
     """The population of a NIR node.
 
     Args:
         node: a node of `FIRING` or `SILENT`.
         dt: duration of a time step in seconds.
-        reset: what a spike does to the membrane if the metadata do not say it. None follows the installed nir.
+        reset: what a spike does to the membrane if the metadata do not say it.
 
     Raises:
         ValueError: if the neurons are not all alike, rest at or reset to another potential than 0, or do not match the
@@ -101,15 +118,35 @@ def from_node(node: Any, dt: float, reset: Reset | None) -> Population:
     population = _read_metadata(node)
     if population is None:
         return Population(_discretise(node, dt, reset))
-    kind, constants = _node_constants(population.neuron, dt, type(node).__name__ in FIRING)
-    if kind != type(node).__name__ or not all(
-        np.allclose(getattr(node, constant), value, rtol=1e-5, atol=0.0) for constant, value in constants.items()
-    ):
+    fires = type(node).__name__ in FIRING
+    written = _with_usual_gain(population.neuron, fires), population.neuron  # the second in files of earlier versions
+    if not any(_has_constants(node, *_node_constants(neuron, dt, fires)) for neuron in written):
         raise ValueError(
             f"the node's constants do not match its metadata {_METADATA!r} for dt={dt}: pass the dt with which the "
             f"file was written, or delete the metadata if you changed the constants"
         )
     return population
+
+
+def _has_constants(node: Any, kind: str, constants: dict[str, float]) -> bool:
+    return kind == type(node).__name__ and all(
+        np.allclose(getattr(node, constant), value, rtol=1e-5, atol=0.0) for constant, value in constants.items()
+    )
+
+
+def is_foreign(node: Any) -> bool:
+    """Whether a node is neurons that `to_node` did not write."""
+    return type(node).__name__ in (*FIRING, *SILENT) and _METADATA not in getattr(node, "metadata", {})
+
+
+def mark_analog_input(node: Any) -> None:
+    """Note in a synapse that has no neurons that its input is analog values."""
+    node.metadata = {_ANALOG_INPUT: "true"}
+
+
+def has_analog_input(node: Any) -> bool:
+    """See `mark_analog_input`."""
+    return _ANALOG_INPUT in getattr(node, "metadata", {})
 
 
 def _read_metadata(node: Any) -> Population | None:
@@ -143,7 +180,7 @@ def decay_rate(node: Any, constant: str, dt: float) -> float:
     return min(dt / tau, 1.0)
 
 
-def _discretise(node: Any, dt: float, reset: Reset | None) -> LIF:
+def _discretise(node: Any, dt: float, reset: Reset) -> LIF:
     """The neuron that has the node's constants."""
     for rest in ("v_leak", "v_reset"):
         if np.any(getattr(node, rest, 0.0)):
@@ -160,12 +197,7 @@ def _discretise(node: Any, dt: float, reset: Reset | None) -> LIF:
         reset="none",
         synapse_leak=1.0 - synapse,
     )
-    return neuron if kind in SILENT else _with_reset(neuron, reset or node_reset(node))
-
-
-def node_reset(node: Any) -> Reset:
-    """The reset in the equations of the installed nir. Up to 1.0.4 it subtracts; later versions reset to `v_reset`."""
-    return "hard" if hasattr(node, "v_reset") else "soft"
+    return neuron if kind in SILENT else _with_reset(neuron, reset)
 
 
 def _with_reset(neuron: LIF, reset: Reset) -> LIF:

@@ -25,10 +25,20 @@ def kernels_of(x: Tensor) -> ModuleType | None:
     """The kernels that can compute where `x` is; None: plain torch does it.
 
     The C kernels (`native`) serve the CPU, on machines that have them. The Triton kernels (`fused`) serve GPUs.
+
+    Raises:
+        RuntimeError: during an export, which would store the result of a kernel as a constant.
     """
+    if is_exporting():
+        raise RuntimeError("the engines' kernels cannot be traced for an export; use the layers of neuro_engine.layers")
     if x.is_cpu and not _uses_interpreter():
         return native if native.library() is not None else None
     return _load_triton_kernels(x.device) if as_on_gpu(x) else None
+
+
+def is_exporting() -> bool:
+    """True while `torch.onnx.export`, `torch.export` or `torch.jit.trace` records what a network computes."""
+    return torch.jit.is_tracing() or torch.compiler.is_exporting()  # type: ignore[attr-defined]
 
 
 def as_on_gpu(x: Tensor) -> bool:

@@ -124,17 +124,16 @@ class SpikingSelfAttention(nn.Module):
         maps = x.unsqueeze(3) if x.dim() == 4 else x
         q, k, v = self.query(maps), self._split_heads(self.key(maps)), self._split_heads(self.value(maps))
         if self.key_value is None:
-            attended = q * self.attend(k.mT, v, self.attend.neuron.max_spikes > 1)
+            attended = q * self.attend(k.transpose(3, 4), v, self.attend.neuron.max_spikes > 1)
         else:
-            attended = self.attend(self._split_heads(q), self.key_value(k.mT, v), True).reshape(maps.shape)
+            attended = self.attend(self._split_heads(q), self.key_value(k.transpose(3, 4), v), True).reshape(maps.shape)
         output: Tensor = self.project(attended)
         return output.squeeze(3) if x.dim() == 4 else output
 
     def _split_heads(self, maps: Tensor) -> Tensor:
         """(T, B, C, H, W) to (T, B, heads, H W, C / heads). Channels stay neighbours in memory, also in BP."""
-        return (
-            maps.permute(0, 1, 3, 4, 2).reshape(*maps.shape[:2], maps.shape[3:].numel(), self.heads, -1).transpose(2, 3)
-        )
+        tokens = maps.permute(0, 1, 3, 4, 2).flatten(2, 3)
+        return tokens.reshape(*tokens.shape[:3], self.heads, -1).transpose(2, 3)
 
     def follow(self, values: bool) -> bool:
         """See `PropagatesInputKind`."""

@@ -10,6 +10,7 @@ from torch import Tensor, nn
 
 from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.engines.forward import LayerSpec
+from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import FP32, Precision
 from neuro_engine.surrogate import Surrogate
@@ -36,7 +37,7 @@ class TemporalLayer(nn.Module):
         if self._kept is None:
             return {}
         state = self._kept.setdefault(self, {})
-        if other := {len(variable) for variable in state.values()} - {x.shape[1]}:
+        if other := {len(variable) for variable in state.values()} - {int(x.shape[1])}:
             raise ValueError(
                 f"keep_state: expected a batch of {other.pop()} as in the call before, got {x.shape[1]}: call reset() "
                 f"of the state before a new sequence"
@@ -94,7 +95,7 @@ class EngineLayer(TemporalLayer):
     @property
     def _stepwise(self) -> bool:
         """True if the neurons need what only `neuro_engine.layers.stepping` does."""
-        return self.neuron.learn_threshold or self._watched
+        return self.neuron.learn_threshold or self._watched or is_exporting()
 
     @property
     def _whole(self) -> bool:

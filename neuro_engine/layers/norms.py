@@ -21,13 +21,14 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 from torch.autograd.function import once_differentiable
 
+from neuro_engine.engines import exporting
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.function import run_neuron, run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.normalised import can_run, run_normalised_layer
 from neuro_engine.engines.storage import widen
 from neuro_engine.kernels import reference
-from neuro_engine.kernels.choice import kernels_of
+from neuro_engine.kernels.choice import is_exporting, kernels_of
 from neuro_engine.neuron import LIF
 
 _WEIGHT_STD = 0.05
@@ -75,6 +76,8 @@ def standardise(weight: Tensor, gain: Tensor) -> Tensor:
     Returns:
         (O, ...).
     """
+    if is_exporting():
+        return exporting.standardise(weight.flatten(1), gain, _EPSILON).view(weight.shape)
     rows: Tensor = _Standardise.apply(weight.flatten(1).contiguous(), gain)  # type: ignore[no-untyped-call]
     return rows.view(weight.shape)
 

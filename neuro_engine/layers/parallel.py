@@ -9,7 +9,9 @@ from torch import Tensor, nn
 
 from neuro_engine.engines.function import run_neuron, run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.layers.base import EngineLayer, apply_mask, check_sequence
+from neuro_engine.layers.stepping import fire_once
 from neuro_engine.neuron import LIF
 from neuro_engine.padded_synapse import conv_synapse
 from neuro_engine.surrogate import Surrogate, triangle
@@ -58,7 +60,8 @@ class ParallelNeurons(EngineLayer):
 
         if self._membranes is not None:
             self._record(by_step(membrane))
-        return apply_mask(by_step(run_neuron(membrane, self.spec)), self._mask)
+        spikes = fire_once(membrane, 0.0, self.spec)[0] if is_exporting() else run_neuron(membrane, self.spec)
+        return apply_mask(by_step(spikes), self._mask)
 
     def _mix(self, rows: Tensor) -> Tensor:
         """The time steps of (B, T, F) are the channels of a 1x1 convolution."""

@@ -11,6 +11,7 @@ from torch import Tensor, nn
 
 from neuro_engine.engines.pool import max_pool
 from neuro_engine.engines.storage import widen
+from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.layers.base import TemporalLayer, check_input
 
 
@@ -81,7 +82,8 @@ class RateMaxPool2d(MaxPool2d, TemporalLayer):
         before = state["sums"][None] if state else torch.zeros_like(widen(x[:1]))
         sums = torch.cat([before, widen(x)]).cumsum(0)
         state["sums"] = sums[-1]
-        return super().forward(sums).diff(dim=0).to(x.dtype)
+        largest = super().forward(sums)
+        return (largest[1:] - largest[:-1]).to(x.dtype)
 
 
 class AvgPool2d(nn.Module):
@@ -125,6 +127,8 @@ class SumPool2d(nn.Module):
     def forward(self, x: Tensor) -> Tensor:
         """Pool each time step."""
         window = self.kernel_size, self.stride, self.padding
+        if is_exporting():  # torch's export to ONNX drops `divisor_override`
+            return _pool_all_steps(self, x, lambda maps: F.avg_pool2d(widen(maps), *window) * self.kernel_size**2)
         return _pool_all_steps(self, x, lambda maps: F.avg_pool2d(widen(maps), *window, divisor_override=1))
 
     def follow(self, values: bool) -> bool:

@@ -13,12 +13,14 @@ import torch
 from torch import Tensor
 from torch.autograd.function import once_differentiable
 
+from neuro_engine.engines import exporting
 from neuro_engine.engines.counting import read_counts
 from neuro_engine.engines.forward import LayerSpec, count_neuron
 from neuro_engine.engines.function import run_neuron, run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.storage import widen
 from neuro_engine.geometry import Geometry
+from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.layers.base import EngineLayer, StateVariables, apply_mask
 from neuro_engine.neuron import LIF, above_threshold, after_reset, count_spikes
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
@@ -103,6 +105,8 @@ class _FireFunction(torch.autograd.Function):
 
 def fire_once(h: Tensor, threshold: float | Tensor, spec: LayerSpec) -> tuple[Tensor, Tensor]:
     """The spikes for the membrane of one time step, and that membrane as it is stored."""
+    if is_exporting():
+        return exporting.fire_once(h, threshold, spec)
     if not isinstance(threshold, Tensor):
         threshold = h.new_full((), threshold)
     return _FireFunction.apply(h, threshold.expand_as(h), spec)  # type: ignore[no-untyped-call, no-any-return]
@@ -124,7 +128,7 @@ def lif_step(neuron: LIF, learned_leak: Tensor | None, learned_threshold: Tensor
             current = state["i"] = current + neuron.synapse_leak * state.get("i", 0.0)
         h = gain * current + leak * state.get("v", 0.0) - state.get("late", 0.0)
         if spec.surrogate is None:  # the engines only count these neurons
-            h = state["v"] = run_neuron(h[None], replace(spec, neuron=LIF(reset="none")))[0]
+            h = state["v"] = h if is_exporting() else run_neuron(h[None], replace(spec, neuron=LIF(reset="none")))[0]
             return h, h
         spikes, h = fire_once(h, threshold + neuron.adaptation * state.get("a", 0.0), spec)
         s = widen(spikes).detach() if neuron.detach_reset else widen(spikes)

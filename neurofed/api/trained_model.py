@@ -8,11 +8,18 @@ from typing import TYPE_CHECKING
 
 from neurofed.api.run_folder import EVENTS_FILE, find_model, load_latest_checkpoint
 from neurofed.best import BEST
+from neurofed.errors import ConfigError
 from neurofed.events.log import fold_beginning, read_evaluation
 from neurofed.siblings import SIBLING_PACKAGES, import_siblings
 
 if TYPE_CHECKING:
     from workloads.prediction.model_file import TrainedModel
+
+_OTHER_FORMATS = (
+    *(".pt", ".pt2", ".pth", ".ckpt", ".pte", ".pkl", ".npy", ".npz", ".h5", ".hdf5", ".keras", ".pb", ".tflite"),
+    *(".ort", ".engine", ".trt", ".mlmodel", ".mlpackage", ".gguf"),
+)
+"""Endings for which other tools expect a format of their own."""
 
 
 def load_from_run(run: str, out: Path) -> TrainedModel:
@@ -65,15 +72,23 @@ def _read_scores(events: Path, round_number: int) -> dict[str, float]:
 
 
 def write(model: TrainedModel, path: Path) -> None:
-    """Write a model file, or a NIR graph if the name ends with `.nir`.
+    """Write a model file, or a graph for other tools if the name ends with `.onnx` or `.nir`.
 
     Raises:
-        ConfigError: if the model reads no files, or NIR cannot describe its network.
+        ConfigError: if the model reads no files, the format cannot describe its network, or the ending is that of a
+            format that is not supported.
         StorageError: if the file cannot be written.
     """
     from workloads.prediction import model_file
 
-    if path.suffix.lower() == ".nir":
+    ending = path.suffix.lower()
+    if ending in _OTHER_FORMATS:
+        raise ConfigError(f"{path}: the format {ending} is not supported; use the ending .safetensors, .onnx or .nir")
+    if ending == ".onnx":
+        from workloads.prediction.onnx_file import write_onnx
+
+        write_onnx(model, path)
+    elif ending == ".nir":
         from workloads.prediction.nir_file import write_nir
 
         write_nir(model, path)

@@ -22,7 +22,7 @@ _MAX_WHOLE_PIXELS = 2**22
 """Larger images are scaled strip by strip, which takes less memory."""
 _MAX_SHIFT = 1 / 8
 """Largest shift of an image, as a fraction of its side."""
-_MIN_STD = 8.0
+MIN_STD = 8.0
 """Smallest spread by which an image is divided, in grey levels, so that a plain image stays plain."""
 
 
@@ -99,15 +99,20 @@ def augment(pixels: Pixels, rng: np.random.Generator, *, mirror: bool) -> Pixels
     return shifted
 
 
-def encode(pixels: Pixels, steps: int) -> torch.Tensor:
+def as_tensor(arrays: NDArray[Any] | torch.Tensor) -> torch.Tensor:
+    """A copy of an array as a tensor. A tensor stays as it is, so that an export can trace what is done with it."""
+    import torch  # `data check` uses this module without it
+
+    return arrays if isinstance(arrays, torch.Tensor) else torch.from_numpy(np.array(arrays, order="C"))
+
+
+def encode(pixels: Pixels | torch.Tensor, steps: int) -> torch.Tensor:
     """Turn images into the input of the network: the same at each time step, with mean 0 and standard deviation 1.
 
     Returns:
         (T, N, 3, S, S) float32, which takes the memory of one time step.
     """
-    import torch  # `data check` uses this module without it
-
-    values = torch.from_numpy(np.ascontiguousarray(pixels.transpose(0, 3, 1, 2))).float()
-    values -= values.mean((1, 2, 3), keepdim=True)
-    values /= values.std((1, 2, 3), keepdim=True).clamp_min(_MIN_STD)
+    values = as_tensor(pixels).permute(0, 3, 1, 2).contiguous().float()
+    values = values - values.mean((1, 2, 3), keepdim=True)
+    values /= values.std((1, 2, 3), keepdim=True).clamp_min(MIN_STD)
     return values.expand(steps, *values.shape)

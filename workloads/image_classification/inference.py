@@ -9,22 +9,31 @@ from dataclasses import replace
 import numpy as np
 from torch import Tensor
 
-from workloads.data.transforms import Pixels, SquareReader
+from workloads.data.transforms import Pixels, SquareReader, as_tensor
 from workloads.image_classification.settings import Settings
 from workloads.own_data import KINDS, format_class_names
-from workloads.prediction import FileInput
+from workloads.prediction import FileInput, TensorInput
 from workloads.samples import Sample
 
+_FITS = {"crop": "cropped to a square at its centre", "pad": "padded with black to a square", "stretch": "stretched"}
 _SAMPLES = 8
 _SAMPLE_SIDE = 96
 """Least number of rows and columns of a published sample, in pixels."""
 
 
-def describe_file_input(settings: Settings, classes: tuple[str, ...], encode: Callable[[Pixels], Tensor]) -> FileInput:
-    """The `FileInput` of a network whose input `encode` makes from images (B, S, S, 3)."""
+def describe_file_input(
+    settings: Settings, classes: tuple[str, ...], encode: Callable[[Tensor], Tensor], scaling: str = ""
+) -> FileInput:
+    """The `FileInput` of a network whose input `encode` makes of images (B, S, S, 3). `scaling` says how, for NIR."""
     read = SquareReader.from_settings(settings)
     standalone = replace(settings, data="own", folder="", classes=format_class_names(classes))
-    return FileInput(classes, KINDS["images"], lambda path: encode(read(path)[None]), standalone)
+    fitted = f"{_FITS[settings.fit]}, and scaled to {settings.size}x{settings.size} with a box filter"
+    description = f"(N, rows, columns, 3): RGB from 0 to 255; each image {fitted}"
+    encoded = scaling and f"at each step the image, {fitted}: {scaling}"
+    tensor = TensorInput("images", (settings.size, settings.size, 3), description, "uint8", encode, encoded)
+    return FileInput(
+        classes, KINDS["images"], lambda path: encode(as_tensor(read(path)[None])), standalone, tensor=tensor
+    )
 
 
 def choose_samples(test_examples: int) -> list[int]:

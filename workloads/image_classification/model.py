@@ -54,7 +54,8 @@ class PooledStages(Chain):
         """Compute the vector. That of frozen stages is rounded to float16, in which it is cached."""
         parts = []
         if x.dim() == 3:
-            parts, x = [x[..., : self._earlier_means]], x[..., self._earlier_means :].unflatten(2, self._maps_shape)
+            parts, maps = [x[..., : self._earlier_means]], x[..., self._earlier_means :]
+            x = maps.reshape(*maps.shape[:2], *self._maps_shape)
         for stage in self.values():
             spikes = []
             for name, layer in stage.named_children():

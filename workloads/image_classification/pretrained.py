@@ -153,7 +153,7 @@ class PretrainedClassification(ClassificationTask[Settings, FeatureClassifier]):
     def file_input(self) -> FileInput:
         """See `BaseTask`."""
         return replace(
-            describe_file_input(self.settings, self.classes, lambda pixels: self.scale_images(torch.tensor(pixels))),
+            describe_file_input(self.settings, self.classes, self.scale_images),
             complete=partial(PretrainedClassifier, self.backbone, self.settings),
             classify=PretrainedClassifier.classify,
         )

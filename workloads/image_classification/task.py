@@ -11,7 +11,7 @@ from neuro_engine.models import BuildOptions, Classifier, build_classifier, find
 from workloads.backbones import blame_setting, choose_channels, choose_width
 from workloads.data.dataset import Labelled, Splits
 from workloads.data.distortion import distort, normalize_contrast
-from workloads.data.transforms import Pixels, augment, encode
+from workloads.data.transforms import MIN_STD, Pixels, as_tensor, augment, encode
 from workloads.dataset_task import ClassificationTask
 from workloads.image_classification.datasets import generate_calibration_images, load_images
 from workloads.image_classification.inference import choose_samples, describe_file_input, draw_samples
@@ -45,16 +45,17 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
         """A worker's private images, those in the setting `folder`, or handwritten digits."""
         return load_images(self.settings, own, self.classes if own else ())
 
-    def encode(self, arrays: Pixels, rng: np.random.Generator | None = None) -> torch.Tensor:
+    def encode(self, arrays: Pixels | torch.Tensor, rng: np.random.Generator | None = None) -> torch.Tensor:
         """Scale images (B, S, S, 3) as the network needs them, and repeat them in each time step."""
         s = self.settings
         if rng and s.augment:
-            arrays = (distort if s.distort else augment)(arrays, rng, mirror=s.mirror and s.data != "digits")
+            mirror = s.mirror and s.data != "digits"
+            arrays = (distort if s.distort else augment)(np.asarray(arrays), rng, mirror=mirror)
         spec = find_backbone(s.model).input
         if spec.fixed:
-            images = prepare_input(torch.tensor(arrays).movedim(3, 1) / 255, spec)
+            images = prepare_input(as_tensor(arrays).movedim(3, 1) / 255, spec)
         elif s.local_contrast:
-            images = normalize_contrast(torch.tensor(arrays).movedim(3, 1).contiguous().float())
+            images = normalize_contrast(as_tensor(arrays).movedim(3, 1).contiguous().float())
         else:
             return encode(arrays, s.steps)
         return images.expand(s.steps, *images.shape)
@@ -78,7 +79,16 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
 
     def file_input(self) -> FileInput:
         """See `BaseTask`."""
-        return describe_file_input(self.settings, self.classes, self.encode)
+        return describe_file_input(self.settings, self.classes, self.encode, self._describe_scaling())
+
+    def _describe_scaling(self) -> str:
+        spec = find_backbone(self.settings.model).input
+        if spec.fixed:
+            scaled = f", minus {spec.mean}, divided by {spec.std}" if spec.mean else ""
+            return f"{'grey' if spec.channels == 1 else 'RGB'} from 0 to 1{scaled}"
+        if self.settings.local_contrast:
+            return "RGB from 0 to 255 after workloads.data.distortion.normalize_contrast"
+        return f"RGB from 0 to 255, minus its mean, divided by its standard deviation or at least {MIN_STD:g}"
 
 
 def create_task(settings: Settings, seed: int) -> ImageClassification | PretrainedClassification:

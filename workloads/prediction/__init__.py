@@ -19,6 +19,33 @@ UNKNOWN_ABOVE: Final = 1.0
 """An example is unknown if its `Prediction.unknown_score` is higher."""
 
 
+def put_time_first(examples: torch.Tensor) -> torch.Tensor:
+    """Turn examples (B, T, ...) into the input of a network (T, B, ...)."""
+    return examples.transpose(0, 1).contiguous()
+
+
+@dataclass(frozen=True, slots=True)
+class TensorInput:
+    """What a model takes after its export to ONNX or NIR, where no files are read.
+
+    Attributes:
+        name: name of the input.
+        shape: shape of one example.
+        description: the axes, the range of the values, and how a file becomes an example.
+        dtype: name of torch's type of the values.
+        encode: turns a batch of examples into the network's input (T, B, ...), with torch's operations only.
+        encoded: describes what the network's `layers` take at each step, for NIR. If it is given, the network's forward
+            method may prepare the input of its layers, and apply a softmax to their output.
+    """
+
+    name: str
+    shape: tuple[int, ...]
+    description: str
+    dtype: str = "float32"
+    encode: Callable[[torch.Tensor], torch.Tensor] = put_time_first
+    encoded: str = ""
+
+
 @dataclass(frozen=True, slots=True)
 class FileInput:
     """How files become the input of a trained classifier.
@@ -34,6 +61,7 @@ class FileInput:
             returns. None if the model is the whole network.
         classify: takes the whole network and an input. Returns its output, and each example's
             `Prediction.unknown_score` or None. Without this function, no example is ever unknown.
+        tensor: the input of an exported model. With None it is the network's input, with the batch first.
     """
 
     classes: tuple[str, ...]
@@ -43,6 +71,7 @@ class FileInput:
     attention: Callable[[Any, torch.Tensor], bytes] | None = None
     complete: Callable[[Any], SpikingNetwork] | None = None
     classify: Callable[[Any, torch.Tensor], tuple[torch.Tensor, torch.Tensor | None]] | None = None
+    tensor: TensorInput | None = None
 
     def apply(self, network: torch.nn.Module, inputs: torch.Tensor) -> tuple[torch.Tensor, list[float | None]]:
         """The output (B, classes) of the whole network, and the `Prediction.unknown_score` of each example."""

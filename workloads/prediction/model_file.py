@@ -87,18 +87,19 @@ class TrainedModel:
             if chip:
                 raise UnknownChipError(str(error)) from None
             emulated = Chip.load(spec.DEFAULT_CHIP)  # the run had a file that is not on this machine
-        with self._prepare_task() as task:
+        with self.prepare_task() as task:
             return Predictor(task, self.reading(task), self.weights, emulated)
 
     def read_output_names(self) -> tuple[str, ...]:
         """The classes, or the words of a captioning model. Empty for other models."""
         if self.classes:
             return self.classes
-        with self._prepare_task() as task:
+        with self.prepare_task() as task:
             return as_task(task).classes
 
     @contextlib.contextmanager
-    def _prepare_task(self) -> Iterator[FederatedTask]:
+    def prepare_task(self) -> Iterator[FederatedTask]:
+        """Context manager: the task of the model, with the files that it needs."""
         with tempfile.TemporaryDirectory(prefix="neurofed-") as folder:
             paths = {name: str(Path(folder, str(index))) for index, name in enumerate(self.files)}
             for name, path in paths.items():

@@ -136,9 +136,9 @@ class StreamHeads(nn.Module):
             activation = torch.zeros_like(activation)
         pooled = weighted_pool(flat, activation)
         # Firing rates are small and similar. After normalisation the last layers learn in fewer rounds.
-        pooled = F.layer_norm(pooled, pooled.shape[1:])
-        by_frame = [F.log_softmax(logits, 1).unflatten(0, frames) for logits in (self.connection(pooled), logits_s)]
-        features = pooled.unflatten(0, frames)
+        pooled = F.layer_norm(pooled, (self.connection.in_features,))
+        by_frame = [F.log_softmax(logits, 1).view(*frames, -1) for logits in (self.connection(pooled), logits_s)]
+        features = pooled.view(*frames, -1)
         logits_t, attention = self.temporal(link(features))
         temporal = F.log_softmax(logits_t, 1)
         heads = [*(scores.exp().mean(0) for scores in by_frame), temporal.exp()]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,10 +13,11 @@ from workloads.data.events.frames import clips_to_inputs
 from workloads.data.events.recordings import FORMATS
 from workloads.data.videos import read_frames
 from workloads.own_data import KINDS, format_class_names
-from workloads.prediction import FileInput
+from workloads.prediction import FileInput, TensorInput
 from workloads.settings import require
 from workloads.tclsta import videos
-from workloads.tclsta.datasets import FileDecoder
+from workloads.tclsta.datasets import FileDecoder, needs_colour
+from workloads.tclsta.model import MOTION_CHANNELS
 from workloads.tclsta.settings import Settings
 
 _LEAST_SIDE = 27
@@ -42,6 +44,21 @@ def describe_file_input(settings: Settings, classes: tuple[str, ...]) -> FileInp
         own, endings = replace(own, sensor=f"{side}x{side}", motion="events"), KINDS["recordings"]
     decode = FileDecoder.from_settings(own)
     return FileInput(classes, endings, lambda path: torch.from_numpy(decode(path).astype(np.float32)[:, None]), own)
+
+
+def describe_clips(settings: Settings, encode: Callable[[torch.Tensor], torch.Tensor], *, flow: bool) -> TensorInput:
+    """The input of an exported model. The graph does not compute the motion, which needs more frames than it gets."""
+    s, from_files = settings, not settings.data.startswith("actions")
+    colour = from_files and needs_colour(s)
+    motion = (
+        f"the optical flow ({s.motion}) across and down, in twelfths of the frame's side, from -1 to 1"
+        if flow
+        else f"ON and OFF events as 0 or 1; in a video, the log-intensity rose or fell by {s.event_threshold:g}"
+    )
+    frame = f"{'an RGB' if colour else 'a grey'} frame from 0 to 1, or a recording's scaled number of events"
+    description = f"(N, frames, channels, rows, columns); the channels are {frame}, and then {motion}"
+    shape = (s.frames, (3 if colour else 1) + MOTION_CHANNELS, s.size, s.size)
+    return TensorInput("clips", shape, description, encode=encode, encoded=motion if s.streams == "motion" else "")
 
 
 def _read_like_generated(path: Path, settings: Settings) -> torch.Tensor:

@@ -13,16 +13,17 @@ from neurofed import metrics
 from neurofed.scores import Evaluation, Tally
 from workloads.backbones import blame_setting
 from workloads.data.dataset import Labelled, Splits
+from workloads.data.transforms import as_tensor
 from workloads.dataset_task import ClassificationTask
 from workloads.optimizers import create_optimizer
 from workloads.own_data import Array, OwnData
-from workloads.prediction import FileInput
+from workloads.prediction import FileInput, put_time_first
 from workloads.samples import Sample
 from workloads.settings import require
 from workloads.task import M, RoundContext, evaluation_mode
 from workloads.tclsta import videos
 from workloads.tclsta.datasets import GeneratedClips, load_splits
-from workloads.tclsta.inference import describe_file_input
+from workloads.tclsta.inference import describe_clips, describe_file_input
 from workloads.tclsta.model import TwoStreams, build
 from workloads.tclsta.plots import plot_attention, plot_clips, plot_confusion, plot_fusion
 from workloads.tclsta.settings import Settings
@@ -61,9 +62,9 @@ class ClipClassifier(ClassificationTask[Settings, M]):
         """See `load_splits`."""
         return load_splits(self.settings, self.seed, own)
 
-    def encode(self, arrays: Array, rng: np.random.Generator | None = None) -> Tensor:
+    def encode(self, arrays: Array | Tensor, rng: np.random.Generator | None = None) -> Tensor:
         """Put time first in examples (B, T, F + 2, S, S)."""
-        return torch.from_numpy(np.ascontiguousarray(arrays.swapaxes(0, 1), np.float32))
+        return put_time_first(as_tensor(arrays)).float()
 
     def calibration_inputs(self) -> Tensor:
         """Generated clips that neither training nor test uses, even if the examples are a worker's recordings."""
@@ -84,7 +85,8 @@ class ClipClassifier(ClassificationTask[Settings, M]):
 
     def file_input(self) -> FileInput:
         """See `BaseTask`."""
-        return describe_file_input(self.settings, self.classes)
+        tensor = describe_clips(self.settings, self.encode, flow=self._flow)
+        return replace(describe_file_input(self.settings, self.classes), tensor=tensor)
 
 
 class Tclsta(ClipClassifier[TwoStreams]):

@@ -15,10 +15,11 @@ from neuro_engine.network import SpikingNetwork
 from workloads.backbones import choose_width
 from workloads.data.dataset import Dataset, Labelled, Splits
 from workloads.data.synthetic.moving_actions import CLASSES, MovingActions, Split, labels
+from workloads.data.transforms import as_tensor
 from workloads.data.videos import ENDINGS, read_frames
 from workloads.dataset_task import ClassificationTask
 from workloads.own_data import Array, OwnData
-from workloads.prediction import FileInput
+from workloads.prediction import FileInput, TensorInput, put_time_first
 from workloads.samples import Sample
 from workloads.task import AnyTask
 from workloads.tclsta.settings import Settings as TclstaSettings
@@ -55,9 +56,9 @@ class VideoClassification(ClassificationTask[Settings, SpikingNetwork]):
         train = MovingDigits(s, self.seed, "train", s.train_clips)
         return Splits(train, MovingDigits(s, self.seed, "test", s.test_clips), CLASSES)
 
-    def encode(self, arrays: Array, rng: np.random.Generator | None = None) -> torch.Tensor:
+    def encode(self, arrays: Array | torch.Tensor, rng: np.random.Generator | None = None) -> torch.Tensor:
         """Give clips (B, T, S, S) one channel, and put time first."""
-        return torch.from_numpy(np.ascontiguousarray(arrays.swapaxes(0, 1)[:, :, None]))
+        return put_time_first(as_tensor(arrays))[:, :, None]
 
     def create_model(self) -> SpikingNetwork:
         """`conv3`, from (T, B, 1, S, S) to (B, classes). Its membranes keep their state through the clip."""
@@ -83,7 +84,11 @@ class VideoClassification(ClassificationTask[Settings, SpikingNetwork]):
 
     def file_input(self) -> FileInput:
         """See `BaseTask`. The clips show bright digits on black."""
-        return FileInput(CLASSES, ENDINGS, self._read_file)
+        s = self.settings
+        frames = f"grey frames from 0 to 1, evenly spaced over the clip, with fit={s.fit}"
+        description, encoded = f"(N, frames, rows, columns): {frames}", f"one frame at each step: {frames}"
+        tensor = TensorInput("clips", (s.frames, s.size, s.size), description, encode=self.encode, encoded=encoded)
+        return FileInput(CLASSES, ENDINGS, self._read_file, tensor=tensor)
 
     def _read_file(self, path: Path) -> torch.Tensor:
         frames = read_frames(path, self.settings.frames, self.settings.size, fit=self.settings.fit)

@@ -11,6 +11,7 @@ from torch import Tensor, nn
 from neuro_engine.layers import (
     AvgPool2d,
     Current,
+    Delay,
     Dropout,
     Flatten,
     GlobalAvgPool2d,
@@ -25,6 +26,7 @@ from neuro_engine.layers import (
     SpikingRecurrent,
     SumPool2d,
 )
+from neuro_engine.models.building import RectifiedConv2d
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF, alif, fire, leaky, parametric_lif_node
 from neuro_engine.nir_io import from_nir, to_nir
@@ -224,8 +226,40 @@ def test_exported_constants_are_those_of_euler_steps() -> None:
     ]
     assert type(node).__name__ == "LIF"
     np.testing.assert_allclose(node.tau, [4e-3, 4e-3], rtol=1e-6)
-    np.testing.assert_allclose(node.r, [2.0, 2.0], rtol=1e-6)
-    np.testing.assert_allclose(node.v_threshold, [1.5, 1.5])
+    np.testing.assert_allclose(node.r, [1.0, 1.0], rtol=1e-6)
+    np.testing.assert_allclose(node.v_threshold, [0.75, 0.75])
+
+
+@pytest.mark.parametrize("name", ["lif", "if", "current-based"])
+def test_without_the_metadata_the_constants_give_the_same_spikes(name: str) -> None:
+    torch.manual_seed(0)
+    network, x = convolutional(neuron=replace(NEURONS[name], gain=0.7)).double(), frames(torch.float64)
+    graph = to_nir(network, (2, 8, 8))
+    for node in graph.nodes.values():
+        node.metadata = {}
+    torch.testing.assert_close(from_nir(graph)(x), network.eval()(x), rtol=1e-9, atol=1e-9)
+
+
+def test_a_file_of_an_earlier_version_has_the_gain_in_r() -> None:
+    graph = to_nir(linear(), (4,))
+    graph.nodes["a_neuron"].r *= 2
+    graph.nodes["a_neuron"].v_threshold *= 2
+    assert from_nir(graph).layers["a"].neuron == LIF()
+
+
+@pytest.mark.parametrize("window", [(2,), (3, 2, 1)])
+def test_a_max_pool_of_spikes_and_a_readout_without_leak_need_only_common_nodes(window) -> None:
+    torch.manual_seed(0)
+    layers = {"a": SpikingConv2d(2, 4, 3, 1, 1), "pool": MaxPool2d(*window), "flat": Flatten()}
+    network = SpikingNetwork({**layers, "out": Readout(64, 3, leak=0.0)})
+    same(network, frames())
+    kinds = [type(node).__name__ for node in to_nir(network, (2, 8, 8)).nodes.values()]
+    assert kinds == ["Input", "Conv2d", "LIF", "AvgPool2d", "LIF", "Flatten", "Affine", "Output"]
+
+
+def test_a_readout_without_leak_keeps_its_analog_input() -> None:
+    network = SpikingNetwork({"out": Readout(4, 3, leak=0.0, analog_input=True)})
+    assert same(network, torch.rand(3, 2, 4)).layers["out"].analog_input
 
 
 def foreign(neuron) -> object:
@@ -338,6 +372,21 @@ def test_analog_input_marks_the_first_layers_only() -> None:
     assert not from_nir(graph).layers["linear"].analog_input
 
 
+def test_if_neurons_that_count_time_in_steps_fire_and_slow_neurons_get_a_warning() -> None:
+    x = torch.ones(10, 1, 3, dtype=torch.float64)
+    assert from_nir(foreign(nir.IF(constant(1.0), constant(2.0))))(x).sum() == 10
+    slow = foreign(nir.LIF(constant(20.0), constant(1.0), constant(0.0), constant(0.1)))
+    with pytest.warns(UserWarning, match="lif: with the default dt=0.0001, .* dt=1"):
+        assert not from_nir(slow)(x).any()
+    assert from_nir(slow, 1.0)(x).any()
+
+
+def test_the_default_reset_is_hard_and_is_named_if_the_graph_has_none(caplog) -> None:
+    node = lif_node()
+    assert from_nir(foreign(node)).layers["linear"].neuron.reset == "hard"
+    assert ("pass reset=" in caplog.text) != hasattr(node, "v_reset")
+
+
 def linear(**options: object) -> SpikingNetwork:
     return SpikingNetwork({"a": SpikingLinear(4, 2, **options)})
 
@@ -345,7 +394,9 @@ def linear(**options: object) -> SpikingNetwork:
 @pytest.mark.parametrize(
     ("network", "shape", "message"),
     [
-        (SpikingNetwork({"p": MaxPool2d(2)}), (2, 8, 8), "p: NIR has no node for MaxPool2d: use average pools"),
+        (SpikingNetwork({"p": MaxPool2d(2)}), (2, 8, 8), "p: .* MaxPool2d, .* only directly after spiking neurons"),
+        (SpikingNetwork({"c": RectifiedConv2d(2, 2, 1)}), (2, 8, 8), "c: NIR has no node for RectifiedConv2d"),
+        (SpikingNetwork({"d": Delay(1)}), (4,), "d: NIR export does not support Delay"),
         (
             SpikingNetwork({"c": SpikingConvTranspose2d(2, 2, 2)}),
             (2, 8, 8),
@@ -384,7 +435,7 @@ def graph_of(*nodes: object) -> object:
 
 def grouped(weights: int, groups: int) -> object:
     shape = np.ones((weights, 4, 4))
-    neurons = nir.LIF(shape, shape, 0 * shape, shape)
+    neurons = nir.LIF(shape / 1000, shape, 0 * shape, shape)
     convolution = nir.Conv2d((4, 4), np.ones((weights, 1, 1, 1)), 1, 0, 1, groups, np.zeros(weights))
     convolution.input_type = {"input": np.array((groups, 4, 4))}
     return nir.NIRGraph.from_list(convolution, neurons)
@@ -442,6 +493,5 @@ def test_metadata_that_disagree_with_the_constants_are_refused() -> None:
     [("hard", LIF(reset="hard")), ("soft", LIF(reset="soft")), ("none", LIF(reset="none")), ("subtract", leaky(0.9))],
 )
 def test_the_export_warns_once_if_other_libraries_reset_differently(caplog, reset: str, neuron: LIF) -> None:
-    graph = to_nir(convolutional(neuron=neuron), (2, 8, 8))
-    meant = "hard" if hasattr(graph.nodes["hidden_neuron"], "v_reset") else "soft"
-    assert caplog.text.count(f"no field for the neurons' reset {reset!r}") == len(caplog.records) == (reset != meant)
+    to_nir(convolutional(neuron=neuron), (2, 8, 8))
+    assert caplog.text.count(f"no field for the neurons' reset {reset!r}") == len(caplog.records) == (reset != "hard")

@@ -8,6 +8,7 @@ import torch
 from support import need
 from torch import nn
 
+from benchmarks.support.common import data_folder
 from neuro_engine import layers
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
@@ -70,7 +71,7 @@ def test_a_node_that_does_not_fit_is_named() -> None:
     graph = wired("i>w1 w1>n n>w2 w2>o")
     graph.nodes["w2"] = nir.Linear(np.ones((4, 5)))
     with pytest.raises(ValueError, match=r"^w2: its shape does not fit the nodes before it"):
-        from_nir(graph)
+        from_nir(graph, 1.0)
 
 
 @pytest.mark.parametrize(
@@ -99,3 +100,13 @@ def test_neurons_that_nir_lacks_are_not_written() -> None:
 def test_uneven_padding_is_not_written() -> None:
     with pytest.raises(ValueError, match="use a kernel of odd size"):
         to_nir(SpikingNetwork({"a": layers.SpikingConv1d(2, 2, 4, padding="same")}), (2, 9))
+
+
+def test_the_papers_files_give_their_recorded_spikes_by_default() -> None:
+    folder = data_folder() / "nir_paper"
+    if not folder.is_dir():
+        pytest.skip("needs nir_paper in NEUROFED_DATA")
+    rows = list(importlib.import_module("benchmarks.interoperability.nir_files").compare_recordings(folder))
+    assert [(row["different_spikes"], row["spikes"] > 0) for row in rows] == [(0, True)] * 3
+    spikes = torch.rand(30, 1, 2, 34, 34, generator=torch.Generator().manual_seed(0)) < 0.1
+    assert from_nir(nir.read(folder / "cnn_sinabs.nir"))(spikes.float()).any()

@@ -14,9 +14,11 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from click.testing import CliRunner
 from PIL import Image
 
 from neurofed import __version__, codecs
+from neurofed.cli import cli
 from neurofed.errors import NeuroFedError
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -122,8 +124,12 @@ def test_a_model_of_private_pictures_is_used_as_the_page_says(
     assert capsys.readouterr().out.startswith("right ")
     Path("new").mkdir()
     Path("new.jpg").rename("new/a picture.JPG")
-    (code,) = re.findall(
+    in_onnx, code = re.findall(
         r"^```python\n(.*?)^```$", (ROOT / "docs/how-to/use-a-trained-model.md").read_text(), re.M | re.S
     )
+    Image.fromarray(pixels).save("photo.jpg")
+    CliRunner().invoke(cli, ["export", "RUN", "--model", "birds.onnx"], catch_exceptions=False)
+    exec(in_onnx, {})
+    assert capsys.readouterr().out == "right\n"
     exec(code, {})
     assert capsys.readouterr().out.startswith("a picture.JPG right ")

@@ -6,7 +6,6 @@ import json
 import shutil
 from pathlib import Path
 
-import nir
 import numpy as np
 import pytest
 from click.testing import CliRunner, Result
@@ -15,7 +14,6 @@ from support_pictures import pictures
 from support_predict import film, stored_run
 
 import neurofed
-from neuro_engine.nir_io import from_nir
 from neurofed.api import trained_model
 from neurofed.api.predicting import open_predictor
 from neurofed.api.run_folder import load_latest_checkpoint
@@ -191,20 +189,6 @@ def test_pictures_are_enlarged_and_nothing_is_overwritten(workload: str, command
     more = ["--run", "large"] if command == "upscale" else ["--passes", str(settings.passes)]
     CliRunner().invoke(cli, [command, file, "-o", "same.png", *more])
     assert Path("enlarged/0-000.png").read_bytes() == Path("same.png").read_bytes()
-
-
-def test_a_nir_graph_has_the_model_and_its_classes() -> None:
-    assert "NIR has no node for MaxPool2d" in str(
-        CliRunner().invoke(cli, ["export", "birds", "--model", "a.nir"]).exception
-    )
-    settings = {"model": "sew_resnet18", "width": "0.05"}
-    stored_run(Path("runs"), "deep", RunSpec(workload="image-classification", preset="tiny", settings=settings))
-    export("deep", "birds.nir")
-    graph, file = nir.read("birds.nir"), Path("new/red/0-000.png")
-    predictor = open_predictor("deep", "", Path("runs"))
-    found = from_nir(graph)(predictor.reading.read(file))[0].softmax(0).tolist()
-    scores = dict(zip(json.loads(graph.metadata["classes"]), found, strict=True))
-    assert scores == pytest.approx(dict(predictor.predict(file).scores))
 
 
 def test_a_clip_gets_five_classes_and_a_picture_of_the_attention() -> None:

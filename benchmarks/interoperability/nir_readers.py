@@ -1,0 +1,62 @@
+"""Runs a NIR file in snnTorch and SpikingJelly, as their users would. It uses nothing of NeuroFed.
+
+    python nir_readers.py FILE.nir INPUTS.npy ANSWERS.json
+
+The inputs are (T, B, ...). The answers have each library's mean output over time (B, classes), or its error.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+from typing import Any
+
+import nir
+import numpy as np
+import torch
+from torch import Tensor
+
+
+def run_snntorch(file: str, inputs: Tensor) -> Tensor:
+    """One example at a time, because snnTorch's Flatten takes NIR's axes, which have no batch."""
+    from snntorch.import_nir import import_from_nir
+
+    network, means = import_from_nir(nir.read(file)), []
+    for example in inputs.unbind(1):
+        for module in network.modules():
+            if hasattr(module, "reset_mem"):
+                module.reset_mem()
+        means.append(_average_steps(network, example))
+    return torch.stack(means)
+
+
+def run_spikingjelly(file: str, inputs: Tensor) -> Tensor:
+    """The whole batch at once."""
+    from spikingjelly.activation_based.nir_exchange import import_from_nir
+
+    return _average_steps(import_from_nir(file), inputs)
+
+
+def _average_steps(network: Any, steps: Tensor) -> Tensor:
+    state, outputs = None, []
+    for step in steps:
+        output, state = network(step, state)
+        outputs.append(output)
+    return torch.stack(outputs).mean(0)
+
+
+@torch.no_grad()
+def main(file: str, inputs: str, target: str) -> None:
+    """Write the answers."""
+    answers: dict[str, Any] = {}
+    for library, run in (("snnTorch", run_snntorch), ("SpikingJelly", run_spikingjelly)):
+        try:
+            answers[library] = run(file, torch.from_numpy(np.load(inputs))).tolist()
+        except Exception as error:  # each library refuses in its own way
+            answers[library] = f"{type(error).__name__}: {error}".partition("\n")[0][:200]
+    Path(target).write_text(json.dumps(answers))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,99 @@
+"""A trained model as the exports to ONNX and NIR need it: the whole network, its input and the metadata."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from dataclasses import dataclass
+
+import torch
+from torch import Tensor, nn
+
+from neuro_engine.chip import Chip
+from neuro_engine.network import SpikingNetwork
+from neurofed.errors import ConfigError
+from neurofed.spec import DEFAULT_CHIP
+from neurofed.version import __version__
+from workloads.parameters import load_state
+from workloads.prediction import FileInput, TensorInput
+from workloads.prediction.model_file import TrainedModel
+from workloads.prediction.predictor import Predictor
+from workloads.task import AnyTask, RoundContext, as_task
+
+
+@dataclass(frozen=True, slots=True)
+class ExportedModel:
+    """A model for other tools.
+
+    Attributes:
+        network: the whole network with the trained weights, in evaluation mode.
+        input: what the network takes.
+        classes: names of the outputs; empty if they are not classes.
+        reading: how a classifier reads files; None if the model reads none.
+        metadata: the origin of the model, and the classes as JSON.
+    """
+
+    network: SpikingNetwork
+    input: TensorInput
+    classes: tuple[str, ...]
+    reading: FileInput | None
+    metadata: dict[str, str | int]
+
+    def draw_examples(self, count: int) -> Tensor:
+        """A batch of noise, as `input.encode` takes it: bytes, or else zeros and ones."""
+        generator, end = torch.Generator().manual_seed(count), 256 if self.input.dtype == "uint8" else 2
+        return torch.randint(end, (count, *self.input.shape), generator=generator).to(getattr(torch, self.input.dtype))
+
+
+def prepare_export(model: TrainedModel, file_format: str) -> ExportedModel:
+    """Build the network of a model.
+
+    Raises:
+        ConfigError: if the model makes captions or images, or the shape of its input is not known.
+        CheckpointError: if the workload builds another network than it did for the run.
+    """
+    with model.prepare_task() as prepared:
+        task = as_task(prepared)
+        reading = task.file_input()
+        answers = reading is None and task.file_answer(model.scores) is not None
+        described = (reading and reading.tensor) or _find_input(task, plain_only=answers)
+        if described is None:
+            upscaler = ", or see `neurofed upscale --onnx`" if model.workload == "super-resolution" else ""
+            reason = "makes captions or images with code around its network" if answers else "has no example input"
+            raise ConfigError(
+                f"{file_format} cannot describe this model, because {model.workload!r} {reason}; export "
+                f"FILE.safetensors instead{upscaler}"
+            )
+        if reading:
+            network = Predictor(task, reading, model.weights, Chip.load(DEFAULT_CHIP)).network
+        else:
+            network = task.build_model().eval()
+            load_state(network, model.weights)
+        classes = reading.classes if reading else task.classes
+    origin: dict[str, str | int] = {"run": model.run, "round": model.round_number, "workload": model.workload}
+    metadata = {**origin, "neurofed": __version__, "classes": json.dumps(classes)}
+    return ExportedModel(network, described, classes, reading, metadata)
+
+
+def has_plain_forward(network: nn.Module) -> bool:
+    """Whether the network computes nothing but its `layers`."""
+    return type(network).forward is SpikingNetwork.forward
+
+
+def _find_input(task: AnyTask, *, plain_only: bool) -> TensorInput | None:
+    """The input of a task that does not describe it: that of the calibration, which needs no data, or of training.
+
+    With `plain_only`, there is none unless the network is a chain of layers that calibration runs.
+    """
+    network, inputs = task.build_model(), list[Tensor]()
+    if plain_only and not has_plain_forward(network):
+        return None
+    first = network.layers if has_plain_forward(network) else network
+    with first.register_forward_pre_hook(lambda _, arguments: inputs.append(arguments[0])):
+        task.calibrate(network)
+    if not (inputs or plain_only):
+        inputs += [batch.inputs for batch in itertools.islice(task.epoch_batches(RoundContext(task.seed), 0), 1)]
+    if not inputs:
+        return None
+    steps, _, *sample = inputs[0].shape
+    return TensorInput("inputs", (steps, *sample), "the time steps of each example, as the task encodes them")
