@@ -26,14 +26,17 @@ from workloads.image_classification.datasets import load_images
 from workloads.image_classification.inference import choose_samples, describe_file_input, draw_samples
 from workloads.image_classification.model import FeatureClassifier, PretrainedClassifier, build_frozen_stages
 from workloads.image_classification.settings import Settings
+from workloads.optimizers import create_optimizer
 from workloads.own_data import Array, OwnData
 from workloads.prediction import FileInput
 from workloads.pretrained import open_backbone
 from workloads.samples import Sample
+from workloads.task import RoundContext
 
 _BATCH_PIXELS, _MAX_BATCH_IMAGES = 10 * 128**2, 20
 """The size of a batch in the backbone. It limits the memory."""
 _CALIBRATION_IMAGES = 20
+_RANDOM_START_LR_FACTORS = {"hidden": 10, "readout": 30}
 _FEATURES_VERSION = 1
 """Raise it when the same backbone and image give other features, so that caches are renewed."""
 
@@ -102,6 +105,17 @@ class PretrainedClassification(ClassificationTask[Settings, FeatureClassifier]):
         features = torch.cat([model.compute_features(self.encode(batch)) for batch in batches])
         std = features.std(0)
         model.statistics.calibrate(features.mean(0), (std + std.mean()) / 2)  # a few images give a noisy estimate
+
+    def create_optimizer(self, model: FeatureClassifier, context: RoundContext) -> torch.optim.Optimizer:
+        """The optimizer of the settings. A head that no sums have set has further to go, and takes larger steps."""
+        lr = self.settings.lr_in_round(context.round_number)
+        factors = {} if model.statistics.examples > 0 else _RANDOM_START_LR_FACTORS
+        groups = [
+            {"params": parameters, "lr": lr * factors.get(name, 1)}
+            for name, layer in model.layers.items()
+            if (parameters := list(layer.parameters()))
+        ]
+        return create_optimizer(groups, self.settings, lr)
 
     def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
         """See `BaseTask`."""

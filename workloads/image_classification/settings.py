@@ -121,7 +121,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             leak=1.0,
             augment=False,
             local_epochs=3,
-            lr=2e-4,
+            lr=1e-4,
         ),
         "fedsnn-cifar10": Settings(
             rounds=100,
