@@ -30,10 +30,8 @@ from neuro_engine.surrogate import Surrogate
 __all__ = [
     "LIF",
     "Reset",
-    "above_threshold",
     "after_reset",
     "alif",
-    "count_spikes",
     "fire",
     "fire_backward",
     "if_node",

@@ -131,7 +131,7 @@ class _Converter:
 
     def _fire(self, conv: ConvLayout, current: Tensor, target: Tensor, units: Tensor, max_spikes: int) -> _LayerOutput:
         """Correct the bias of `conv`, and fire its neurons. `target` is the ReLU's input."""
-        correction = _round_to(fit_bias(current, target.relu_(), units, max_spikes), self._steps[conv])
+        correction = _round_to(fit_bias(current[None], target.relu_(), units, max_spikes), self._steps[conv])
         self.tensors[f"{conv.name}.bias"] += correction
         spikes = round_to_spikes(current.add_(correction.view(-1, 1, 1)), max_spikes)
         return _LayerOutput(target, spikes, units, max_spikes)

@@ -13,7 +13,7 @@ from neuro_engine.models.pretrained.info import STEM_SPIKES, BackboneInfo
 from neuro_engine.models.pretrained.layout import BlockLayout, ConvLayout
 from neuro_engine.models.pretrained.relu_resnet import STEM_POOL
 from neuro_engine.network import SpikingNetwork
-from neuro_engine.neuron import LIF
+from neuro_engine.spike_units import rounding_neuron
 from neuro_engine.surrogate import rectangle
 
 INPUT_STEP, INPUT_LIMIT = 1 / 64, 4.0
@@ -60,7 +60,7 @@ class _ConvertedConv2d(SpikingConv2d):
         super().__init__(
             conv.inputs, conv.outputs, conv.kernel, conv.stride, conv.kernel // 2,
             norm=lambda channels, neuron: _GivenWeights(weight),
-            neuron=LIF(1.0, threshold=0.5, reset="soft", reset_by=1.0, max_spikes=max_spikes),
+            neuron=rounding_neuron(max_spikes),
             surrogate=rectangle(),
         )  # fmt: skip
         self.bias = nn.Parameter(bias.clone())
