@@ -82,7 +82,11 @@ class PhotoSet:
         if not parts.exists():
             shutil.rmtree(partial, ignore_errors=True)
             options = ("--workers", str(WORKERS), "--seed", str(seed), *PARTITIONS[partition])
-            split_folder(self.folder, partial, *options).rename(parts)
+            for file in list(split_folder(self.folder, partial, *options).glob("*/*/*")):
+                file.unlink()  # the cache of features follows symbolic links, so all splits can share it
+                part = "test" if file.parts[-3] == "test" else "train"
+                file.symlink_to(self.folder / part / file.parent.name / file.name)
+            partial.rename(parts)
         return parts
 
     def list_shares(self, seed: int, *, held_out: bool = False) -> list[Photos]:

@@ -1,0 +1,109 @@
+"""Runs of NeuroFed on a set of photos: with real processes and cold caches, or simulated in this process."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import tempfile
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+import neurofed
+from benchmarks.pretrained.photos import WORKERS
+from benchmarks.support.fleet.processes import ChildProcess
+from benchmarks.support.ledger import Row
+from neurofed.client import AggregatorClient
+from neurofed.events.summary import is_over
+from neurofed.local_fleet import TEST_FOLDER, LocalData
+from neurofed.simulation import run as simulation
+from neurofed.v1.control_pb2 import RunSpec
+from workloads.data.private.disk_cache import FOLDER_VARIABLE
+
+WORKLOAD, _DATA = "image-classification", "photos"
+_FROZEN_VARIABLE = "NEUROFED_FROZEN_CACHE"
+
+
+def share_caches(folder: Path) -> None:
+    """Keep this process's features and converted backbones in `folder`, not in the user's cache."""
+    os.environ[FOLDER_VARIABLE] = os.environ[_FROZEN_VARIABLE] = str(folder)
+
+
+def describe_run(preset: str, seed: int, settings: Mapping[str, str]) -> RunSpec:
+    """A run on the workers' own photos."""
+    changed = {f"workload.{name}": value for name, value in settings.items()}
+    return neurofed.run_spec(WORKLOAD, preset=preset, workers=WORKERS, seed=seed, data=_DATA, settings=changed)
+
+
+def run_in_processes(run: RunSpec, parts: Path) -> Row:
+    """Train with `neurofed server` and five times `neurofed worker join`, each with its defaults and empty caches.
+
+    The CPU time is that of all six processes from their start: with imports, the conversion and all evaluations.
+    Afterwards, the caches of `share_caches` have the features and the backbone.
+    """
+    with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as stack:
+        folder, processes = Path(temporary), list[ChildProcess]()
+
+        def start(name: str, *arguments: str) -> None:
+            home = str(folder / name)
+            environment = {**os.environ, FOLDER_VARIABLE: home, _FROZEN_VARIABLE: home, "XDG_STATE_HOME": home}
+            command = ["neurofed", *arguments, "--data", f"{_DATA}={parts / name}"]
+            processes.append(ChildProcess(command, folder / f"{name}.log", environment))
+            stack.callback(processes[-1].kill)
+
+        def wait_until(holds: Callable[[], bool]) -> None:
+            while not holds():
+                for ended in (process for process in processes if not process.is_alive):
+                    raise RuntimeError(f"a process has ended: {ended.last_words()}")
+                time.sleep(1.0)
+
+        address, workers = folder / "address", [f"worker-{number}" for number in range(WORKERS)]
+        start(
+            TEST_FOLDER, "server", "--listen", "127.0.0.1:0", "--out", f"{folder}/runs", "--address-file", str(address)
+        )
+        wait_until(address.exists)
+        host = address.read_text().split()[0]
+        for worker in workers:
+            start(worker, "worker", "join", host, "--name", worker)
+        wait_until(lambda: all(process.has_said("joined the aggregator") for process in processes[1:]))
+        with AggregatorClient(host) as client:
+            run_id = client.submit(run)
+            wait_until(lambda: is_over(client.runs()[0].state))
+        cpu_s, peaks_mib = zip(*(_read_usage(process.pid) for process in processes), strict=True)
+        for name in (TEST_FOLDER, *workers):
+            shutil.copytree(folder / name, os.environ[FOLDER_VARIABLE], dirs_exist_ok=True)
+        report = _open_completed(folder / "runs" / run_id).report
+    final = report["final"]
+    return {
+        "accuracy": final["accuracy"],
+        "accuracy_before_training": report["initial"]["accuracy"],
+        "run_cpu_s": sum(cpu_s),
+        "worker_peak_mib": max(peaks_mib[1:]),
+        "bytes": final["bytes_up"] + final["bytes_down"] + report["frozen_bytes_down"],
+        "frozen_bytes": report["frozen_bytes_down"],
+        "energy_j_modelled": final["energy_j"],
+        "backbone_j_modelled": final["backbone_j"],
+    }
+
+
+def _read_usage(pid: int) -> tuple[float, float]:
+    """The CPU seconds of a process and its ended children, and its peak resident memory in MiB."""
+    status, stat = (Path(f"/proc/{pid}/{file}").read_text() for file in ("status", "stat"))
+    ticks = sum(map(int, stat.rpartition(")")[2].split()[11:15]))
+    return ticks / os.sysconf("SC_CLK_TCK"), int(status.partition("VmHWM:")[2].split()[0]) / 1024
+
+
+def simulate(run: RunSpec, parts: Path, folder: Path) -> neurofed.Run:
+    """Train as `neurofed simulate` does, in this process. The new run replaces what is in `folder`."""
+    shutil.rmtree(folder, ignore_errors=True)
+    data, options = LocalData(_DATA, parts), simulation.SimulationOptions(WORKERS, (run.chip,))
+    simulation.train(simulation.begin(folder, run, options, data), options, data=data)
+    return _open_completed(folder)
+
+
+def _open_completed(folder: Path) -> neurofed.Run:
+    run = neurofed.open_run(folder)
+    if run.state != "completed":
+        raise RuntimeError(f"the run has not completed: {run.report['reason']}")
+    return run
