@@ -40,7 +40,7 @@ class Current(nn.Module):
         """Compute the current."""
         current = self.layer.current(x)
         if self.layer.trace is not None:
-            _count_current(self.layer.trace, self.layer.name, current, read=False)
+            count_current(self.layer.trace, self.layer.name, current, read=False)
         return current
 
     def follow(self, values: bool) -> bool:
@@ -91,7 +91,7 @@ class Neurons(EngineLayer):
         """
         check_sequence(self.name, current)
         if self.trace is not None:
-            _count_current(self.trace, self.name, current, read=True)
+            count_current(self.trace, self.name, current, read=True)
         return self._fire(widen(current))
 
     def _fire(self, current: Tensor) -> Tensor:
@@ -143,7 +143,7 @@ class AlphaNeurons(Neurons):
         return spikes, membrane
 
 
-def _count_current(trace: Trace, name: str, current: Tensor, *, read: bool) -> None:
+def count_current(trace: Trace, name: str, current: Tensor, *, read: bool) -> None:
     """Record that a layer reads or writes a current, and its gradient the other way round."""
     elements = (current[:1] if current.stride(0) == 0 else current).numel()
     moved = {TensorClass.CURRENT: TensorCount.values(elements, elements)}

@@ -186,6 +186,8 @@ def find_backbone(name: str) -> BackboneSpec:
 def _load_entry_point(name: str) -> BackboneSpec:
     points = entry_points(group=ENTRY_POINT_GROUP)
     if name not in points.names:
+        if "/" in name or name.endswith(".safetensors"):
+            raise ValueError(f"{name!r} is a pretrained network; use the preset pretrained and its setting backbone")
         raise ValueError(f"no network named {name!r}; choose one of {', '.join(backbone_names())}")
     target = points[name].value
     try:

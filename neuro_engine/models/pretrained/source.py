@@ -16,6 +16,7 @@ from neuro_engine.models.registry import InputSpec
 
 DEFAULT_BACKBONE = "timm/resnet18.a1_in1k"
 _SUFFIX = ".safetensors"
+_PICKLE_SUFFIXES = (".pt", ".pth", ".bin", ".ckpt")  # "models/net.pt" is a path, and must not go to the hub
 _WEIGHTS_FILE = "model.safetensors"
 _HUB_NAME = re.compile(r"\w[\w.-]{0,95}/\w[\w.-]{0,95}", re.ASCII)
 _PLAIN_RESNET = re.compile(r"resnet\d+|wide_resnet\d+_2")
@@ -47,7 +48,7 @@ class Source:
 
 def is_pretrained_name(name: str) -> bool:
     """True for a name on the hub, OWNER/MODEL, and for the path of a safetensors file. Nothing is opened."""
-    return name.endswith(_SUFFIX) or _HUB_NAME.fullmatch(name) is not None
+    return name.endswith(_SUFFIX) or (_HUB_NAME.fullmatch(name) is not None and not name.endswith(_PICKLE_SUFFIXES))
 
 
 def find_source(name: str) -> Source:

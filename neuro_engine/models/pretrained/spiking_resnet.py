@@ -9,6 +9,7 @@ from torch import Tensor, nn
 
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers import Chain, Current, MaxPool2d, Norm, SpikingConv2d, follow
+from neuro_engine.layers.current import count_current
 from neuro_engine.models.pretrained.info import STEM_SPIKES, BackboneInfo
 from neuro_engine.models.pretrained.layout import BlockLayout, ConvLayout
 from neuro_engine.models.pretrained.relu_resnet import STEM_POOL
@@ -70,6 +71,9 @@ class _ConvertedConv2d(SpikingConv2d):
     def synapse_weights(self) -> tuple[Tensor, Tensor | None]:
         return self.weight if self.row_scale is None else self.weight * self.row_scale, self.bias
 
+    def calibrated(self) -> None:
+        """`calibrate` must not change converted weights."""
+
 
 class _ResidualBlock(nn.Module):
     """A block whose shortcut adds to the current of its last neurons: through a convolution, or a factor by channel."""
@@ -86,8 +90,10 @@ class _ResidualBlock(nn.Module):
         self.register_buffer("factor", factor, persistent=False)
 
     def forward(self, x: Tensor) -> Tensor:
-        inner = self.body(x)
-        return self.output.residual(inner, self.shortcut(x) if self.shortcut else widen(x) * self.factor)[0]
+        inner, skip = self.body(x), self.shortcut(x) if self.shortcut else widen(x) * self.factor
+        if self.output.trace is not None:
+            count_current(self.output.trace, self.output.name, skip, read=True)
+        return self.output.residual(inner, skip)[0]
 
     def follow(self, values: bool) -> bool:
         if self.shortcut:
