@@ -1,8 +1,13 @@
-"""Prints a digest of what the kernels compute, to compare processors. Run it as a program."""
+"""Prints a digest of what the kernels compute, to compare processors. Run it as a program.
+
+Its arguments are converted backbones, whose spikes are digested too.
+"""
 
 import hashlib
 import itertools
+import os
 import sys
+from pathlib import Path
 
 import numpy as np
 import torch
@@ -10,6 +15,7 @@ import torch
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.function import run_layer
 from neuro_engine.kernels import native
+from neuro_engine.models.pretrained import load_backbone
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import precision
 from neuro_engine.surrogate import Surrogate
@@ -61,6 +67,11 @@ def main():
         for tensor in tensors:
             digest.update(tensor.detach().contiguous().numpy().tobytes())
         sys.stdout.write(f"{number} {digest.hexdigest()}\n")
+    images = torch.from_numpy(np.random.RandomState(0).uniform(-2, 2, (1, 2, 3, 40, 40)).astype(np.float32))
+    for file, crossover in itertools.product(sys.argv[1:], ("2", "0")):  # the kernels, then torch's convolutions
+        os.environ["NEUROFED_CROSSOVER"] = crossover
+        maps = load_backbone(Path(file)).network().maps(images).values()
+        sys.stdout.write(hashlib.sha256(b"".join(x.contiguous().numpy().tobytes() for x in maps)).hexdigest() + "\n")
 
 
 if __name__ == "__main__":

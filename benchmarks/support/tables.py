@@ -92,6 +92,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     "transformer": (
         Table("Accuracy on CIFAR-10 (JPEG)", "measured", ("network",), {"accuracy": ""}, "seed", show=units.percent),
     ),
+    "backbone_conversion": (
+        Table(
+            "ResNets converted to 31 spikes in one step",
+            "measured",
+            ("network", "method"),
+            {"correlation": "correlation", "image_ms": "CPU ms an image", "convert_s": "CPU s to convert"},
+        ),
+    ),
     "from_ann": (
         Table(
             "Accuracy on CIFAR-10 (JPEG) by time steps",

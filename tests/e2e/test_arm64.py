@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support_backbones import tiny_backbone
 
 from neuro_engine.kernels import build
 
@@ -104,14 +105,17 @@ def test_kernels_compute_the_same_bits(python: tuple[list[str], dict[str, str]],
     library = tmp_path / build.library_name(build.ARM)
     sources = map(str, build.SOURCES.glob("*.c"))
     subprocess.run([compiler, *build.options(build.ARM), "-fopenmp", "-o", str(library), *sources], check=True)
-    program, given = str(ROOT / "tests/support_kernel_bits.py"), {"NEUROFED_CROSSOVER": "2", "OMP_NUM_THREADS": "1"}
+    (backbone := tmp_path / "backbone.safetensors").write_bytes(tiny_backbone())
+    program = [str(ROOT / "tests/support_kernel_bits.py"), str(backbone)]
+    given = {"NEUROFED_CROSSOVER": "2", "OMP_NUM_THREADS": "1"}
     command, environment = python
     here, there = (
         subprocess.run(words, env=variables | given, capture_output=True, text=True, check=True).stdout.splitlines()
         for words, variables in (
-            ([sys.executable, program], dict(os.environ)),
-            ([*command, program], environment | {"NEUROFED_CACHE": str(tmp_path)}),
+            ([sys.executable, *program], dict(os.environ)),
+            ([*command, *program], environment | {"NEUROFED_CACHE": str(tmp_path)}),
         )
     )
-    assert len(here) == 192
+    assert len(here) == 194
+    assert here[-1] == here[-2]
     assert there == here

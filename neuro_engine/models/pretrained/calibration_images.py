@@ -1,4 +1,8 @@
-"""Images that calibrate a conversion. They are nobody's private data, and need no download."""
+"""Images that calibrate a conversion. They are nobody's private data, and need no download.
+
+They are crops of the two photos that scikit-learn includes, rotated and with swapped colours. Generated images
+calibrate worse, and images of the task itself hardly better.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +11,8 @@ import torch
 from PIL import Image
 from sklearn.datasets import load_sample_images
 from torch import Tensor
+
+CALIBRATION_IMAGES = 32
 
 
 def make_calibration_images(count: int, size: int) -> Tensor:

@@ -16,7 +16,7 @@ from torch import Tensor
 
 from neuro_engine.layer_names import prefix_errors
 from neuro_engine.models.backbone import prepare_input
-from neuro_engine.models.pretrained.calibration_images import make_calibration_images
+from neuro_engine.models.pretrained.calibration_images import CALIBRATION_IMAGES, make_calibration_images
 from neuro_engine.models.pretrained.converted import load_backbone
 from neuro_engine.models.pretrained.header import read_bytes, read_header
 from neuro_engine.models.pretrained.info import (
@@ -33,7 +33,6 @@ from neuro_engine.models.pretrained.source import Source, find_source
 from neuro_engine.models.pretrained.spiking_resnet import INPUT_LIMIT, INPUT_STEP, round_input
 from neuro_engine.spike_units import fit_bias, fit_units, round_to_spikes
 
-_CALIBRATION_IMAGES = 32
 _EXACT_HALF, _EXACT_SINGLE = 2.0**11, 2.0**24  # float16 and float32 have all whole numbers up to these
 _SMALLEST_HALF = 2.0**-24
 _ROUNDING_MARGIN = 1.1  # rounding can make weights larger
@@ -58,7 +57,7 @@ def convert_backbone(name: str | Source, *, max_spikes: int = DEFAULT_SPIKES) ->
         content = read_bytes(source.path)
     else:
         network = load_relu_network(source)
-        images = prepare_input(make_calibration_images(_CALIBRATION_IMAGES, source.input.size), source.input)
+        images = prepare_input(make_calibration_images(CALIBRATION_IMAGES, source.input.size), source.input)
         info = BackboneInfo(source.name, source.sha256, source.licence, max_spikes, source.input, network.layout)
         content = safetensors.torch.save(convert_resnet(network, images, max_spikes), info.to_metadata())
     with prefix_errors(source.name):
