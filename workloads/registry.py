@@ -8,16 +8,17 @@ The built-in workloads are registered in the same way as all others:
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from importlib.metadata import EntryPoint
+from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any
 
 from neurofed import plugins, spec
 from neurofed.errors import ConfigError
 from workloads.base import Workload
-from workloads.own_data import Decode, Layout
+from workloads.own_data import Decode, Example, Layout
 
 if TYPE_CHECKING:
     from neurofed.v1.control_pb2 import RunSpec
@@ -90,6 +91,15 @@ def create_file_reader(workload: str, settings: Any) -> Decode | None:
     name = getattr(load(workload), "file_reader", "")
     reader: Decode | None = resolve_name(name)(settings) if name else None
     return reader
+
+
+def advise_on_files(settings: Any, folder: Path, examples: Sequence[Example]) -> str:
+    """What would suit the examples of a folder better than these settings; empty if nothing is known.
+
+    It is the result of the settings' optional method `advise_on_files`, which takes the paths.
+    """
+    advise = getattr(settings, "advise_on_files", None)
+    return str(advise([folder / example.path for example in examples])) if advise else ""
 
 
 def _require_own_data(run: RunSpec, settings: Any) -> None:

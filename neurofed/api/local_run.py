@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import itertools
+import logging
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -130,6 +131,7 @@ def prepare_local_run(
     data = find_worker_folders(run_spec.data, data_folder, run_spec.workers) if data_folder else None
     if data and not resume:
         _require_examples(data, run_spec)
+        _advise_on_examples(data, run_spec)
     name = resume or (spec.require_run_id(run_id) if run_id else reserve_run_id(out))
     return LocalRun(run_spec, tuple(chips), out, name, bool(resume), data, baselines, completed)
 
@@ -152,6 +154,18 @@ def _require_examples(data: LocalData, run_spec: RunSpec) -> None:
             unusable.append(f"{folder} has no {' or '.join(kinds)}")
     if run_spec.workers - len(unusable) < (run_spec.min_workers or run_spec.workers):
         raise ConfigError(f"--data: {unusable[0]}: give each worker examples, for instance with `neurofed data split`")
+
+
+def _advise_on_examples(data: LocalData, run_spec: RunSpec) -> None:
+    """Workers give this advice only in their logs."""
+    from workloads import registry
+    from workloads.own_data import Layout, list_examples
+
+    settings, folder = registry.resolve_settings(run_spec), data.folder / "worker-0"
+    with suppress(OSError):
+        examples = list_examples(folder, registry.find_layout(settings) or Layout(()))
+        if advice := registry.advise_on_files(settings, folder, examples):
+            logging.getLogger(__name__).warning("%s", advice)
 
 
 def _get_worker_chips(snapshot: Snapshot) -> tuple[str, ...]:

@@ -193,7 +193,9 @@ def _create_first_checkpoint(
         state = {"inherited": initial.typical_distance}
         notes.append(note)
         if task.sum_sizes(network):
-            notes.append("--initial has no round of sums: what is unknown to its model stays so, new classes included")
+            notes.append(
+                "--initial has no round of sums: what is unknown stays so; with other classes, nothing is marked"
+            )
     if isinstance(protection := resolve_protection(run, rounds, lineage.inherited_cost(run)), DPSettings):
         lineage = replace(lineage, noise=protection.noise)
         notes.extend(lineage.describe_privacy(run))

@@ -10,8 +10,8 @@ import logging
 import struct
 import warnings
 import zlib
-from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 
@@ -56,6 +56,7 @@ _WHITE_LEVELS = (255, 4095, 65535)
 """White with 8, 12 and 16 bits. Cameras and microscopes save 12 bits as 16. Such an image would be almost black."""
 _OVERSHOOT = 0.05
 """How far resampled floating-point pixels may lie below black and above white, as a fraction of white."""
+_SAMPLED_IMAGES = 9
 _STRIP_PIXELS, _STRIP_ROW_MULTIPLE = 2**20, 16
 _DECODER_BYTES = {"AVIF": 12, "HEIF": 8, "JPEG2000": 16, "TIFF": 4, "WEBP": 13, "DDS": 8, "QOI": 8, "SGI": 4}
 """Memory for each pixel that a format's decoder needs beside the image, at most."""
@@ -144,6 +145,15 @@ def open_image(path: Path) -> Iterator[Pillow.Image]:
     except _ERRORS as error:
         reason = "the file is truncated: copy it again" if "truncated" in str(error).lower() else error
         raise DataError(f"{path}: cannot be read as an image: {reason}") from None
+
+
+def estimate_shorter_side(paths: Sequence[Path]) -> int:
+    """The median of the shorter side of a few of these images, in pixels. 0 if none of those can be opened."""
+    sides = []
+    for path in paths[:: len(paths) // _SAMPLED_IMAGES + 1]:
+        with suppress(DataError), open_image(path) as image:
+            sides.append(min(image.size))
+    return sorted(sides)[len(sides) // 2] if sides else 0
 
 
 def decode_image(image: Pillow.Image) -> DecodedImage:

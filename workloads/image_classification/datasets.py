@@ -12,7 +12,9 @@ from workloads.data.synthetic.moving_actions import load_digit_scans
 from workloads.data.transforms import Pixels, SquareReader, fit_image
 from workloads.dataset_task import parse_classes
 from workloads.image_classification.settings import Settings
+from workloads.notices import warn_once
 from workloads.own_data import OwnData, list_examples
+from workloads.registry import advise_on_files
 from workloads.settings import data_folder, require
 
 DIGITS = tuple("0123456789")
@@ -26,6 +28,7 @@ def load_images(settings: Settings, own: OwnData | None, own_classes: tuple[str,
     """A worker's private images of the run's classes. Without them, those in the setting `folder`, or the digits."""
     s, read = settings, SquareReader.from_settings(settings)
     if own is not None:
+        _warn_of_large_photos(s, own)
         return file_splits(own, own_classes, read)
     folder, classes = data_folder(s.folder, s.data, used=s.data == "folder"), parse_classes(s.classes)
     if s.data == "digits":
@@ -34,8 +37,14 @@ def load_images(settings: Settings, own: OwnData | None, own_classes: tuple[str,
     if s.data == "own":
         return file_splits(None, classes, read)
     shared = OwnData(folder, list_examples(folder, s.takes))
+    _warn_of_large_photos(s, shared)
     classes = classes or tuple(sorted({example.label for example in shared.train}))
     return file_splits(shared, classes, read, partitioned=True)
+
+
+def _warn_of_large_photos(settings: Settings, data: OwnData) -> None:
+    if advice := advise_on_files(settings, data.folder, data.train):
+        warn_once(advice)
 
 
 def load_digits(size: int) -> Splits[Labelled]:

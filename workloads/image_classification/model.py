@@ -8,8 +8,10 @@ The frozen part's output is one vector for each image, which is cached. Only the
 
 from __future__ import annotations
 
+import json
 import math
-from collections.abc import Iterator
+import zlib
+from collections.abc import Iterator, Sequence
 from typing import cast
 
 import torch
@@ -94,9 +96,16 @@ class _RepeatSteps(nn.Module):
 
 
 class FeatureClassifier(SpikingNetwork):
-    """The trained part: from the vectors of the frozen stages (1, B, ...) to logits (B, classes)."""
+    """The trained part: from the vectors of the frozen stages (1, B, ...) to logits (B, classes).
 
-    def __init__(self, backbone: ConvertedBackbone, settings: Settings, classes: int) -> None:
+    Attributes:
+        summed_classes: a checksum of the classes' names when sums set the model, or 0. `--initial` may change them.
+    """
+
+    summed_classes: Tensor
+
+    def __init__(self, backbone: ConvertedBackbone, settings: Settings, class_names: Sequence[str]) -> None:
+        classes = len(class_names)
         features = sum(map(backbone.info.channels, range(1, settings.stages + 1)))
         # A power of two, so that `--initial` can add a few classes
         neurons = max(_MIN_HIDDEN, 1 << (_MIN_HIDDEN_PER_CLASS * classes - 1).bit_length())
@@ -113,7 +122,14 @@ class FeatureClassifier(SpikingNetwork):
                 "readout": Readout(neurons, classes, leak=0.0),
             }
         )
+        self.register_buffer("summed_classes", torch.zeros(1))
         self._steps = settings.steps
+        self._checksum = 1 + zlib.crc32(json.dumps(sorted(class_names)).encode()) % (1 << 23)  # exact in float32
+
+    @property
+    def has_sums(self) -> bool:
+        """Whether summed statistics of these very classes have set the head and the detector."""
+        return bool(self.summed_classes == self._checksum)
 
     @property
     def statistics(self) -> FeatureStatistics:
@@ -139,6 +155,7 @@ class FeatureClassifier(SpikingNetwork):
         currents = (ridge.bias[:, None] - _LOWEST_SCORE) / _SCORE_RANGE + offsets
         hidden.weight[: classes * each] = ridge.weight.repeat_interleave(each, 0) / _SCORE_RANGE
         cast(Tensor, hidden.bias)[: classes * each] = currents.flatten()
+        self.summed_classes.fill_(self._checksum)
         readout.weight.zero_()
         readout.bias.zero_()
         sums = torch.eye(classes).repeat_interleave(each, 1)
@@ -165,7 +182,7 @@ class PretrainedClassifier(SpikingNetwork):
     def classify(self, images: Tensor) -> tuple[Tensor, Tensor | None]:
         """The logits, and the scores (B,) of `FeatureStatistics.unknown_scores` if the model has a detector."""
         (trained,), vectors = self._trained, self.layers["backbone"](images)
-        logits, statistics = trained(vectors), trained.statistics
-        if not statistics.threshold > 0:
-            return logits, None
-        return logits, statistics.unknown_scores((self.reference(vectors) if self.reference else vectors)[0])
+        if not trained.has_sums:
+            return trained(vectors), None
+        features = self.reference(vectors) if self.reference else vectors
+        return trained(vectors), trained.statistics.unknown_scores(features[0])

@@ -96,7 +96,7 @@ class PretrainedClassification(ClassificationTask[Settings, FeatureClassifier]):
 
     def create_model(self) -> FeatureClassifier:
         """The part that trains, with a random head."""
-        return FeatureClassifier(self.backbone, self.settings, len(self.classes))
+        return FeatureClassifier(self.backbone, self.settings, self.classes)
 
     def calibrate(self, model: FeatureClassifier) -> None:
         """Standardise the features as those of generated images. A round of sums replaces this."""
@@ -109,7 +109,7 @@ class PretrainedClassification(ClassificationTask[Settings, FeatureClassifier]):
     def create_optimizer(self, model: FeatureClassifier, context: RoundContext) -> torch.optim.Optimizer:
         """The optimizer of the settings. A head that no sums have set has further to go, and takes larger steps."""
         lr = self.settings.lr_in_round(context.round_number)
-        factors = {} if model.statistics.examples > 0 else _RANDOM_START_LR_FACTORS
+        factors = {} if model.has_sums else _RANDOM_START_LR_FACTORS
         groups = [
             {"params": parameters, "lr": lr * factors.get(name, 1)}
             for name, layer in model.layers.items()
@@ -130,7 +130,7 @@ class PretrainedClassification(ClassificationTask[Settings, FeatureClassifier]):
 
     def constant_names(self, model: FeatureClassifier) -> list[str]:
         """The statistics."""
-        return [f"layers.statistics.{name}" for name in model.statistics.state_dict()]
+        return ["summed_classes", *(f"layers.statistics.{name}" for name in model.statistics.state_dict())]
 
     def sum_sizes(self, model: FeatureClassifier) -> Sequence[int]:
         """See `BaseTask`."""

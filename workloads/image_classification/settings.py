@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal
 
+from neuro_engine.models import find_backbone
 from neuro_engine.models.pretrained import DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES, is_pretrained_name
 from neurofed.errors import ConfigError
 from workloads.backbones import choose_width
@@ -18,6 +20,8 @@ from workloads.pretrained import FROZEN_FILES
 from workloads.settings import ClassificationSettings, Count, Range, Rounds, require
 
 _MAX_STAGES = 4
+_PHOTO_SIDE = 128
+"""Rows and columns of an image in the preset `pretrained`."""
 _BACKBONE_SETTINGS = ("spikes", "stages", "train_stages", "start")
 _SETTINGS_WITHOUT_BACKBONE = ("model", "channels", "width", "norm", "local_contrast")
 
@@ -101,6 +105,17 @@ class Settings(ClassificationSettings):
         """The first stage of the backbone that is not frozen, from 1. If all are, it is the one after the last."""
         return self.stages - self.train_stages + 1
 
+    def advise_on_files(self, paths: Sequence[Path]) -> str:
+        """See `workloads.registry.advise_on_files`: a small network that starts from nothing wastes large photos."""
+        from workloads.data.images import estimate_shorter_side
+
+        if self.backbone or find_backbone(self.model).weights or estimate_shorter_side(paths) < _PHOTO_SIDE:
+            return ""
+        return (
+            f"the network sees these photos at {self.size}x{self.size} pixels, and starts from random weights: "
+            "--preset pretrained usually learns much more from them"
+        )
+
     def estimate_footprint(self) -> Footprint:
         """See `Footprint`."""
         if self.backbone:  # its layers are not known before its file is read
@@ -116,7 +131,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "pretrained": Settings(
             rounds=5,
             backbone=DEFAULT_BACKBONE,
-            size=128,
+            size=_PHOTO_SIDE,
             fit="stretch",
             leak=1.0,
             augment=False,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -47,7 +48,7 @@ def check(folder: Path, workload: str, preset: str, pairs: tuple[str, ...], as_j
     from neurofed.cli.data.tables import print_report, report_json
     from neurofed.v1.control_pb2 import RunSpec
     from workloads import registry
-    from workloads.data.private.check import FolderReport, check_folder
+    from workloads.data.private.check import Finding, FolderReport, check_folder
     from workloads.data.private.inspection import inspect_files
     from workloads.data.private.listing import Layout, read_folder
     from workloads.own_data import parse_class_names
@@ -73,6 +74,9 @@ def check(folder: Path, workload: str, preset: str, pairs: tuple[str, ...], as_j
             with show_progress(len(listing.examples), "opening files") as step:
                 inspections = inspect_files(folder, listing.examples, read, step)
             report = check_folder(folder, layout, listing, inspections, classes)
+            if advice := registry.advise_on_files(settings, folder, listing.examples):
+                finding = Finding(advice, [(f"--preset {preset}",)])
+                report = replace(report, findings={**report.findings, "better preset": finding})
     if as_json:
         click.echo(json.dumps(report_json(report)))
     else:

@@ -9,13 +9,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from neuro_engine.extras import install_command
+from neurofed import units
 from neurofed.errors import ConfigError, UnknownChipError, UnknownNameError
+from neurofed.spec import DEFAULT_CHIP
 from neurofed.storage.text_files import read_json
 
 if TYPE_CHECKING:
     from neuro_engine.chip import Chip
     from neuro_engine.cost.networks import NetworkShape
     from neuro_engine.cost.sparsity import Sparsity
+    from workloads.base import FederatedTask
 
 WORKLOAD_PREFIX: Final = "workload:"
 _DEFAULT_BATCH: Final = 16
@@ -182,9 +185,21 @@ def _measure_workload(name: str, preset: str) -> ProfileTarget:
             f"workload {name!r}: its model does not count operations; build it with the layers of neuro_engine"
         )
     shape = NetworkShape.of_trace(trace, f"{WORKLOAD_PREFIX}{name}", _find_norm(model))
-    shape = replace(shape, description=f"preset {preset}: {workload.summary}")
+    shape = replace(shape, description=f"preset {preset}: {workload.summary}{_describe_backbone(task)}")
     measured = replace(Sparsity.measured(trace), origin="measured: one training step of a fresh model")
     return ProfileTarget(shape, batch.size, measured)
+
+
+def _describe_backbone(task: FederatedTask) -> str:
+    """What a frozen backbone adds to the training steps; empty if there is none."""
+    from neuro_engine.chip import Chip
+    from workloads.prediction.chip_cost import prediction_cost
+    from workloads.task import as_task
+
+    if not (trace := as_task(task).trace_backbone(0, 1)):
+        return ""
+    energy = units.energy(prediction_cost(trace, Chip.load(DEFAULT_CHIP)).energy_j / trace.samples)
+    return f"; without the frozen backbone, whose one pass of each example takes {energy} on {DEFAULT_CHIP} (modelled)"
 
 
 def _find_norm(model: Any) -> str:

@@ -207,6 +207,7 @@ def test_the_workloads_to_choose_from(folder: Path) -> None:
     (found,) = ask(folder, ("GET", "/api/workloads", {}))
     presets = {one["name"]: one["presets"] for one in found.json()["workloads"]}
     assert presets["image-classification"]["small"] == {"rounds": 20, "takes_data": True, "data_kinds": ["images"]}
+    assert presets["image-classification"]["pretrained"]["data_kinds"] == ["images"]
 
 
 def test_a_run_that_has_ended_is_resumed(folder: Path) -> None:

@@ -13,10 +13,13 @@ from support_backbones import write_tiny_resnet
 
 from neuro_engine.chip import Chip
 from neurofed import spec
+from neurofed.api.local_run import prepare_local_run
 from neurofed.cli import cli
+from neurofed.cli.hardware.target import load_target
 from neurofed.cli.predict.remote import request_prediction
 from neurofed.errors import ConfigError
 from neurofed.security.options import Security
+from server.rounds.initial import InitialModel, transfer_weights
 from worker.continual.replay import ReplayMemory
 from worker.serving import ports
 from worker.serving.model import MODEL_FILE, ServedModel
@@ -26,6 +29,7 @@ from workloads.data import features
 from workloads.feature_statistics import RidgeHead
 from workloads.image_classification import WORKLOAD
 from workloads.image_classification.pretrained import PretrainedClassification
+from workloads.image_classification.settings import PRESETS
 from workloads.own_data import DecodeCache, OwnData, list_examples
 from workloads.parameters import state_arrays
 from workloads.prediction import model_file
@@ -78,13 +82,16 @@ def start_model(task):
     return model
 
 
-def train(values, folder, rounds=1, options=None, **changes):
+def train(values, folder, rounds=1, options=None, initial=None, **changes):
     run = spec.default_spec()
     run.workload, run.preset, run.data = "image-classification", "pretrained", "camera"
     run.settings.update(values | changes)
     trainer = Trainer(spec.to_run_config(run), "core20_28nm")
     trainer.use_own_data(OwnData(folder, list_examples(folder, trainer.layout)))
     first = arrays = state_arrays(start_model(trainer.task))
+    if initial:
+        heads = trainer.task.head_names(trainer.task.build_model())
+        first = arrays = transfer_weights(first, trainer.task.classes, heads, initial).model
     for number in range(1, rounds + 1):
         arrays = trainer.train(arrays, 0, 1, number, lambda *_: None, options=options or LocalOptions()).arrays
     return trainer, first, arrays
@@ -218,10 +225,42 @@ def test_it_learns_and_predicts_as_it_was_trained(values, photos, stripes, chang
     assert (task.trace_backbone(0, 1) is None) == ("stages" in changes)
 
 
+def test_a_class_that_initial_adds_is_learnt_and_never_called_unknown(values, photos):
+    two = prepare(values, photos, classes="blue,green")
+    trainer, _, trained = train(
+        values, photos, 3, initial=InitialModel("", state_arrays(start_model(two)), two.classes, {})
+    )
+    assert trainer.evaluate(trained)["accuracy"] == 1
+    predictor = Predictor(trainer.task, trainer.task.file_input(), trained, trainer.chip)
+    assert predictor.predict(photos / "test" / "red" / "0.png").unknown is None
+
+
+def test_other_presets_point_to_it_for_large_photos(photos, tmp_path, caplog):
+    def check(folder, preset):
+        arguments = ["data", "check", str(folder), "--workload", WORKLOAD.name, "--preset", preset, "--json"]
+        return json.loads(CliRunner().invoke(cli, arguments).stdout)["findings"].get("better preset")
+
+    large = write_photos(tmp_path / "worker-0", 1, (128, 160))
+    assert "--preset pretrained" in check(large, "small")["advice"]
+    assert check(large, "pretrained") is check(photos, "small") is None
+    run = spec.default_spec()
+    run.workload, run.data, run.workers = WORKLOAD.name, "camera", 1
+    prepare_local_run(run, ["core20_28nm"], tmp_path / "runs", data_folder=tmp_path)
+    assert "at 32x32 pixels, and starts from random weights: --preset pretrained" in caplog.text
+
+
+def test_profile_has_the_head_and_names_the_backbone(values, monkeypatch):
+    tiny = replace(PRESETS["pretrained"], backbone=values["backbone"], size=8)
+    monkeypatch.setitem(vars(WORKLOAD), "presets", {"pretrained": tiny})
+    shape = load_target("workload:image-classification", "pretrained").shape
+    assert list(shape.layers) == ["hidden", "readout"]
+    assert "without the frozen backbone, whose one pass of each example takes" in shape.description
+
+
 def test_the_model_has_no_frozen_weights_but_a_prediction_pays_for_them(values, photos, stripes):
     task, chip = prepare(values, photos), Chip.load("core20_28nm")
     weights, reading = state_arrays(task.build_model()), task.file_input()
-    assert {name.split(".")[1] for name in weights} == {"statistics", "hidden", "readout"}
+    assert {name.split(".")[1] for name in weights if "." in name} == {"statistics", "hidden", "readout"}
     vector = task.collate(task.data.train.read([0])).inputs
     head = replace(reading, read=lambda _: vector, complete=None, classify=None)
     whole_j, head_j = (Predictor(task, one, weights, chip).predict(stripes).energy_j for one in (reading, head))
