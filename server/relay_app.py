@@ -203,7 +203,7 @@ class Relay:
             self._sums = SumsCollector(self._strategy.create_pool(self._grid), position=self._strategy.position)
         if self._sums is None:
             raise DataError("this relay has restarted during the round of sums")
-        return create_totals_record(self._sums.collect_masked(config))
+        return create_totals_record(self._sums.collect(config))
 
     def _begin_run(self, run_id: str, run: RunSpec) -> None:
         flower.set_identity(LOCAL_RUN_NUMBER, flower.SERVER_NODE_ID)

@@ -101,7 +101,7 @@ class FeatureStatistics(nn.Module):
 
     def _unpack_whitening(self) -> Tensor:
         lower = _mask_triangle(0, self.features).to(self.whitening.device)
-        return torch.zeros_like(lower, dtype=torch.float32).masked_scatter(lower, self.whitening.float())
+        return torch.zeros_like(lower, dtype=torch.float32).masked_scatter_(lower, self.whitening.float())
 
     def _compute_distances(self, features: Tensor, whitening: Tensor) -> Tensor:
         """Squared Mahalanobis distances."""

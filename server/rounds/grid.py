@@ -110,6 +110,10 @@ class FleetGrid(BaseGrid):
         """The workers that only evaluate for now."""
         return {worker.name for worker in self._fleet.workers() if not self._may_train(worker)}
 
+    def list_relays(self) -> set[str]:
+        """The workers that are relays. Only they have joined without a chip."""
+        return {worker.name for worker in self._fleet.workers() if not worker.cores}
+
     # -- Flower's interface
 
     def get_nodes(self) -> Iterable[NodeInfo]:

@@ -24,11 +24,10 @@ from neurofed.transport.record_names import CONFIG, MODEL_BYTES, SUMS, SUMS_QUER
 from neurofed.transport.tensors import Array
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunNoted
-from server.aggregation import tree
 from server.privacy import SecAggSettings, resolve_protection
 from server.privacy.secagg import compute_threshold
 from server.rounds.grid import FleetGrid
-from server.rounds.secagg_session import SecAggSession, WorkerPool, read_vector
+from server.rounds.secagg_session import ReplyHandler, SecAggSession, WorkerPool, read_vector
 from workloads.constants import store_constants
 from workloads.parameters import state_arrays
 
@@ -47,6 +46,7 @@ class _Member(NamedTuple):
 
     name: str
     partition: int
+    is_relay: bool
 
 
 class SumsCollector:
@@ -64,11 +64,12 @@ class SumsCollector:
     def __init__(self, pool: WorkerPool, threshold: int = 0, position: tuple[int, int] = (0, 1)) -> None:
         self._pool, self._threshold = pool, threshold
         nodes, partitions = pool.assigner.assign_partitions(pool.grid)
-        off_duty = pool.grid.list_off_duty() if isinstance(pool.grid, FleetGrid) else ()
+        fleet = pool.grid if isinstance(pool.grid, FleetGrid) else None
+        off_duty, relay_names = (fleet.list_off_duty(), fleet.list_relays()) if fleet else (set(), set())
         (relay, relays), count = position, pool.assigner.partitions.count
         self._partitions = relays * count
         self._members = {
-            nodes[name]: _Member(name, partition + relay * count)
+            nodes[name]: _Member(name, partition + relay * count, name in relay_names)
             for name, partition in partitions.items()
             if name not in off_duty
         }
@@ -80,37 +81,50 @@ class SumsCollector:
         """The names of the workers that are in all totals so far."""
         return [member.name for member in self._members.values()]
 
-    def collect_masked(self, config: Mapping[str, Any]) -> Array:
-        """The totals of the step that `config` names, by secure aggregation.
+    def collect(self, config: Mapping[str, Any]) -> Array:
+        """The totals of the step that `config` names.
 
         Raises:
             NotEnoughWorkersError: if too few workers are left.
             UpdateError: if a worker has sent wrong shares.
         """
-        if len(self._members) < MIN_WORKERS:
+        relays = [node_id for node_id, member in self._members.items() if member.is_relay]
+        if not relays and len(self._members) < MIN_WORKERS:
             raise NotEnoughWorkersError(
                 f"its secure aggregation needs at least {MIN_WORKERS} workers, but there are {len(self._members)}"
             )
-        sessions = self._add_masked(config)
-        if any(messages.RESTARTED in failure for failure in self._failures):
-            sessions = self._add_masked(config)  # nothing is unmasked yet, so a second attempt reveals nothing
         totals, summed = np.zeros(config[SUMS_SIZE], np.int64), []
+
+        def add_relay(node_id: int, records: RecordDict) -> None:
+            vector = read_vector(records, SUMS)
+            if (vector.dtype, vector.shape) != (totals.dtype, totals.shape):
+                raise UpdateError(f"expected {totals.size} sums of 64 bits, got {vector.dtype} {vector.shape}")
+            np.add(totals, vector, out=totals)
+            summed.append(node_id)
+
+        sessions = self._request_sums(config, dict.fromkeys(relays, add_relay))
+        if any(messages.RESTARTED in failure for failure in self._failures):
+            sessions = self._request_sums(config, {})  # nothing is unmasked yet, so a second attempt reveals nothing
         for session in sessions:
             try:
                 arrived = session.finish_vectors()
                 totals += session.unmask(arrived).view(np.int64)
                 summed += arrived
             except NotEnoughWorkersError:
-                if len(sessions) == 1:
+                if len(sessions) == 1 and not relays:
                     raise
         self._keep_members(summed)
         return totals
 
-    def _add_masked(self, config: Mapping[str, Any]) -> list[SecAggSession]:
-        """Exchange the keys of each group, and then let all workers compute their sums at the same time."""
-        nodes, self._failures = list(self._members), []
-        count = 1 if self._threshold else math.ceil(len(nodes) / MAX_GROUP)
-        sessions, by_node, entries = [], dict[int, SecAggSession](), dict[int, dict[str, bytes]]()
+    def _request_sums(self, config: Mapping[str, Any], relays: Mapping[int, ReplyHandler]) -> list[SecAggSession]:
+        """Exchange the keys of each group, and then let all compute their sums at the same time.
+
+        A relay has no mask. It sends the result of a secure sum among its own workers, which goes to its handler.
+        """
+        nodes, self._failures = [node_id for node_id, member in self._members.items() if not member.is_relay], []
+        count = 0 if len(nodes) < MIN_WORKERS else 1 if self._threshold else math.ceil(len(nodes) / MAX_GROUP)
+        sessions, by_node = [], dict[int, SecAggSession]()
+        entries: dict[int, dict[str, bytes]] = {node_id: {} for node_id in relays}
         for group in (nodes[first::count] for first in range(count)):
             threshold = max(MIN_WORKERS, self._threshold or compute_threshold(len(group)))
             session = SecAggSession(self._pool, _ROUND, threshold, config[SUMS_SIZE], self._failures)
@@ -119,29 +133,11 @@ class SumsCollector:
                 by_node |= dict.fromkeys(group, session)
                 sessions.append(session)
         for reply in self._send(config, entries):
-            if reply.metadata.src_node_id in by_node:
-                by_node[reply.metadata.src_node_id].add(reply)
+            if (node_id := reply.metadata.src_node_id) in relays:
+                self._pool.accept(_ROUND, reply, relays[node_id], self._failures)
+            elif node_id in by_node:
+                by_node[node_id].add(reply)
         return sessions
-
-    def collect_from_relays(self, config: Mapping[str, Any]) -> Array:
-        """The totals of a step in a tree. Each relay sends the result of a secure sum among its own workers.
-
-        Raises:
-            NotEnoughWorkersError: if too few relays have one.
-        """
-        totals, summed, self._failures = np.zeros(config[SUMS_SIZE], np.int64), [], []
-
-        def add(node_id: int, records: RecordDict) -> None:
-            vector = read_vector(records, SUMS)
-            if (vector.dtype, vector.shape) != (totals.dtype, totals.shape):
-                raise UpdateError(f"expected {totals.size} sums of 64 bits, got {vector.dtype} {vector.shape}")
-            np.add(totals, vector, out=totals)
-            summed.append(node_id)
-
-        for reply in self._send(config, {node_id: {} for node_id in self._members}):
-            self._pool.accept(_ROUND, reply, add, self._failures)
-        self._keep_members(summed)
-        return totals
 
     def _send(self, config: Mapping[str, Any], entries: Mapping[int, Mapping[str, bytes]]) -> Iterable[Message]:
         """Send the task to these nodes. It uses the files of round 1; `MODEL_BYTES` allows a reply of its size."""
@@ -184,14 +180,14 @@ def run_round_of_sums(
     if not (obstacle := find_sums_obstacle(run)):
         protection = resolve_protection(run, run.rounds)
         collector = SumsCollector(pool, protection.threshold if isinstance(protection, SecAggSettings) else 0)
-        collect = collector.collect_from_relays if run.strategy == tree.TREE.name else collector.collect_masked
         pool.emit(RunNoted(text="round 0: the workers add up statistics of their examples, by secure aggregation"))
         try:
             for step, size in enumerate(task.sum_sizes(network)):
                 # The tasks carry no model: workers build the initial one, and get what earlier steps have set
                 model, names = state_arrays(network), task.constant_names(network) if step else ()
                 constants = store_constants(folder, {name: model[name] for name in names})
-                task.apply_totals(network, step, collect({**config, **constants, SUMS_STEP: step, SUMS_SIZE: size}))
+                totals = collector.collect({**config, **constants, SUMS_STEP: step, SUMS_SIZE: size})
+                task.apply_totals(network, step, totals)
         except (NotEnoughWorkersError, UpdateError) as error:
             obstacle = str(error)
         else:
@@ -209,5 +205,5 @@ def _describe_totals(collector: SumsCollector) -> str:
 
 
 def create_totals_record(totals: Array) -> RecordDict:
-    """A relay's reply to `SumsCollector.collect_from_relays`."""
+    """A relay's reply to `SumsCollector.collect`."""
     return RecordDict({SUMS: flower.to_record({SUMS: totals})})

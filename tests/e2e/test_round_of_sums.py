@@ -1,0 +1,68 @@
+"""The round of sums of the preset `pretrained`, with real processes: the same bits on each way, and after a kill."""
+
+import json
+
+import pytest
+from support_backbones import write_tiny_resnet
+from support_folders import write_image, write_parts
+
+from neurofed.storage import state_file
+
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(400)]
+
+
+def _prepare(federation, sizes):
+    write_parts(federation.folder / "parts", write_image, sizes)
+    backbone = write_tiny_resnet(federation.folder / "tiny.safetensors")
+    settings = ("--set", f"workload.backbone={backbone}", "--set", "workload.size=32")
+    return "--workload", "image-classification", "--preset", "pretrained", "--rounds", "1", *settings
+
+
+def _join(federation, address, index):
+    data = f"camera={federation.folder / 'parts' / f'worker-{index}'}"
+    return federation.start("worker", "join", address, "--name", f"worker-{index}", "--data", data)
+
+
+def _simulate(federation, chosen, clients):
+    options = ("--clients", str(clients), "--per-round", str(clients), "--processes", "2", "--data", "camera=parts")
+    done = federation.command("simulate", *chosen, *options, "--out", "runs", "--run-id", "simulated", "--json")
+    assert done.returncode == 0, done.stderr
+    assert json.loads(done.stdout)["initial"]["bytes_up"] > 0
+
+
+def _read_model(federation, run_id, round_number):
+    model, _ = state_file.read(federation.runs / run_id / f"checkpoints/round-{round_number:06}.safetensors")
+    assert model["layers.statistics.threshold"] > 0
+    return {name: array.tobytes() for name, array in model.items()}
+
+
+def test_a_run_that_is_killed_in_the_round_of_sums_has_the_bits_of_a_simulation(federation):
+    chosen = _prepare(federation, [4, 6, 8])
+    server = federation.start_server("--out", "runs")
+    workers = [_join(federation, federation.address, index) for index in range(3)]
+    options = ("--address", federation.address, "--workers", "3", "--data", "camera", "--run-id", "r")
+    submitted = federation.command("submit", *chosen, *options)
+    assert submitted.returncode == 0, submitted.stderr
+    federation.wait_for("r", "result_received", 4)  # all keys, and the first letters
+    server.kill()
+    server.wait()
+    assert not (federation.runs / "r/checkpoints").exists()
+    federation.start_server("--out", "runs", listen=federation.address)
+    report = federation.report("r")
+    assert report["final"]["bytes_up"] == report["initial"]["bytes_up"] + report["rounds"][0]["bytes_up"]
+    assert "sending masked sums" in federation.log_of(workers[0])
+    _simulate(federation, chosen, 3)
+    assert _read_model(federation, "r", 1) == _read_model(federation, "simulated", 1)
+
+
+@pytest.mark.slow
+def test_a_relay_and_workers_beside_it_give_the_totals_of_a_flat_federation(federation):
+    chosen, file = _prepare(federation, [4, 6, 8] * 2), federation.folder / "relay"
+    federation.start_server("--out", "runs")
+    federation.start("relay", federation.address, "--name", "relay", "--workers", "3", "--address-file", str(file))
+    federation.wait_until(file.exists, "the relay")
+    for index in range(6):
+        _join(federation, file.read_text() if index < 3 else federation.address, index)
+    federation.train(*chosen, "--data", "camera", "--strategy", "tree", run_id="r", workers=4)
+    _simulate(federation, chosen, 6)
+    assert _read_model(federation, "r", 0) == _read_model(federation, "simulated", 0)
