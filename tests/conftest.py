@@ -20,6 +20,11 @@ def pytest_addoption(parser):
     )
 
 
+def pytest_collection_modifyitems(items):
+    """The rows of the test of pairs take minutes in one process, so they start first."""
+    items.sort(key=lambda item: item.path.name != "test_option_pairs.py")
+
+
 def pytest_configure(config):
     # Tests and the processes that they start keep decoded examples and frozen files out of the user's home
     cache = tempfile.TemporaryDirectory(prefix="neurofed-tests-", ignore_cleanup_errors=True)

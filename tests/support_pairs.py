@@ -27,6 +27,8 @@ WORKLOADS = {
 }
 """Settings that make each workload small."""
 _NOISE = {"noise": "0.001", "clip": str(CLIP)}
+BACKBONE_FILE = "tiny-resnet.safetensors"
+_BACKBONE = {"backbone": BACKBONE_FILE, "augment": "false", "channels": "32", "fit": "stretch", "size": "16"}
 FACTORS = {
     "workload": {name: {"workload": name} for name in WORKLOADS},
     "strategy": {name: {"strategy": name} for name in spec.STRATEGIES},
@@ -51,6 +53,14 @@ FACTORS = {
     "local-steps": {"no": {}, "yes": {"local_steps": LOCAL_STEPS}},
     "buffer": {"no": {}, "yes": {}},
     "baselines": {"no": {}, "yes": {}},
+    "image network": {  # each value needs a row for each strategy, so one has several settings
+        "conv3": {},
+        "varied images": {"settings": {"fit": "pad", "distort": "true", "local_contrast": "true"}},
+        "backbone": {"settings": _BACKBONE},
+        "last stage, random head": {
+            "settings": {**_BACKBONE, "stages": "3", "train_stages": "1", "spikes": "7", "start": "random"}
+        },
+    },
     "norm": {"weight": {}, "batch": {"settings": {"norm": "batch"}}},
     "balance": {"no": {}, "yes": {"settings": {"balance_classes": "true"}}},
     "precision": {"default": {}, **{name: {"settings": {"precision": name}} for name in ("fp32", "bf16")}},
@@ -85,6 +95,8 @@ def _setup(row):
 def _is_valid(levels):
     row = dict(zip(FACTORS, levels, strict=True))
     if row["test data"] == "yes" and row["private data"] == "no":  # generated data bring their own
+        return False
+    if row["image network"] != "conv3" and row["workload"] != "image-classification":
         return False
     try:
         validation.check(to_run(row), setup=_setup(row))

@@ -18,8 +18,9 @@ import pytest
 import torch
 from flwr.app import Context, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
+from support_backbones import write_tiny_resnet
 from support_folders import WRITERS, write_folder, write_parts
-from support_pairs import CLIP, FACTORS, LOCAL_STEPS, REPLAY, ROUNDS, covering_array, to_run
+from support_pairs import BACKBONE_FILE, CLIP, FACTORS, LOCAL_STEPS, REPLAY, ROUNDS, covering_array, to_run
 
 from neuro_engine.core_group import CoreGroup
 from neurofed import flower, metrics, plugins
@@ -181,12 +182,18 @@ def train(run, folder, spy):
     return SimpleNamespace(checkpoints=checkpoints, snapshot=snapshot, replies=workers.replies, **recorded)
 
 
+def _list_sizes(run):
+    return [2 + 2 * (index % 3) for index in range(run.workers)]
+
+
 def prepare(row, folder):
     """The run of a row, with its folders. Returns it, and the aggregator's test folders."""
     run = to_run(row)
+    if "backbone" in run.settings:
+        folder.mkdir(parents=True, exist_ok=True)
+        run.settings["backbone"] = str(write_tiny_resnet(folder / BACKBONE_FILE))
     if run.data:
-        sizes = [2 + 2 * (index % 3) for index in range(run.workers)]
-        write_parts(folder / "parts", WRITERS[run.workload], sizes)
+        write_parts(folder / "parts", WRITERS[run.workload], _list_sizes(run))
         if registry.resolve_settings(run).takes.by_class:
             run.settings["classes"] = "left,right"
     if row["test data"] == "no":
@@ -201,12 +208,13 @@ def sources(tmp_path_factory):
     made = {}
 
     def source_of(row, spy):
-        key = tuple(row[factor] for factor in ("workload", "private data", "norm"))
+        network = {factor: row[factor] for factor in ("workload", "private data", "image network", "norm")}
+        key = tuple(network.values())
         if key not in made:
             folder = tmp_path_factory.mktemp("source")
             plain = {factor: next(iter(levels)) for factor, levels in FACTORS.items()}
-            run, _ = prepare({**plain, **dict(zip(("workload", "private data", "norm"), key, strict=True))}, folder)
-            run.rounds, run.workers = 1, 1
+            run, _ = prepare({**plain, **network}, folder)
+            run.rounds, run.workers = 1, 3 if "backbone" in run.settings else 1  # enough for a round of sums
             if "classes" in run.settings:
                 run.settings["classes"] = "right,left"
             made[key] = folder / "runs", train(new_run(folder / "runs" / "source", run), folder, spy).checkpoints[1]
@@ -228,11 +236,12 @@ def check_row(row, folder, spy, sources, seed):
     done = train(new_run(folder / "runs" / "pairs", run, tests), folder, spy)
     task = as_task(registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed))
     network = task.build_model()
-    first = done.first
+    first = {**{name: done.checkpoints[1].model[name] for name in task.constant_names(network)}, **done.first}
     models = {0: first, **{number: saved.model for number, saved in done.checkpoints.items()}}
     assert_valid(row, models)
     assert_options_took_effect(row, run, done, models, task, network)
     assert_round_1_is_the_mean(row, run, done, models)
+    assert_sums_are_exact_or_left_out(row, run, done, models, task)
     if source:
         heads = task.head_names(network) if "classes" in run.settings else ()
         np.testing.assert_equal(first, {name: a[::-1] if name in heads else a for name, a in source.model.items()})
@@ -269,7 +278,7 @@ def assert_options_took_effect(row, run, done, models, task, network):
     if run.strategy in _BY_EXAMPLES and run.privacy == "none":
         assert (done.weights == {1}) == run.equal_weights
     assert all(("proximal-mu" in reply.config) == (run.strategy == "fedprox") for reply in trainings)
-    dense_bytes = sum(array.nbytes for array in models[0].values()) * (2 if run.strategy == "scaffold" else 1)
+    dense_bytes = sum(array.nbytes for array in done.first.values()) * (2 if run.strategy == "scaffold" else 1)
     assert all((reply.size < dense_bytes) == (run.codec != "dense") for reply in trainings)
     views = {view.round: view for view in done.snapshot.rounds}
     assert [view.updates for view in views.values()] == [run.buffer or run.workers] * ROUNDS
@@ -290,7 +299,7 @@ def assert_round_1_is_the_mean(row, run, done, models):
     """Against numpy: closely for plain means, and in its direction for other rules and coarse codecs."""
     if done.checkpoints[1].model_round != 1:
         return
-    names = [name for name, array in models[0].items() if array.dtype.kind == "f"]
+    names = [name for name, array in done.first.items() if array.dtype.kind == "f"]
 
     def change_of(model):
         return np.concatenate([(model[name].astype(np.float64) - models[0][name]).ravel() for name in names])
@@ -308,6 +317,22 @@ def assert_round_1_is_the_mean(row, run, done, models):
         # The model is stored in float32. That matters if it has converged, so that the updates are its last bits.
         rounding = np.linalg.norm(np.concatenate([np.spacing(models[1][name]).ravel() / 2 for name in names]))
         assert np.linalg.norm(found - expected) <= 2e-3 * np.linalg.norm(expected) + noise + rounding
+
+
+def assert_sums_are_exact_or_left_out(row, run, done, models, task):
+    wanted = row["image network"] == "backbone"
+    possible = run.strategy in _BY_EXAMPLES and not run.privacy.startswith("dp") and not run.buffer
+    summed = wanted and possible and not run.initial
+    assert sum(reply.kind == "query.sums" for reply in done.replies) == 2 * run.workers * summed
+    noted = any(note.startswith("starts from random weights") for note in done.snapshot.notes)
+    assert noted == (wanted and not possible and not run.initial)
+    if "backbone" not in run.settings:
+        return
+    statistics = {name.rpartition(".")[2]: array for name, array in models[ROUNDS].items() if ".statistics." in name}
+    assert (statistics["threshold"] > 0) == (summed or (wanted and bool(run.initial)))
+    if summed:
+        sizes = _list_sizes(run) if run.data else task.partition_sizes(run.workers)
+        assert statistics["examples"] == sum(sizes)
 
 
 def assert_control_is_the_mean(run, done, folder):
