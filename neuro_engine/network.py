@@ -14,6 +14,7 @@ from neuro_engine.layers.base import counting_into
 from neuro_engine.precision import precision
 from neuro_engine.replay import Graphs
 from neuro_engine.trace import Trace
+from neuro_engine.uncounted import find_uncounted_layers
 
 
 class SpikingNetwork(nn.Module):
@@ -34,6 +35,10 @@ class SpikingNetwork(nn.Module):
     def engine_layers(self) -> Iterator[tuple[str, EngineLayer]]:
         """The layers that run on the engines, also nested ones, with their names."""
         return engine_layers(self.layers)
+
+    def uncounted_layers(self) -> list[str]:
+        """The names of the layers whose work is missing from a trace, see `neuro_engine.uncounted`."""
+        return [name.removeprefix("layers.") for name in find_uncounted_layers(self)]
 
     def set_precision(self, name: str) -> None:
         """Choose the number format in which the engines store values, see `neuro_engine.precision`.

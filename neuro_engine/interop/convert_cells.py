@@ -10,6 +10,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.interop.weight_links import link_weights
 from neuro_engine.layers import Chain, Dropout, ParallelNeurons, SpikingGRU, SpikingLSTM, ThresholdLSTM
 from neuro_engine.surrogate import Surrogate
 
@@ -20,6 +21,8 @@ def _set_parameters(layer: nn.Module, sources: Sequence[Tensor | None]) -> nn.Mo
     for parameter, source in zip(layer.to(sources[0]).parameters(), sources, strict=True):
         parameter.copy_(torch.zeros(()) if source is None else source.view_as(parameter))
         parameter.requires_grad_(source is not None and source.requires_grad)
+        if source is not None:
+            link_weights(parameter, source)
     return layer
 
 

@@ -10,6 +10,7 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.interop.convert_neurons import ConvertedNeurons, require_attribute
+from neuro_engine.interop.weight_links import link_change, link_weights
 from neuro_engine.layer_names import prefix_errors
 from neuro_engine.layers import (
     AvgPool2d,
@@ -101,7 +102,7 @@ def convert_stateless(module: Any) -> nn.Module:
     """Layers without weights."""
     if isinstance(module, nn.Module) and type(module).__module__.startswith("neuro_engine."):
         return module
-    kind = type(module).__name__
+    kind = type(module).__name__.removeprefix("MultiStep")
     if kind in POOLS:
         window = [_same_for_both_axes(module, attribute) for attribute in ("kernel_size", "stride", "padding")]
         require_attribute(module, dilation=1, ceil_mode=False, return_indices=False, divisor_override=None)
@@ -145,6 +146,8 @@ def convert_batch_norm(module: Any) -> BatchNorm:
     require_attribute(module, eps=1e-5, affine=True, track_running_stats=True)
     norm = BatchNorm(module.num_features, momentum=module.momentum).to(module.weight)
     norm.load_state_dict({key: getattr(module, key) for key in norm.state_dict()})
+    for key, tensor in norm.state_dict(keep_vars=True).items():
+        link_weights(tensor, getattr(module, key))
     return norm
 
 
@@ -161,18 +164,21 @@ def build_spiking_layer(pending: PendingSynapse, neurons: ConvertedNeurons) -> S
         recurrent = neurons.recurrent
         layer = _build_synapse(source, options, recurrent=recurrent is not None).to(source.weight)
     with torch.no_grad():
-        layer.weight.copy_(source.weight.view_as(layer.weight))
+        _copy_weights(layer.weight, source.weight)
         if source.bias is not None and norm is not None:
             norm.running_mean -= source.bias  # the norm subtracts its mean, so the bias goes into the mean
+            link_change(norm.running_mean, lambda values: values + source.bias)
         bias = layer.norm.bias if isinstance(layer.norm, PooledCurrent | BatchNorm) else layer.bias
         if source.bias is not None and norm is None:
             assert bias is not None
-            bias.copy_(source.bias)
+            _copy_weights(bias, source.bias)
         if isinstance(layer, SpikingRecurrent) and recurrent is not None:
-            layer.recurrent_weight.copy_(recurrent.weight)
+            _copy_weights(layer.recurrent_weight, recurrent.weight)
             if recurrent.bias is not None:
                 assert bias is not None
+                rest = bias.clone()
                 bias.add_(recurrent.bias)
+                link_weights(bias, recurrent.bias, lambda values: values - rest)
     for key in ("leak_logit", "threshold"):
         if (parameter := getattr(neurons, key)) is not None:
             setattr(layer, key, copied := _copy_parameter(parameter, source.weight))
@@ -188,7 +194,15 @@ def can_fuse(pending: PendingSynapse, neurons: ConvertedNeurons) -> bool:
 
 
 def _copy_parameter(parameter: nn.Parameter, like: Tensor) -> nn.Parameter:
-    return nn.Parameter(parameter.detach().clone().to(like), parameter.requires_grad)
+    copied = nn.Parameter(parameter.detach().clone().to(like), parameter.requires_grad)
+    link_weights(copied, parameter)
+    return copied
+
+
+@torch.no_grad()
+def _copy_weights(target: Tensor, source: Tensor) -> None:
+    target.copy_(source.view_as(target))
+    link_weights(target, source)
 
 
 def build_neuron_layer(neurons: ConvertedNeurons) -> nn.Module:
@@ -208,7 +222,9 @@ def _build_loop(neurons: nn.Module, connection: Any) -> Loop:
     """Neurons whose spikes return to them."""
     kind = type(connection).__name__
     if kind == "RecurrentOneToOne":
-        back: nn.Module = Scale(connection.V).requires_grad_(connection.V.requires_grad)
+        scale = Scale(connection.V).requires_grad_(connection.V.requires_grad)
+        link_weights(scale.scale, connection.V)
+        back: nn.Module = scale
     else:
         back = build_current_layer(PendingSynapse("recurrent", connection))
     sources = {"back": ["neurons"], "neurons": ["", "back"]}
@@ -264,7 +280,7 @@ def build_readout(pending: PendingSynapse, neuron: LIF | None = None, *, mean: b
     source = pending.synapse
     layer = Readout(source.in_features, source.out_features, leak=0.0, mean=mean).to(source.weight)
     layer.neuron = layer.neuron if neuron is None else neuron
-    with torch.no_grad():
-        layer.weight.copy_(source.weight)
-        layer.bias.copy_(torch.zeros_like(layer.bias) if source.bias is None else source.bias)
+    _copy_weights(layer.weight, source.weight)
+    if source.bias is not None:
+        _copy_weights(layer.bias, source.bias)
     return layer

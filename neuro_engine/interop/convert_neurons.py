@@ -12,6 +12,7 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.interop import convert_cells
+from neuro_engine.interop.weight_links import link_weights
 from neuro_engine.layers import AlphaNeurons
 from neuro_engine.neuron import LIF, if_node, integrate, leaky, lif_node, parametric_lif_node
 from neuro_engine.surrogate import Surrogate, atan, erf, fast_sigmoid, rectangle, sigmoid, straight_through, triangle
@@ -100,6 +101,7 @@ def convert_snntorch_neurons(module: Any, surrogate: Surrogate | None) -> Conver
             (threshold.squeeze() if threshold.numel() == 1 else threshold).clone(),
             requires_grad=_is_learned(module, "threshold"),
         )
+        link_weights(parameter, module.threshold)
     return ConvertedNeurons(neuron, chosen, logit, parameter, getattr(module, "recurrent", None))
 
 
@@ -121,8 +123,11 @@ def _convert_leaky(module: Any, reset: str) -> tuple[LIF, nn.Parameter | None]:
     neuron = replace(leaky(mean, threshold, reset), gain=gain, learn_leak=differ, learn_threshold=learn_threshold)
     if reset == "subtract":
         neuron = replace(neuron, reset_by=None, reset_after_leak=True)
-    beta = beta.squeeze() if beta.numel() == 1 else beta
-    return neuron, nn.Parameter(torch.logit(beta), requires_grad=learned) if differ else None
+    if not differ:
+        return neuron, None
+    logit = nn.Parameter(torch.logit(beta.squeeze() if beta.numel() == 1 else beta), requires_grad=learned)
+    link_weights(logit, module.beta, torch.sigmoid)
+    return neuron, logit
 
 
 def _convert_non_lif(module: Any, surrogate: Surrogate) -> nn.Module:
@@ -155,8 +160,13 @@ def _convert_snntorch_surrogate(spike_grad: Any) -> Surrogate:
 
 def convert_spikingjelly_neurons(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons | None:
     """Convert neurons of SpikingJelly. Returns None if the module is not a known neuron."""
-    kind = type(module).__name__
+    kind = _name_kind(module)
     return _SPIKINGJELLY[kind](module, surrogate) if kind in _SPIKINGJELLY else None
+
+
+def _name_kind(module: Any) -> str:
+    """The class of neurons. Up to version 0.0.0.0.12, those for all time steps have their own: `MultiStepLIFNode`."""
+    return type(module).__name__.removeprefix("MultiStep")
 
 
 def _convert_integrator(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons:
@@ -202,16 +212,17 @@ def _convert_gated(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons
 
 
 def _convert_node(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons:
-    kind = type(module).__name__
+    kind, decay_input = _name_kind(module), getattr(module, "decay_input", True)
     chosen = surrogate or _convert_spikingjelly_surrogate(module.surrogate_function)
     shared = (module.v_threshold, module.v_reset, module.detach_reset)
     if kind == "IFNode":
         return ConvertedNeurons(if_node(*shared), chosen)
     if kind == "LIFNode":
-        return ConvertedNeurons(lif_node(float(module.tau), module.decay_input, *shared), chosen)
-    logit = -module.w.detach()
-    tau = 1.0 / torch.sigmoid(-logit.double()).item()
-    return ConvertedNeurons(parametric_lif_node(tau, module.decay_input, *shared), chosen, nn.Parameter(logit))
+        return ConvertedNeurons(lif_node(float(module.tau), decay_input, *shared), chosen)
+    logit = nn.Parameter(-module.w.detach())
+    link_weights(logit, module.w, torch.neg)
+    tau = 1.0 / torch.sigmoid(module.w.detach().double()).item()
+    return ConvertedNeurons(parametric_lif_node(tau, decay_input, *shared), chosen, logit)
 
 
 def _convert_recurrent_container(module: Any, surrogate: Surrogate | None) -> ConvertedNeurons:

@@ -27,6 +27,7 @@ _LIBRARIES = ("torch.nn.modules.", "snntorch.", "spikingjelly.")
 _TRANSPARENT = (
     *(f"torch.nn.modules.{home}." for home in ("activation", "container")),
     *(f"spikingjelly.activation_based.{home}." for home in ("examples", "layer.attention", "model")),
+    *(f"spikingjelly.clock_driven.{home}." for home in ("examples", "model")),
 )
 """Modules of the libraries whose forward method is followed, as that of a user's network."""
 _FOLLOWED = (
@@ -37,6 +38,7 @@ _SKIPPED = ("Norm", "Dropout", "SynapseFilter")
 """Layers with these words in their names are not run: their output has the shape of their input."""
 _DECISIONS = ("__bool__", "__float__", "__index__", "__int__", "allclose", "equal", "numpy", "tolist")
 """Functions that turn tensors into numbers of Python."""
+_RESHAPING_IN_PLACE = ("squeeze_", "swapaxes_", "transpose_", "unsqueeze_")
 _RANDOM = ("bernoulli", "rand", "uniform")
 _STATES = {
     **dict.fromkeys(("Lapicque", "Leaky", "RLeaky"), ("mem",)),
@@ -99,9 +101,11 @@ class Recorder(RecordedGraph, TorchFunctionMode):
         """Run a torch function and note what its result holds."""
         kwargs = kwargs or {}
         first = self._lookup(args[0]) if args and id(args[0]) in self._values and not self._paused else None
+        alias = args[0].detach() if first is not None and func.__name__ in _RESHAPING_IN_PLACE else None
         result = func(*args, **kwargs)
         if first is not None and result is args[0]:  # in place: the rule needs what the tensor held before
-            self.note(result, first)
+            args = args if alias is None else (alias, *args[1:])
+            self.note(args[0], first)
         name = (func.__self__ if func.__name__ == "__get__" else func).__name__.strip("_")
         if name.startswith(_RANDOM) and not self._paused:
             self.note(result, f"cannot convert the random numbers{_source_line()}: draw them before the network")
@@ -165,7 +169,7 @@ class Recorder(RecordedGraph, TorchFunctionMode):
         node = self.node(name, module, (value.node,))
         if hasattr(module, "hidden_size"):
             x = x.new_zeros(*x.shape[:-1], module.hidden_size)
-        if _takes_all_steps(module):
+        if takes_all_steps(module):
             has_state = any(state is not None for state in states)
             if value.time not in (TimeLayout.WHOLE, TimeLayout.ALL) or step or has_state:
                 raise ValueError(
@@ -252,8 +256,9 @@ def _is_layer(module: nn.Module) -> bool:
     )
 
 
-def _takes_all_steps(module: Any) -> bool:
-    multi_step = any(base.__name__ in ("MultiStepModule", "SpikingRNNBase") for base in type(module).__mro__)
+def takes_all_steps(module: Any) -> bool:
+    """Whether neurons of a library take all time steps in one call."""
+    multi_step = any(base.__name__.startswith(("MultiStep", "SpikingRNNBase")) for base in type(module).__mro__)
     return multi_step or getattr(module, "step_mode", "s") == "m"
 
 

@@ -17,6 +17,7 @@ from torch import Tensor, nn
 from neuro_engine.interop.convert_neurons import make_linear
 from neuro_engine.interop.recorded_graph import RecordedGraph, Rule, TensorOrigin, TimeLayout
 from neuro_engine.interop.torch_shapes import SHAPE_RULES
+from neuro_engine.interop.weight_links import link_weights
 from neuro_engine.layers import Concatenate, Constant, GlobalAvgPool2d, MatMul
 
 _AXES = {"Linear": 1, "Conv1d": 2, "Conv2d": 3, "ConvTranspose2d": 3, "AvgPool2d": 2, "MaxPool2d": 2}
@@ -122,6 +123,7 @@ def _record_operand(run: RecordedGraph, x: Tensor, result: Tensor) -> TensorOrig
     if x.dim() >= result.dim():
         raise ValueError(f"{name} must be the same for all samples and time steps")
     part = run.made.setdefault((x.data_ptr(), x.shape, x.stride()), Constant(x, learn=x.requires_grad))
+    link_weights(part.get_parameter("value"), x)
     return TensorOrigin(run.node(name, part, ("",)), TimeLayout.CONSTANT)
 
 
@@ -228,7 +230,7 @@ RULES: dict[str, Rule] = {
     **dict.fromkeys(
         ("empty_like", "full_like", "new_zeros", "new_ones", "new_full", "ones_like", "zeros_like"), _record_new
     ),
-    **dict.fromkeys(("div", "truediv", "true_divide"), _record_divide),
+    **dict.fromkeys(("div", "divide", "idiv", "itruediv", "truediv", "true_divide"), _record_divide),
     **dict.fromkeys(("cat", "concat", "concatenate"), _record_concatenate),
     **dict.fromkeys(("bmm", "matmul", "mm"), _record_matmul),
     **{
@@ -236,11 +238,9 @@ RULES: dict[str, Rule] = {
         for name in ("abs", "detach", "exp", "neg", "relu", "sigmoid", "sqrt", "square", "tanh")
     },
     **{name: _axis_rule(name) for name in ("log_softmax", "softmax")},
-    "add": _record_add,
-    "radd": _record_add,
-    "mul": _record_multiply,
-    "multiply": _record_multiply,
-    "sub": _record_subtract,
+    **dict.fromkeys(("add", "iadd", "radd"), _record_add),
+    **dict.fromkeys(("imul", "mul", "multiply"), _record_multiply),
+    **dict.fromkeys(("isub", "sub", "subtract"), _record_subtract),
     "rsub": lambda run, result, a, b: _record_subtract(run, result, b, a),
     "broadcast_tensors": _record_new,  # returns the tensors themselves if their shapes are equal
     "linear": _record_linear,

@@ -1,6 +1,7 @@
 """Networks with a forward method of their own: the outputs and gradients of the library, and what is refused."""
 
 import importlib
+import operator
 import warnings
 
 import pytest
@@ -341,6 +342,11 @@ def spikes(net: Own, x: Tensor) -> Tensor:
         lambda n, x: n.fc2(spikes(n, x)).max(0)[0],
         lambda n, x: spikes(n, x).view(5, 3, 2, 3).mT.mean((0, 3)),
         lambda n, x: spikes(n, x).view(5, 3, 1, 2, 3).permute(0, 1, 4, 2, 3)[-1, :, 1],
+        looped(lambda n, x: n.lif1(n.fc1(x).add_(n.fc2(x)).mul_(n.scale).div_(2).sub_(0.1).relu_())),
+        looped(lambda n, x: n.lif1(operator.itruediv(operator.isub(operator.imul(n.fc1(x), 3), 1), 2))),
+        looped(lambda n, x: n.lif1(n.fc1(x).unsqueeze_(1).squeeze_(1).neg_().tanh_())),
+        lambda n, x: spikes(n, x).transpose_(0, 1).sum(1),
+        lambda n, x: spikes(n, x).view(5, 3, 2, 3).clone().transpose_(2, 3).flatten(2),
     ],
 )
 def test_operations_have_the_outputs_and_gradients_of_torch(forward) -> None:
@@ -349,6 +355,22 @@ def test_operations_have_the_outputs_and_gradients_of_torch(forward) -> None:
     results = from_snntorch(module, example=X)(x), module(x)
     assert results[1].any()
     torch.testing.assert_close(*((y, *torch.autograd.grad(y.square().mean(), x)) for y in results))
+
+
+@pytest.mark.parametrize("name", ["IFNode", "LIFNode", "ParametricLIFNode"])
+def test_neurons_of_spikingjelly_0_0_0_0_12_take_all_steps(name: str) -> None:
+    today = getattr(importlib.import_module("spikingjelly.activation_based.neuron"), name)
+
+    def forward(self, x: Tensor) -> Tensor:
+        return torch.stack([today.forward(self, frame) for frame in x])
+
+    forward.__module__ = "spikingjelly.clock_driven.neuron"
+    torch.manual_seed(0)
+    module = Own(lambda n, x: n.lif1(n.fc1(x).unsqueeze_(0).repeat(4, 1, 1)))
+    module.lif1 = type(f"MultiStep{name}", (today,), {"forward": forward})(v_threshold=0.3)
+    output = from_spikingjelly(module, example=X[0])(X[0].expand(4, -1, -1))
+    assert output.any()
+    assert torch.equal(output, module(X[0]))
 
 
 def test_a_parameter_that_starts_at_zero_still_learns() -> None:

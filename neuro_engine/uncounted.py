@@ -1,0 +1,45 @@
+"""Finds the layers of a network that the host computes, so that a modelled cost can name what it leaves out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from torch import nn
+
+from neuro_engine.layers import EngineLayer
+
+_OUR_PACKAGES = ("neuro_engine", "workloads")
+
+
+def find_uncounted_layers(module: nn.Module) -> list[str]:
+    """The dotted names of the layers that have parameters or are of an unknown kind, and do not run on the engines.
+
+    Pools, activations and other layers of torch and NeuroFed without parameters are never counted, and not listed.
+    """
+    counted = {id(p) for part in module.modules() if isinstance(part, EngineLayer) for p in part.parameters()}
+    return [name or type(module).__name__ for name in _find_uncounted(module, "", counted)]
+
+
+def is_library_neuron(module: nn.Module) -> bool:
+    """Whether a module is a layer of neurons of snnTorch or SpikingJelly, or derives from one."""
+    return any(
+        kind.__module__.startswith(("snntorch._neurons.", "spikingjelly."))
+        and (kind.__module__.startswith("snntorch.") or {"neuron", "rnn"} & {*kind.__module__.split(".")})
+        for kind in type(module).__mro__
+    )
+
+
+def _find_uncounted(module: nn.Module, name: str, counted: set[int]) -> Iterator[str]:
+    if isinstance(module, EngineLayer):
+        return
+    children = [(key, part) for key, part in module.named_children() if "surrogate" not in key]
+    has_parameters = any(id(parameter) not in counted for parameter in module.parameters(recurse=False))
+    if has_parameters or is_library_neuron(module) or not (children or _is_known(module)):
+        yield name
+    for key, part in children:
+        yield from _find_uncounted(part, f"{name}.{key}" if name else key, counted)
+
+
+def _is_known(module: nn.Module) -> bool:
+    packages = [kind.__module__.partition(".")[0] for kind in type(module).__mro__ if kind is not nn.Module]
+    return packages[0] in _OUR_PACKAGES or "torch" in packages
