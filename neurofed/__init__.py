@@ -3,7 +3,8 @@
     run = neurofed.run("video-classification", rounds=3)
     model = run.model()
 
-`run` trains on this machine, `open_run` opens a run that is on the disk, `predict` classifies files with its model,
+`run` trains on this machine. `federate` trains your own torch module, `define_workload` makes a workload of it, and
+`profile` models its cost. `open_run` opens a run that is on the disk, `predict` classifies files with its model,
 `evaluate` scores that model on a folder, `connect` talks to an aggregator. Every error is one of `neurofed.errors`.
 """
 
@@ -15,14 +16,32 @@ from typing import TYPE_CHECKING
 import neurofed.moved as _moved  # noqa: F401 (old import paths)
 from neurofed.version import __version__
 
-__all__ = ["Run", "__version__", "connect", "errors", "evaluate", "open_run", "predict", "run", "run_spec"]
+__all__ = [
+    "Profile",
+    "Run",
+    "__version__",
+    "connect",
+    "define_workload",
+    "errors",
+    "evaluate",
+    "federate",
+    "open_run",
+    "predict",
+    "profile",
+    "run",
+    "run_spec",
+]
 
 _LAZY_NAMES = {
+    "Profile": "neurofed.api.profiling",
     "Run": "neurofed.api.stored",
     "connect": "neurofed.client",
+    "define_workload": "neurofed.api.federating",
     "evaluate": "neurofed.api.evaluating",
+    "federate": "neurofed.api.federating",
     "open_run": "neurofed.api.stored",
     "predict": "neurofed.api.predicting",
+    "profile": "neurofed.api.profiling",
     "run": "neurofed.api.training",
     "run_spec": "neurofed.api.options",
 }
@@ -31,8 +50,10 @@ _LAZY_NAMES = {
 if TYPE_CHECKING:
     from neurofed import errors
     from neurofed.api.evaluating import evaluate
+    from neurofed.api.federating import define_workload, federate
     from neurofed.api.options import run_spec
     from neurofed.api.predicting import predict
+    from neurofed.api.profiling import Profile, profile
     from neurofed.api.stored import Run, open_run
     from neurofed.api.training import run
     from neurofed.client import connect

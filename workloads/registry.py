@@ -8,7 +8,9 @@ The built-in workloads are registered in the same way as all others:
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import replace
 from importlib.metadata import EntryPoint
 from pathlib import Path
@@ -27,11 +29,29 @@ GROUP = "neurofed.workloads"
 """The entry-point group."""
 OWN = "own"
 """The value of a workload's setting `data` if each worker uses its own data."""
+_PROVIDED: ContextVar[Workload[Any] | None] = ContextVar("workload", default=None)
 
 
 def available() -> Mapping[str, EntryPoint]:
     """Entry points of the installed workloads by name, in alphabetical order. None of them is imported."""
     return plugins.installed(GROUP)
+
+
+@contextmanager
+def provide(workload: Workload[Any] | None) -> Iterator[None]:
+    """Context manager: in this thread, `load` also finds a workload that is not installed. None changes nothing."""
+    token = _PROVIDED.set(workload or _PROVIDED.get())
+    try:
+        yield
+    finally:
+        _PROVIDED.reset(token)
+
+
+def is_installed(workload: Workload[Any]) -> bool:
+    """Whether an entry point names this very object, so that other processes find it."""
+    with suppress(ConfigError):
+        return plugins.load(GROUP, "workload", workload.name, Workload) is workload
+    return False
 
 
 def load(name: str) -> Workload[Any]:
@@ -44,6 +64,8 @@ def load(name: str) -> Workload[Any]:
         UnknownNameError: if no installed package has such a workload.
         ConfigError: if it cannot be imported or does not satisfy `Workload`.
     """
+    if (provided := _PROVIDED.get()) and provided.name == name:
+        return provided
     workload: Workload[Any] = plugins.load(GROUP, "workload", name, Workload)
     return workload
 

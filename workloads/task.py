@@ -219,6 +219,14 @@ class BaseTask(ABC, Generic[S, M]):
         """Set the model in place from the totals of a step, from 0. Raises `UpdateError` if they are impossible."""
         raise NotImplementedError
 
+    def list_notes(self) -> Sequence[str]:
+        """What the user should know about this task. A new run shows each as a note."""
+        return ()
+
+    def restore_state(self, model: nn.Module) -> dict[str, Tensor]:
+        """What `Run.load_into` loads: the `state_dict` of the module from which the model was made."""
+        return model.state_dict()
+
     def samples(self, model: M) -> Sequence[Sample] | None:
         """Images of test examples for the web page, see `workloads.samples`. None if the task never shows any."""
         return None

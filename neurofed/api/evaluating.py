@@ -43,10 +43,13 @@ def evaluate(
         raise ConfigError(f"there is no folder {folder}")
     if html and (Path(html).is_dir() or Path(html).suffix.lower() not in (".html", ".htm")):
         raise ConfigError(f"--html: expected a file whose name ends with .html, got {html}")
-    trained = load_model(str(getattr(run, "folder", run)), str(model), Path(out))
+    from neurofed.api.stored import provide_workload
+
+    with provide_workload(run):
+        trained = load_model(str(getattr(run, "folder", run)), str(model), Path(out))
+        predictor = trained.predictor()
     from workloads.prediction.evaluation import evaluate_folder
 
-    predictor = trained.predictor()
     result = evaluate_folder(trained, predictor, folder, lambda files: show_progress(files, "scoring"))
     if html:
         from neurofed.report.evaluation import render_evaluation

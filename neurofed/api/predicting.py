@@ -43,7 +43,10 @@ def predict(
         CheckpointError: if the run has not finished a round.
         DataError: if the model file is damaged.
     """
-    predictor = open_predictor(str(getattr(run, "folder", run)), str(model), Path(out), chip)
+    from neurofed.api.stored import provide_workload
+
+    with provide_workload(run):
+        predictor = open_predictor(str(getattr(run, "folder", run)), str(model), Path(out), chip)
     given = [files] if isinstance(files, str | os.PathLike) else files
     return [predictor.predict(file) for file in expand_paths(map(Path, given), predictor.reading.endings)]
 

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
+from neurofed.api.module_state import MODULE_FILE, load_module_state, read_module_state
 from neurofed.api.options import StrPath
 from neurofed.api.run_folder import find_event_log, load_latest_checkpoint
 from neurofed.best import parse_model_choice
-from neurofed.errors import CheckpointError
+from neurofed.errors import CheckpointError, UnknownNameError
 from neurofed.events.log import fold_log, read_events
 from neurofed.events.summary import one_line
 from neurofed.report.data import report_data
+from neurofed.report.notebook import render_run
 from neurofed.report.tables import get_metric_formatter
 from neurofed.siblings import SIBLING_PACKAGES, import_siblings
 from neurofed.v1.monitor_pb2 import Event
@@ -20,7 +23,9 @@ from neurofed.v1.monitor_pb2 import Event
 if TYPE_CHECKING:
     from torch import nn
 
-    from workloads.base import FederatedTask
+    from workloads.base import FederatedTask, Workload
+
+M = TypeVar("M", bound="nn.Module")
 
 
 def open_run(run: StrPath, *, out: StrPath = "runs") -> Run:
@@ -41,14 +46,16 @@ class Run:
 
     Args:
         folder: of the run.
+        workload: the run's workload, if it is an object that is not installed.
 
     Attributes:
         folder: where everything about the run is kept; `report.html` there is for people.
         report: the run in numbers, as `report.json` has them: `report["final"]`, `report["rounds"]` and so on.
     """
 
-    def __init__(self, folder: StrPath) -> None:
+    def __init__(self, folder: StrPath, workload: Workload[Any] | None = None) -> None:
         self.folder = Path(folder)
+        self._workload = workload
         self._snapshot = fold_log(self.folder / "events.jsonl")
         self.report: dict[str, Any] = report_data(self._snapshot)
 
@@ -90,10 +97,10 @@ class Run:
         Raises:
             ConfigError: if the workload is not installed here.
         """
-        import_siblings(*SIBLING_PACKAGES)
-        from workloads import registry
+        with provide_workload(self):
+            from workloads import registry
 
-        return registry.resolve_settings(self._snapshot.spec)
+            return registry.resolve_settings(self._snapshot.spec)
 
     def task(self) -> FederatedTask:
         """The run's workload with these settings and the run's seed: its data, and `evaluate(model)`.
@@ -106,7 +113,8 @@ class Run:
         from workloads import registry
 
         frozen_store.search_in(self.folder)
-        return registry.load(self._snapshot.spec.workload).prepare(settings, self._snapshot.spec.seed)
+        workload = self._workload or registry.load(self._snapshot.spec.workload)
+        return workload.prepare(settings, self._snapshot.spec.seed)
 
     def model(self, version: int | Literal["best"] | None = None) -> nn.Module:
         """A global model, in evaluation mode.
@@ -131,6 +139,33 @@ class Run:
             ) from None
         return model.eval()
 
+    def load_into(self, module: M, version: int | Literal["best"] | None = None) -> M:
+        """Load the trained weights into your module, so that its own forward method gives the run's scores.
+
+        Args:
+            module: the module that `neurofed.federate` was given, or another one of the same kind.
+            version: as for `model`. In a later process than the run's, it needs an installed workload.
+
+        Returns:
+            The module, in the same mode as before.
+
+        Raises:
+            CheckpointError: if this model is not stored, or the module has other tensors. It then does not change.
+            ConfigError: if the workload is not installed here.
+        """
+        if self._workload is None and version is None and (self.folder / MODULE_FILE).is_file():
+            state = read_module_state(self.folder)
+        else:
+            model = self.model(version)
+            from workloads.task import as_task
+
+            state = as_task(self.task()).restore_state(model)
+        load_module_state(module, state)
+        return module
+
+    def _repr_html_(self) -> str:
+        return render_run(repr(self)[1:-1], self.report)
+
     def __repr__(self) -> str:
         name, final = self.report["headline"], self.report["final"]
         score = (
@@ -143,3 +178,18 @@ class Run:
             f"<Run {str(self.folder)!r}: {one_line(self.report['workload'], 30)}, {self.state} after "
             f"{final['rounds']}{planned} rounds{score}>"
         )
+
+
+@contextmanager
+def provide_workload(run: object) -> Iterator[None]:
+    """Context manager: if `run` is a `Run` of a workload object, the name of its workload means that object."""
+    import_siblings(*SIBLING_PACKAGES)
+    from workloads import registry
+
+    try:
+        with registry.provide(run._workload if isinstance(run, Run) else None):
+            yield
+    except UnknownNameError as error:
+        if not (isinstance(run, Run) and (run.folder / MODULE_FILE).is_file()):
+            raise
+        raise UnknownNameError(f"{error}. A script has defined it: use run.load_into(module) for its weights") from None

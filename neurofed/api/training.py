@@ -6,7 +6,7 @@ import contextlib
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeAlias, Unpack
+from typing import TYPE_CHECKING, Any, TypeAlias, Unpack
 
 from neurofed import errors, spec
 from neurofed.api.baselines import train_with_progress
@@ -26,14 +26,17 @@ from neurofed.siblings import SIBLING_PACKAGES, import_siblings
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.monitor_pb2 import Snapshot
 
+if TYPE_CHECKING:
+    from workloads.base import Workload
+
 Progress: TypeAlias = bool | Callable[[dict[str, Any]], object]
 
 
 def run(
-    workload: str = spec.DEFAULT_WORKLOAD,
+    workload: str | Workload[Any] = spec.DEFAULT_WORKLOAD,
     *,
     preset: str = spec.DEFAULT_PRESET,
-    workers: int = spec.DEFAULT_WORKERS,
+    workers: int | None = None,
     rounds: int = 0,
     seed: int = 0,
     chip: StrPath | Sequence[StrPath] | None = None,
@@ -54,9 +57,10 @@ def run(
     Ctrl-C, or an exception in `progress`, ends the run cleanly: what is trained is kept, and `resume` goes on with it.
 
     Args:
-        workload: what to train.
+        workload: what to train: a name, or an object such as that of `define_workload`. An object that no entry point
+            names trains in this process, with simulated workers and without a page.
         preset: named settings of the workload.
-        workers: how many workers to start.
+        workers: how many workers to start. None is 5, or one for each Dataset of a workload object.
         rounds: federated rounds; 0 means as many as the preset says.
         seed: decides data, partition and initial model.
         chip: whose cost is written: a shipped chip or a file; a list gives the workers different ones, in turn.
@@ -84,36 +88,86 @@ def run(
         RunError: if the run failed, or was stopped by somebody else.
         UnfitError: if this machine does not have the device.
     """
-    try:
-        import_siblings(*SIBLING_PACKAGES)
-        if not (isinstance(progress, bool) or callable(progress)):
-            raise ConfigError(f"progress: expected True, False or a function, got {progress!r}")
-        if not isinstance(baselines, bool):
-            raise ConfigError(f"baselines: expected True or False, got {baselines!r}")
-        chips = parse_chips(choose_chip(workload, preset) if chip is None else chip)
-        data_name, data_folder = _split_data_option(data)
-        chosen = {"workload": workload, "preset": preset, "workers": workers, "rounds": rounds, "seed": seed}
-        chosen |= {"codec": codec, "strategy": strategy, "data": data_name, "chip": chips[0] if len(chips) == 1 else ""}
-        devices = find_devices(parse_devices(str(options.pop("device", "cpu")), several=True))
-        run_spec = build_spec({**chosen, **options}, settings)
-        folder = Path(out)
-        if resume:
-            _require_only_resume(run_spec, run_id)
-            found = find_event_log(folder, str(resume)).parent
-            folder, resume = found.parent, found.name
-        local_run = prepare_local_run(
-            run_spec,
-            chips,
-            folder,
-            run_id=run_id,
-            resume=str(resume),
-            data_folder=data_folder,
-            baselines=baselines,
-            devices=devices,
+    import_siblings(*SIBLING_PACKAGES)
+    from workloads import registry
+
+    provided = _find_provided(workload)
+    with registry.provide(provided):
+        try:
+            if not (isinstance(progress, bool) or callable(progress)):
+                raise ConfigError(f"progress: expected True, False or a function, got {progress!r}")
+            if not isinstance(baselines, bool):
+                raise ConfigError(f"baselines: expected True or False, got {baselines!r}")
+            name = getattr(workload, "name", workload)
+            chips = parse_chips(choose_chip(name, preset) if chip is None else chip)
+            data_name, data_folder = _split_data_option(data)
+            chosen: dict[str, object] = {"preset": preset, "workers": workers, "rounds": rounds, "seed": seed}
+            chosen |= {"codec": codec, "strategy": strategy, "data": data_name}
+            chosen |= {"workload": name, "chip": chips[0] if len(chips) == 1 else ""}
+            devices = find_devices(parse_devices(str(options.pop("device", "cpu")), several=provided is None))
+            if workers is None and not (resume or data_name):
+                chosen["workers"] = _count_clients(workload)
+            run_spec = build_spec({**chosen, **options}, settings)
+            folder = Path(out)
+            if resume:
+                _require_only_resume(run_spec, run_id, has_object=not isinstance(workload, str))
+                found = find_event_log(folder, str(resume)).parent
+                folder, resume = found.parent, found.name
+            if provided:
+                _check_provided(provided, None if resume else run_spec, str(http))
+            local_run = prepare_local_run(
+                run_spec,
+                chips,
+                folder,
+                run_id=run_id,
+                resume=str(resume),
+                data_folder=data_folder,
+                baselines=baselines,
+                devices=devices,
+            )
+        except errors.NeuroFedError as error:
+            raise error.with_traceback(None) from None  # its text says it all
+        try:
+            if provided:
+                _train_here(local_run, devices, progress)
+            else:
+                _train_in_processes(local_run, str(http), devices, progress)
+        except KeyboardInterrupt:
+            if not (local_run.folder / "events.jsonl").exists():  # it had not begun
+                raise
+            raise KeyboardInterrupt(f"the run was stopped; {_format_resume_hint(local_run, provided)}") from None
+    return _open_finished_run(local_run, provided, progress)
+
+
+def _find_provided(workload: str | Workload[Any]) -> Workload[Any] | None:
+    """The workload if it is an object that other processes cannot find."""
+    from workloads import registry
+    from workloads.base import Workload
+
+    if isinstance(workload, str):
+        return None
+    if not isinstance(workload, Workload):
+        raise ConfigError(
+            f"workload: expected a name or the result of neurofed.define_workload, got {type(workload).__name__}; "
+            "neurofed.federate trains a module"
         )
-    except errors.NeuroFedError as error:
-        raise error.with_traceback(None) from None  # its text says it all
-    return _train(local_run, str(http), devices, progress)
+    return None if registry.is_installed(workload) else workload
+
+
+def _count_clients(workload: object) -> int | None:
+    """The number of clients of a workload that has a Dataset for each."""
+    from workloads.torch_module import ModuleWorkload
+
+    return (workload.data.clients or None) if isinstance(workload, ModuleWorkload) else None
+
+
+def _check_provided(workload: Workload[Any], new_run: RunSpec | None, http: str) -> None:
+    from neurofed.api.simulated_run import check_workload
+
+    if http not in ("0", "off"):
+        raise ConfigError("http: a workload that is not installed trains in this process, without a page: remove it")
+    if new_run is not None:
+        check_workload(workload, new_run)
 
 
 def _split_data_option(data: Mapping[str, StrPath] | None) -> tuple[str, Path | None]:
@@ -127,10 +181,10 @@ def _split_data_option(data: Mapping[str, StrPath] | None) -> tuple[str, Path | 
     return name, Path(folder).expanduser().absolute()
 
 
-def _require_only_resume(run_spec: RunSpec, run_id: str) -> None:
+def _require_only_resume(run_spec: RunSpec, run_id: str, *, has_object: bool) -> None:
     """Check that nothing is asked of a run which goes on as it began."""
-    defaults = spec.default_spec()
-    options = [field.name for field in RunSpec.DESCRIPTOR.fields if field.name != "data"]
+    defaults, allowed = spec.default_spec(), ("data", "workload") if has_object else ("data",)
+    options = [field.name for field in RunSpec.DESCRIPTOR.fields if field.name not in allowed]
     given = [name for name in options if getattr(run_spec, name) != getattr(defaults, name)] + ["run_id"] * bool(run_id)
     if given:
         raise ConfigError(
@@ -138,24 +192,38 @@ def _require_only_resume(run_spec: RunSpec, run_id: str) -> None:
         )
 
 
-def _train(local_run: LocalRun, http: str, devices: Sequence[str], progress: Progress) -> Run:
-    """Train to the end of the run; errors as of `run`."""
-    try:
-        completed = local_run.completed
-        if local_run.needs_workers:
-            with local_run.processes("127.0.0.1:0", http, devices) as (client, page):
-                if page and progress is True:
-                    _print_line(f"page: {page}")
-                local_run.begin(client)
-                completed = _follow(client, local_run, progress).state == RunState.RUN_STATE_COMPLETED
-        if local_run.baselines and completed:
-            echo = _print_line if progress is True else lambda _line: None
-            train_with_progress(local_run.folder, local_run.data, devices, echo)
-    except KeyboardInterrupt:
-        if not (local_run.folder / "events.jsonl").exists():  # it had not begun
-            raise
-        raise KeyboardInterrupt(f"the run was stopped; {_format_resume_hint(local_run)}") from None
-    return _open_finished_run(local_run, progress)
+def _train_in_processes(local_run: LocalRun, http: str, devices: Sequence[str], progress: Progress) -> None:
+    """Train to the end of the run, with an aggregator and workers."""
+    completed = local_run.completed
+    if local_run.needs_workers:
+        with local_run.processes("127.0.0.1:0", http, devices) as (client, page):
+            if page and progress is True:
+                _print_line(f"page: {page}")
+            local_run.begin(client)
+            completed = _follow(client, local_run, progress).state == RunState.RUN_STATE_COMPLETED
+    if local_run.baselines and completed:
+        train_with_progress(local_run.folder, local_run.data, devices, _choose_echo(progress))
+
+
+def _train_here(local_run: LocalRun, devices: Sequence[str], progress: Progress) -> None:
+    """Train to the end of the run, in this process."""
+    from neurofed.api.simulated_run import simulate_baselines, simulate_run
+
+    completed = local_run.completed
+    if not completed:
+        changes = SnapshotChanges()
+        if local_run.resumed:
+            _report_progress(changes, fold_log(local_run.folder / "events.jsonl"), False)
+        snapshot = simulate_run(local_run, devices, lambda current: _report_progress(changes, current, progress))
+        completed = snapshot.state == RunState.RUN_STATE_COMPLETED
+        if progress is True and (advice := advise_best_round(snapshot)):
+            _print_line(advice)
+    if local_run.baselines and completed:
+        simulate_baselines(local_run, devices, _choose_echo(progress))
+
+
+def _choose_echo(progress: Progress) -> Callable[[str], None]:
+    return _print_line if progress is True else lambda _line: None
 
 
 def _follow(client: AggregatorClient, local_run: LocalRun, progress: Progress) -> Snapshot:
@@ -195,16 +263,16 @@ def _print_line(line: str) -> None:
     sys.stdout.flush()
 
 
-def _open_finished_run(local_run: LocalRun, progress: Progress) -> Run:
+def _open_finished_run(local_run: LocalRun, provided: Workload[Any] | None, progress: Progress) -> Run:
     """The run, if it has done all its rounds.
 
     Raises:
         RunError: if it has not.
     """
-    run = Run(local_run.folder)
+    run = Run(local_run.folder, provided)
     if exit_code := run.report["exit_code"]:
         kind = errors.by_exit_code(exit_code) or errors.RunFailedError
-        raise kind(f"{run.report['reason']}; {_format_resume_hint(local_run)}")
+        raise kind(f"{run.report['reason']}; {_format_resume_hint(local_run, provided)}")
     if progress is True:
         for warning in run.report["warnings"]:
             _print_line(f"warning: {warning['text']}")
@@ -214,6 +282,8 @@ def _open_finished_run(local_run: LocalRun, progress: Progress) -> Run:
     return run
 
 
-def _format_resume_hint(local_run: LocalRun) -> str:
+def _format_resume_hint(local_run: LocalRun, provided: Workload[Any] | None) -> str:
     folder = str(local_run.folder)
+    if provided:
+        return f"open it with neurofed.open_run({folder!r}), or continue it with the same objects and resume={folder!r}"
     return f"load its model with neurofed.open_run({folder!r}), or continue it with neurofed.run(resume={folder!r})"

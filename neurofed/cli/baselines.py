@@ -11,7 +11,7 @@ from typing import NoReturn
 import click
 
 from neurofed.api.baselines import train_with_progress
-from neurofed.cli.live.follow import stop_on_interrupt
+from neurofed.api.interrupts import stop_on_interrupt
 from neurofed.errors import StoppedError
 from neurofed.local_fleet import LocalData
 

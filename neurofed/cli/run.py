@@ -8,10 +8,11 @@ from typing import Any
 
 import click
 
+from neurofed.api.interrupts import stop_on_interrupt
 from neurofed.api.local_run import prepare_local_run
 from neurofed.cli.baselines import baselines_option, run_baselines
 from neurofed.cli.data.options import split_data_option
-from neurofed.cli.live.follow import follow_own_run, stop_on_interrupt
+from neurofed.cli.live.follow import follow_own_run
 from neurofed.cli.options import (
     RunCommand,
     json_option,

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from neurofed import metrics, spec
+from neurofed.api.interrupts import stop_on_interrupt
 from neurofed.api.memory_check import require_memory
 from neurofed.api.run_folder import find_event_log
 from neurofed.cli import numbers
 from neurofed.cli.baselines import baselines_option, run_baselines
 from neurofed.cli.data.options import split_data_option
-from neurofed.cli.live.follow import stop_on_interrupt
 from neurofed.cli.options import (
     RunCommand,
     is_default,

@@ -78,6 +78,7 @@ def _on_run_started(snapshot: Snapshot, event: monitor_pb2.RunStarted) -> None:
     snapshot.model_bytes = event.model_bytes
     snapshot.parameters = event.parameters
     snapshot.classes[:] = event.classes
+    snapshot.uncounted_layers[:] = event.uncounted_layers
     _set_metrics(snapshot.unknown_test_classes, event.unknown_test_classes)
     for name in event.workers:
         _get_or_add_worker(snapshot, name).present = True

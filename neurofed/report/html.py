@@ -28,6 +28,7 @@ from neurofed.report.page import (
     render_section,
 )
 from neurofed.report.tables import render_tag
+from neurofed.report.uncounted import describe_uncounted
 from neurofed.scores import Scores, format_interval
 
 _T = TypeVar("_T")
@@ -48,7 +49,7 @@ def render_html(report: JsonObject, images: Mapping[str, bytes] = MappingProxyTy
     title = " · ".join(filter(None, [report["workload"], report["preset"], report["run_id"]]))
     body = (
         _render_header(report),
-        _render_curves(report),
+        render_curves(report),
         render_baselines(report),
         _render_scores(report),
         _render_private_data(report),
@@ -70,8 +71,13 @@ def _render_header(report: JsonObject) -> str:
     return (
         f'<header>\n<div class="top"><h1>{workload}{preset}</h1><span class="state {state}">{state}</span></div>\n'
         f"{render_facts(_list_run_facts(report))}\n{reason}{warnings}\n"
-        f'<dl class="numbers">{_render_summary_cards(report)}</dl>\n</header>'
+        f'<dl class="numbers">{_render_summary_cards(report)}</dl>{_render_uncounted(report)}\n</header>'
     )
+
+
+def _render_uncounted(report: JsonObject) -> str:
+    layers = report.get("uncounted_layers")
+    return f'<p class="key">Layers {escape(describe_uncounted(layers))}.</p>' if layers else ""
 
 
 def _list_run_facts(report: JsonObject) -> list[tuple[str, str]]:
@@ -132,7 +138,8 @@ def _render_summary_cards(report: JsonObject) -> str:
     return render_cards(cards)
 
 
-def _render_curves(report: JsonObject) -> str:
+def render_curves(report: JsonObject) -> str:
+    """The section with the main score and the losses by round."""
     headline = report["headline"]
     start = report["initial"]["metrics"]
     tested = [{"round": 0, "metrics": start}, *report["rounds"]]

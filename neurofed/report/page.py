@@ -22,14 +22,18 @@ def render_page(title: str, parts: Iterable[str]) -> str:
         title: plain text.
         parts: HTML; empty ones are left out.
     """
-    style = resources.files("neurofed.report").joinpath("report.css").read_text(encoding="utf-8")
     body = "\n".join(part for part in parts if part)
     return (
         '<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
         '<meta name="viewport" content="width=device-width, initial-scale=1">\n'
-        f"<title>{escape(title)} · NeuroFed</title>\n<style>\n{style}</style>\n</head>\n"
+        f"<title>{escape(title)} · NeuroFed</title>\n<style>\n{read_style()}</style>\n</head>\n"
         f"<body>\n{body}\n</body>\n</html>\n"
     )
+
+
+def read_style() -> str:
+    """The style sheet of all pages."""
+    return resources.files("neurofed.report").joinpath("report.css").read_text(encoding="utf-8")
 
 
 def render_section(title: str, about: str, figures: Iterable[str], more: str = "") -> str:

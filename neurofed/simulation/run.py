@@ -29,6 +29,7 @@ from server.flower_runtime.app import new_run
 from server.flower_runtime.grid import ObservedGrid
 from server.own_data import Participants, advise_on_data, agree_on_data
 from server.rounds.checkpoint import CheckpointStore
+from server.rounds.evaluation import InlineWork
 from server.rounds.server_app import run_app
 from server.runs.joining import describe_device_change
 from server.runs.run import Run
@@ -127,6 +128,8 @@ def train(
     processes: int = 1,
     data: LocalData | None = None,
     devices: Sequence[str] = ("cpu",),
+    *,
+    own_process: bool = True,
 ) -> Mapping[str, Any]:
     """Train until the run ends or is stopped.
 
@@ -136,6 +139,8 @@ def train(
         processes: number of processes for training; 1 means this process.
         data: the clients' private data.
         devices: the device of each process, in turn; the aggregator evaluates on the first.
+        own_process: False in a user's program. Torch's threads and classes then stay as they are, and all work is done
+            in the calling thread.
 
     Returns:
         The results of the simulation, as in its file.
@@ -147,8 +152,9 @@ def train(
 
     from workloads.optimizers import spare_compiler
 
-    torch.set_num_threads(1)
-    spare_compiler()
+    if own_process:
+        torch.set_num_threads(1)
+        spare_compiler()
     processes_on_first = count_processes_per_device(devices, processes)[devices[0]] if processes > 1 else 1
     device_name = device.use(devices[0], processes_on_first)
     _compare_devices(run, device_name)
@@ -172,7 +178,7 @@ def train(
                 deadline_s=options.deadline_s or math.inf,
             )
             chips = {client.name: client.chip for client in population.clients}
-            services = run.services
+            services = run.services if own_process else replace(run.services, evaluation_thread=InlineWork())
 
             def between_rounds() -> None:
                 services.between_rounds()

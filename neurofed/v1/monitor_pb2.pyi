@@ -618,6 +618,7 @@ class RunStarted(_message.Message):
     WORKERS_FIELD_NUMBER: _builtins.int
     CLASSES_FIELD_NUMBER: _builtins.int
     UNKNOWN_TEST_CLASSES_FIELD_NUMBER: _builtins.int
+    UNCOUNTED_LAYERS_FIELD_NUMBER: _builtins.int
     first_round: _builtins.int
     """first_round is the next round: 1, or the round after the checkpoint from which the run continues."""
     model_bytes: _builtins.int
@@ -638,6 +639,10 @@ class RunStarted(_message.Message):
         has their class.
         """
 
+    @_builtins.property
+    def uncounted_layers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """uncounted_layers are the names of the layers that the host computes. The modelled cost leaves them out."""
+
     def __init__(
         self,
         *,
@@ -647,10 +652,11 @@ class RunStarted(_message.Message):
         workers: _abc.Iterable[_builtins.str] | None = ...,
         classes: _abc.Iterable[_builtins.str] | None = ...,
         unknown_test_classes: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        uncounted_layers: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "first_round", b"first_round", "model_bytes", b"model_bytes", "parameters", b"parameters", "unknown_test_classes", b"unknown_test_classes", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "first_round", b"first_round", "model_bytes", b"model_bytes", "parameters", b"parameters", "uncounted_layers", b"uncounted_layers", "unknown_test_classes", b"unknown_test_classes", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1930,6 +1936,7 @@ class Snapshot(_message.Message):
     CONFUSION_FIELD_NUMBER: _builtins.int
     CONFUSION_ROUND_FIELD_NUMBER: _builtins.int
     UNKNOWN_TEST_CLASSES_FIELD_NUMBER: _builtins.int
+    UNCOUNTED_LAYERS_FIELD_NUMBER: _builtins.int
     BASELINES_FIELD_NUMBER: _builtins.int
     BASELINE_SCORES_FIELD_NUMBER: _builtins.int
     FROZEN_FILES_FIELD_NUMBER: _builtins.int
@@ -2030,6 +2037,10 @@ class Snapshot(_message.Message):
         """unknown_test_classes are as in RunStarted."""
 
     @_builtins.property
+    def uncounted_layers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """uncounted_layers are as in RunStarted."""
+
+    @_builtins.property
     def baselines(self) -> Global___BaselinesPlanned:
         """baselines are the run's baselines, if it has any."""
 
@@ -2080,6 +2091,7 @@ class Snapshot(_message.Message):
         confusion: _abc.Iterable[_builtins.int] | None = ...,
         confusion_round: _builtins.int = ...,
         unknown_test_classes: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        uncounted_layers: _abc.Iterable[_builtins.str] | None = ...,
         baselines: Global___BaselinesPlanned | None = ...,
         baseline_scores: _abc.Iterable[Global___BaselineEvaluated] | None = ...,
         frozen_files: _abc.Iterable[Global___FrozenFilePinned] | None = ...,
@@ -2088,7 +2100,7 @@ class Snapshot(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["baselines", b"baselines", "burst", b"burst", "data", b"data", "samples", b"samples", "spec", b"spec", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "classes", b"classes", "commit", b"commit", "confusion", b"confusion", "confusion_round", b"confusion_round", "data", b"data", "exit_code", b"exit_code", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "initial_metrics", b"initial_metrics", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "reason", b"reason", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums_round", b"sums_round", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "classes", b"classes", "commit", b"commit", "confusion", b"confusion", "confusion_round", b"confusion_round", "data", b"data", "exit_code", b"exit_code", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "initial_metrics", b"initial_metrics", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "reason", b"reason", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

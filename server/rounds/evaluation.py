@@ -202,3 +202,13 @@ class BackgroundThread:
         work, self._work = self._work, None
         if work:
             work.result()
+
+
+class InlineWork(BackgroundThread):
+    """Does each piece of work at once, in the calling thread: a user's objects may not be safe for threads."""
+
+    def submit(self, work: Callable[[], T]) -> Future[T]:
+        """Do the work. An error in it is raised here."""
+        done: Future[T] = Future()
+        done.set_result(work())
+        return done

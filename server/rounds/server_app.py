@@ -21,6 +21,7 @@ from neurofed.codecs import choose
 from neurofed.compatibility import RunSetup, find_conflicts
 from neurofed.events.summary import one_line
 from neurofed.own_data import MAX_CLASSES
+from neurofed.report.uncounted import MAX_UNCOUNTED_LAYERS, describe_uncounted
 from neurofed.standing import ends_burst
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
@@ -52,6 +53,8 @@ from workloads.task import AnyTask, as_task
 
 if TYPE_CHECKING:
     from neuro_engine.network import SpikingNetwork
+
+_UNCOUNTED_IN_NOTE = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +144,9 @@ def _create_loop(
     strategy = _create_strategy(grid, run, task, _create_policy(run, task, services, frozen), rounds, lineage, services)
     config = {**lineage.task_config(run, services.begun_unix_s), "num-server-rounds": rounds}
     folder = services.checkpoints.folder.parent
-    services.emit(_create_started_event(grid, shared, start.round_number + 1, task, unknown_classes))
+    started = _create_started_event(grid, shared, start.round_number + 1, task, unknown_classes)
+    started.uncounted_layers.extend(network.uncounted_layers()[:MAX_UNCOUNTED_LAYERS])
+    services.emit(started)
     if is_new and task.sum_sizes(network) and not run.initial:
         if run_round_of_sums(run, task, network, strategy.create_pool(grid), config, folder):
             lineage = replace(lineage, summed=True)
@@ -182,7 +187,9 @@ def _create_first_checkpoint(
     run: RunSpec, task: AnyTask, network: SpikingNetwork, rounds: int, services: AppServices
 ) -> Checkpoint:
     """Round 0: the calibrated network, or the weights of `--initial`. The user gets the notes about the options."""
-    notes = find_conflicts(run, RunSetup(), refused=False)
+    notes = [*find_conflicts(run, RunSetup(), refused=False), *task.list_notes()]
+    if run.trace and (uncounted := network.uncounted_layers()):
+        notes.append(describe_uncounted(uncounted, _UNCOUNTED_IN_NOTE))
     task.calibrate(network)
     model: Model = state_arrays(network)
     lineage, state = Lineage(task.classes), {}

@@ -155,8 +155,8 @@ def test_two_machines(reader: Reader, port: int) -> None:
 
 def test_from_snntorch(reader: Reader) -> None:
     need("snntorch", "interop")
-    said = reader.follow(page("from-snntorch.md", {"pip install -e .": "pip install ."}))
-    assert "report: " in said
+    said = reader.follow(page("from-snntorch.md", {"rounds=5": "rounds=2"}))
+    assert re.search(r"the run: (\S+), snnTorch: \1\n", said)
 
 
 def test_every_tutorial_is_followed() -> None:

@@ -2,8 +2,6 @@
 
 import os
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -62,14 +60,17 @@ def test_from_snntorch_says_what_it_needs(tmp_path: Path) -> None:
         printed("from_snntorch.py", packages=tmp_path)
 
 
-def test_a_network_with_its_own_forward_learns_on_two_workers(tmp_path: Path) -> None:
-    need("snntorch", "interop")
-    site = tmp_path / "site"
-    install = [sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--no-build-isolation", "--target", str(site)]
-    subprocess.run([*install, str(EXAMPLES / "own_forward")], check=True)
-    *rounds, total = printed("own_forward", tmp_path, site)
-    found = [re.fullmatch(r"round \d: accuracy ([\d.]+)%, (\d+) µJ on the chips", line) for line in rounds]
-    assert len(found) == 3
-    assert float(found[-1][1]) > 70.0  # chance is 10
-    energy = re.fullmatch(r"all rounds: (\d+) µJ \(modelled\)", total)
-    assert int(energy[1]) == pytest.approx(sum(int(row[2]) for row in found), abs=3)
+def test_the_notebook_runs_in_a_kernel_and_shows_table_and_curves(tmp_path: Path) -> None:
+    nbclient, nbformat = need("nbclient", "ci-tools"), need("nbformat", "ci-tools")
+    need("ipykernel", "ci-tools")
+    notebook = nbformat.reads((EXAMPLES / "alone_or_federated.ipynb").read_text().replace("rounds=15", "rounds=5"), 4)
+    nbclient.NotebookClient(notebook, timeout=170).execute(cwd=str(tmp_path))
+    outputs = [output for cell in notebook.cells for output in cell.get("outputs", ())]
+    assert [output.text for output in outputs if output.get("name") == "stderr"] == []
+    run, profile = (output.data["text/html"] for output in outputs if "data" in output)
+    assert (run.count("<svg"), run.count("<table>"), profile.count("<table>")) == (3, 2, 1)
+    printed = "".join(output.text for output in outputs if "text" in output)
+    assert re.findall(r"^round (\d)/5: accuracy", printed, re.M) == list("12345")
+    assert re.search(r"the run: (\S+), the module: \1\n", printed)
+    scores = {name: float(score) for name, score in re.findall(r"^([\w-]+): ([\d.]+)%$", printed, re.M)}
+    assert scores["federated"] > max(scores[f"worker-{n}"] for n in range(3))

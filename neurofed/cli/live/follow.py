@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import itertools
-import signal
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable
 
 import click
 
 from neurofed.cli.live.reconnect import ReconnectingEvents
 from neurofed.client import AggregatorClient
-from neurofed.errors import RunNotFoundError, UnreachableError
+from neurofed.errors import UnreachableError
 from neurofed.events.fold import fold
 from neurofed.report.best import advise_best_round
 from neurofed.v1.monitor_pb2 import Event, Snapshot
@@ -88,22 +85,3 @@ def show_events(events: Iterable[Event], snapshot: Snapshot) -> Snapshot:
 def print_connection_state(why: str) -> None:
     """Print that the connection is lost, or, if `why` is empty, that it is restored."""
     click.echo(f"neurofed: connection lost, reconnecting: {why}" if why else "neurofed: connection restored", err=True)
-
-
-@contextmanager
-def stop_on_interrupt(stop_run: Callable[[], object]) -> Iterator[None]:
-    """In this context, the first Ctrl-C or SIGTERM stops the run; a second one ends this process."""
-    presses = itertools.count()
-
-    def on_interrupt(*_signal: object) -> None:
-        if next(presses):
-            raise KeyboardInterrupt
-        with suppress(RunNotFoundError):  # the run is not submitted yet
-            stop_run()
-
-    previous = {kind: signal.signal(kind, on_interrupt) for kind in (signal.SIGINT, signal.SIGTERM)}
-    try:
-        yield
-    finally:
-        for kind, handler in previous.items():
-            signal.signal(kind, handler)

@@ -1,0 +1,73 @@
+"""`neurofed.federate`: train a torch module on the Datasets of several clients."""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from neurofed.errors import ConfigError, UnknownNameError, nearest
+from neurofed.siblings import SIBLING_PACKAGES, import_siblings
+
+import_siblings(*SIBLING_PACKAGES)
+
+from workloads.torch_module import define_workload  # noqa: E402 (the user may have a workloads.py)
+from workloads.torch_module.settings import format_setting  # noqa: E402
+
+if TYPE_CHECKING:
+    from torch import nn
+
+    from neurofed.api.stored import Run
+
+__all__ = ["define_workload", "federate"]
+
+
+def federate(model: nn.Module | Callable[..., nn.Module], clients: Any, test: Any, **options: Any) -> Run:
+    """Train a copy of a module in a federation, in this process.
+
+        run = neurofed.federate(net, clients=[data_a, data_b], test=test, rounds=10)
+        run.load_into(net)
+
+    It is `neurofed.run(neurofed.define_workload(...))`. The module changes only with `Run.load_into`.
+
+    Args:
+        model: a module of NeuroFed's layers, of snnTorch or SpikingJelly, or any other; or a function that makes one.
+        clients: a Dataset of torch, Tonic or flwr-datasets for each client; or one, which is divided among `workers`.
+        test: the Dataset on which each round's model is scored.
+        options: the other arguments of `define_workload`, such as `loss` and `optimizer`; training settings, such as
+            `lr`, `batch_size` and `steps`; and the options of `run`, such as `rounds`, `strategy` and `baselines`.
+
+    Returns:
+        The run at its end.
+
+    Raises:
+        ConfigError: naming the argument that is wrong; nothing was trained.
+        RunError: if the run failed.
+    """
+    from neurofed.api.options import MoreOptions  # an entry point's module needs only `define_workload`
+    from neurofed.api.training import run
+
+    arguments = _list_keywords(define_workload)
+    if isinstance(options.get("optimizer"), str):  # a setting, which the run records
+        arguments.remove("optimizer")
+    workload = define_workload(model, clients, test, **_pop_all(options, arguments))
+    run_options = [*_list_keywords(run), *MoreOptions.__annotations__]
+    chosen = _pop_all(options, run_options)
+    names = [field.name for field in dataclasses.fields(workload.presets["small"]) if field.name != "per_round"]
+    settings = {f"workload.{name}": format_setting(value) for name, value in _pop_all(options, names).items()}
+    for name in options:
+        raise UnknownNameError(f"federate has no option {name!r}: {nearest(name, [*arguments, *run_options, *names])}")
+    given = chosen.pop("settings", None) or {}
+    for key in settings.keys() & given:
+        raise ConfigError(f"{key} is given twice, as an argument and in settings: remove one")
+    return run(workload, settings={**given, **settings} if isinstance(given, dict) else given, **chosen)
+
+
+def _list_keywords(function: Callable[..., object]) -> list[str]:
+    parameters = inspect.signature(function).parameters.values()
+    return [parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY]
+
+
+def _pop_all(options: dict[str, Any], names: list[str]) -> dict[str, Any]:
+    return {name: options.pop(name) for name in names if name in options}

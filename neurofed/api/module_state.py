@@ -1,0 +1,71 @@
+"""The trained weights of a user's module, under the module's own names.
+
+RUN/module.safetensors     its `state_dict` after the newest round, if the workload is not installed
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from neurofed.api.run_folder import load_latest_checkpoint
+from neurofed.errors import CheckpointError, ConfigError
+from neurofed.storage import state_file
+
+if TYPE_CHECKING:
+    from torch import Tensor, nn
+
+MODULE_FILE = "module.safetensors"
+_NAMES_SHOWN = 3
+
+
+def write_module_state(folder: Path, state: Mapping[str, Tensor]) -> None:
+    """Store the `state_dict` of a run's newest model. Raises `StorageError` if the file cannot be written."""
+    arrays = {name: x.numpy(force=True).copy() for name, x in state.items()}
+    state_file.write(folder / MODULE_FILE, arrays, {"round": load_latest_checkpoint(folder).model_round})
+
+
+def read_module_state(folder: Path) -> dict[str, Tensor]:
+    """The `state_dict` in a run's folder.
+
+    Raises:
+        CheckpointError: if it is not that of the newest model.
+        DataError: if the file is damaged.
+    """
+    import torch
+
+    arrays, facts = state_file.read(folder / MODULE_FILE)
+    if facts.get("round") != (newest := load_latest_checkpoint(folder).model_round):
+        raise CheckpointError(
+            f"{folder / MODULE_FILE} is of round {facts.get('round')}, but the run's model is of round {newest}: call "
+            f"neurofed.federate with the module, the data and resume={str(folder)!r}"
+        )
+    return {name: torch.tensor(array) for name, array in arrays.items()}
+
+
+def load_module_state(module: nn.Module, state: Mapping[str, Tensor]) -> None:
+    """Load all of a `state_dict`, or nothing.
+
+    Raises:
+        CheckpointError: if the module has other tensors.
+    """
+    from torch import nn
+
+    if not isinstance(module, nn.Module):
+        raise ConfigError(f"load_into: expected a torch module, got {type(module).__name__}")
+    current = module.state_dict()
+    problems = [f"the run has no {name}" for name in current if name not in state]
+    problems += [f"the module has no {name}" for name in state if name not in current]
+    problems += [
+        f"{name} is {tuple(x.shape)} in the module and {tuple(state[name].shape)} in the run"
+        for name, x in current.items()
+        if name in state and not nn.parameter.is_lazy(x) and x.shape != state[name].shape
+    ]
+    if problems:
+        more = f", and {len(problems) - _NAMES_SHOWN} more" if len(problems) > _NAMES_SHOWN else ""
+        raise CheckpointError(
+            f"the run has trained another network than this {type(module).__name__}: "
+            f"{'; '.join(problems[:_NAMES_SHOWN])}{more}. The module has not changed"
+        )
+    module.load_state_dict(state)

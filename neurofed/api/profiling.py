@@ -1,0 +1,202 @@
+"""`neurofed.profile`: the cost of one training step of a torch module on a chip, without a federation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from html import escape
+from typing import TYPE_CHECKING, Any
+
+from neurofed import spec, units
+from neurofed.api.options import StrPath
+from neurofed.errors import ConfigError
+from neurofed.report.notebook import render_in_notebook
+from neurofed.report.tables import render_table
+from neurofed.report.uncounted import describe_uncounted
+from neurofed.siblings import SIBLING_PACKAGES, import_siblings
+
+if TYPE_CHECKING:
+    from torch import Tensor, nn
+
+    from neuro_engine.cost import Cost
+    from neuro_engine.interop.adapter import AdaptedModule
+    from neuro_engine.interop.module_call import InputLayout
+    from neuro_engine.trace import Trace
+
+_COLUMNS: Mapping[str, tuple[str, str, Callable[[Any], str]]] = {
+    "layer": ("layer", "", str),
+    "spike_rate": ("firing rate", "counted", units.percent),
+    "dense_ops": ("dense operations", "counted", units.count),
+    "executed_ops": ("executed operations", "counted", units.count),
+    "energy_j": ("energy", "modelled", units.energy),
+    "dram_bytes": ("DRAM", "modelled", units.data),
+}
+
+
+@dataclass(frozen=True, repr=False)
+class Profile:
+    """The cost of one training step: forward pass, backward pass and update. It prints as a table.
+
+    Attributes:
+        chip: name of the chip.
+        examples: size of the batch.
+        energy_j: energy of the chip and its DRAM, modelled.
+        seconds: time on the chip, modelled.
+        cycles: the same in cycles.
+        dram_bytes: DRAM traffic, modelled.
+        layers: a dictionary for each layer, such as for `pandas.DataFrame`: `layer`, `spike_rate`, `dense_ops`,
+            `executed_ops`, `energy_j` and `dram_bytes`.
+        uncounted_layers: the layers that the host computes, which are missing from the cost.
+        notes: what to know about these numbers.
+    """
+
+    chip: str
+    examples: int
+    energy_j: float
+    seconds: float
+    cycles: int
+    dram_bytes: int
+    layers: list[dict[str, Any]]
+    uncounted_layers: list[str]
+    notes: list[str]
+
+    def __repr__(self) -> str:
+        rows = [[title for title, _, _ in _COLUMNS.values()], *self._format_rows()]
+        first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
+        lines = ["  ".join([name.ljust(first), *map(str.rjust, cells, widths)]) for name, *cells in rows]
+        return "\n".join([self._summarize(), *lines, *self.notes])
+
+    def _repr_html_(self) -> str:
+        head = [(title, provenance) for title, provenance, _ in _COLUMNS.values()]
+        table = render_table(head, [list(map(escape, row)) for row in self._format_rows()], compact=True)
+        return render_in_notebook(self._summarize(), [table], self.notes)
+
+    def _summarize(self) -> str:
+        return (
+            f"A training step of {self.examples} examples on {self.chip}: {units.energy(self.energy_j)}, "
+            f"{units.duration(self.seconds)}, {units.data(self.dram_bytes)} of DRAM traffic (modelled)"
+        )
+
+    def _format_rows(self) -> list[list[str]]:
+        return [[show(layer[key]) for key, (_, _, show) in _COLUMNS.items()] for layer in self.layers]
+
+
+def profile(
+    model: nn.Module,
+    batch: Any,
+    *,
+    chip: StrPath = spec.DEFAULT_CHIP,
+    steps: int = 0,
+    loss: Callable[[Tensor, Tensor], Tensor] | None = None,
+    layout: InputLayout | None = None,
+    output: Callable[[Any], Any] | None = None,
+) -> Profile:
+    """Train a copy of a module for one step with Adam, and model the cost of this step.
+
+    Args:
+        model: a module, as for `federate`. It does not change.
+        batch: a pair (inputs, targets) as a DataLoader gives it, with the batch first. Or only the inputs, as the
+            module takes them; time steps that it takes one by one are (T, B, ...). The classes are then 0, 1, 2, ...
+        chip: a shipped chip, or a file.
+        steps: as for `define_workload`.
+        loss: as for `define_workload`.
+        layout: as for `define_workload`.
+        output: as for `define_workload`.
+
+    Raises:
+        ConfigError: if the module does not run on the batch, or there is no such chip.
+    """
+    import_siblings(*SIBLING_PACKAGES)
+    from torch import nn
+
+    from neuro_engine.core_group import CoreGroup
+    from worker.trainer import load_chip
+    from workloads.task import RoundContext
+    from workloads.torch_module import define_workload
+    from workloads.torch_module.task import preserve_random_state
+
+    if not isinstance(model, nn.Module):
+        raise ConfigError(f"model: expected a torch module, got {type(model).__name__}")
+    emulated = load_chip(str(chip))
+    with preserve_random_state():
+        examples, layout = _read_examples(model, batch, steps, layout, output)
+        workload = define_workload(model, [examples], examples, steps=steps, loss=loss, layout=layout, output=output)
+        task = workload.create_task(workload.presets["small"], 0)
+        network, step_batch, context = task.build_model(), task.collate(examples), RoundContext(0)
+        task.calibrate(network)
+        task.begin_round(network, context)
+        group = CoreGroup(network, emulated)
+        training = task.create_loss(network, context), task.create_optimizer(network, context)
+        while not (step := group.train_step(step_batch.inputs, step_batch.targets, *training)).applied:
+            if group.scaler.get_scale() <= 1:  # after an overflow, the step is repeated with half the scale
+                raise ConfigError("the gradients are not finite in the chip's float16: scale the inputs down")
+    assert step.trace is not None
+    cost, uncounted = group.compute_cost(step.trace), network.uncounted_layers()
+    totals = cost.energy_j, cost.seconds(emulated), cost.cycles, cost.dram_total_bytes
+    notes = [*task.list_notes(), *([describe_uncounted(uncounted)] if uncounted else [])]
+    return Profile(emulated.name, len(examples), *totals, _list_layers(step.trace, cost), uncounted, notes)
+
+
+def _read_examples(
+    model: nn.Module, batch: Any, steps: int, layout: InputLayout | None, output: Callable[[Any], Any] | None
+) -> tuple[list[tuple[Any, Any]], InputLayout | None]:
+    """The examples of a batch, and the module's layout if it was needed to tell them apart."""
+    import torch
+
+    from workloads.data.torch_datasets import split_example
+    from workloads.torch_module.task import repeat_steps
+
+    has_targets = isinstance(batch, tuple | list | Mapping)
+    inputs, targets = split_example(batch if has_targets else (batch, 0), "batch")
+    if inputs.ndim < 2 or not inputs.size or (has_targets and targets.shape[:1] != inputs.shape[:1]):
+        raise ConfigError(f"batch: expected inputs (B, ...) and a target for each, got {inputs.shape}, {targets.shape}")
+    if has_targets:
+        return list(zip(inputs, targets, strict=True)), layout
+    x = torch.tensor(inputs).float()
+    choices = [(x, steps > 0)] if steps else [(x.transpose(0, 1), True), (x, False)]
+    adapted, examples = _adapt_either(model, [(x, repeat_steps(x, steps), time) for x, time in choices], layout, output)
+    return [
+        (example, index % max(1, adapted.outputs)) for index, example in enumerate(examples.numpy())
+    ], adapted.layout
+
+
+def _adapt_either(
+    model: nn.Module,
+    choices: list[tuple[Tensor, Tensor, bool]],
+    layout: InputLayout | None,
+    output: Callable[[Any], Any] | None,
+) -> tuple[AdaptedModule, Tensor]:
+    """Of the readings of a tensor (examples, their input, whether time came first), the one that the module takes."""
+    from neuro_engine.interop.adapter import adapt_module
+
+    reason = "pass the inputs as the module takes them, or a pair (inputs, targets) with the batch first"
+    for examples, inputs, time_first in choices:
+        try:
+            adapted = adapt_module(model, inputs, layout=layout, output=output)
+        except ValueError as error:
+            reason = str(error)
+            continue
+        if time_first == (adapted.layout != "batch-first"):
+            return adapted, examples
+    raise ConfigError(f"batch: {reason}")
+
+
+def _list_layers(trace: Trace, cost: Cost) -> list[dict[str, Any]]:
+    from neuro_engine.trace import Engine, TensorClass
+
+    rows = []
+    for name in trace.layers:
+        parts = {engine: part for (layer, engine), part in cost.layers.items() if layer == name}
+        synaptic = [part for engine, part in parts.items() if engine is not Engine.UPDATE]
+        fires = TensorClass.SPIKES in trace.count(name, Engine.FP).writes
+        rows.append(
+            {
+                "layer": name,
+                "spike_rate": trace.spike_rate(name) if fires else None,
+                "dense_ops": sum(part.dense_ops for part in synaptic),
+                "executed_ops": sum(part.executed_ops for part in synaptic),
+                "energy_j": sum(part.energy_j for part in parts.values()),
+                "dram_bytes": sum(part.dram_bytes for part in parts.values()),
+            }
+        )
+    return rows

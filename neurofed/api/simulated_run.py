@@ -1,0 +1,126 @@
+"""Trains a workload object in the calling process, with simulated clients. No code or data leave the process."""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from neurofed.api.baselines import train_with_progress
+from neurofed.api.interrupts import stop_on_interrupt
+from neurofed.api.local_run import LocalRun
+from neurofed.api.module_state import MODULE_FILE, write_module_state
+from neurofed.api.stored import Run
+from neurofed.compatibility import RunSetup, require_compatible
+from neurofed.errors import CheckpointError, ConfigError, RunStateError, StoppedError
+from neurofed.events.fold import fold
+from neurofed.simulation import run as simulation
+from neurofed.storage.folders import request_baselines
+from neurofed.v1.control_pb2 import RunSpec, RunState
+from neurofed.v1.monitor_pb2 import Event, RunFinished, Snapshot
+from workloads import device, registry
+from workloads.base import Workload
+from workloads.torch_module import ModuleWorkload
+from workloads.torch_module.task import preserve_random_state
+
+
+def check_workload(workload: Workload[Any], run_spec: RunSpec) -> None:
+    """Refuse a new run before it has a folder. A module runs once on some examples.
+
+    Raises:
+        ConfigError: if an option needs real workers, or module and data do not fit.
+    """
+    try:
+        require_compatible(run_spec, RunSetup(engine="simulation"))
+    except ConfigError as error:
+        require_compatible(run_spec)  # a conflict that real workers have too
+        raise ConfigError(f"{error}, with the workload in an installed package, as `neurofed init` makes one") from None
+    if isinstance(workload, ModuleWorkload):
+        with preserve_random_state():
+            task = workload.create_task(registry.resolve_settings(run_spec), run_spec.seed)
+            task.check(run_spec.workers)
+
+
+def simulate_run(local_run: LocalRun, devices: Sequence[str], report: Callable[[Snapshot], object]) -> Snapshot:
+    """Train until the run ends. Ctrl-C or an error in `report` stops it cleanly, and is raised afterwards.
+
+    Args:
+        local_run: the run. `workloads.registry` must provide its workload.
+        devices: one device.
+        report: called with the snapshot after each event.
+    """
+    run, options = _open_simulation(local_run)
+    snapshot, raised = run.snapshot, list[BaseException]()
+
+    def stop(error: BaseException) -> None:
+        raised.append(error)
+        run.stop()
+
+    def follow(event: Event) -> None:
+        fold(snapshot, event)
+        try:
+            if not raised:
+                report(snapshot)
+        except BaseException as error:  # the log would only print it
+            stop(error)
+
+    run.log.subscribe(follow)
+    try:
+        with stop_on_interrupt(lambda: stop(KeyboardInterrupt()), [signal.SIGINT]), _borrow_process():
+            simulation.train(run, options, 1, local_run.data, devices, own_process=False)
+    finally:
+        if not run.log.closed:
+            run.finish(
+                RunFinished(
+                    state=RunState.RUN_STATE_STOPPED, reason="the run was interrupted", exit_code=StoppedError.exit_code
+                )
+            )
+        _store_module_state(local_run.folder)
+    if raised:
+        raise raised[0]
+    return snapshot
+
+
+def simulate_baselines(local_run: LocalRun, devices: Sequence[str], echo: Callable[[str], object]) -> None:
+    """Train the baselines of a completed run. `echo` gets lines of progress."""
+    with _borrow_process():
+        device.use(devices[0])
+        train_with_progress(local_run.folder, local_run.data, devices, echo, processes=0)
+
+
+def _open_simulation(local_run: LocalRun) -> tuple[simulation.Run, simulation.SimulationOptions]:
+    if local_run.resumed:
+        if (local_run.folder / MODULE_FILE).is_file():
+            Run(local_run.folder).model()  # raises an error for another module, before the run is touched
+        run, options = simulation.resume(local_run.folder, local_run.data)
+    elif (local_run.folder / "events.jsonl").exists():
+        raise RunStateError(f"the run {local_run.run_id!r} already exists: choose another run_id, or use resume")
+    else:
+        options = simulation.SimulationOptions(local_run.spec.workers, local_run.chips)
+        run = simulation.begin(local_run.folder, local_run.spec, options, local_run.data)
+    if local_run.baselines:
+        request_baselines(run.folder)
+    return run, options
+
+
+@contextlib.contextmanager
+def _borrow_process() -> Iterator[None]:
+    """Context manager: afterwards the user's random numbers and device are as before."""
+    try:
+        with preserve_random_state(), torch.inference_mode(False), torch.enable_grad():
+            yield
+    finally:
+        device.use("cpu")
+
+
+def _store_module_state(folder: Path) -> None:
+    """Store the weights under the module's names, because a later process may not have the workload."""
+    run = Run(folder)
+    if isinstance(workload := registry.load(run.report["workload"]), ModuleWorkload):
+        with contextlib.suppress(CheckpointError):  # no round has finished
+            task = workload.create_task(run.settings(), run.report["seed"])
+            write_module_state(folder, task.restore_state(run.model()))

@@ -1,0 +1,113 @@
+"""A workload made of a torch module and Datasets: `neurofed.define_workload`. This module does not import torch."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast
+
+from neurofed.errors import ConfigError
+from workloads.own_data import KINDS, Layout
+from workloads.settings import from_preset, override, require
+from workloads.torch_module.definition import ModuleDefinition
+from workloads.torch_module.settings import ModuleSettings, create_settings_class, format_setting, is_module
+
+if TYPE_CHECKING:
+    from torch import Tensor, nn
+    from torch.optim import Optimizer
+
+    from neuro_engine.interop.module_call import InputLayout
+    from workloads.base import FederatedTask
+    from workloads.torch_module.task import ModuleTask
+
+DEFAULT_NAME = "module"
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class ModuleWorkload(ModuleDefinition):
+    """Satisfies `workloads.base.Workload`."""
+
+    name: str
+    summary: str
+    presets: Mapping[str, ModuleSettings]
+
+    def __repr__(self) -> str:
+        return f"<Workload {self.name!r}: {self.summary}>"
+
+    def settings(self, preset: str, overrides: Mapping[str, str]) -> ModuleSettings:
+        """The settings of a preset, with some values replaced. Errors are as in `workloads.base.Workload`."""
+        return from_preset(self.presets, preset, overrides)
+
+    def prepare(self, settings: ModuleSettings, seed: int) -> FederatedTask:
+        """See `workloads.base.Workload`."""
+        return cast("FederatedTask", self.create_task(settings, seed))
+
+    def create_task(self, settings: ModuleSettings, seed: int) -> ModuleTask:
+        """Make the task. This imports torch."""
+        from workloads.torch_module.task import ModuleTask
+
+        return ModuleTask(self, settings, seed)
+
+
+def define_workload(
+    model: nn.Module | Callable[..., nn.Module],
+    clients: Any,
+    test: Any,
+    *,
+    name: str = DEFAULT_NAME,
+    summary: str = "",
+    loss: Callable[[Tensor, Tensor], Tensor] | None = None,
+    optimizer: str | Callable[..., Optimizer] = "adam",
+    layout: InputLayout | None = None,
+    output: Callable[[Any], Any] | None = None,
+    read: Callable[[Path], Any] | None = None,
+    files: str = "images",
+    **settings: object,
+) -> ModuleWorkload:
+    """Make a workload of a module and Datasets, for `neurofed.run` or for the entry point of a package.
+
+    Args:
+        model: a torch module, which is copied now; or a function that makes it, which is called with the run's seed.
+            Several machines need the function. Its argument `classes` gets the number of classes, and its arguments
+            with a number or a text as their default become settings.
+        clients: a Dataset for each client, as a list or as a partitioner of flwr-datasets; or one Dataset, which the
+            setting `partition` divides; or a function that returns one of these.
+        test: the Dataset on which each round's model is scored, or a function that returns it.
+        name: the name in reports. In a package, it is the name of the entry point.
+        summary: one line for the list of workloads.
+        loss: the mean loss of a batch, from the module's output and the targets. By default it is the cross-entropy of
+            the spike counts, or of the mean over time of other outputs.
+        optimizer: `adam`, `sgd`, or a function that makes an optimizer from a list of parameters.
+        layout: what the forward method takes: `time-first` (T, B, ...), `batch-first` (B, ...), or one `step` in each
+            call. By default it is found by trial.
+        output: chooses the output from what the forward method returns. By default it is the first.
+        read: reads a file as the input of an example. With it, workers can train on private folders (`--data`), and
+            `neurofed predict` classifies files.
+        files: what `read` reads: `images`, `clips` or `recordings`.
+        settings: defaults of the training settings, such as `rounds`, `lr` and `batch_size`. `steps=N` repeats
+            examples without time for N time steps.
+
+    Raises:
+        ConfigError: naming the argument that is wrong.
+    """
+    require(callable(model), f"model: expected a torch module or a function, got {type(model).__name__}")
+    for key, function in {"loss": loss, "output": output, "read": read}.items():
+        require(function is None or callable(function), f"{key}: expected a function, got {function!r:.60}")
+    require(files in KINDS, f"files: expected one of {', '.join(KINDS)}, got {files!r}")
+    if isinstance(optimizer, str):
+        settings["optimizer"] = optimizer
+    elif not callable(optimizer):
+        raise ConfigError(
+            f"optimizer: expected 'adam', 'sgd' or a function, got {type(optimizer).__name__}; each round needs a new "
+            "optimizer: pass lambda parameters: torch.optim.AdamW(parameters, lr=1e-3)"
+        )
+    if is_module(model):
+        from neuro_engine.interop.module_call import copy_module
+
+        model = copy_module(model)  # type: ignore[type-var]
+    defaults = create_settings_class(model, Layout((files,)) if read else None)()
+    presets = {"small": override(defaults, {key: format_setting(value) for key, value in settings.items()})}
+    summary = summary or f"the module {getattr(model, '__name__', type(model).__name__)}"
+    create_optimizer = None if isinstance(optimizer, str) else optimizer
+    return ModuleWorkload(model, clients, test, loss, create_optimizer, layout, output, read, name, summary, presets)
