@@ -65,7 +65,7 @@ lint: .venv/dev
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
-	MYPYPATH=neurofed/cli/template $(BIN)/mypy -m my_workload -m my_workload.data -m my_workload.task
+	MYPYPATH=neurofed/cli/template $(BIN)/mypy -m my_workload -m my_workload.data -m my_workload.model
 	$(BIN)/lint-imports
 	$(BIN)/deptry .
 	$(BIN)/buf lint

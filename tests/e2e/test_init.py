@@ -27,18 +27,18 @@ def test_a_new_project_trains_with_its_workload_and_its_chip(tmp_path: Path) -> 
         "README.md",
         "bird_songs/__init__.py",
         "bird_songs/data.py",
-        "bird_songs/task.py",
+        "bird_songs/model.py",
         "my_chip.toml",
         "pyproject.toml",
         "run.toml",
         "test_bird_songs.py",
     }
-    assert "bird_songs.task:Classifier" in (project / "bird_songs" / "__init__.py").read_text()
-    command = ("run", "run.toml", "--workers", "2", "--http", "off", "--json", "--preset", "tiny")
+    assert "from bird_songs.model import create_model" in (project / "bird_songs" / "__init__.py").read_text()
+    command = ("run", "run.toml", "--workers", "2", "--http", "off", "--json", "--rounds", "2")
     done = run(*command, folder=project, environment=as_installed(project, tmp_path / "site"))
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)
-    assert (report["workload"], report["preset"], report["workers"]) == ("bird-songs", "tiny", 2)
+    assert (report["workload"], report["preset"], report["workers"]) == ("bird-songs", "small", 2)
     assert report["strategy"] == "norm-clipping"
     assert report["settings"] == {"hidden": 64}
     assert {worker["chip"] for worker in report["fleet"]} == {"my_chip"}
@@ -61,7 +61,7 @@ def test_a_new_project_trains_on_folders_and_passes_its_tests(tmp_path: Path) ->
     environment = as_installed(project, tmp_path / "site")
     tests = run("-q", "-p", "no:cacheprovider", module="pytest", folder=project, environment=environment)
     assert tests.returncode == 0, tests.stdout + tests.stderr
-    command = ("run", "--workload", "bird-songs", "--preset", "tiny", "--workers", "2", "--http", "off", "--json")
+    command = ("run", "--workload", "bird-songs", "--rounds", "2", "--workers", "2", "--http", "off", "--json")
     done = run(*command, "--data", "camera=../parts", folder=project, environment=environment)
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)

@@ -9,11 +9,11 @@ import torch
 from PIL import Image
 
 from my_workload import WORKLOAD
-from workloads.own_data import OwnData, list_examples
+from workloads.own_data import Layout, OwnData, list_examples
 
 
 def test_all_workers_make_the_same_model_and_the_same_batches() -> None:
-    one, other = (WORKLOAD.prepare(WORKLOAD.settings("tiny", {}), seed=0) for _ in range(2))
+    one, other = (WORKLOAD.prepare(WORKLOAD.settings("small", {}), seed=0) for _ in range(2))
     its = other.build_model().state_dict()
     assert all(torch.equal(value, its[name]) for name, value in one.build_model().state_dict().items())
     for batch, other_batch in zip(one.train_batches(1, 5, 3, 0), other.train_batches(1, 5, 3, 0), strict=True):
@@ -28,9 +28,9 @@ def test_a_worker_trains_on_its_own_folder(tmp_path: Path) -> None:
             Image.fromarray(np.full((20, 30), grey + round_number, np.uint8)).save(
                 tmp_path / name / f"{round_number}.png"
             )
-    settings = WORKLOAD.settings("tiny", {"data": "own", "classes": "dark,light"})
+    settings = WORKLOAD.settings("small", {"data": "own", "classes": "dark,light"})
     task = WORKLOAD.prepare(settings, seed=0)
-    own = OwnData(tmp_path, list_examples(tmp_path, settings.takes))
+    own = OwnData(tmp_path, list_examples(tmp_path, Layout(("images",))))
     task.use_own_data(own)
     assert task.partition_sizes(2) == [len(own.train)] * 2
     assert sum(batch.size for batch in task.train_batches(0, 2, 1, 0)) == len(own.train)
