@@ -75,6 +75,10 @@ class Benchmark:
     def measure(self) -> None:
         """Measure everything. The rows that fill the shared caches come first."""
         plan, first = self._plan, self.sets[0]
+        for seed in plan.seeds:  # a split's hard links change the files' times, which would empty the caches
+            for photos in self.sets:
+                for partition in PARTITIONS if photos is first else ("IID",):
+                    photos.split(seed, partition)
         for seed in plan.seeds:
             for photos in self.sets:
                 run = describe_run(OURS, seed, self._settings)
