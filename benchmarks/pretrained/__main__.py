@@ -70,6 +70,7 @@ class Benchmark:
         self._plan, self._ledger, self._work = plan, ledger, work
         self.sets = [PhotoSet.unpack(name, work) for name in plan.sets]
         self._settings = {**plan.settings, "backbone": plan.backbone}
+        self._large = {"backbone": plan.large_backbone, "stages": "3"}  # by leave-one-out on the training images
         self._reader = SquareReader.from_settings(WORKLOAD.settings(OURS, self._settings))
 
     def measure(self) -> None:
@@ -93,7 +94,7 @@ class Benchmark:
             self._once(RELU, photos, partial(measure_frozen_relu, photos, plan.backbone, self._reader))
         self._measure_peer()
         for seed in plan.seeds:
-            self._once(LARGE, first, partial(self._simulate, seed, backbone=plan.large_backbone), seed=seed)
+            self._once(LARGE, first, partial(self._simulate, seed, **self._large), seed=seed)
         self._measure_trade_off()
 
     def _measure_peer(self) -> None:
@@ -107,7 +108,7 @@ class Benchmark:
     def _measure_trade_off(self) -> None:
         plan, photos = self._plan, self.sets[0]
         cuts = {f"{n} spikes": {"spikes": str(n)} for n in (*plan.fewer_spikes, DEFAULT_SPIKES)}
-        for name, changed in {**cuts, LARGE: {"backbone": plan.large_backbone}}.items():
+        for name, changed in {**cuts, LARGE: self._large}.items():
             self._once("cuts", photos, partial(features.measure_cuts, photos, self._settings | changed), of=name)
         # With so many spikes, the conversion stands for the ReLU network on the same chip
         exact = self._settings | {"spikes": str(MAX_SPIKES)}
@@ -169,7 +170,7 @@ def list_targets(rows: Sequence[Row], names: Sequence[str]) -> Iterator[Row]:
         yield must(f"{name}, accuracy", average(OURS, name), ">=", least)
         yield must(f"{name}, CPU s", max(row["run_cpu_s"] for row in _select(rows, OURS, name)), "<=", 120.0)
         yield must(f"{name}, minus the frozen ReLU network", _subtract(rows, OURS, RELU, name), ">=", -0.01)
-    yield must(f"{first}, ResNet-50, accuracy", average(LARGE, first), ">=", 0.88)
+    yield must(f"{first}, three stages of ResNet-50, accuracy", average(LARGE, first), ">=", 0.88)
     yield must("ResNet-50, minus the frozen ReLU network", _subtract(rows, LARGE, LARGE_RELU, first), ">=", -0.01)
     yield must(f"{first}, from a random head in 20 rounds, accuracy", average(RANDOM, first), ">=", 0.84)
     yield must("minus Flower with five times the CPU time", _subtract(rows, OURS, FLOWER, first), ">=", -0.01)

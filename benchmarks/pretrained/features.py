@@ -77,10 +77,10 @@ def measure_cuts(photos: PhotoSet, settings: Mapping[str, str]) -> Row:
     """The accuracy of a central ridge head, and the backbone's energy, with its first one, two, ... stages."""
     train, test = photos.list_training(), photos.list_test()
     train_features, test_features = (read_features(photos, part, settings) for part in (train, test))
-    info = _open_task(photos, train, settings).backbone.info
+    task = _open_task(photos, train, settings)
     accuracies, energies_j, columns = [], [], 0
-    for stage in range(1, info.stages + 1):
-        columns += info.channels(stage)
+    for stage in range(1, task.settings.stages + 1):
+        columns += task.backbone.info.channels(stage)
         accuracies.append(
             score_ridge(train_features[:, :columns], train.labels, test_features[:, :columns], test.labels)
         )
