@@ -1,7 +1,7 @@
 """Exports the shipped classifiers, and compares their classes in other tools with ours.
 
 A model trains for a few steps, only so that it predicts several classes. Presets for data sets that must be downloaded
-get digits or generated clips, and the largest networks a part of their width; `changed` lists these settings.
+get digits or generated clips, and the largest networks a part of their width and size; `changed` lists these settings.
 The preset `pretrained` gets the photos of trashnet, and downloads its backbone.
 """
 
@@ -39,7 +39,8 @@ _MIN_AGREEMENT = 0.99
 _TEST_INPUTS, _STEPS, _BATCH_SIZE = 200, 40, 20
 _BACKBONE_PARTITIONS = 5
 """A model on a backbone trains on one of so many parts of the data, because each image takes long."""
-_NARROW = {"vgg9": "0.25", "nmnist": "0.125", "dvs_gesture": "0.0625"}
+_NARROW = {"vgg9": "0.125", "nmnist": "0.125", "dvs_gesture": "0.0625"}
+_MAX_SIDE = 64
 _NIR_MODELS = ("vgg9", "sew_resnet18_cifar", "conv3")
 Row = dict[str, Any]
 
@@ -63,7 +64,7 @@ def list_cases() -> Iterator[Case]:
 
 
 def _network_case(name: str) -> Case:
-    return Case(_IMAGES, "small", {"model": name, "width": "0.125", "lr": "0.01"} if name != "conv3" else {})
+    return Case(_IMAGES, "small", {"model": name, "width": "0.125", "lr": "0.002"} if name != "conv3" else {})
 
 
 def _shorten(settings: Any) -> dict[str, str]:
@@ -73,7 +74,8 @@ def _shorten(settings: Any) -> dict[str, str]:
     if getattr(settings, "streams", "") == "both":
         changed["schedule"] = "together"
     if width := _NARROW.get(getattr(settings, "model", "")):
-        changed |= {"width": width, "batch_size": "8"}
+        changed |= {"width": width, "batch_size": "8", "optimizer": "adam", "lr": "0.003"}
+        changed |= {"size": str(_MAX_SIDE)} if settings.size > _MAX_SIDE else {}
     return changed
 
 

@@ -32,7 +32,7 @@ def fire_once(h: Tensor, threshold: float | Tensor, spec: LayerSpec) -> tuple[Te
     """See `stepping.fire_once`. torch's export to ONNX would swap the two outputs of its autograd function."""
     membrane = _round(h, spec)
     spikes = count_spikes(membrane, threshold, spec.neuron).detach()
-    if h.requires_grad and spec.surrogate is not None and not torch.onnx.is_in_onnx_export():  # a trace may train
+    if spec.surrogate is not None and not torch.onnx.is_in_onnx_export():  # torch's own traces can be trained
         above = above_threshold(membrane, threshold, spec.neuron)
         spikes = spikes + (above - above.detach()) * spec.surrogate.derivative(above.detach())
     return spikes, membrane

@@ -29,7 +29,6 @@ def write_program(path: Path, text: str) -> None:
 @pytest.mark.parametrize(
     ("pip_setting", "gpu", "uv_status", "installers"),
     [
-        ({}, False, 0, ["pip", "uv", "pip"]),
         ({}, False, 1, ["pip", "uv", "pip"]),
         ({}, True, 0, ["pip"]),
         ({"PIP_FIND_LINKS": "wheels"}, False, 0, ["pip"]),

@@ -187,7 +187,12 @@ def read(path: Path) -> TrainedModel:
         DataError: if it is damaged, no model file, or of a later version.
         ConfigError: if its workload is not installed, or refuses its settings.
     """
-    arrays, metadata = state_file.read(path)
+    try:
+        arrays, metadata = state_file.read(path)
+    except DataError:
+        if path.suffix.lower() in (".onnx", ".nir") and path.is_file():
+            raise DataError(f"{path} is for other tools; use `neurofed export RUN --model FILE.safetensors`") from None
+        raise
     weights = {name: array for name, array in arrays.items() if not name.startswith((_FILE_PREFIX, _FROZEN_PREFIX))}
     version = metadata.get(_VERSION_KEY) if isinstance(metadata, dict) else None
     if not isinstance(version, int):

@@ -72,7 +72,7 @@ def test_the_graph_refuses_another_number_of_steps() -> None:
 def test_a_network_that_torch_has_traced_learns_as_before() -> None:
     torch.manual_seed(0)
     network, x = SpikingNetwork({"a": linear(), "out": layers.Readout(6, 3)}), torch.randn(4, 3, 6)
-    traced = torch.jit.trace(network, torch.randn(4, 3, 6), check_trace=False)
+    traced = torch.jit.trace(network, torch.randn(4, 3, 6))
     ours, theirs = (torch.autograd.grad(f(x).square().sum(), network.layers["a"].weight) for f in (network, traced))
     torch.testing.assert_close(theirs, ours)
 

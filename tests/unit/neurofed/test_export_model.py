@@ -20,7 +20,7 @@ from neuro_engine.nir_io import from_nir
 from neurofed.api import trained_model
 from neurofed.api.predicting import open_predictor
 from neurofed.cli import cli
-from neurofed.errors import ConfigError
+from neurofed.errors import ConfigError, DataError
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.image_classification.task import ImageClassification
 from workloads.video_classification.task import VideoClassification
@@ -54,6 +54,8 @@ def test_onnx_takes_the_pixels_of_an_image_and_names_the_classes(settings) -> No
     ((probabilities,),) = session.run(None, {"images": np.asarray(Image.open("image.png"))[None]})
     classes = json.loads(session.get_modelmeta().custom_metadata_map["classes"])
     assert dict(zip(classes, probabilities, strict=True)) == pytest.approx(predict_image(), abs=1e-5)
+    with pytest.raises(DataError, match="is for other tools"):
+        trained_model.read(Path("m.onnx"))
 
 
 @pytest.mark.parametrize(
