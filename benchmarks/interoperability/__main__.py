@@ -22,6 +22,7 @@ from benchmarks.interoperability import (
     nir_graphs,
     snntorch_networks,
     spikingjelly_networks,
+    spoken_digits,
 )
 from benchmarks.interoperability.kind import NetworkKind, compare_outputs
 from benchmarks.interoperability.snntorch_tutorials import TUTORIALS
@@ -70,7 +71,7 @@ def main() -> None:
     same = _share([not row["different_spikes"] for row in recorded])
     musts.append(common.must("share of the NIR paper's recordings that its files give by default", same, ">=", 1.0))
     rows = counted + others + paper + recorded + graphs + layers
-    for measure in (exports.measure,):
+    for measure in (exports.measure, spoken_digits.measure):
         more_rows, more_musts = measure(options.quick)
         rows, musts = rows + more_rows, musts + more_musts
     common.finish("interoperability", options, [0], rows, musts, packages=_PACKAGES)

@@ -68,7 +68,8 @@ def _network_case(name: str) -> Case:
 
 
 def _shorten(settings: Any) -> dict[str, str]:
-    changed, data = {}, getattr(settings, "data", "digits")
+    changed: dict[str, str] = {}
+    data = getattr(settings, "data", "digits")
     if data != "digits" and not data.startswith("actions"):
         changed |= {"data": "digits" if data in ("folder", "own") else "actions12", "partition": "iid"}
     if getattr(settings, "streams", "") == "both":
@@ -123,7 +124,7 @@ def compare_nir(model: TrainedModel, examples: NDArray[Any]) -> Iterator[Row]:
         files = [Path(folder, name) for name in ("model.nir", "inputs.npy", "answers.json")]
         trained_model.write(model, files[0])
         np.save(files[1], inputs.numpy())
-        command = [sys.executable, "-P", Path(__file__).with_name("nir_readers.py"), *files]
+        command = [sys.executable, "-P", *map(str, (Path(__file__).with_name("nir_readers.py"), *files))]
         subprocess.run(command, env={**os.environ, "PYTHONPATH": str(PEERS)}, stdout=subprocess.DEVNULL, check=True)
         answers = json.loads(files[2].read_text())
     expected = ours.network(inputs).softmax(1).numpy()

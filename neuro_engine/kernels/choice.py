@@ -38,7 +38,7 @@ def kernels_of(x: Tensor) -> ModuleType | None:
 
 def is_exporting() -> bool:
     """True while `torch.onnx.export`, `torch.export` or `torch.jit.trace` records what a network computes."""
-    return torch.jit.is_tracing() or torch.compiler.is_exporting()  # type: ignore[attr-defined]
+    return torch.jit.is_tracing() or torch.compiler.is_exporting()  # type: ignore[attr-defined, no-untyped-call]
 
 
 def as_on_gpu(x: Tensor) -> bool:

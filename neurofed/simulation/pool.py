@@ -29,6 +29,7 @@ from neurofed.transport.buffers import Rope
 from neurofed.v1 import fleet_pb2
 from workloads import device
 
+_ON_MACOS = sys.platform == "darwin"
 _LOG = logging.getLogger(__name__)
 _STOP_TIMEOUT_S = 10.0
 
@@ -105,7 +106,7 @@ class ProcessExecutor:
         self._processes: list[BaseProcess] = []
         # Fork from a process that has only imported modules, because a fork with torch's threads may hang
         # The system libraries of macOS may crash in a fork
-        context = multiprocessing.get_context("spawn" if sys.platform == "darwin" else "forkserver")
+        context = multiprocessing.get_context("spawn") if _ON_MACOS else multiprocessing.get_context("forkserver")
         context.set_forkserver_preload(["neurofed.simulation.host"])
         os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # a fork has no copy of numpy's threads
         os.environ.setdefault("PYTHONSAFEPATH", "1")  # the user's folder may contain a worker.py
