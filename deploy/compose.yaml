@@ -53,8 +53,21 @@ services:
       NEUROFED_SERVER_HTTP: 0.0.0.0:8080
       NEUROFED_HTTP_TOKEN_FILE: /tls/http/tokens
       NEUROFED_PAGE: "${NEUROFED_PAGE:-127.0.0.1:8080}"
+      # Passed on if they are set. Only the aggregator downloads pretrained networks
+      HF_ENDPOINT:
+      HF_HUB_OFFLINE:
+      HF_HUB_DISABLE_XET:
+      HF_HUB_DOWNLOAD_TIMEOUT:
+      HF_HUB_ETAG_TIMEOUT:
+      HTTP_PROXY:
+      HTTPS_PROXY:
+      NO_PROXY:
+      http_proxy:
+      https_proxy:
+      no_proxy:
     volumes:
       - runs:/runs
+      - cache:/cache
       - aggregator-tls:/tls:ro
 
   # Replica N is the worker worker-N: its name, its certificate and its state are that container's for good
@@ -158,6 +171,7 @@ volumes:
   operator-tls:
   monitoring-tls:
   runs:
+  cache:
   worker-state:
   prometheus-data:
   grafana-data:

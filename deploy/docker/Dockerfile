@@ -37,7 +37,7 @@ RUN dpkg --status tini libgomp1 iproute2 >/dev/null 2>&1 || (apt-get update -qq 
     && apt-get install -qq -y --no-install-recommends tini libgomp1 iproute2 && rm -rf /var/lib/apt/lists/*)
 # One number for user and group, which mounted folders can be given to; the folders so that new volumes belong to it
 RUN groupadd --gid 10001 neurofed && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /state neurofed \
-    && install -d -o neurofed -g neurofed /runs /state /pki \
+    && install -d -o neurofed -g neurofed /runs /cache /state /pki \
        /handout/aggregator /handout/workers /handout/operator /handout/monitoring
 COPY --from=dependencies /opt/neurofed /opt/neurofed
 COPY --from=package /opt/package /opt/package

@@ -75,6 +75,9 @@ case ${1:-} in
   server)
     shift
     use_credentials server
+    # Downloaded and converted backbones: on a volume of their own, or else beside the runs
+    if [ -w /cache ]; then cache=/cache; else cache=/runs/.cache; fi
+    export HF_HOME="${HF_HOME:-$cache/huggingface}" NEUROFED_FROZEN_CACHE="${NEUROFED_FROZEN_CACHE:-$cache}"
     exec neurofed server --listen "$listen" --out /runs "$@"
     ;;
   worker)
