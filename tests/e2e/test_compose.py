@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 from PIL import Image
+from support_backbones import write_tiny_resnet
 from support_docker import BLAS_CHOICE, ROOT, Compose, asked, need_engine, prometheus_image, scraped, wait_until
 
 from benchmarks.support.fleet.processes import free_port
@@ -406,6 +407,26 @@ def test_the_file_in_the_root_adds_the_page_and_keeps_the_volumes(
     )
     assert addresses == b"", "the host has no address that the workers could reach"
     assert worker.exec_run(["python", "-c", "import av"]).exit_code == 0
+
+
+@pytest.mark.slow
+def test_workers_get_a_backbone_from_the_aggregator_once_and_the_volume_keeps_its_conversion(
+    compose: Compose, federation: ContainerFederation, tmp_path: Path
+) -> None:
+    file = write_tiny_resnet(tmp_path / "resnet.safetensors")
+    file.chmod(0o644)
+    assert compose("cp", str(file), "aggregator:/cache/").returncode == 0
+    options = ("--workload", "image-classification", "--preset", "pretrained", "--data", "own", "--workers", "2")
+    settings = ("--set", "workload.backbone=/cache/resnet.safetensors", "--set", "workload.size=32", "--rounds", "1")
+    receivers = []
+    for run_id in ("pretrained", "pretrained-again"):
+        compose.submit(run_id, *options, *settings)
+        _finish(compose, run_id)
+        (pinned,) = compose.report(run_id)["frozen_files"]
+        sent = [event.frozen_file_sent for event in compose.events(run_id, "frozen_file_sent")]
+        receivers.append({event.worker for event in sent if event.sha256 == pinned["sha256"]})
+    assert receivers == [{"worker-1", "worker-2"}, set()]
+    assert pinned["sha256"] in compose("exec", "--no-TTY", "aggregator", "ls", "/cache/frozen").stdout
 
 
 def test_who_is_revoked_is_put_out(compose: Compose, federation: ContainerFederation) -> None:

@@ -139,8 +139,8 @@ def test_a_worker_offers_the_folder_that_has_its_name(
     assert entrypoint("worker", NEUROFED_WORKER_NAME="worker-2", **data).stdout == f"{folders}\n"
 
 
-def _composed(*more: str, **environment: str) -> dict[str, Any]:
-    """The workers' service as Compose understands it, which needs no engine for that. `more` files are laid over."""
+def _composed(*more: str, service: str = "worker", **environment: str) -> dict[str, Any]:
+    """A service as Compose understands it, which needs no engine for that. `more` files are laid over."""
     need_program("docker")
     if subprocess.run(["docker", "compose", "version"], capture_output=True, check=False).returncode:
         pytest.skip("needs Docker's plugin `compose`")
@@ -153,7 +153,7 @@ def _composed(*more: str, **environment: str) -> dict[str, Any]:
         check=True,
         env={**os.environ, "NEUROFED_WORKER_DATA": "", **environment},
     )
-    found: dict[str, Any] = json.loads(done.stdout)["services"]["worker"]
+    found: dict[str, Any] = json.loads(done.stdout)["services"][service]
     return found
 
 
@@ -163,6 +163,12 @@ def test_compose_mounts_the_workers_data_read_only(tmp_path: Path) -> None:
     (mount,) = (volume for volume in worker["volumes"] if volume["target"] == "/data")
     assert (mount["type"], mount["source"], mount["read_only"]) == ("bind", folder, True)
     assert worker["environment"]["NEUROFED_DATA_NAME"] == "camera"
+
+
+def test_only_the_aggregator_learns_how_to_reach_the_hub() -> None:
+    given = {"HF_HUB_OFFLINE": "1", "HTTPS_PROXY": "http://proxy.example:3128"}
+    assert given.items() <= _composed(service="aggregator", **given)["environment"].items()
+    assert not given.keys() & _composed(**given)["environment"].keys()
 
 
 def test_without_data_compose_mounts_none() -> None:
