@@ -24,6 +24,7 @@ from neurofed.score_counts import pack_counts
 from neurofed.transport.record_names import (
     ARRAYS,
     CONFIG,
+    EARLY_LAYERS,
     EVALUATE,
     EVALUATED,
     METRICS,
@@ -44,6 +45,7 @@ from server.rounds.strategy import RoundPolicy, RuleStrategy
 from server.rounds.sums import SumsCollector, create_totals_record
 from server.runs.joining import await_workers
 from server.runs.outdated import describe_outdated, is_refused
+from workloads.constants import restore_early_layers
 from workloads.own_data import parse_class_names
 
 _LOG = logging.getLogger(__name__)
@@ -180,15 +182,21 @@ class Relay:
             self._await_workers()
         if run_id != self._run_id:
             self._begin_run(run_id, run)
+        received = model = arrays.get(ARRAYS, ArrayRecord())
+        # Older workers need the whole model
+        if EARLY_LAYERS in config and not self._grid.can_deliver(str(config[EARLY_LAYERS])):
+            model = flower.to_record(restore_early_layers(flower.to_numpy(received), str(config.pop(EARLY_LAYERS))))
         if kind == EVALUATE:
-            scores = self._strategy.evaluate_round(int(str(config[EVALUATED])), arrays[ARRAYS], config, self._grid)
+            scores = self._strategy.evaluate_round(int(str(config[EVALUATED])), model, config, self._grid)
             return RecordDict({METRICS: scores})
         self._strategy.position = int(str(config["partition-id"])), int(str(config["num-partitions"]))
         if kind == SUMS_QUERY:
             return self._collect_sums(config)
         self._reported = []
         round_number = int(str(config["server-round"]))
-        total, means = self._strategy.train_round(round_number, arrays[ARRAYS], config, self._grid)
+        total, means = self._strategy.train_round(round_number, model, config, self._grid)
+        if model is not received:
+            total = flower.to_record(tree.select_tensors(flower.to_numpy(total), flower.to_numpy(model), received))
         task_metrics = {**dict(means), **_combine_metrics(self._reported)}
         if outdated := [text for worker in self._fleet.workers() if (text := describe_outdated(run, worker))]:
             _LOG.warning("%s", "; ".join(outdated))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import json
 from collections.abc import Container, Mapping
 from pathlib import Path
 from typing import Final
@@ -11,11 +12,13 @@ import numpy as np
 import safetensors.numpy
 
 from neurofed.errors import DataError
-from neurofed.transport.record_names import FROZEN_FILE
+from neurofed.transport.record_names import EARLY_LAYERS, FROZEN_FILE
 from neurofed.transport.tensors import Array
 from workloads import frozen
 
 _ENTRY: Final = f"{FROZEN_FILE}constants"
+_ORDER: Final = "/order"
+"""No tensor of a model has a slash in its name."""
 
 
 def store_constants(run_folder: Path, constants: Mapping[str, Array]) -> dict[str, str]:
@@ -26,20 +29,41 @@ def store_constants(run_folder: Path, constants: Mapping[str, Array]) -> dict[st
     """
     if not constants:
         return {}
-    content = safetensors.numpy.save({name: np.asarray(array, order="C") for name, array in constants.items()})
-    return {_ENTRY: frozen.keep(run_folder, content)}
+    return {_ENTRY: _store_file(run_folder, constants)}
+
+
+def store_early_layers(run_folder: Path, model: Mapping[str, Array], names: Container[str]) -> str:
+    """Store the tensors `names` of a model, with the order of all its tensors. Returns the value of `EARLY_LAYERS`.
+
+    Raises:
+        StorageError: if the file cannot be written.
+    """
+    order = np.frombuffer(json.dumps(list(model)).encode(), np.uint8)
+    return _store_file(run_folder, {_ORDER: order, **{name: model[name] for name in model if name in names}})
+
+
+def restore_early_layers(model: Mapping[str, Array], digest: str) -> dict[str, Array]:
+    """The model with the tensors of `store_early_layers`, in its original order."""
+    tensors = {**_load_file(digest), **model}
+    return {name: tensors[name] for name in json.loads(tensors[_ORDER].tobytes())}
+
+
+def _store_file(run_folder: Path, tensors: Mapping[str, Array]) -> str:
+    content = safetensors.numpy.save({name: np.asarray(array, order="C") for name, array in tensors.items()})
+    return frozen.keep(run_folder, content)
 
 
 def load_constants(config: Mapping[str, object]) -> Mapping[str, Array]:
-    """The constants that a task's configuration names.
+    """The constants that a task's configuration names, with the layers that `--late-layers` freezes.
 
     Raises:
         DataError: if their file is missing or damaged.
     """
-    return _load_file(str(config[_ENTRY])) if _ENTRY in config else {}
+    files = (_load_file(str(config[entry])) for entry in (_ENTRY, EARLY_LAYERS) if entry in config)
+    return {name: array for file in files for name, array in file.items() if name != _ORDER}
 
 
-@functools.lru_cache(maxsize=1)
+@functools.lru_cache(maxsize=2)
 def _load_file(digest: str) -> Mapping[str, Array]:
     try:
         return safetensors.numpy.load(frozen.read_digest(digest))

@@ -31,6 +31,7 @@ class FrozenFileSender:
     def __init__(self, grid: Grid, emit: Callable[[Payload], object], timeout_s: float) -> None:
         self._grid, self._emit, self._timeout_s = grid, emit, timeout_s
         self._delivered: dict[int, set[str]] = {}
+        self._noted: set[int] = set()
 
     def send_missing(self, tasks: Iterable[Message], names: Mapping[int, str]) -> None:
         """Give the nodes the files of their tasks. `names` has the names of the workers, by node."""
@@ -38,10 +39,16 @@ class FrozenFileSender:
         for task in tasks:
             node = task.metadata.dst_node_id
             for config in flower.config_records(task.content).values():
-                for digest in set(frozen_store.list_task_files(config)) - self._delivered.get(node, set()):
+                for digest in frozen_store.list_task_files(config):
                     lacking.setdefault(digest, {})[node] = names.get(node, f"node-{node}")
         for digest, nodes in sorted(lacking.items()):
-            self._send_file(digest, nodes)
+            self.deliver(digest, nodes)
+
+    def deliver(self, digest: str, names: Mapping[int, str]) -> bool:
+        """Give a file to nodes, unless they have it. Returns whether all have it now."""
+        if lacking := {node: name for node, name in names.items() if digest not in self._delivered.get(node, ())}:
+            self._send_file(digest, lacking)
+        return all(digest in self._delivered.get(node, ()) for node in names)
 
     def forget(self, node: int) -> None:
         """Ask a node again before its next task, because it has failed and may have lost its files."""
@@ -60,7 +67,9 @@ class FrozenFileSender:
                 if not isinstance(offset := answer.get("offset"), int) or not 0 <= offset <= content.size:
                     reason = flower.get_failure_reason(reply) or "no valid answer"
                     text = f"{names[node]} cannot receive a frozen file; update its neurofed if it is older: {reason}"
-                    self._emit(monitor_pb2.RunNoted(text=one_line(text)))
+                    if node not in self._noted:
+                        self._noted.add(node)
+                        self._emit(monitor_pb2.RunNoted(text=one_line(text)))
                     continue
                 if sent[node] is not None:
                     event = monitor_pb2.FrozenFileSent(worker=names[node], sha256=digest, offset=offset)

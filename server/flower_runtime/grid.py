@@ -40,6 +40,10 @@ class ObservedGrid(BaseGrid):
         self._grid, self._emit, self._chips = grid, emit, chips or {}
         self._names: dict[int, str] = {}
 
+    def can_deliver(self, digest: str) -> bool:
+        """Whether all workers have a frozen file. It is sent now, because Flower's nodes do not report a version."""
+        return not self._files or self._files.deliver(digest, {node.node_id: node.name for node in self.get_nodes()})
+
     # -- Flower's interface
 
     def set_run(self, run: FlowerRun) -> None:

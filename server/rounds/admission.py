@@ -34,10 +34,12 @@ class NormScreen:
         typical_distance: the largest median distance of a round's updates so far. 0 before the first round.
         inherited_distance: `typical_distance` of the run that trained the first model. Updates of a trained model are
             small until the data change, so they alone would set a limit that honest workers exceed.
+        left_out: the frozen tensors that models and updates lack. They count in the model's norm.
     """
 
     def __init__(self) -> None:
         self.typical_distance = self.inherited_distance = 0.0
+        self.left_out: Model = {}
 
     def check_distance(self, model: Model, update: Model) -> float:
         """Compute the distance of an update from the global model, and check it.
@@ -46,7 +48,7 @@ class NormScreen:
             UpdateError: if the distance is above the limit, or the update has NaN or infinite values.
         """
         distance = _compute_distance(model, update)
-        limit = LIMIT_FACTOR * (self.typical_distance or _compute_distance(model, {}))
+        limit = LIMIT_FACTOR * (self.typical_distance or _compute_distance({**model, **self.left_out}, {}))
         if not math.isfinite(distance):
             raise UpdateError("the update contains NaN or infinity")
         if limit and distance > limit:

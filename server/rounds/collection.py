@@ -21,7 +21,7 @@ from neurofed.errors import NotEnoughWorkersError, UpdateError
 from neurofed.events.summary import one_line
 from neurofed.transport.tensors import is_floating
 from neurofed.v1 import monitor_pb2
-from server.aggregation.base import Array, Memory, Model, Rule
+from server.aggregation.base import Array, Memory, Model, Rule, Update
 from server.aggregation.tree import is_sum
 from server.fleet.quarantine import Quarantine
 from server.own_data import ImbalanceMonitor
@@ -148,7 +148,8 @@ class UpdateCollector:
             update = replace(update, examples=1)
         distance = 0.0 if self._rule.bounded else self.screen.check_distance(start, self._rule.seen(update, start))
         model = rebase_update(update.model, start, current.models[current.round_number], staleness)
-        total.state = self._rule.add(total.state, replace(update, model=model))
+        update = _fit_update(replace(update, model=model), start, current.models[current.round_number])
+        total.state = self._rule.add(total.state, update)
         total.record_update(worker_metrics, distance, staleness)
         self._exchange.record_model(worker, start_round)
         self._imbalance.record_update(worker, update.examples, worker_metrics)
@@ -259,6 +260,21 @@ def rebase_update(update: Model, base: Model, model: Model, staleness: int) -> M
         return update
     weight = compute_staleness_weight(staleness)
     return {name: _rebase_tensor(array, base, model, name, weight) for name, array in update.items()}
+
+
+def _fit_update(update: Update, base: Model, model: Model) -> Update:
+    """Give a late update the tensors of `model`. Only one of the two rounds may have left out the frozen layers."""
+    if base.keys() == model.keys():
+        return update
+
+    def fit(arrays: Model, missing: Model) -> Model:
+        return {**{name: array for name, array in arrays.items() if name in model or name not in base}, **missing}
+
+    added = {name: array for name, array in model.items() if name not in base}
+    zeros = {name: np.zeros_like(array) for name, array in added.items() if update.extra and is_floating(array)}
+    whole = fit(update.model, added)
+    ordered = {**{name: whole[name] for name in model if name in whole}, **whole}
+    return replace(update, model=ordered, extra=fit(update.extra, zeros))
 
 
 def _rebase_tensor(array: Array, base: Model, model: Model, name: str, factor: float) -> Array:

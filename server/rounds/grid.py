@@ -18,6 +18,7 @@ from flwr.supercore.run import Run
 from neurofed import flower, metrics
 from neurofed.errors import DataError, StoppedError
 from neurofed.events.summary import one_line
+from neurofed.transport.protocol import FROZEN_FILES
 from neurofed.transport.record_names import EVALUATE, PURPOSE
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from server.fleet.service import FleetService
@@ -65,6 +66,10 @@ class BaseGrid(Grid):
         """The node numbers of the workers that can get tasks."""
         return [node.node_id for node in self.get_nodes()]
 
+    def can_deliver(self, digest: str) -> bool:
+        """Whether all workers can get a frozen file. By default they are in this process, or read the run's folder."""
+        return True
+
 
 class FleetGrid(BaseGrid):
     """Sends Flower messages to workers as tasks, and yields the replies as they arrive.
@@ -105,6 +110,10 @@ class FleetGrid(BaseGrid):
     def stop(self) -> None:
         """Stop the run: waiting for replies raises `StoppedError`. Thread-safe."""
         self._outcomes.put(None)
+
+    def can_deliver(self, digest: str) -> bool:
+        """Whether all workers are new enough to fetch a frozen file."""
+        return all(FROZEN_FILES in worker.capabilities for worker in self._fleet.workers() if self._takes_part(worker))
 
     def list_off_duty(self) -> set[str]:
         """The workers that only evaluate for now."""

@@ -75,6 +75,9 @@ class ModelExchange:
             record: the same model as a Flower record.
         """
         prepared, self._prepared_round, self._state_before = self._prepared_round, 0, None
+        if self._downloads and self._downloads.model.keys() != model.keys():  # frozen layers are left out, or are back
+            self._downloads.start_from(model)
+            prepared = 0
         if self._downloads is None:
             self._model_records = {ARRAYS: record}
         elif prepared != round_number:

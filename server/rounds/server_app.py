@@ -33,6 +33,7 @@ from server.privacy import SecAggSettings, protect_rule, resolve_protection
 from server.privacy.central import DPSettings
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
 from server.rounds.evaluation import BackgroundThread, Evaluator, GlobalModel, Scores
+from server.rounds.frozen_layers import FrozenLayers
 from server.rounds.grid import FleetGrid
 from server.rounds.initial import load_initial, transfer_weights
 from server.rounds.lineage import Lineage
@@ -224,8 +225,7 @@ def _create_policy(run: RunSpec, task: AnyTask, services: AppServices, frozen: f
         equal_weights=run.equal_weights,
         scale_work=run.scale_work,
         selector=_create_selector(run, task, services.worker_examples),
-        frozen=frozen,
-        warm_up=run.warm_up,
+        frozen=FrozenLayers(frozen, run.warm_up, services.checkpoints.folder.parent),
         classes=task.classes,
     )
 

@@ -6,7 +6,7 @@ Updates are added to the rule as they arrive, so the aggregator keeps at most on
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple, cast
 
 import numpy as np
@@ -27,10 +27,12 @@ from server.privacy.central import roll_back_memory
 from server.rounds.assignments import AsyncGrid, TaskAssigner, TaskContent, compute_ttl_s, exchange_messages
 from server.rounds.collection import RoundInputs, RoundResult, UpdateCollector
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
+from server.rounds.frozen_layers import FrozenLayers
 from server.rounds.model_exchange import ModelExchange
 from server.rounds.scheduling import FixedPartitions, GrowingPartitions
 from server.rounds.secagg_session import WorkerPool
 from server.rounds.selection import WorkerSelector
+from workloads.constants import omit_tensors
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,7 +52,6 @@ class RoundPolicy:
         scale_work: whether workers with slow chips do fewer training steps.
         selector: selects the workers of each round. None selects all.
         frozen: the tensors that no round after the warm-up changes.
-        warm_up: the number of rounds that change all tensors.
         classes: the names of the model's outputs, to which the workers' counts by class refer.
     """
 
@@ -64,8 +65,7 @@ class RoundPolicy:
     equal_weights: bool = False
     scale_work: bool = False
     selector: WorkerSelector | None = None
-    frozen: frozenset[str] = frozenset()
-    warm_up: int = 0
+    frozen: FrozenLayers = field(default_factory=FrozenLayers)
     classes: tuple[str, ...] = ()
 
 
@@ -107,7 +107,8 @@ class RuleStrategy(Strategy):
         self._assigner, assigner.ttl_s = assigner, compute_ttl_s(policy.timeout_s)
         self._collector = UpdateCollector(rule, assigner, exchange, quarantine, emit, policy.equal_weights)
         self._models: dict[int, Model] = {}
-        """The global models that workers train, by round."""
+        """The global models that workers train, by round. They may lack the frozen layers."""
+        self._whole_model: Model = {}
         self._content = TaskContent(0, {}, {})
         self._standby: set[str] = set()
         self._rollback_state = _RollbackState(NOTHING, 0.0, {})
@@ -164,12 +165,16 @@ class RuleStrategy(Strategy):
         self._assigner.begin_round()
         in_use = self._assigner.open_rounds
         self._models = {round_number: model for round_number, model in self._models.items() if round_number in in_use}
+        self._whole_model = flower.to_numpy(arrays)
+        arrays, entries = self._policy.frozen.leave_out(server_round, arrays, grid)
         self._models[server_round] = model = flower.to_numpy(arrays)
+        self._collector.screen.left_out = omit_tensors(self._whole_model, model)
         self._exchange.begin_round(server_round, model, arrays)
         nodes, partitions = self._assigner.assign_partitions(grid)
         if self._policy.private_data:
             self._note_standby(name for name in nodes if name not in partitions and name not in self._quarantine)
-        self._content = TaskContent(server_round, {**config, **self._rule.client}, self._create_memory_records(model))
+        task_config = {**config, **entries, **self._rule.client}
+        self._content = TaskContent(server_round, task_config, self._create_memory_records(model))
         tasks = self._assign(grid)
         workers = [self._assigner.worker_name(task.metadata.dst_node_id) for task in tasks]
         self._emit(monitor_pb2.RoundStarted(round=server_round, workers=workers))
@@ -188,10 +193,10 @@ class RuleStrategy(Strategy):
         """
         typical_distance = self._collector.screen.typical_distance
         self._rollback_state = _RollbackState(self.memory, typical_distance, dict(self._assigner.state_rounds))
-        result, previous = self._combine(server_round, replies), self._models[server_round]
+        result, previous = self._combine(server_round, replies), self._whole_model
         # Momentum, noise and error feedback would move frozen tensors, though no worker has changed them
-        frozen = self._policy.frozen if server_round > self._policy.warm_up else ()
-        model = {**result.model, **{name: previous[name] for name in frozen}}
+        frozen = self._policy.frozen.list_names(server_round)
+        model = {**previous, **omit_tensors(result.model, frozen)} if frozen else dict(result.model)
         model |= tensors.repair_variances(model, previous)
         self.memory = result.memory
         self._emit(
@@ -254,7 +259,10 @@ class RuleStrategy(Strategy):
             fraction = self._memory_workers / workers
             self.memory = {name: np.asarray(array * fraction, array.dtype) for name, array in self.memory.items()}
             self._memory_workers = workers
-        return {CONTROL: flower.to_record(self.memory or rule.memory(rule.init(model, 1)))} if rule.sends_memory else {}
+        if not rule.sends_memory:
+            return {}
+        fits = self.memory.keys() == tensors.select_float_tensors(model).keys()  # not at first, or if layers freeze
+        return {CONTROL: flower.to_record(self.memory if fits else rule.memory(rule.init(model, 1, self.memory)))}
 
     # -- evaluation at the workers
 
@@ -269,9 +277,10 @@ class RuleStrategy(Strategy):
         """Make the tasks to score a round's new model. They have the next round's model, so that it is sent once."""
         if not self.workers_evaluate:
             return []
+        arrays, entries = self._policy.frozen.leave_out(server_round + 1, arrays, grid)
         model = flower.to_numpy(arrays)
         self._exchange.prepare_next_round(server_round + 1, model, arrays)
-        content = TaskContent(server_round + 1, config, self._create_memory_records(model))
+        content = TaskContent(server_round + 1, {**config, **entries}, self._create_memory_records(model))
         allowed_nodes = frozenset(self._assigner.assigned_nodes) if self._policy.selector else None
         return self._assigner.create_evaluation_tasks(content, grid, server_round, allowed_nodes)
 
@@ -287,7 +296,9 @@ class RuleStrategy(Strategy):
         self, round_number: int, arrays: ArrayRecord, config: Mapping[str, Any], grid: Grid
     ) -> dict[int, WorkerScores]:
         """Let the workers of the round score a model, which is sent without a codec. Returns the scores by node."""
-        content, nodes = TaskContent(round_number, config, {}, arrays), frozenset(self._assigner.assigned_nodes)
+        arrays, entries = self._policy.frozen.leave_out(round_number, arrays, grid)
+        content = TaskContent(round_number, {**config, **entries}, {}, arrays)
+        nodes = frozenset(self._assigner.assigned_nodes)
         tasks = self._assigner.create_evaluation_tasks(content, grid, round_number, nodes)
         return self._read_scores(round_number, grid.send_and_receive(tasks, timeout=self._policy.timeout_s))
 

@@ -5,6 +5,7 @@ The workers are in this process, so that the test sees what each has trained. Me
 
 import dataclasses
 import functools
+import itertools
 import json
 import random
 import shutil
@@ -23,18 +24,19 @@ from support_folders import WRITERS, write_folder, write_parts
 from support_pairs import BACKBONE_FILE, CLIP, FACTORS, LOCAL_STEPS, REPLAY, ROUNDS, covering_array, to_run
 
 from neuro_engine.core_group import CoreGroup
-from neurofed import flower, metrics, plugins
+from neurofed import flower, metrics, plugins, spec
 from neurofed.api import trained_model
 from neurofed.compatibility import MEAN_RULES
 from neurofed.local_fleet import LocalData
 from neurofed.simulation.baselines import train_baselines
 from neurofed.storage import state_file
-from neurofed.v1.control_pb2 import RunState
+from neurofed.transport.record_names import EARLY_LAYERS
+from neurofed.v1.control_pb2 import RunSpec, RunState
 from server.aggregation.exact import ExactSum
 from server.flower_runtime.app import new_run, run_app
 from server.rounds import server_app
 from server.rounds.gate import ScoreComparison
-from server.rounds.grid import create_received_event
+from server.rounds.grid import BaseGrid, create_received_event
 from server.rounds.loop import RoundLoop
 from server.runs.run import Run
 from worker.client_app import build_app
@@ -56,7 +58,7 @@ _INSTALLED, _LEAVES = functools.cache(plugins.installed), functools.cache(images
 """Pure functions that would take a fifth of the time."""
 
 
-class Workers:
+class Workers(BaseGrid):
     """A grid of ClientApps. Tasks end in a seeded order; with --buffer, the last worker is slow."""
 
     def __init__(self, run, folder, spy, emit):
@@ -71,6 +73,9 @@ class Workers:
         tasks = {f"{m.metadata.group_id}/{m.metadata.dst_node_id}": m for m in messages}
         self.open |= tasks
         return list(tasks)
+
+    def pull_messages(self, message_ids):
+        return []
 
     def withdraw(self, task_ids, reason):
         for task_id in task_ids:
@@ -105,9 +110,10 @@ class Workers:
         records = flower.unpack_metrics(records)
         self.emit(create_received_event(message, name, size, records))
         numbers = {k: v for table in flower.metric_records(records).values() for k, v in table.items()}
-        self.replies.append(
-            SimpleNamespace(worker=name, round=int(group), kind=kind, config=config, size=size, numbers=numbers)
-        )
+        tensors = {key for one in (message.content, records) for a in flower.array_records(one).values() for key in a}
+        reply = SimpleNamespace(worker=name, round=int(group), kind=kind, config=config, size=size, numbers=numbers)
+        reply.tensors = tensors
+        self.replies.append(reply)
         return flower.reply_message(message, records)
 
 
@@ -279,7 +285,11 @@ def assert_options_took_effect(row, run, done, models, task, network):
         assert (done.weights == {1}) == run.equal_weights
     assert all(("proximal-mu" in reply.config) == (run.strategy == "fedprox") for reply in trainings)
     dense_bytes = sum(array.nbytes for array in done.first.values()) * (2 if run.strategy == "scaffold" else 1)
-    assert all((reply.size < dense_bytes) == (run.codec != "dense") for reply in trainings)
+    for reply in trainings:
+        is_frozen = bool(frozen) and reply.round > run.warm_up
+        assert (reply.size < dense_bytes) == (run.codec != "dense" or is_frozen)
+        assert frozen.isdisjoint(reply.tensors) or not is_frozen
+        assert (EARLY_LAYERS in reply.config) == is_frozen
     views = {view.round: view for view in done.snapshot.rounds}
     assert [view.updates for view in views.values()] == [run.buffer or run.workers] * ROUNDS
     assert any(metrics.STALENESS in view.train_metrics for view in views.values()) == bool(run.buffer)
@@ -343,7 +353,7 @@ def assert_control_is_the_mean(run, done, folder):
         for path in folder.glob(f"state/{worker}/pairs/control-*/round-{number:06}.safetensors")
     ]
     assert controls or last.model_round == 0
-    for name in controls[0] if controls else ():
+    for name in last.memory if controls else ():
         mean = np.sum([control[name] for control in controls], 0) / run.workers
         np.testing.assert_allclose(last.memory[name], mean, atol=1e-5)
 
@@ -431,3 +441,29 @@ def test_the_rows_with_the_most_pairs(index, tmp_path, spy, sources):
 @pytest.mark.parametrize("group", range(SLOW_GROUPS))
 def test_all_other_rows(group, tmp_path, spy, sources):
     check_rows(range(QUICK_ROWS + group, len(covering_array().rows), SLOW_GROUPS), tmp_path, spy, sources)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"strategy": "scaffold"},
+        {"strategy": "fedadam"},
+        {"privacy": "secure-aggregation"},
+        {"codec": "int8", "codec_settings": {"down": "int8"}},
+        {"strategy": "scaffold", "buffer": 2},
+    ],
+)
+def test_frozen_layers_travel_only_in_the_rounds_of_a_worker_that_is_too_old(options, tmp_path, spy, monkeypatch):
+    def train_with_old_worker(rounds, folder):
+        run = spec.default_spec()
+        run.MergeFrom(RunSpec(preset="tiny", workers=3, rounds=4, local_steps=1, late_layers=1, warm_up=1, **options))
+        calls = itertools.count(2)
+        monkeypatch.setattr(Workers, "can_deliver", lambda *_: next(calls) not in rounds)
+        return train(new_run(folder / "runs" / "pairs", run), folder, spy)
+
+    mixed = train_with_old_worker({3}, tmp_path / "mixed")
+    trainings = [reply for reply in mixed.replies if reply.kind == "train"]
+    assert {reply.round for reply in trainings if EARLY_LAYERS not in reply.config} == {1, 3}
+    if "codec" not in options and "buffer" not in options:
+        whole = train_with_old_worker({2, 3, 4}, tmp_path / "whole")
+        np.testing.assert_equal(mixed.checkpoints[4].model, whole.checkpoints[4].model)

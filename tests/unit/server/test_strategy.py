@@ -20,6 +20,7 @@ from server.fleet.quarantine import Quarantine
 from server.rounds.assignments import AsyncGrid
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.evaluation import BackgroundThread, Evaluator
+from server.rounds.frozen_layers import FrozenLayers
 from server.rounds.gate import ScoreComparison
 from server.rounds.grid import FleetGrid
 from server.rounds.loop import LoopHooks, RoundLoop
@@ -563,7 +564,7 @@ def test_a_loss_is_worse_if_it_is_higher_or_not_a_number(loss, worse):
 
 
 def test_momentum_does_not_move_frozen_tensors():
-    run = Run(FlowerGrid("a", "a a a"), 3, rule=rule("fedavgm"), frozen=frozenset("w"), warm_up=1)
+    run = Run(FlowerGrid("a", "a a a"), 3, rule=rule("fedavgm"), frozen=FrozenLayers(frozenset("w"), warm_up=1))
     assert run.models == [1.0, 1.0, 1.0]
 
 
