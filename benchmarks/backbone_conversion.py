@@ -49,7 +49,8 @@ def run_network(network: Callable[[Tensor], Tensor], images: Tensor) -> tuple[Te
 
 def correlate(features: Tensor, wanted: Tensor) -> float:
     """See the module's description."""
-    return float(torch.cosine_similarity(*((x - x.mean(0)).flatten() for x in (features, wanted)), dim=0))
+    a, b = ((x - x.mean(0)).flatten() for x in (features, wanted))
+    return float(torch.cosine_similarity(a, b, dim=0))
 
 
 @torch.no_grad()

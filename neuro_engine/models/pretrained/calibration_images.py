@@ -27,4 +27,4 @@ def _crop(photo: Image.Image, size: int, rng: np.random.Generator) -> np.ndarray
     side = min(photo.size) * rng.uniform(0.2, 1)
     left, top = (rng.uniform(0, length - side) for length in photo.size)
     pixels = np.asarray(photo.resize((size, size), Image.Resampling.BICUBIC, (left, top, left + side, top + side)))
-    return np.rot90(pixels, rng.integers(4))[..., rng.permutation(3)]
+    return np.rot90(pixels, int(rng.integers(4)))[..., rng.permutation(3)]

@@ -7,6 +7,7 @@ import math
 import re
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from typing import Any
 
 from neuro_engine.models.pretrained.header import Header, Shape, read_header
 from neuro_engine.models.pretrained.layout import ConvLayout, ResNetLayout
@@ -89,7 +90,8 @@ def _parse_metadata(header: Header) -> BackboneInfo:
         fields = json.loads(header.metadata[METADATA_KEY])
         if fields.pop("format") == _FORMAT:
             for name, kind in (("input", InputSpec), ("layout", ResNetLayout)):
-                fields[name] = kind(**{k: tuple(v) if isinstance(v, list) else v for k, v in fields[name].items()})
+                values: dict[str, Any] = {k: tuple(v) if isinstance(v, list) else v for k, v in fields[name].items()}
+                fields[name] = kind(**values)
             return _check_fields(BackboneInfo(**fields))
     except (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError):
         raise ValueError("the file has no valid description of a converted backbone; convert it again") from None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import json
 import os
@@ -99,11 +100,17 @@ def _download(name: str, file: str) -> Path:
         if (size_bytes := hub.get_hf_file_metadata(url).size or 0) <= MAX_FILE_BYTES:
             return Path(hub.hf_hub_download(name, file))
     except Exception as error:  # the client passes on the errors of its HTTP library
-        status = getattr(getattr(error, "response", None), "status_code", None)
-        reason = f"the hub answers {status}; check the name" if status else f"no connection: {type(error).__name__}"
         raise ValueError(
-            f"cannot download it from the Hugging Face hub ({reason}). Without the hub, fetch "
+            f"cannot download it from the Hugging Face hub ({_describe_failure(error)}). Without the hub, fetch "
             f"https://huggingface.co/{name}/resolve/main/{_WEIGHTS_FILE} on another machine, copy it here, and give "
             f"the file's path instead of the name"
         ) from None
     raise ValueError(f"expected a file of at most {MAX_FILE_BYTES >> 20} MiB, got {size_bytes >> 20} MiB")
+
+
+def _describe_failure(error: Exception) -> str:
+    if status := getattr(getattr(error, "response", None), "status_code", None):
+        return f"the hub answers {status}; check the name"
+    if isinstance(error, OSError) and (error.filename or error.errno == errno.ENOSPC):
+        return f"cannot write to its cache: {error.strerror}; set HF_HOME to another folder"
+    return f"no connection: {type(error).__name__}"

@@ -75,29 +75,41 @@ class _ConvertedConv2d(SpikingConv2d):
         """`calibrate` must not change converted weights."""
 
 
-class _ResidualBlock(nn.Module):
-    """A block whose shortcut adds to the current of its last neurons: through a convolution, or a factor by channel."""
+class _IdentityShortcut(nn.Module):
+    """Turns spikes into the current of neurons whose spikes stand for other values: a fixed factor by channel."""
 
-    factor: Tensor | None
+    factors: Tensor
+
+    def __init__(self, factors: Tensor) -> None:
+        super().__init__()
+        self.register_buffer("factors", factors.view(-1, 1, 1), persistent=False)
+
+    def forward(self, x: Tensor) -> Tensor:
+        return widen(x) * self.factors
+
+
+class _ResidualBlock(nn.Module):
+    """A block whose shortcut adds to the current of its last neurons."""
 
     def __init__(self, block: BlockLayout, tensors: Mapping[str, Tensor], max_spikes: int, trainable: bool) -> None:
         super().__init__()
         *inner, last = (_ConvertedConv2d(conv, tensors, max_spikes, trainable) for conv in block.body)
         self.body = Chain({f"conv{n}": conv for n, conv in enumerate(inner, 1)})
-        self.shortcut = block.projection and Current(_ConvertedConv2d(block.projection, tensors, max_spikes, trainable))
+        self.shortcut = (
+            Current(_ConvertedConv2d(block.projection, tensors, max_spikes, trainable))
+            if block.projection
+            else _IdentityShortcut(tensors[f"{block.name}.shortcut"])
+        )
         self.output = last
-        factor = None if block.projection else tensors[f"{block.name}.shortcut"].view(-1, 1, 1)
-        self.register_buffer("factor", factor, persistent=False)
 
     def forward(self, x: Tensor) -> Tensor:
-        inner, skip = self.body(x), self.shortcut(x) if self.shortcut else widen(x) * self.factor
+        inner, skip = self.body(x), self.shortcut(x)
         if self.output.trace is not None:
             count_current(self.output.trace, self.output.name, skip, read=True)
         return self.output.residual(inner, skip)[0]
 
     def follow(self, values: bool) -> bool:
-        if self.shortcut:
-            follow(self.shortcut, values)
+        follow(self.shortcut, values)
         return follow(self.output, follow(self.body, values))
 
 

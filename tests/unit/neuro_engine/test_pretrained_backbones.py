@@ -235,7 +235,9 @@ def test_a_name_is_downloaded_once_and_without_the_hub_the_error_says_what_to_do
     with HTTPServer(("127.0.0.1", 0), Hub) as hub:
         threading.Thread(target=hub.serve_forever, daemon=True).start()
         found, variant, missing = _find_sources(hub.server_port, tmp_path, "lab/plain", "lab/blurred", "lab/none")
+        (unwritable,) = _find_sources(hub.server_port, tmp_path / "net.safetensors", "lab/plain")
         hub.shutdown()
+    assert "cannot write to its cache" in unwritable
     assert found == f"lab/plain {hashlib.sha256(weights).hexdigest()} mit (0.5, 0.5, 0.5)"
     assert "only timm's plain ResNets" in variant
     assert "the hub answers 404; check the name" in missing
