@@ -97,16 +97,16 @@ class FeatureStatistics(nn.Module):
         """(B,) scores of features (B, F): above 1 is unlike the training data. None if no totals were applied."""
         if not self.threshold > 0:
             return None
-        return self._compute_distances(features, self._unpack_whitening()) / self.threshold
+        return self._compute_distances(features) / self.threshold
 
-    def _unpack_whitening(self) -> Tensor:
-        lower = _mask_triangle(0, self.features).to(self.whitening.device)
-        return torch.zeros_like(lower, dtype=torch.float32).masked_scatter_(lower, self.whitening.float())
-
-    def _compute_distances(self, features: Tensor, whitening: Tensor) -> Tensor:
+    def _compute_distances(self, features: Tensor) -> Tensor:
         """Squared Mahalanobis distances."""
-        whitened: Tensor = self(features.float()) @ whitening.T
-        return whitened.square().sum(dim=-1)
+        standardised, whitened = self(features.float()), []
+        for end, part, lower in _divide_triangle(self.features):
+            mask = lower.to(self.whitening.device)
+            rows = torch.zeros_like(mask, dtype=torch.float32).masked_scatter(mask, self.whitening[part].float())
+            whitened.append(standardised[..., :end] @ rows.T)
+        return torch.cat(whitened, dim=-1).square().sum(dim=-1)
 
     # -- on a worker
 
@@ -123,15 +123,14 @@ class FeatureStatistics(nn.Module):
             DataError: if a feature is not finite.
         """
         sums = torch.zeros(self.sum_sizes[step], dtype=torch.int64)
-        whitening = self._unpack_whitening() if step else None
         for features, labels in _join_batches(batches):
             if not features.isfinite().all():
                 raise DataError("the features of an example are not finite")
             levels = (features.double() / self._unit).round().clamp(-_LEVELS, _LEVELS)
-            if whitening is None:
-                self._add_moments(sums, levels, labels)
+            if step:
+                sums += self._count_distances((levels * self._unit).to(self.mean.device))
             else:
-                sums += self._count_distances((levels * self._unit).to(whitening.device), whitening)
+                self._add_moments(sums, levels, labels)
         return sums.numpy()
 
     def _split_moments(self, sums: Tensor) -> tuple[Tensor, Tensor, Tensor]:
@@ -141,21 +140,19 @@ class FeatureStatistics(nn.Module):
 
     def _add_moments(self, sums: Tensor, levels: Tensor, labels: Tensor) -> None:
         products, class_sums, counts = self._split_moments(sums)
-        for first in range(0, self.features, _BLOCK_ROWS):  # the whole square would take 100 MB for ResNet-50
-            end = min(first + _BLOCK_ROWS, self.features)
-            rows = levels[:, first:end].T @ levels[:, :end]
-            products[_count_triangle(first) : _count_triangle(end)] += rows[_mask_triangle(first, end)].long()
+        for end, part, lower in _divide_triangle(self.features):
+            products[part] += (levels[:, end - len(lower) : end].T @ levels[:, :end])[lower].long()
         class_sums.index_add_(0, labels, levels.long())
         counts += labels.bincount(minlength=self.classes)
 
-    def _count_distances(self, features: Tensor, whitening: Tensor) -> Tensor:
+    def _count_distances(self, features: Tensor) -> Tensor:
         """The histogram of the distances that the examples would have if they were not part of the totals.
 
         Their own distances are far too small, unless there are many more examples than features. The formula of
         Sherman and Morrison takes one example out of the mean and the covariance.
         """
         others = max(float(self.examples) - 1, 1.0)
-        own = self._compute_distances(features, whitening).double().cpu()
+        own = self._compute_distances(features).double().cpu()
         left_out = own * (others + 1) / (others - own).clamp_min(1e-9)
         bins = ((left_out / self.features).log2() + _OCTAVES / 2) * _BINS_PER_OCTAVE
         return bins.clamp(0, self.sum_sizes[1] - 1).long().bincount(minlength=self.sum_sizes[1])
@@ -261,6 +258,13 @@ def _count_triangle(rows: int) -> int:
 def _mask_triangle(first: int, end: int) -> Tensor:
     """(end - first, end): where these rows of a square belong to its lower triangle."""
     return torch.arange(end) <= torch.arange(first, end)[:, None]
+
+
+def _divide_triangle(rows: int) -> Iterator[tuple[int, slice, Tensor]]:
+    """Blocks of rows: the end of each, its part of the packed triangle, and its mask. A square can take 100 MB."""
+    for first in range(0, rows, _BLOCK_ROWS):
+        end = min(first + _BLOCK_ROWS, rows)
+        yield end, slice(_count_triangle(first), _count_triangle(end)), _mask_triangle(first, end)
 
 
 def _require_possible(possible: bool) -> None:
