@@ -134,6 +134,7 @@ def spy(monkeypatch):
     def train_and_record(self, arrays, *arguments, **options):
         spoiled = seen.spoils and seen.round == REFUSED_ROUND
         start = {name: a * a.dtype.type(0.99) if spoiled and a.dtype.kind == "f" else a for name, a in arrays.items()}
+        start |= {name: arrays[name] for name in self.task.constant_names(self._group.network)}
         result = train(self, start, *arguments, **options)
         seen.updates[seen.round][seen.worker] = dict(result.arrays), result.metrics[metrics.NUM_EXAMPLES]
         return result

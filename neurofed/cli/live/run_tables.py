@@ -149,6 +149,8 @@ def render_final_table(snapshot: Snapshot) -> RenderableType:
     costs = ("bytes\nup", "bytes\ndown", "energy\nmodelled", "DRAM\nmodelled", "cycles\nmodelled", "wall\ntime")
     for head, foot in zip(("round", one_line(name, 12), "loss", *costs), ("all", *format_cells(final)), strict=True):
         table.add_column(Text(head), Text(foot), justify="right", vertical="bottom", no_wrap=True)
+    if snapshot.sums_round.workers:
+        table.add_row("sums", *format_cells(dict.fromkeys(final) | report["initial"]))
     for row in report["rounds"]:
         table.add_row(str(row["round"]), *format_cells(row))
     return Group(table, Text(final["cost_remark"], "dim")) if final["cost_remark"] else table

@@ -1,11 +1,15 @@
 """The round of sums, with the real apps and a task whose sums are the workers' class counts."""
 
+import re
+
 import numpy as np
 import pytest
 import torch
+from rich.console import Console
 from support_apps import AppGrid
 
 from neurofed import flower, spec
+from neurofed.cli.live.run_tables import render_final_table
 from neurofed.secagg import messages
 from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1.control_pb2 import RunState
@@ -95,6 +99,10 @@ def test_the_aggregator_gets_only_masked_sums_and_constants_travel_in_no_round(s
     assert len(masked) == 5 * (CLASSES + 1)
     assert np.abs(masked).min() > 1 << 32
     assert [kind for kind, model in arrays if "counts" in model] == []
+    console = Console(width=100)
+    with console.capture() as table:
+        console.print(render_final_table(run.snapshot))
+    assert re.search(r"\n +sums .* kB ", table.get()), "the table of rounds has its bytes"
     assert not any(grid.states[node].config_records for node in grid.apps), "no secret is left"
     assert Lineage.read(run.snapshot.spec, saved[0]).privacy_spent(run.snapshot.spec, saved[0]) == {
         "workload/image-classification": None
