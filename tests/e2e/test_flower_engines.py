@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 from support import need
+from support_backbones import write_tiny_resnet
 from support_pictures import pictures
 
 from benchmarks.simulate.flower_engines import APP, start_flower
@@ -83,6 +84,21 @@ def test_a_node_brings_a_folder_of_its_own_and_one_without_ends_no_run(tmp_path:
     assert having["metrics"]["own/examples"] + having["held_out"] == 50
     assert only["updates"] == 1
     assert only["accuracy"] == having["scores"]["accuracy"]
+
+
+@pytest.mark.slow
+def test_a_node_gets_the_backbone_in_messages_that_belong_to_no_round(tmp_path: Path) -> None:
+    brought = f'data-camera="{pictures(tmp_path / "images", "blue green", 10)}"'
+    backbone = write_tiny_resnet(tmp_path / "resnet.safetensors")
+    settings = {"classes": "blue,green", "backbone": str(backbone), "size": "32", "start": "random"}
+    config = 'workload="image-classification" preset="pretrained" workers=1 num-server-rounds=1 data="camera"'
+    with start_flower(tmp_path, 1, PATIENCE_S, node_configs=[brought]) as deployment:
+        deployment.submit(f"{config} settings='{json.dumps(settings)}'")
+        report = deployment.report()
+    assert len(_digests(report)) == 1
+    (file,) = report["frozen_files"]
+    assert (tmp_path / "home-node-0" / "frozen" / file["sha256"]).stat().st_size == file["size_bytes"]
+    assert report["frozen_bytes_down"] > file["size_bytes"]
 
 
 def _watched(address: str) -> list[Event]:

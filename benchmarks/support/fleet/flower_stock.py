@@ -131,7 +131,7 @@ def flower_processes(folder: Path, environment: dict[str, str]) -> Iterator[Call
             started.append(
                 subprocess.Popen(
                     [str(_BIN / program), *arguments],
-                    env={**environment, "FLWR_HOME": str(home)},
+                    env={**environment, "FLWR_HOME": str(home), "NEUROFED_FROZEN_CACHE": str(home)},
                     stdin=subprocess.DEVNULL,
                     stdout=log,
                     stderr=subprocess.STDOUT,
