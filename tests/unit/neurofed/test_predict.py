@@ -124,8 +124,8 @@ def test_a_model_file_has_the_settings_of_every_preset(workload: str, preset: st
 def test_a_model_file_of_a_later_version_is_refused() -> None:
     export("birds", "model")
     weights, facts = state_file.read(Path("model"))
-    state_file.write(Path("model"), weights, facts | {"neurofed_model": 2})
-    with pytest.raises(DataError, match="model files of version 2 are not supported; install a newer NeuroFed"):
+    state_file.write(Path("model"), weights, facts | {"neurofed_model": 3})
+    with pytest.raises(DataError, match="model files of version 3 are not supported; install a newer NeuroFed"):
         neurofed.predict("new", model="model")
 
 
