@@ -59,7 +59,7 @@ class ScaffoldCorrection:
 
     def __init__(self, control: Arrays, local_control: Arrays) -> None:
         self._local_control = {name: _cast_or_zeros(array, local_control.get(name)) for name, array in control.items()}
-        self._correction = {name: torch.from_numpy(control[name] - c_i) for name, c_i in self._local_control.items()}
+        self._correction = {name: torch.as_tensor(control[name] - c_i) for name, c_i in self._local_control.items()}
         self._sums: dict[str, torch.Tensor] = {}
         self._steps = 0
 
@@ -89,7 +89,8 @@ class ScaffoldCorrection:
             if self._steps and name in self._sums:
                 mean = (self._sums[name] / self._steps).clamp_(-MAX_CONTROL, MAX_CONTROL).cpu().numpy()
             change[name] = np.asarray(mean - local_control, local_control.dtype)
-            new_control[name] = local_control + change[name]  # not `mean`: the aggregator adds the rounded change, too
+            # Not `mean`: the aggregator adds the rounded change, too
+            new_control[name] = np.asarray(local_control + change[name])
         return change, new_control
 
 

@@ -95,7 +95,8 @@ def subtract_models(after: Model, before: Model) -> Change:
     """
     change = {}
     for name, array in sort_float_tensors(before).items():
-        change[name] = after[name].astype(np.float32) - array.astype(np.float32)
+        # For a tensor without axes, such as a learned leak, numpy's result is no array
+        change[name] = np.asarray(after[name].astype(np.float32) - array.astype(np.float32))
         if not np.isfinite(change[name]).all():
             raise DataError(f"tensor {name!r} is not finite after training (NaN or infinity): lower the learning rate")
     return change
@@ -105,7 +106,7 @@ def apply_change(model: Model, change: Change) -> dict[str, Array]:
     """A model after a change; the sum is rounded once to the type of each tensor."""
     with np.errstate(over="ignore"):  # the aggregation rule refuses infinite values
         return {
-            name: (array.astype(np.float32) + change[name]).astype(array.dtype) if name in change else array
+            name: np.asarray(array.astype(np.float32) + change[name]).astype(array.dtype) if name in change else array
             for name, array in model.items()
         }
 
