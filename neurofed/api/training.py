@@ -216,7 +216,7 @@ def _train_here(local_run: LocalRun, devices: Sequence[str], progress: Progress)
             _report_progress(changes, fold_log(local_run.folder / "events.jsonl"), False)
         snapshot = simulate_run(local_run, devices, lambda current: _report_progress(changes, current, progress))
         completed = snapshot.state == RunState.RUN_STATE_COMPLETED
-        if progress is True and (advice := advise_best_round(snapshot)):
+        if progress is True and (advice := advise_best_round(snapshot, "with run.load_into(module, 'best')")):
             _print_line(advice)
     if local_run.baselines and completed:
         simulate_baselines(local_run, devices, _choose_echo(progress))

@@ -24,9 +24,9 @@ def summarize_best_round(snapshot: Snapshot) -> dict[str, Any] | None:
     return {"round": best.round, "score": best.score, "value": best.value, "selected_on": "held-out", "text": text}
 
 
-def advise_best_round(snapshot: Snapshot) -> str:
-    """How to use the best model, for the end of a run in the terminal. Empty if it is the model in use."""
+def advise_best_round(snapshot: Snapshot, how: str = "") -> str:
+    """How to use the best model, by default in a command, for the end of a run. Empty if it is the model in use."""
     best = summarize_best_round(snapshot)
     if best is None or best["round"] == snapshot.model_round:
         return ""
-    return one_line(f"{best['text']}. Use it as {snapshot.run_id}@{BEST}")
+    return one_line(f"{best['text']}. Use it {how or f'as {snapshot.run_id}@{BEST}'}")

@@ -167,6 +167,46 @@ def test_a_workload_object_has_the_settings_of_its_function_and_divides_one_data
         neurofed.run("mine")
 
 
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"strategy": "scaffold", "optimizer": "sgd"},
+        {"late_layers": 1, "warm_up": 1, "replay": 8},
+        {"codec": "top-k", "balance_classes": True, "trace": False},
+        {"selection": "uniform", "settings": {"selection.fraction": 0.5}, "chip": ["core20_28nm", "single_core"]},
+    ],
+)
+def test_a_module_with_its_own_forward_method_takes_the_options_of_run(options) -> None:
+    net = Net()
+    net.norm.requires_grad_(False)
+    run = neurofed.federate(net, CLIENTS, TEST, **QUICK, **options)
+    assert score(run.load_into(net).eval()) == run.accuracy
+    assert run.rounds[0]["model_sha256"] != run.rounds[1]["model_sha256"]
+    assert torch.equal(net.norm.weight, torch.ones(16))
+
+
+def test_a_workload_object_trains_on_folders_and_classifies_files(tmp_path) -> None:
+    for worker in range(2):
+        for name, grey in (("dark", 20), ("light", 200)):
+            (folder := tmp_path / f"parts/worker-{worker}/{name}").mkdir(parents=True)
+            for number in range(20):
+                Image.new("L", (2, 4), grey + number).save(folder / f"{number}.png")
+
+    def create_model(classes):
+        return nn.Sequential(nn.Flatten(), nn.Linear(8, classes))
+
+    def read(path):
+        with Image.open(path) as image:
+            return np.asarray(image) / 100 - 1
+
+    blank = [(np.zeros((4, 2)), 0)]
+    workload = neurofed.define_workload(create_model, blank, blank, read=read, lr=0.1, batch_size=8, rounds=2)
+    run = neurofed.run(workload, workers=2, data={"camera": "parts"}, progress=False)
+    files = [f"parts/worker-0/{name}/0.png" for name in ("dark", "light")]
+    assert [prediction.label for prediction in neurofed.predict(files, run=run)] == ["dark", "light"]
+    assert run.load_into(create_model(2))(torch.ones(1, 4, 2)).argmax() == 1
+
+
 def test_any_workload_object_trains() -> None:
     from workloads.image_classification import WORKLOAD
 
