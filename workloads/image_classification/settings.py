@@ -23,7 +23,7 @@ _MAX_STAGES = 4
 _PHOTO_SIDE = 128
 """Rows and columns of an image in the preset `pretrained`."""
 _BACKBONE_SETTINGS = ("spikes", "stages", "train_stages", "start")
-_SETTINGS_WITHOUT_BACKBONE = ("model", "channels", "width", "norm", "local_contrast")
+_SETTINGS_WITHOUT_BACKBONE = ("model", "channels", "width", "norm", "local_contrast", "label_smoothing")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,6 +63,8 @@ class Settings(ClassificationSettings):
     """Whether `augment` also rotates, zooms and blurs images, and changes their light."""
     local_contrast: bool = False
     """Whether brightness and contrast are normalised around each pixel, not once for the image. It removes shadows."""
+    label_smoothing: Annotated[float, Range(0.0, 0.5)] = 0.0
+    """Share of a training label that is spread over all classes. The loss on test images stays the plain one."""
     backbone: str = ""
     """A pretrained ResNet in place of `model`: its name on the Hugging Face hub, or a safetensors file on the
     aggregator. It is converted to spikes and frozen, and a spiking head trains on its features."""
@@ -81,6 +83,10 @@ class Settings(ClassificationSettings):
         for name in (name for name in unused if getattr(self, name) != getattr(Settings, name)):
             advice = "remove it, or use --preset " + ("small" if self.backbone else "pretrained")
             raise ConfigError(f"setting {name!r} has no effect with{'out' * (not self.backbone)} a backbone; {advice}")
+        require(  # a class that a worker lacks has the probability 0 there, and must not be a target
+            not (self.label_smoothing and self.balance_classes),
+            "setting 'balance_classes' does not work with smoothed labels; set workload.label_smoothing=0",
+        )
         if self.backbone:
             self._check_backbone()
 
@@ -156,7 +162,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             per_round=2,
         ),
         "traffic-signs": Settings(
-            rounds=20,
+            rounds=30,
             data="folder",
             partition="group",
             fit="stretch",
@@ -168,7 +174,8 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             batch_size=32,
             lr=4e-3,
             lr_schedule="cosine",
-            weight_decay=0.02,
+            weight_decay=0.05,
+            label_smoothing=0.1,
         ),
     }
 )

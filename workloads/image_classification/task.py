@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -20,6 +21,7 @@ from workloads.own_data import OwnData
 from workloads.prediction import FileInput
 from workloads.samples import Sample
 from workloads.settings import require
+from workloads.task import Loss, RoundContext
 
 if TYPE_CHECKING:
     from workloads.image_classification.pretrained import PretrainedClassification
@@ -66,6 +68,12 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
         options = BuildOptions(width=choose_width(s.model, s.channels, s.width), norm=s.norm, leak=s.leak)
         with blame_setting("size"):
             return build_classifier(s.model, len(self.classes), in_channels=channels, size=s.size, options=options)
+
+    def create_loss(self, model: Classifier, context: RoundContext) -> Loss:
+        """The training loss, with the setting `label_smoothing`."""
+        if smoothing := self.settings.label_smoothing:
+            return partial(torch.nn.functional.cross_entropy, label_smoothing=smoothing)
+        return super().create_loss(model, context)
 
     def calibrate(self, model: Classifier) -> None:
         """Load pretrained weights, and set the gains of all other layers on generated images."""

@@ -12,9 +12,11 @@ import neurofed
 from neuro_engine.layers import SpikingLayer
 from neurofed import spec
 from neurofed.cli import cli
+from neurofed.errors import ConfigError
 from server.web.submission import read_spec
 from workloads.data.distortion import distort, normalize_contrast
 from workloads.image_classification import WORKLOAD
+from workloads.task import RoundContext
 
 PRESET = {"workload": "image-classification", "preset": "traffic-signs"}
 
@@ -80,6 +82,16 @@ def test_the_preset_trains_all_layers_of_a_network_with_binary_spikes_in_fp16():
     assert task.precision == "fp16"
     assert spikes == [[0, 1]] * 4
     assert all(parameter.grad.abs().max() > 0 for parameter in model.parameters())
+
+
+def test_labels_are_smoothed_only_in_training_and_not_with_balanced_classes():
+    task = WORKLOAD.prepare(WORKLOAD.settings("tiny", {"label_smoothing": "0.2"}), 0)
+    logits, targets = torch.tensor([[0.75, 0.25]]).log(), torch.tensor([0])
+    smoothed = task.create_loss(task.build_model(), RoundContext(0))(logits, targets)
+    assert float(smoothed) == pytest.approx(-0.9 * np.log(0.75) - 0.1 * np.log(0.25))
+    assert float(task.loss(logits, targets)) == pytest.approx(-np.log(0.75))
+    with pytest.raises(ConfigError, match=r"set workload\.label_smoothing=0"):
+        WORKLOAD.settings("traffic-signs", {"balance_classes": "true"})
 
 
 def test_runs_of_the_preset_emulate_the_published_board_unless_they_name_a_chip():
