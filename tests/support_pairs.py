@@ -62,7 +62,11 @@ FACTORS = {
         },
     },
     "norm": {"weight": {}, "batch": {"settings": {"norm": "batch"}}},
-    "balance": {"no": {}, "yes": {"settings": {"balance_classes": "true"}}},
+    "balance": {
+        "no": {},
+        "yes": {"settings": {"balance_classes": "true"}},
+        "smoothed labels instead": {"settings": {"label_smoothing": "0.1"}},
+    },
     "precision": {"default": {}, **{name: {"settings": {"precision": name}} for name in ("fp32", "bf16")}},
 }
 """For each option, its values and what they add to a run. The first value is the default."""
