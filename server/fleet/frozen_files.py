@@ -37,7 +37,8 @@ async def send_piece(
     if request.offset < 0 or request.offset > frozen_store.MAX_FILE_BYTES:
         await context.abort(StatusCode.OUT_OF_RANGE, f"the offset {request.offset} is outside the file")
     release = await flow_control.acquire_download()
-    context.add_done_callback(lambda _context: release())  # gRPC keeps the piece in memory until then
+    # gRPC keeps the piece in memory until the call is done
+    context.add_done_callback(lambda _context: release())  # type: ignore[arg-type]
     piece = await asyncio.to_thread(_read_piece, digest, request.offset)
     if piece is None:
         await context.abort(StatusCode.NOT_FOUND, f"the aggregator's frozen file {digest} is missing or damaged")
