@@ -158,14 +158,12 @@ class Trainer:
         load_state(network, {**state_arrays(network), **constants})
         device.place(network)
         with evaluation_mode(network):
-            sums = self.task.compute_sums(network, step, partition, partitions, lambda *work: report(*work, {}))
-        if (sums.dtype, sums.shape) != (
-            np.int64,
-            (sizes[step],),
-        ) or not -_MAX_SUM <= sums.min() <= sums.max() <= _MAX_SUM:
+            sums = self.task.compute_sums(network, step, partition, partitions, lambda n, total: report(n, total, {}))
+        fits = sums.dtype == np.int64 and sums.shape == (sizes[step],)
+        if not fits or not -_MAX_SUM <= sums.min() <= sums.max() <= _MAX_SUM:
             raise DataError(f"expected {sizes[step]} sums of the type int64 and of at most 2^52 from the workload")
         trim_heap()
-        return np.require(sums, requirements="CW")
+        return np.require(sums, requirements=("C", "W"))
 
     def build_initial_shared(self) -> Arrays:
         """The initial model before calibration, without its personal parts."""
