@@ -10,7 +10,8 @@ python -m benchmarks.interoperability --nir-source nir-1.0.4 --json benchmarks/r
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import json
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from statistics import fmean
 from typing import Any
@@ -28,17 +29,31 @@ from benchmarks.interoperability.kind import NetworkKind, compare_outputs
 from benchmarks.interoperability.snntorch_tutorials import TUTORIALS
 from benchmarks.interoperability.spikingjelly_examples import EXAMPLES, MODELS
 from benchmarks.support import common
+from neurofed.revision import commit
+from neurofed.storage.files import write_atomically
 
 _LIMIT = 1e-5
 _PACKAGES = ("nir", "onnxruntime", "snntorch", "spikingjelly")
 Row = dict[str, Any]
+_PARTS: Mapping[str, Callable[[bool], tuple[list[Row], list[Row]]]] = {
+    "onnx": exports.measure_onnx,
+    "nir": exports.measure_nir,
+    "spoken-digits": spoken_digits.measure,
+}
+"""The parts that train models, and take minutes."""
 
 
 def main() -> None:
     """Convert all networks."""
     parser = common.make_parser(__doc__)
     parser.add_argument("--nir-source", type=Path, help="unpacked source archive of nir; its tests are run")
+    parser.add_argument("--update", choices=_PARTS, help="measure only this part again, in the results of --json")
     options = parser.parse_args()
+    if options.update:
+        if options.quick or not (options.json and options.json.is_file()):
+            parser.error("--update needs --json with the results of a full run, and no --quick")
+        _update_results(options.json, *_PARTS[options.update](False))
+        return
     if options.nir_source and not (options.nir_source / "tests/test_ir.py").is_file():
         parser.error(f"{options.nir_source} has no tests/test_ir.py; unpack the source archive of nir there")
     most = 3 if options.quick else None
@@ -71,10 +86,21 @@ def main() -> None:
     same = _share([not row["different_spikes"] for row in recorded])
     musts.append(common.must("share of the NIR paper's recordings that its files give by default", same, ">=", 1.0))
     rows = counted + others + paper + recorded + graphs + layers
-    for measure in (exports.measure, spoken_digits.measure):
+    for measure in _PARTS.values():
         more_rows, more_musts = measure(options.quick)
         rows, musts = rows + more_rows, musts + more_musts
     common.finish("interoperability", options, [0], rows, musts, packages=_PACKAGES)
+
+
+def _update_results(file: Path, rows: Sequence[Row], musts: Sequence[Row]) -> None:
+    """Replace some rows and targets. They get their own commit, because the file names that of the others."""
+    results = json.loads(file.read_text())
+    for table, key, entries in (("rows", "source", rows), ("must", "name", musts)):
+        replaced = {entry[key] for entry in entries}
+        kept = [entry for entry in results[table] if entry.get(key) not in replaced]
+        results[table] = kept + [{**entry, "commit": commit()} for entry in entries]
+        print(*entries, sep="\n")
+    write_atomically(file, (json.dumps(results, indent=1) + "\n").encode())
 
 
 def _rows(source: str, kinds: Sequence[NetworkKind]) -> list[Row]:

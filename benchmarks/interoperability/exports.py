@@ -145,28 +145,36 @@ def _compare(ours: NDArray[Any], theirs: NDArray[Any]) -> Row:
     }
 
 
-def measure(quick: bool) -> tuple[list[Row], list[Row]]:
-    """The rows and the targets."""
-    onnx_rows, nir_rows = [], []
-    nir_cases = [_network_case(name) for name in _NIR_MODELS[: 1 if quick else None]] if PEERS.is_dir() else []
-    for case in list_cases():
-        if quick and case.preset != "tiny" and case not in nir_cases:
-            continue
-        changed = " ".join(f"{name}={value}" for name, value in case.changed.items())
-        row = {"network": f"{case.workload} {case.preset}", "changed": changed}
-        print(f"exporting {row['network']} {changed}", file=sys.stderr)
+def measure_onnx(quick: bool) -> tuple[list[Row], list[Row]]:
+    """The rows and the target."""
+    rows = []
+    for case in [case for case in list_cases() if case.preset == "tiny" or not quick]:
+        row = _announce(case, "ONNX")
         with tempfile.TemporaryDirectory() as work:
             photos = PhotoSet.unpack("trashnet", Path(work)).folder if case.preset == "pretrained" else None
             data = {"data": "folder", "folder": str(photos)} if photos else {}
             model, examples = train_briefly(case, _STEPS, _TEST_INPUTS, **data)
             model = model.make_standalone(model.predictor().reading)
-        onnx_rows.append({"source": "exported as ONNX", **row, **compare_onnx(model, examples)})
-        if case in nir_cases:
-            nir_rows += [{"source": "exported as NIR", **row, **found} for found in compare_nir(model, examples)]
-    agreeing = float(np.mean([row["equal_classes"] >= _MIN_AGREEMENT for row in onnx_rows]))
-    readers = [(row["changed"], row["equal_classes"] == 1) for row in nir_rows]
-    most = max((readers.count((changed, True)) for changed, _ in readers), default=None)
-    return onnx_rows + nir_rows, [
-        common.must("share of shipped classifiers with our class in ONNX Runtime on 99 % of inputs", agreeing, ">=", 1),
-        common.must("other libraries that run one shipped classifier from NIR with equal classes", most, ">=", 2),
-    ]
+        rows.append(row | compare_onnx(model, examples))
+    agreeing = float(np.mean([row["equal_classes"] >= _MIN_AGREEMENT for row in rows]))
+    name = "share of shipped classifiers with our class in ONNX Runtime on 99 % of inputs"
+    return rows, [common.must(name, agreeing, ">=", 1)]
+
+
+def measure_nir(quick: bool) -> tuple[list[Row], list[Row]]:
+    """The rows and the target."""
+    rows, readers = [], []
+    for case in map(_network_case, _NIR_MODELS[: 1 if quick else None] if PEERS.is_dir() else ()):
+        row = _announce(case, "NIR")
+        found = [row | one for one in compare_nir(*train_briefly(case, _STEPS, _TEST_INPUTS))]
+        rows += found
+        readers.append(sum(one["equal_classes"] == 1 for one in found))
+    name = "other libraries that run one shipped classifier from NIR with equal classes"
+    return rows, [common.must(name, max(readers, default=None), ">=", 2)]
+
+
+def _announce(case: Case, file_format: str) -> Row:
+    """Show the progress. Returns the beginning of the case's row."""
+    changed = " ".join(f"{name}={value}" for name, value in case.changed.items())
+    print(f"exporting {case.workload} {case.preset} {changed} as {file_format}", file=sys.stderr)
+    return {"source": f"exported as {file_format}", "network": f"{case.workload} {case.preset}", "changed": changed}

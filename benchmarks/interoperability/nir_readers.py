@@ -19,20 +19,18 @@ from torch import Tensor
 
 
 def run_snntorch(file: str, inputs: Tensor) -> Tensor:
-    """One example at a time, because snnTorch's Flatten takes NIR's axes, which have no batch."""
+    """Flatten gets NIR's axes in snnTorch, so it must be told of the batch."""
     from snntorch.import_nir import import_from_nir
 
-    network, means = import_from_nir(nir.read(file)), []
-    for example in inputs.unbind(1):
-        for module in network.modules():
-            if hasattr(module, "reset_mem"):
-                module.reset_mem()
-        means.append(_average_steps(network, example))
-    return torch.stack(means)
+    network = import_from_nir(nir.read(file))
+    for module in network.modules():
+        if isinstance(module, torch.nn.Flatten):
+            module.start_dim = 1
+    return _average_steps(network, inputs)
 
 
 def run_spikingjelly(file: str, inputs: Tensor) -> Tensor:
-    """The whole batch at once."""
+    """It needs no change."""
     from spikingjelly.activation_based.nir_exchange import import_from_nir
 
     return _average_steps(import_from_nir(file), inputs)

@@ -28,7 +28,7 @@ from workloads.data.dataset import Indices, Splits, file_splits
 from workloads.data.torch_datasets import Pair, is_class, split_example, stack_inputs, stack_targets
 from workloads.dataset_task import DatasetTask, parse_classes
 from workloads.own_data import KINDS, Array, OwnData
-from workloads.prediction import FileInput
+from workloads.prediction import FileInput, TensorInput
 from workloads.settings import require
 from workloads.task import Loss, RoundContext, evaluation_mode
 from workloads.torch_module.definition import ModuleDefinition
@@ -261,9 +261,14 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         if not (self.workload.read and self._classifies):
             return None
         (kind,) = registry.find_layout(self.settings).kinds  # type: ignore[union-attr]
+        shape, description = self._sample[0][0].shape, "examples as the workload's `read` returns them"
+        tensor = TensorInput("inputs", shape, description, encode=self._encode)
         return FileInput(
-            self.classes, KINDS[kind], lambda path: self.adapted.arrange(self._stack([self._read_file(path)]))
+            self.classes, KINDS[kind], lambda path: self._encode(stack_inputs([self._read_file(path)])), tensor=tensor
         )
+
+    def _encode(self, examples: Tensor) -> Tensor:
+        return self.adapted.arrange(repeat_steps(examples, self.settings.steps))
 
 
 def repeat_steps(examples: Tensor, steps: int) -> Tensor:

@@ -14,16 +14,22 @@ from PIL import Image
 from support import need
 from support_backbones import write_tiny_resnet
 from support_predict import stored_run
+from torch.utils.data import TensorDataset
 
+import neurofed
 from benchmarks.interoperability import exports
+from neuro_engine.layers import Readout, SpikingLinear
+from neuro_engine.network import SpikingNetwork
 from neuro_engine.nir_io import from_nir
 from neurofed.api import trained_model
 from neurofed.api.predicting import open_predictor
 from neurofed.cli import cli
 from neurofed.errors import ConfigError, DataError
 from neurofed.v1.control_pb2 import RunSpec
+from workloads import registry
 from workloads.image_classification.task import ImageClassification
-from workloads.video_classification.task import VideoClassification
+from workloads.parameters import state_arrays
+from workloads.prediction.model_file import TrainedModel
 
 IMAGES, RUNS = "image-classification", Path("runs")
 MOTION = {"streams": "motion", "model": "nmnist_conv", "width": "0.03"}
@@ -83,10 +89,24 @@ def test_a_pretrained_model_has_its_backbone_and_the_unknown_score_in_onnx_but_n
         trained_model.write(model, Path("m.nir"))
 
 
-def test_a_task_that_reads_no_files_is_exported_with_the_input_of_its_network(monkeypatch) -> None:
-    monkeypatch.setattr(VideoClassification, "file_input", lambda self: None)
-    export("m.onnx", "video-classification")
-    assert onnxruntime.InferenceSession("m.onnx").get_inputs()[0].shape == ["N", 4, 1, 16, 16]
+@pytest.mark.parametrize("read", [None, np.load])
+def test_a_workload_of_a_module_is_exported(read) -> None:
+    torch.manual_seed(0)
+    module = SpikingNetwork({"hidden": SpikingLinear(6, 8), "out": Readout(8, 3)})
+    data = TensorDataset(2 * torch.randn(9, 6), torch.arange(9) % 3)
+    workload = neurofed.define_workload(module, data, data, read=read, steps=4, name="mine")
+    ((preset, settings),) = workload.presets.items()
+    network, x = workload.prepare(settings, 0).build_model(), data.tensors[0]
+    with registry.provide(workload):
+        model = TrainedModel("mine", settings, preset, 0, "", state_arrays(network), "r", 1)
+        for file in ("m.onnx", "m.nir"):
+            trained_model.write(model, Path(file))
+    steps = x.expand(4, 9, 6)
+    (found,) = onnxruntime.InferenceSession("m.onnx").run(
+        None, {"inputs": (x if read else steps.movedim(0, 1)).numpy()}
+    )
+    torch.testing.assert_close(torch.tensor(found), module(steps).softmax(1))
+    torch.testing.assert_close(from_nir(nir.read("m.nir"))(steps), module(steps))
 
 
 @pytest.mark.parametrize(
