@@ -48,18 +48,18 @@ class FlowerPeer:
     reader: SquareReader
 
     def tune_lr(self, rounds: int) -> float:
-        """The learning rate with a lower loss on the held-out training images than its neighbours, for seed 0."""
+        """The learning rate that is more accurate on the held-out training images than its neighbours, for seed 0."""
 
-        def measure_loss(index: int) -> float:
+        def measure_error(index: int) -> float:
             lr = _LRS[index]
             for number in range(1, rounds + 1):
                 self._train_once(lr, 0, number)
             key = {"variant": "Flower, tuning", "lr": lr, "rounds": rounds}
             work = partial(self._score, self._name_file(lr, 0, rounds), self.photos.list_training(held_out=True))
-            return float(self.ledger.once(key, work, needed=True)["loss"])
+            return 1 - float(self.ledger.once(key, work, needed=True)["accuracy"])
 
         best = _FIRST_LR
-        while (better := min(range(max(0, best - 1), min(len(_LRS), best + 2)), key=measure_loss)) != best:
+        while (better := min(range(max(0, best - 1), min(len(_LRS), best + 2)), key=measure_error)) != best:
             best = better
         return _LRS[best]
 
