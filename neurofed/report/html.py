@@ -166,7 +166,7 @@ def render_curves(report: JsonObject) -> str:
         chart = line_chart(losses, "loss by round", units.number, tables.get_axis_formatter(metrics.LOSS))
         figures.append(render_figure("Loss by round", "measured", chart + legend([line.name for line in losses])))
     about = f"The global model on {_name_test_data(by_workers)} after each round"
-    about += ": the mean over the workers." if by_workers else "; round 0 is the untrained model."
+    about += ": the mean over the workers." if by_workers else "; round 0 is the initial model."
     if any(score_range(row["metrics"], headline) for row in tested):
         about += f" The band shows the range of the workers' {headline} on their held-out examples."
     if best := report.get("best"):

@@ -45,8 +45,9 @@ function gain(done, name) {
   return `${now >= before ? "▲" : "▼"} ${name === "accuracy" ? `${(100 * size).toFixed(1)} points` : quality(name)(size)}`;
 }
 
-/** Energy for each point of accuracy gained. */
+/** Energy for each point of accuracy gained. With a backbone, most of the energy is spent before the initial model. */
 function perPoint({ headline, initial, figures }) {
+  if (figures.backbone_j) return `backbone ${joules(figures.backbone_j)}`;
   const points = headline === "accuracy" ? 100 * (figures.accuracy - initial.accuracy) : 0;
   return figures.energy_j !== null && initial.accuracy !== null && points > 0 ? `${joules(figures.energy_j / points)} per point` : "";
 }
