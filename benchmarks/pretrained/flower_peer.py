@@ -148,7 +148,7 @@ def _train_head(model: nn.Sequential, pixels: Tensor, labels: Tensor, lr: float,
 
 def _train_epoch(model: nn.Sequential, pixels: Tensor, labels: Tensor, lr: float, rng: torch.Generator) -> _Tensors:
     *body, weight, bias = model.parameters()
-    groups = [{"params": body}, {"params": [weight, bias], "lr": lr * _HEAD_LR_FACTOR}]
+    groups: list[Row] = [{"params": body}, {"params": [weight, bias], "lr": lr * _HEAD_LR_FACTOR}]
     optimizer = torch.optim.AdamW(groups, lr, fused=True)
     for batch in _draw_batches(len(labels), rng):
         mirrored = torch.rand(len(batch), 1, 1, 1, generator=rng) < 0.5

@@ -21,7 +21,8 @@ _MEAN, _STD = torch.tensor([[0.485, 0.456, 0.406], [0.229, 0.224, 0.225]]).view(
 
 def scale_pixels(pixels: Tensor) -> Tensor:
     """Bytes (B, 3, H, W) as the input of a network that was trained on ImageNet."""
-    return ((pixels / 255 - _MEAN) / _STD).contiguous(memory_format=torch.channels_last)
+    scaled: Tensor = (pixels / 255 - _MEAN) / _STD
+    return scaled.contiguous(memory_format=torch.channels_last)
 
 
 def score_ridge(train: Tensor, train_labels: Tensor, test: Tensor, test_labels: Tensor) -> float:
