@@ -2,7 +2,7 @@
 
 Five workers train on nine tenths of 1000 images, and hold out the rest. Accuracy is that of the last model on 400 test
 images. The preset's own rows use real processes and cold caches; its variants are simulated and share the features.
-This takes about an hour of CPU time. `--keep FILE` keeps the rows in FILE, and the caches and the peer's models (1 GB) in a
+This takes about one CPU hour. `--keep FILE` keeps the rows in FILE, and the caches and the peer's models (1 GB) in a
 folder beside it. Start only one process. With --quick, the images are digits and the backbone is tiny and random.
 `python -m benchmarks.pretrained.figure` draws the results.
 """
