@@ -86,6 +86,33 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.energy,
         ),
     ),
+    "pretrained": (
+        Table(
+            "Accuracy on 400 test images: mean of the seeds (95 % interval)",
+            "measured",
+            ("mean_of",),
+            {"accuracy": ""},
+            "set",
+            spread=("low", "high"),
+            show=units.percent,
+        ),
+        Table("CPU time of a run, s", "measured", ("mean_of",), {"run_cpu_s": ""}, "set", show=_whole),
+        Table("Bytes of a run, with the backbone", "measured", ("mean_of",), {"bytes": ""}, "set", show=units.data),
+        Table(
+            "Accuracy on trashnet; backbones have a central ridge head",
+            "measured",
+            ("network", "stages"),
+            {"accuracy": "accuracy"},
+            show=units.percent,
+        ),
+        Table(
+            "Energy for an image, in batches of ten",
+            "modelled",
+            ("network", "stages"),
+            {"image_j_modelled": "energy"},
+            show=units.energy,
+        ),
+    ),
     "attention": (
         Table("CPU time of a training step, ms", "measured", ("contestant",), {"cpu_ms": ""}, "channels", show=_whole),
     ),
@@ -369,6 +396,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
 
 HIGHLIGHTS: Final[Mapping[str, str]] = {
     "accuracy, mean of seeds": "accuracy of `make run`, mean of three seeds",
+    "trashnet, accuracy": "accuracy of the preset `pretrained` on six kinds of waste, from 1000 photos",
     "SIGKILLs of the aggregator: run ended with the very weights": (
         "kills of the aggregator after which the run ended with the same weights"
     ),
