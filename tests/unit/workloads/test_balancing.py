@@ -24,8 +24,9 @@ def gradient(labels, logits, targets):
     return logits.grad
 
 
-def start(workload, **settings):
-    run = run_spec(workload, preset="tiny", settings={f"workload.{key}": value for key, value in settings.items()})
+def start(workload, seed=0, **settings):
+    overrides = {f"workload.{key}": value for key, value in settings.items()}
+    run = run_spec(workload, preset="tiny", seed=seed, settings=overrides)
     trainer = Trainer(spec.to_run_config(run), spec.DEFAULT_CHIP)
     model = trainer.task.build_model()
     trainer.task.calibrate(model)
@@ -79,8 +80,11 @@ def learn_with_replay(**settings):
     return np.mean(recalls[3:], 0)
 
 
-def test_rare_classes_are_learnt_also_from_the_replay_memory():
-    plain, balanced = learn_with_replay(), learn_with_replay(**BALANCED)
+def test_rare_classes_are_learnt_also_from_the_replay_memory(monkeypatch):
+    monkeypatch.setenv("NEUROFED_CROSSOVER", "2")  # measured crossovers change the rounding, and so the recalls
+    plain, balanced = (
+        np.mean([learn_with_replay(seed=seed, **settings) for seed in range(3)], 0) for settings in ({}, BALANCED)
+    )
     assert balanced[0] > 0.9
     assert balanced[1] > plain[1] + 0.1
     assert balanced[2] > plain[2] + 0.1
