@@ -15,7 +15,7 @@ PROJECT_LABEL, SERVICE_LABEL, NUMBER_LABEL = (
     f"com.docker.compose.{key}" for key in ("project", "service", "container-number")
 )
 ONE_OFF_LABEL = "com.docker.compose.oneoff"
-VOLUMES = ("pki", "aggregator-tls", "worker-tls", "operator-tls", "monitoring-tls", "runs", "worker-state")
+VOLUMES = ("pki", "aggregator-tls", "worker-tls", "operator-tls", "monitoring-tls", "runs", "cache", "worker-state")
 DATA_MOUNT, DATA_NAME_VARIABLE = "/data", "NEUROFED_DATA_NAME"
 """Folder of private data in a worker's container, and the environment variable with its name."""
 AGGREGATOR_COMMANDS = ("submit", "runs", "monitor", "workers", "stop", "pause", "resume")
@@ -97,7 +97,8 @@ class ClusterLayout:
             "mem_limit": self.server_memory,
             "nano_cpus": 2_000_000_000,
             "environment": {"NEUROFED_SERVER_HTTP": "0.0.0.0:8080", "NEUROFED_HTTP_TOKEN_FILE": "/tls/http/tokens"},
-            "volumes": self._mounts({"runs": "/runs"}) | self._mounts({"aggregator-tls": "/tls"}, "ro"),
+            "volumes": self._mounts({"runs": "/runs", "cache": "/cache"})
+            | self._mounts({"aggregator-tls": "/tls"}, "ro"),
         }
 
     def worker(self, worker_number: int) -> dict[str, Any]:
