@@ -288,7 +288,10 @@ def assert_options_took_effect(row, run, done, models, task, network):
     dense_bytes = sum(array.nbytes for array in done.first.values()) * (2 if run.strategy == "scaffold" else 1)
     for reply in trainings:
         is_frozen = bool(frozen) and reply.round > run.warm_up
-        assert (reply.size < dense_bytes) == (run.codec != "dense" or is_frozen)
+        if is_frozen and run.codec == "dense":  # metrics and masks can outweigh the frozen tensors
+            assert reply.size < max(other.size for other in trainings if other.round <= run.warm_up)
+        else:
+            assert (reply.size < dense_bytes) == (run.codec != "dense")
         assert frozen.isdisjoint(reply.tensors) or not is_frozen
         assert (EARLY_LAYERS in reply.config) == is_frozen
     views = {view.round: view for view in done.snapshot.rounds}
@@ -354,7 +357,9 @@ def assert_control_is_the_mean(run, done, folder):
         for path in folder.glob(f"state/{worker}/pairs/control-*/round-{number:06}.safetensors")
     ]
     assert controls or last.model_round == 0
-    for name in last.memory if controls else ():
+    names = [name for name in last.memory if not name.startswith("sent/")]  # the others are the codec's
+    assert names or not controls
+    for name in names if controls else ():
         mean = np.sum([control[name] for control in controls], 0) / run.workers
         np.testing.assert_allclose(last.memory[name], mean, atol=1e-5)
 
