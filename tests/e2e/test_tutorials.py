@@ -130,6 +130,7 @@ def test_first_run(reader: Reader) -> None:
 
 
 def test_your_own_workload(reader: Reader) -> None:
+    del reader.environment["NEUROFED_RUN_PRESET"]  # a new project has only its default preset
     said = reader.follow(page("your-own-workload.md", {"pip install -e .": "pip install ."}))
     assert "bird-songs: " in said
     assert "report: " in said
