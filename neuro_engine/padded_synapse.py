@@ -15,7 +15,7 @@ Margins = tuple[int, int, int, int]
 
 
 def conv_synapse(stride: int, margins: Margins, groups: int = 1, dilation: int = 1) -> ConvSynapse:
-    """The synapse for a padding. The event-driven kernels serve it if all borders have the same."""
+    """The synapse for a padding."""
     if len(set(margins)) == 1:
         return ConvSynapse(stride, margins[0], groups, dilation)
     return PaddedConvSynapse(stride, 0, groups, dilation, margins)
@@ -43,11 +43,6 @@ class PaddedConvSynapse(ConvSynapse):
     """A `ConvSynapse` with `margins` instead of `padding`, which must be 0. See `Synapse` for the methods."""
 
     margins: Margins = (0, 0, 0, 0)
-
-    @property
-    def plain(self) -> bool:
-        """See `Synapse`."""
-        return False
 
     def current(self, x: Tensor, weight: Tensor, bias: Tensor | None) -> Tensor:
         """See `Synapse`."""

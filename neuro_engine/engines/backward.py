@@ -17,10 +17,11 @@ from torch import Tensor
 
 from neuro_engine.engines import dispatch
 from neuro_engine.engines.counting import backward_counts
-from neuro_engine.engines.forward import LayerSpec, runs_native
+from neuro_engine.engines.forward import LayerSpec, integrates_native, runs_native
 from neuro_engine.engines.operand import Operand, is_constant
 from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.engines.storage import to_storage
+from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.kernels.native import Steps
 from neuro_engine.neuron import fire_backward, integrate_backward
@@ -96,7 +97,9 @@ def neuron_backward(
             grad_output.flatten(0, 1), membrane.flatten(0, 1), steps, spec.neuron, spec.surrogate, constant=constant
         )
         return CurrentGradient(folded, folded.shape[0] // batch, counts, sums[0].to(torch.float32)), None
-    if spec.surrogate is None:
+    if spec.surrogate is None and integrates_native(grad_output, spec, leak):
+        grad_current, grad_leak = native.integrate(grad_output, spec.neuron, backward=True), None
+    elif spec.surrogate is None:
         grad_current, grad_leak = integrate_backward(grad_output, membrane, spec.neuron, leak)
     else:
         grad_current, grad_leak = fire_backward(grad_output, membrane, spec.neuron, spec.surrogate, leak)
@@ -146,8 +149,7 @@ def synapse_backward(
     if grad.repeats:  # one step has the error of all
         folded, shape = folded[: operand.shape[1]], operand.shape[1:]
     error = dispatch.input_gradient(folded, grad.density(), weight, shape, spec.synapse, spec.precision)
-    unfolded: Tensor = error.unflatten(0, (1 if grad.repeats else operand.steps, -1))
-    return unfolded.expand(operand.steps, *unfolded.shape[1:])
+    return error.expand(operand.shape) if grad.repeats else error.view(operand.shape)
 
 
 def count_synapse_backward(

@@ -12,6 +12,7 @@ from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.kernels.native import Steps
+from neuro_engine.padded_synapse import PaddedConvSynapse
 from neuro_engine.synapse import Synapse
 
 StepCounts = Steps | Tensor
@@ -76,8 +77,9 @@ def pair_counts(
 
 
 def _counting_kernels(synapse: Synapse, counts: Tensor) -> ModuleType | None:
-    """The kernels that count this synapse's operations."""
-    return kernels_of(counts) if synapse.plain else None
+    """The kernels that count this synapse's operations. Those for GPUs need the same padding at all borders."""
+    kernels = kernels_of(counts) if synapse.plain else None
+    return None if kernels is not native and isinstance(synapse, PaddedConvSynapse) else kernels
 
 
 def _sum_by_step(samples: Tensor, steps: int) -> StepCounts:

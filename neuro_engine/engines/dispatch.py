@@ -24,7 +24,7 @@ def _events_are_faster(
     double = any(x is not None and x.dtype == torch.float64 for x in (weight, values))
     if not synapse.plain or double or kernels_of(weight) is not native:
         return False
-    return density < crossover.crossover(kernel, geometry.c, geometry.oc)
+    return density < crossover.find_limit(kernel, geometry, values=values is not None)
 
 
 def _dense_dtype(x: Tensor, synapse: Synapse, precision: Precision) -> torch.dtype:
@@ -47,12 +47,13 @@ def current(
     synapse: Synapse,
     precision: Precision,
     dtype: torch.dtype = torch.float32,
+    rows: Tensor | None = None,
 ) -> Tensor:
-    """FP's synaptic current (N, O, ...) in `dtype` (float64 for float64 weights)."""
+    """FP's synaptic current (N, O, ...) in `dtype` (float64 for float64 weights). `rows` are prepared weights."""
     if follows_events(operand, weight, synapse):
         shape, geometry, *_ = plan_synapse(synapse, operand.folded_shape, weight.shape)
         transposed = isinstance(synapse, ConvTransposeSynapse)
-        return native.gather(operand.events, weight, bias, geometry, shape, dtype, transposed=transposed)
+        return native.gather(operand.events, weight, bias, geometry, shape, dtype, transposed=transposed, rows=rows)
     if weight.dtype == torch.float64:
         return synapse.current(operand.dense(torch.float64), weight, bias)
     dense = _dense_dtype(weight, synapse, precision)

@@ -73,7 +73,12 @@ class LayerSpec:
 
 
 def synapse_forward(
-    x: Tensor, weight: Tensor, bias: Tensor | None, spec: LayerSpec, dtype: torch.dtype = torch.float32
+    x: Tensor,
+    weight: Tensor,
+    bias: Tensor | None,
+    spec: LayerSpec,
+    dtype: torch.dtype = torch.float32,
+    rows: Tensor | None = None,
 ) -> tuple[Tensor, Operand]:
     """The synapse's part of FP.
 
@@ -83,16 +88,22 @@ def synapse_forward(
         bias: a current that is added at each step, one value per output channel.
         spec: the layer.
         dtype: type of the current; float64 weights give float64.
+        rows: the weights as the event-driven kernels read them, if they are prepared.
 
     Returns:
         The synaptic current (T, B, ...), and the input as BP and WG need it.
     """
     operand = read_operand(x, spec.precision)
-    folded = dispatch.current(operand, weight, bias, spec.synapse, spec.precision, dtype)
+    folded = dispatch.current(operand, weight, bias, spec.synapse, spec.precision, dtype, rows)
     if spec.trace is not None:
         count_synapse(operand, weight, spec)
-    current: Tensor = folded.unflatten(0, (operand.steps, operand.shape[1]))
-    return current.expand(operand.shape[0], *current.shape[1:]), operand
+    return unfold_current(folded, operand), operand
+
+
+def unfold_current(folded: Tensor, operand: Operand) -> Tensor:
+    """The current (T, B, ...) of all time steps, from that of a stored input (N, ...)."""
+    current = folded.view(operand.steps, operand.shape[1], *folded.shape[1:])
+    return current.expand(operand.shape[0], *current.shape[1:]) if operand.constant else current
 
 
 def neuron_forward(
@@ -111,7 +122,8 @@ def neuron_forward(
         a readout is not rounded, because it leaves the chip.
     """
     if spec.surrogate is None:
-        output = integrate(current, spec.neuron, leak)
+        is_native = integrates_native(current, spec, leak)
+        output = native.integrate(current, spec.neuron) if is_native else integrate(current, spec.neuron, leak)
         if spec.trace is not None:
             elements = output.numel()
             writes = {TensorClass.MEMBRANE: TensorCount.values(elements, elements)}
@@ -134,6 +146,12 @@ def runs_native(x: Tensor, spec: LayerSpec) -> bool:
         and x.dtype != torch.float64
         and x.dim() in (3, 5)
     )
+
+
+def integrates_native(x: Tensor, spec: LayerSpec, leak: Tensor | None) -> bool:
+    """True if a kernel can run the neurons of a readout, for tensors like `x`."""
+    plain = leak is None and not spec.neuron.synapse_leak and not spec.neuron.decay_input
+    return plain and x.dtype == torch.float32 and x.dim() == 3 and kernels_of(x) is native
 
 
 def adds_bias(x: Tensor, weight: Tensor, spec: LayerSpec) -> bool:

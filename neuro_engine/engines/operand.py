@@ -109,12 +109,6 @@ def is_constant(x: Tensor) -> bool:
     return x.shape[0] > 1 and x.stride(0) == 0
 
 
-def fold_input(x: Tensor, precision: Precision) -> Tensor:
-    """An input (T, B, ...) as it is stored, with time as part of the batch. float64 is not changed."""
-    folded = x.detach().flatten(0, 1)
-    return folded if folded.dtype == torch.float64 else folded.to(precision.storage)
-
-
 def read_operand(x: Tensor, precision: Precision) -> Operand:
     """Prepare a layer's input for the engines.
 
@@ -126,7 +120,9 @@ def read_operand(x: Tensor, precision: Precision) -> Operand:
         The operand.
     """
     constant = is_constant(x) and not x.requires_grad
-    folded = fold_input(x[:1] if constant else x, precision)
+    folded = (x[:1] if constant else x).detach().flatten(0, 1)
+    if folded.dtype not in (torch.float64, precision.storage):
+        folded = folded.to(precision.storage)
     kernels = kernels_of(folded)
     if folded.dtype == torch.float64 or folded.dim() not in (2, 4) or kernels is None:
         total = int(torch.count_nonzero(folded)) if folded.is_cpu else folded.numel()

@@ -8,6 +8,7 @@ from typing import NamedTuple
 import torch
 
 from neuro_engine.kernels.native import Geometry
+from neuro_engine.padded_synapse import PaddedConvSynapse
 from neuro_engine.synapse import ConvSynapse, ConvTransposeSynapse, FanOut, LinearSynapse, Synapse
 
 
@@ -36,7 +37,7 @@ def plan_synapse(synapse: Synapse, input_shape: torch.Size, weight_shape: torch.
     return SynapsePlan(
         output_shape,
         g,
-        Geometry(g.n, g.oh, g.ow, g.oc, g.h, g.w, g.c, g.kh, g.kw, g.stride, g.padding, 1 - g.transposed),
+        Geometry(g.n, g.oh, g.ow, g.oc, g.h, g.w, g.c, g.kh, g.kw, g.stride, g.padding, 1 - g.transposed, g.more_above),
         synapse.dense_ops(input_shape, weight_shape),
         synapse.forward_partners(input_shape, weight_shape),
         synapse.backward_partners(input_shape, weight_shape),
@@ -50,4 +51,5 @@ def _geometry(synapse: Synapse, x_shape: torch.Size, y_shape: torch.Size, kernel
     n, c, h, w = x_shape
     _, o, oh, ow = y_shape
     transposed = isinstance(synapse, ConvTransposeSynapse)
-    return Geometry(n, h, w, c, oh, ow, o, kernel[0], kernel[1], synapse.stride, synapse.padding, transposed)
+    left, _, above, _ = synapse.margins if isinstance(synapse, PaddedConvSynapse) else (synapse.padding,) * 4
+    return Geometry(n, h, w, c, oh, ow, o, kernel[0], kernel[1], synapse.stride, left, transposed, above - left)

@@ -15,6 +15,8 @@ from neuro_engine.engines import whole_layer
 from neuro_engine.engines.forward import LayerSpec, neuron_forward, synapse_forward
 from neuro_engine.engines.function import run_neuron, run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.engines.operand import is_constant
+from neuro_engine.engines.prepared import PreparedWeights
 from neuro_engine.engines.storage import round_weights
 
 _Gradients = tuple[Tensor | None, Tensor | None, Tensor | None, Tensor | None, None]
@@ -45,7 +47,7 @@ class _ResidualLayer(torch.autograd.Function):
         operand, wanted = ctx.operand.with_tensors(tuple(saved)), ctx.needs_input_grad
         grad_x, grad_weight, result = whole_layer.run_backward(
             torch.zeros_like(membrane) if grad_spikes is None else grad_spikes,
-            membrane, weight, operand, ctx.spec, wanted[:2], grad_current,
+            membrane, weight, operand, ctx.spec, (*wanted[:2], False), grad_current,
             total=wanted[3] or grad_current is not None,
         )  # fmt: skip
         order, grad_bias, grad_skip = _memory_order(grad_current), None, None
@@ -53,7 +55,7 @@ class _ResidualLayer(torch.autograd.Function):
             grad_bias = ctx.spec.synapse.bias_gradient(result.gradient.to(torch.float32, memory_format=order))
         if wanted[3]:
             assert result.total is not None
-            grad_skip = result.total.to(torch.float32, memory_format=order).unflatten(0, membrane.shape[:2])
+            grad_skip = result.total.flatten(0, 1).to(torch.float32, memory_format=order).view(membrane.shape)
         return grad_x, grad_weight, grad_bias, grad_skip, None
 
 
@@ -64,7 +66,7 @@ def _memory_order(grad: Tensor | None) -> torch.memory_format:
 
 
 def run_residual(
-    x: Tensor, weight: Tensor, bias: Tensor | None, skip: Tensor | None, spec: LayerSpec
+    x: Tensor, weight: Tensor | PreparedWeights, bias: Tensor | None, skip: Tensor | None, spec: LayerSpec
 ) -> tuple[Tensor, Tensor]:
     """Run a spiking layer on the engines, differentiably. It equals `run_synapse`, an addition and `run_neuron`.
 
@@ -78,8 +80,8 @@ def run_residual(
     Returns:
         The spikes, and the current of the neurons (T, B, ...).
     """
-    single = all(t is None or t.dtype == torch.float32 for t in (weight, bias, skip))
-    if single and whole_layer.accepts(x, spec):
+    single = isinstance(weight, Tensor) and all(t is None or t.dtype == torch.float32 for t in (weight, bias, skip))
+    if single and whole_layer.accepts(x, spec) and not is_constant(x):
         outputs: tuple[Tensor, Tensor] = _ResidualLayer.apply(x, weight, bias, skip, spec)  # type: ignore[no-untyped-call]
         return outputs
     current = run_synapse(x, weight, bias, spec)

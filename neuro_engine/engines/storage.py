@@ -48,11 +48,11 @@ def round_weights(weight: Tensor, precision: Precision, deferred: DeferredReads 
         ValueError: if a weight is not finite or too large for the format. Without this error, neurons would silently
             stop firing.
     """
-    weight = weight.detach()
     to_half = weight.dtype == torch.float32 and precision.storage == torch.float16 and not precision.stochastic
     if to_half and kernels_of(weight) is native:
         rounded, finite = native.to_half(weight)
     else:
+        weight = weight.detach()
         rounded = weight if weight.dtype == torch.float64 else to_storage(weight, precision)
         check = torch.isfinite(rounded.sum(dtype=torch.promote_types(rounded.dtype, torch.float32)))
         if deferred is not None and not check.is_cpu:

@@ -12,13 +12,19 @@ from torch import Tensor
 
 from neuro_engine.engines import dispatch
 from neuro_engine.engines.backward import count_membrane, count_synapse_backward
-from neuro_engine.engines.forward import LayerSpec, count_neuron, count_synapse, neuron_forward, runs_native
-from neuro_engine.engines.operand import Operand, fold_input, is_constant
+from neuro_engine.engines.forward import (
+    LayerSpec,
+    count_neuron,
+    count_synapse,
+    neuron_forward,
+    unfold_current,
+)
+from neuro_engine.engines.operand import Operand, is_constant
 from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.engines.weight_gradient import count_weights
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
-from neuro_engine.kernels.crossover import GATHER, SCATTER, VALUED, crossover
+from neuro_engine.kernels.crossover import GATHER, SCATTER, VALUED, find_limit, read_setting
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import Precision
 from neuro_engine.surrogate import Surrogate
@@ -38,13 +44,17 @@ def accepts(x: Tensor, spec: LayerSpec) -> bool:
     return (
         spec.synapse.plain
         and not spec.precision.stochastic
+        and native.supports(spec.neuron, spec.surrogate)
         and kernels_of(x) is native
-        and runs_native(x, spec)
-        and not is_constant(x)
+        and x.dtype != torch.float64
+        and x.dim() in (3, 5)
+        and not (x.requires_grad and is_constant(x))
     )
 
 
-def run_forward(x: Tensor, weight: Tensor, bias: Tensor | None, spec: LayerSpec) -> tuple[Tensor, Tensor, Operand]:
+def run_forward(
+    x: Tensor, weight: Tensor, bias: Tensor | None, spec: LayerSpec, rows: Tensor | None = None
+) -> tuple[Tensor, Tensor, Operand]:
     """All of FP. Check `can_run` first.
 
     Args:
@@ -52,28 +62,28 @@ def run_forward(x: Tensor, weight: Tensor, bias: Tensor | None, spec: LayerSpec)
         weight: the weights, as they are stored.
         bias: a current that is added at each step, one value per output channel.
         spec: the layer.
+        rows: the weights as the kernels read them, if they are prepared.
 
     Returns:
         Spikes and membrane (T, B, ...), and the input as BP and WG need it.
     """
-    folded = fold_input(x, spec.precision)
-    layer = _native_layer(spec, folded.shape, weight.shape, x.shape[0])
-    g = layer.geometry
-    limits = crossover(GATHER, g.c, g.oc), crossover(VALUED, g.c, g.oc)
-    result = layer.forward(folded, weight, bias, limits)
-    total = sum(result.events)
-    if result.values:
-        operand = Operand(x.shape, folded.shape, total, False, None, folded, result.input.counts)
+    shape, constant, storage = x.shape, is_constant(x), spec.precision.storage
+    layer = _find_layer(spec, shape, weight.shape, constant)
+    x = x[:1] if constant else x
+    result = layer.forward(x if x.dtype == storage else x.to(storage), weight, bias, rows)
+    whole = shape, layer.input_shape, sum(result.events), constant
+    if result.values is None:
+        operand = Operand(*whole, result.input)
     else:
-        operand = Operand(x.shape, folded.shape, total, False, result.input)
+        operand = Operand(*whole, None, result.values, result.input.counts)
     if spec.trace is not None:
         count_synapse(operand, weight, spec, (result.events, result.ops))
     if result.spikes is None or result.membrane is None:
         current = dispatch.current(operand, weight, bias, spec.synapse, spec.precision)
-        return *neuron_forward(current.unflatten(0, x.shape[:2]), spec), operand
+        return *neuron_forward(unfold_current(current, operand), spec), operand
     if spec.trace is not None:
         count_neuron(result.spikes.numel(), result.fired, spec)
-    return result.spikes.unflatten(0, x.shape[:2]), result.membrane.unflatten(0, x.shape[:2]), operand
+    return result.spikes, result.membrane, operand
 
 
 def run_backward(
@@ -82,7 +92,7 @@ def run_backward(
     weight: Tensor,
     operand: Operand,
     spec: LayerSpec,
-    wanted: tuple[bool, bool],
+    wanted: tuple[bool, bool, bool],
     more: Tensor | None = None,
     *,
     total: bool = False,
@@ -95,51 +105,39 @@ def run_backward(
         weight: the weights, as they are stored.
         operand: the layer's input.
         spec: the layer.
-        wanted: whether the gradients of the input and of the weights are needed.
+        wanted: whether the gradients of the input, of the weights and of the bias are needed.
         more: added to the gradient of the current (T, B, ...), float32. It needs `total`.
         total: whether the gradient of the current is also needed in float32.
     """
-    propagate, learn = wanted
+    propagate, learn, _ = wanted
     synapse, precision = spec.synapse, spec.precision
-    layer = _native_layer(spec, operand.folded_shape, weight.shape, operand.steps)
-    g = layer.geometry
+    layer = _find_layer(spec, operand.shape, weight.shape, operand.constant)
+    scatter = learn and operand.density() < find_limit(SCATTER, layer.geometry, values=operand.spikes is None)
+    counts = operand.nonzeros if operand.spikes is None else operand.spikes.counts
     result = layer.backward(
-        grad_output.flatten(0, 1), membrane.flatten(0, 1), weight, operand.events, operand.counts(1),
-        crossover(VALUED, g.oc, g.c), propagate=propagate, count=learn and spec.trace is not None,
-        learn=learn and operand.density() < crossover(SCATTER, g.c, g.oc),
-        more=None if more is None else more.flatten(0, 1), total=total,
+        grad_output, membrane, weight, operand.events, counts if learn and spec.trace is not None else None,
+        (propagate, scatter, wanted[2]), more=more, total=total,
     )  # fmt: skip
     if spec.trace is not None:
-        _count_backward(result, membrane, weight, operand, spec, wanted)
+        count_membrane(membrane, spec)
+        counted = result.events, result.ops
+        count_synapse_backward(counted, result.gradient.numel(), weight, operand, spec, propagate=propagate)
+        if learn:
+            count_weights(result.pairs, operand.total, operand, weight.shape, spec)
     grad_x, grad_weight = result.error, result.weights
     if propagate and grad_x is None:
         density = sum(result.events) / result.gradient.numel()
         grad_x = dispatch.input_gradient(result.gradient, density, weight, operand.folded_shape, synapse, precision)
+        grad_x = grad_x.view(operand.shape)
     if learn and grad_weight is None:
         grad_weight = dispatch.weight_gradient(operand, result.gradient, weight.shape, synapse, precision)
-    if grad_x is not None:
-        grad_x = grad_x.unflatten(0, (operand.steps, -1))
     return grad_x, grad_weight, result
 
 
-def _count_backward(
-    result: native.BackwardResult,
-    membrane: Tensor,
-    weight: Tensor,
-    operand: Operand,
-    spec: LayerSpec,
-    wanted: tuple[bool, bool],
-) -> None:
-    count_membrane(membrane, spec)
-    counted = result.events, result.ops
-    count_synapse_backward(counted, result.gradient.numel(), weight, operand, spec, propagate=wanted[0])
-    if wanted[1]:
-        count_weights(result.pairs, operand.total, operand, weight.shape, spec)
-
-
-def _native_layer(spec: LayerSpec, input_shape: torch.Size, weight_shape: torch.Size, steps: int) -> native.Layer:
+def _find_layer(spec: LayerSpec, shape: torch.Size, weight_shape: torch.Size, constant: bool) -> native.Layer:
     assert spec.surrogate is not None
-    return _prepare_layer(spec.synapse, spec.neuron, spec.surrogate, spec.precision, input_shape, weight_shape, steps)
+    parts = spec.synapse, spec.neuron, spec.surrogate, spec.precision
+    return _prepare_layer(*parts, shape, weight_shape, constant, read_setting())
 
 
 @lru_cache(maxsize=1024)
@@ -148,13 +146,23 @@ def _prepare_layer(
     neuron: LIF,
     surrogate: Surrogate,
     precision: Precision,
-    input_shape: torch.Size,
+    shape: torch.Size,
     weight_shape: torch.Size,
-    steps: int,
+    constant: bool,
+    _crossover: str | None,
 ) -> native.Layer:
+    steps, repeats = (1, shape[0]) if constant else (shape[0], 1)
+    input_shape = torch.Size((steps * shape[1], *shape[2:]))
     shapes = plan_synapse(synapse, input_shape, weight_shape)
-    partners = shapes.forward_partners, shapes.backward_partners
+    limits = native.Limits(
+        find_limit(GATHER, shapes.forward, values=False),
+        find_limit(VALUED, shapes.forward, values=True),
+        find_limit(VALUED, shapes.backward, values=False),
+    )
+    # Above a crossover that the user has set, a constant input goes to oneDNN: the released weights have its bits
+    multiply = precision.dense == torch.float32 and not constant
     return native.Layer(
-        shapes.forward, shapes.backward, input_shape, shapes.output_shape, weight_shape, partners, steps, neuron,
-        surrogate, precision.storage, multiply=precision.dense == torch.float32,
+        shapes.forward, shapes.backward, input_shape, shapes.output_shape, weight_shape,
+        (shapes.forward_partners, shapes.backward_partners), steps, neuron, surrogate, precision.storage, limits,
+        repeats=repeats, multiply=multiply,
     )  # fmt: skip

@@ -73,6 +73,14 @@ def empty(shape: Sequence[int], dtype: torch.dtype) -> Tensor:
         return torch.empty(tuple(shape), dtype=dtype, memory_format=layout)
     flat = torch.frombuffer(_blocks.take(size_bytes), dtype=dtype, count=count)
     if len(shape) != 4:
-        return flat.view(tuple(shape))
-    n, c, h, w = shape
-    return flat.view(n, h, w, c).permute(0, 3, 1, 2)
+        return flat if len(shape) == 1 else flat.view(tuple(shape))
+    _, c, h, w = shape
+    return flat.as_strided(shape, (h * w * c, 1, w * c, c))
+
+
+def empty_strided(shape: Sequence[int], strides: Sequence[int], dtype: torch.dtype) -> Tensor:
+    """An uninitialised tensor on the CPU, with strides that leave no gaps."""
+    count = math.prod(shape)
+    if count * dtype.itemsize < MIN_BYTES:
+        return torch.empty_strided(shape, strides, dtype=dtype, device="cpu")
+    return torch.frombuffer(_blocks.take(count * dtype.itemsize), dtype=dtype, count=count).as_strided(shape, strides)

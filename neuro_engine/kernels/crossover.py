@@ -12,6 +12,7 @@ import fcntl
 import functools
 import itertools
 import json
+import math
 import os
 import time
 from collections.abc import Callable
@@ -45,12 +46,24 @@ def crossover(kernel: str, inputs: int, outputs: int) -> float:
         inputs: channels of the tensor whose events are followed.
         outputs: channels of the other tensor.
     """
-    fixed = os.environ.get("NEUROFED_CROSSOVER")
-    if fixed is not None:
+    if (fixed := read_setting()) is not None:
         return float(fixed)
     return _machine_crossovers()[_key(kernel, _nearest_width(INPUTS, inputs), _nearest_width(OUTPUTS, outputs))]
 
 
+def find_limit(kernel: str, geometry: native.Geometry, *, values: bool) -> float:
+    """The `crossover` of a layer. With values in few channels, the kernels are faster than oneDNN at any density."""
+    if values and geometry.is_narrow and read_setting() is None:
+        return math.inf
+    return crossover(kernel, geometry.c, geometry.oc)
+
+
+def read_setting() -> str | None:
+    """The density that the user has set for all kernels."""
+    return os.environ.get("NEUROFED_CROSSOVER")
+
+
+@functools.cache
 def _nearest_width(widths: tuple[int, ...], channels: int) -> int:
     return min(widths, key=lambda w: max(w, channels) / max(1, min(w, channels)))
 
@@ -128,11 +141,13 @@ class _ConvBenchmark:
 
     def event_s(self, kernel: str) -> float:
         """CPU time of the event-driven kernel. The spikes are already packed, as in the engines."""
-        weight, geometry, half = self._weight, self._geometry, torch.float16
+        weight, geometry, half = self._weight.half(), self._geometry, torch.float16
         if kernel == SCATTER:
             return _time_call(lambda: native.scatter(self._spikes, self._grad, geometry, weight.shape))
         if kernel == VALUED:
-            return _time_call(lambda: native.gather(self._values, weight, None, geometry, self._shape, half))
+            backward = native.Geometry.from_buffer_copy(geometry)
+            backward.transposed = 1  # as in BP, where few channels take no other kernel
+            return _time_call(lambda: native.gather(self._values, weight, None, backward, self._shape, half))
         return _time_call(
             lambda: native.layer_forward(
                 self._spikes, weight, None, geometry, self._shape, _STEPS, _NEURON, _SURROGATE, half

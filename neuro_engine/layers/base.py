@@ -6,11 +6,14 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Protocol, runtime_checkable
 
+import torch
 from torch import Tensor, nn
 
 from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.engines.forward import LayerSpec
-from neuro_engine.kernels.choice import is_exporting
+from neuro_engine.engines.prepared import forget_weights
+from neuro_engine.kernels import native
+from neuro_engine.kernels.choice import is_exporting, kernels_of
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import FP32, Precision
 from neuro_engine.surrogate import Surrogate
@@ -94,8 +97,24 @@ class EngineLayer(TemporalLayer):
 
     @property
     def _stepwise(self) -> bool:
-        """True if the neurons need what only `neuro_engine.layers.stepping` does."""
+        """True if the neurons need what `run_neuron` does not do."""
         return self.neuron.learn_threshold or self._watched or is_exporting()
+
+    @property
+    def _has_more_state(self) -> bool:
+        """True if the neurons have more than a membrane with a fixed leak."""
+        return bool(self.neuron.synapse_leak or self.neuron.adaptation or self.neuron.learn_leak)
+
+    def _can_prepare(self, x: Tensor, weight: Tensor) -> bool:
+        """True if prepared weights serve this call. Otherwise they are freed."""
+        learns = torch.is_grad_enabled() and (
+            x.requires_grad or weight.requires_grad or any(p.requires_grad for p in self.parameters())
+        )
+        plain = not (learns or self.precision.stochastic or torch.float64 in (x.dtype, weight.dtype) or is_exporting())
+        if plain and kernels_of(weight) is native:
+            return True
+        forget_weights(self)
+        return False
 
     @property
     def _whole(self) -> bool:
@@ -121,12 +140,12 @@ def counting_into(
     """Context manager: the layers count into `trace`, and their numbers on a GPU wait in `deferred`."""
     before = [(layer, layer.trace, layer._deferred) for _, layer in layers]
     for layer, _, _ in before:
-        layer.trace, layer._deferred = trace, deferred
+        vars(layer).update(trace=trace, _deferred=deferred)  # setting an attribute of a module is slow
     try:
         yield
     finally:
         for layer, old_trace, old_deferred in before:
-            layer.trace, layer._deferred = old_trace, old_deferred
+            vars(layer).update(trace=old_trace, _deferred=old_deferred)
 
 
 @runtime_checkable

@@ -11,9 +11,10 @@ from torch import Tensor, nn
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.function import run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.engines.step_trace import spec_at_step
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers.base import EngineLayer, StateVariables, apply_mask, check_input
-from neuro_engine.layers.stepping import fire_once, recurrent_current, spec_at_step
+from neuro_engine.layers.stepping import fire_once, recurrent_current
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate, triangle
 from neuro_engine.synapse import LinearSynapse

@@ -10,11 +10,11 @@ from typing import Literal, get_args
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.engines.step_trace import spec_at_step
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers.attention import MatMul
 from neuro_engine.layers.base import TemporalLayer, apply_mask, engine_layers, follow, mean_over_time
 from neuro_engine.layers.stateful import override_attribute
-from neuro_engine.layers.stepping import spec_at_step
 
 
 class Graph(nn.Module):

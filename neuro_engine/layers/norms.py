@@ -27,7 +27,7 @@ from neuro_engine.engines.function import run_neuron, run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.normalised import can_run, run_normalised_layer
 from neuro_engine.engines.storage import widen
-from neuro_engine.kernels import reference
+from neuro_engine.kernels import native, reference
 from neuro_engine.kernels.choice import is_exporting, kernels_of
 from neuro_engine.neuron import LIF
 
@@ -78,8 +78,9 @@ def standardise(weight: Tensor, gain: Tensor) -> Tensor:
     """
     if is_exporting():
         return exporting.standardise(weight.flatten(1), gain, _EPSILON).view(weight.shape)
-    rows: Tensor = _Standardise.apply(weight.flatten(1).contiguous(), gain)  # type: ignore[no-untyped-call]
-    return rows.view(weight.shape)
+    is_native = _standardising_kernels(weight) is native  # they take any shape
+    rows: Tensor = _Standardise.apply((weight if is_native else weight.flatten(1)).contiguous(), gain)  # type: ignore[no-untyped-call]
+    return rows if is_native else rows.view(weight.shape)
 
 
 class Norm(nn.Module):

@@ -2,23 +2,20 @@
 
     I[t] = W x[t] + b + R s[t-1]
 
-W runs for all steps at once. R and the neurons run step by step. The synapse runs on the engines.
+W runs for all steps at once. R and the neurons run step by step, in one kernel.
 """
 
 from __future__ import annotations
 
 import math
-from dataclasses import replace
 
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.no_compile import exclude_from_compile
-from neuro_engine.layers.base import StateVariables
 from neuro_engine.layers.norms import NormFactory, NormName
 from neuro_engine.layers.spiking import SpikingLinear
-from neuro_engine.layers.stepping import lif_step, recurrent_current, run_steps
+from neuro_engine.layers.stepping import run_lif
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
 
@@ -64,13 +61,4 @@ class SpikingRecurrent(SpikingLinear):
         Raises:
             ValueError: if the input has the wrong shape.
         """
-        fire = lif_step(self.neuron, self.leak, self.threshold)
-
-        def step(current: Tensor, state: StateVariables, spec: LayerSpec) -> tuple[Tensor, Tensor]:
-            if "spikes" in state:
-                synapse = replace(spec, analog_input=self.neuron.max_spikes > 1)
-                current = current + recurrent_current(state["spikes"], self.recurrent_weight, synapse)
-            state["spikes"], membrane = fire(current, state, spec)
-            return state["spikes"], membrane
-
-        return run_steps(self, self.current(x), step)
+        return run_lif(self, self.current(x), self.leak, self.threshold, self.recurrent_weight)

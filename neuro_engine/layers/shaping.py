@@ -9,7 +9,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from neuro_engine.engines.pool import max_pool
+from neuro_engine.engines.pool import flatten_features, max_pool
 from neuro_engine.engines.storage import widen
 from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.layers.base import TemporalLayer, check_input
@@ -61,7 +61,8 @@ class MaxPool2d(nn.Module):
         """Pool each time step."""
         window = self.kernel_size, self.stride, self.padding
         if self.stride == self.kernel_size and not self.padding:
-            return _pool_all_steps(self, x, lambda maps: max_pool(maps, self.kernel_size))
+            _check_maps(self, x, self.kernel_size)
+            return max_pool(x, self.kernel_size)
         return _pool_all_steps(self, x, lambda maps: F.max_pool2d(widen(maps), *window).to(x.dtype))
 
     def follow(self, values: bool) -> bool:
@@ -162,7 +163,7 @@ class Flatten(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Flatten all axes but time and batch."""
-        return x.flatten(2)
+        return flatten_features(x)
 
     def follow(self, values: bool) -> bool:
         """See `PropagatesInputKind`. Spikes stay spikes."""

@@ -9,8 +9,11 @@ from torch import Tensor, nn
 
 from neuro_engine.engines.function import run_layer, run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.engines.prepared import PreparedWeights, prepare_weights
 from neuro_engine.engines.residual import run_residual
 from neuro_engine.engines.storage import widen
+from neuro_engine.kernels import native
+from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.layers.base import EngineLayer, check_input, mean_over_time
 from neuro_engine.layers.norms import BatchNorm, NormFactory, NormName, WeightNorm, make_norm
 from neuro_engine.layers.stepping import run_lif
@@ -88,13 +91,14 @@ class SpikingLayer(EngineLayer):
         Raises:
             ValueError: if the input has the wrong shape.
         """
-        if not self._whole:
+        evaluates_norm = type(self.norm) is BatchNorm and not self.norm.training  # its weights can be prepared
+        if not self._whole or evaluates_norm or (self._has_more_state and kernels_of(x) is native):
             return run_lif(self, self._current(x), self.leak, self.threshold)
         self._check(x)
         if self.norm.on_current:
             self._count_norm(x)
             return self.norm.fire(x, self.synapse_weights()[0], self.spec, self.leak)
-        return run_layer(x, *self.synapse_weights(), self.spec, self.leak)
+        return run_layer(x, *self._find_weights(x), self.spec, self.leak)
 
     @exclude_from_compile
     def current(self, x: Tensor) -> Tensor:
@@ -104,7 +108,7 @@ class SpikingLayer(EngineLayer):
     def _current(self, x: Tensor) -> Tensor:
         self._check(x)
         self._count_norm(x)
-        return self.norm(run_synapse(x, *self.synapse_weights(), self.spec))  # type: ignore[no-any-return]
+        return self.norm(run_synapse(x, *self._find_weights(x), self.spec))  # type: ignore[no-any-return]
 
     @exclude_from_compile
     def residual(self, x: Tensor, skip: Tensor | None = None) -> tuple[Tensor, Tensor]:
@@ -117,18 +121,33 @@ class SpikingLayer(EngineLayer):
         Returns:
             The spikes, and the current that the neurons received, both (T, B, ...).
         """
-        if self.norm.on_current or self.leak_logit is not None or not self._whole:
+        if self.norm.on_current or self._has_more_state or not self._whole:
             current = self._current(x)
             current = current if skip is None else current + skip
             return run_lif(self, current, self.leak, self.threshold), current
         self._check(x)
-        return run_residual(x, *self.synapse_weights(), skip, self.spec)
+        return run_residual(x, *self._find_weights(x), skip, self.spec)
 
     def synapse_weights(self) -> tuple[Tensor, Tensor | None]:
         """The weights and the bias (O,) that the synapse uses, after the norm; at least float32."""
         gain = None if self.gain is None else widen(self.gain)
-        rows, bias = self.norm.synapse(self.synapse.by_output(widen(self.weight)), gain, self.bias)
-        return self.synapse.from_rows(rows, self.weight.shape), bias
+        weight, norm = widen(self.weight), self.norm
+        if type(norm) is WeightNorm and not isinstance(self.synapse, ConvTransposeSynapse):  # needs no other shape
+            return norm.synapse(weight, gain, self.bias)
+        rows, bias = norm.synapse(self.synapse.by_output(weight), gain, self.bias)
+        return self.synapse.from_rows(rows, weight.shape), bias
+
+    def _find_weights(self, x: Tensor) -> tuple[Tensor | PreparedWeights, Tensor | None]:
+        """`synapse_weights`. They are prepared, if the call with this input needs no gradient."""
+        weight = self.weight
+        if not self._can_prepare(x, weight):
+            return self.synapse_weights()
+        if type(self.norm) is WeightNorm and type(self).synapse_weights is SpikingLayer.synapse_weights:
+            assert self.gain is not None
+            return prepare_weights(self, [weight, self.gain], lambda: self.synapse_weights()[0]), self.bias
+        used, bias = self.synapse_weights()  # what else they depend on is not known
+        learns = used.requires_grad and torch.is_grad_enabled()
+        return used if learns else prepare_weights(self, [used], lambda: used), bias
 
     def fold_norm(self) -> None:
         """Replace the batch norm by the fixed scale and shift that it applies in evaluation, for deployment.
@@ -153,9 +172,7 @@ class SpikingLayer(EngineLayer):
 
     def _check(self, x: Tensor) -> None:
         check_input(self.name, x, *self._features)
-        folded = torch.Size((x.shape[0] * x.shape[1], *x.shape[2:]))
-        sides = self.synapse.output_shape(folded, self.weight.shape)[2:]
-        if any(side < 1 for side in sides):
+        if x.dim() > 3 and min(self.synapse.output_shape(x.shape[1:], self.weight.shape)[2:]) < 1:
             raise ValueError(
                 f"{self.name}: expected an input at least as large as the kernel {tuple(self.weight.shape[2:])}, "
                 f"got {tuple(x.shape)}"
@@ -356,8 +373,11 @@ class Readout(EngineLayer):
             ValueError: if the input has the wrong shape.
         """
         check_input(self.name, x, self.weight.shape[1])
+        weight: Tensor | PreparedWeights = self.weight
+        if self._can_prepare(x, self.weight):
+            weight = prepare_weights(self, [self.weight], lambda: self.weight)
         if self._whole:
-            membrane = run_layer(x, self.weight, self.bias, self.spec)
+            membrane = run_layer(x, weight, self.bias, self.spec)
         else:
-            membrane = run_lif(self, run_synapse(x, self.weight, self.bias, self.spec), None, None)
+            membrane = run_lif(self, run_synapse(x, weight, self.bias, self.spec), None, None)
         return mean_over_time(membrane, self._mask) if self.mean else membrane

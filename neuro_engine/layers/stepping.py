@@ -1,4 +1,4 @@
-"""Neurons that run step by step: for recurrence, learned thresholds, kept state and recordings.
+"""Neurons that run step by step: for recordings, exports, and what the kernels do not have.
 
 They use plain torch operations with the equations of `neuro_engine.neuron`, so that autograd can go back through time.
 """
@@ -13,63 +13,22 @@ import torch
 from torch import Tensor
 from torch.autograd.function import once_differentiable
 
-from neuro_engine.engines import exporting
+from neuro_engine.engines import exporting, sequence
 from neuro_engine.engines.counting import read_counts
 from neuro_engine.engines.forward import LayerSpec, count_neuron
 from neuro_engine.engines.function import run_neuron, run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
+from neuro_engine.engines.step_trace import RECURRENT, spec_at_step
 from neuro_engine.engines.storage import widen
-from neuro_engine.geometry import Geometry
 from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.layers.base import EngineLayer, StateVariables, apply_mask
 from neuro_engine.neuron import LIF, above_threshold, after_reset, count_spikes
-from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
-
-_RECURRENT = ".recurrent"
-
-
-class StepTrace(Trace):
-    """Records one time step of a recurrent layer at its position in time.
-
-    The weights stay in the core from step to step, and their gradient stays in its accumulators, so both are counted
-    once, at the step `first`. For NAME.recurrent, the layer's own synapse counts the write of the current's gradient.
-    """
-
-    def __init__(self, trace: Trace, step: int, of_steps: int, first: int) -> None:
-        super().__init__()
-        self._trace, self._step, self._of_steps, self._first = trace, step, of_steps, first
-
-    def describe(self, layer: str, geometry: Geometry) -> None:
-        """Store the shape of a layer's synapses. The recurrent synapse runs at each step but the first."""
-        self._trace.describe(layer, replace(geometry, steps=self._of_steps))
-
-    def record(self, layer: str, engine: Engine, count: EngineCount) -> None:
-        """Add a count of what `engine` did for `layer` in this step."""
-        once = {TensorClass.WEIGHTS, TensorClass.WEIGHT_GRADIENT} if self._step > self._first else set()
-        shared = TensorClass.GRADIENT if layer.endswith(_RECURRENT) else None
-        writes = {k: replace(v, bytes=0) if k is shared else v for k, v in count.writes.items()}
-        before = (0,) * self._step
-        self._trace.record(
-            layer,
-            engine,
-            replace(
-                count,
-                reads={k: v for k, v in count.reads.items() if k not in once},
-                writes={k: v for k, v in writes.items() if k not in once},
-                step_ops=(*before, *count.step_ops) if count.step_ops else (),
-                step_events=(*before, *count.step_events) if count.step_events else (),
-            ),
-        )
-
-
-def spec_at_step(spec: LayerSpec, step: int, of_steps: int, first: int = 0) -> LayerSpec:
-    """The layer at one time step. `first` is the step at which its synapse runs for the first time."""
-    return spec if spec.trace is None else replace(spec, trace=StepTrace(spec.trace, step, of_steps, first))
+from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount
 
 
 def recurrent_current(before: Tensor, weight: Tensor, spec: LayerSpec) -> Tensor:
     """The current that a layer's output of the step before (B, O) causes."""
-    return run_synapse(before[None], weight, None, replace(spec, name=spec.name + _RECURRENT))[0]
+    return run_synapse(before[None], weight, None, replace(spec, name=spec.name + RECURRENT))[0]
 
 
 class _FireFunction(torch.autograd.Function):
@@ -156,7 +115,9 @@ def run_steps(layer: EngineLayer, current: Tensor, step: StepFunction, *, membra
     return apply_mask(torch.stack(potentials if membranes else outputs), layer._mask)
 
 
-def run_lif(layer: EngineLayer, current: Tensor, leak: Tensor | None, threshold: Tensor | None) -> Tensor:
+def run_lif(
+    layer: EngineLayer, current: Tensor, leak: Tensor | None, threshold: Tensor | None, recurrent: Tensor | None = None
+) -> Tensor:
     """Run a layer's neurons on their current (T, B, ...): all steps at once if they allow it.
 
     Args:
@@ -164,7 +125,37 @@ def run_lif(layer: EngineLayer, current: Tensor, leak: Tensor | None, threshold:
         current: the synaptic current.
         leak: a learned leak; None uses the leak of the neuron's parameters.
         threshold: a learned threshold; None uses that of the neuron's parameters.
+        recurrent: weights (O, O) from the neurons' spikes to their next current.
     """
-    if layer._stepwise:
-        return run_steps(layer, current, lif_step(layer.neuron, leak, threshold))
-    return apply_mask(run_neuron(apply_mask(current, layer._mask), layer.spec, leak), layer._mask)
+    spec, mask, stepwise = layer.spec, layer._mask, layer._stepwise or recurrent is not None
+    if layer._membranes is None and not is_exporting():
+        state = None if layer._kept is None else layer._variables(current)
+        if (stepwise or layer._has_more_state) and sequence.can_run(current, leak, threshold, spec):
+            spikes = sequence.run_sequence(apply_mask(current, mask), leak, threshold, recurrent, state, spec)
+            return apply_mask(spikes, mask)
+        if state is not None and spec.neuron == LIF(spec.neuron.leak, reset="none") and spec.surrogate is None:
+            return apply_mask(_continue_readout(apply_mask(current, mask), state, spec), mask)
+    if not stepwise:
+        return apply_mask(run_neuron(apply_mask(current, mask), spec, leak), mask)
+    step = lif_step(layer.neuron, leak, threshold)
+    return run_steps(layer, current, step if recurrent is None else _add_recurrence(step, recurrent))
+
+
+def _continue_readout(current: Tensor, state: StateVariables, spec: LayerSpec) -> Tensor:
+    """What is left of the last membrane is a part of the first current."""
+    if state:
+        current = torch.cat([current[:1] + spec.neuron.leak * state["v"], current[1:]])
+    membrane = run_neuron(current, spec)
+    state["v"] = membrane[-1].clone()  # the caller may change the output in place
+    return membrane
+
+
+def _add_recurrence(fire: StepFunction, weight: Tensor) -> StepFunction:
+    def step(current: Tensor, state: StateVariables, spec: LayerSpec) -> tuple[Tensor, Tensor]:
+        if "spikes" in state:
+            synapse = replace(spec, analog_input=spec.neuron.max_spikes > 1)
+            current = current + recurrent_current(state["spikes"], weight, synapse)
+        state["spikes"], membrane = fire(current, state, spec)
+        return state["spikes"], membrane
+
+    return step

@@ -18,6 +18,7 @@ from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.layers import norms
 from neuro_engine.layers.base import TemporalLayer
+from neuro_engine.padded_synapse import PaddedConvSynapse
 from neuro_engine.replay.captured import CapturedLayers
 from neuro_engine.trace import Trace
 
@@ -85,7 +86,9 @@ def _is_replayable(module: nn.Module) -> bool:
     """True if a module starts the same kernels in each step, and needs nothing of the host. Subclasses may not."""
     if module._forward_hooks or module._forward_pre_hooks or module._backward_hooks or module._backward_pre_hooks:
         return False
-    if isinstance(module, layers.EngineLayer) and (module.precision.stochastic or not module.synapse.plain):
+    if isinstance(module, layers.EngineLayer) and (
+        module.precision.stochastic or not module.synapse.plain or isinstance(module.synapse, PaddedConvSynapse)
+    ):
         return False
     if isinstance(module, TemporalLayer) and module._watched:
         return False

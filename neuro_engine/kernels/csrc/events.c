@@ -1,23 +1,23 @@
-#include "events.h"
+#include "kernels.h"
 
-int pack(const void *x, int is_half, int64_t pixels, int64_t c, uint64_t *bits, int32_t *counts, int32_t *graded,
-         int threads);
+uint64_t *find_events(const geometry *g, const void *x, int is_half, int threads) {
+    int64_t pixels = g->n * g->h * g->w;
+    int32_t graded;
+    uint64_t *bits = scratch(pixels * (words(g->c) * sizeof(uint64_t) + sizeof(int32_t)));
+    if (bits) pack(x, is_half, pixels, g->c, bits, (int32_t *)(bits + pixels * words(g->c)), &graded, threads);
+    return bits;
+}
 
 int events_open(events *e, const geometry *g, int kind, const void *source, int threads) {
-    int64_t area = g->oh * g->ow, pixels = g->n * g->h * g->w;
+    int64_t area = g->oh * g->ow;
     *e = (events){g, kind, kind == BITS ? NULL : source, kind == BITS ? source : NULL, NULL, NULL};
-    e->meetings = scratch(g->kh * g->kw * area * sizeof(int32_t));
-    if (!e->meetings) return 0;
-    for (int64_t tap = 0; tap < g->kh * g->kw; tap++)
-        for (int64_t p = 0; p < area; p++)
-            e->meetings[tap * area + p] = (int32_t)meet(g, p / g->ow, p % g->ow, tap / g->kw, tap % g->kw);
-    if (kind == BITS) return 1;
-    int32_t *counts = scratch(pixels * sizeof(int32_t)), graded;
-    e->bits = e->own_bits = scratch(pixels * words(g->c) * sizeof(uint64_t));
-    int packed = counts && e->own_bits &&
-                 !pack(source, kind == HALVES, pixels, g->c, e->own_bits, counts, &graded, threads);
-    free(counts);
-    return packed;
+    int32_t *met = e->meetings = scratch(g->kh * g->kw * area * sizeof(int32_t));
+    if (!met) return 0;
+    for (int64_t ky = 0; ky < g->kh; ky++)
+        for (int64_t kx = 0; kx < g->kw; kx++)
+            for (int64_t y = 0; y < g->oh; y++)
+                for (int64_t x = 0; x < g->ow; x++) *met++ = (int32_t)meet(g, y, x, ky, kx);
+    return kind == BITS || (e->bits = e->own_bits = find_events(g, source, kind == HALVES, threads));
 }
 
 void events_close(events *e) {

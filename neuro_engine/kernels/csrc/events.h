@@ -9,16 +9,17 @@ enum { BITS, FLOATS, HALVES };
 
 /* A convolution's geometry: the map that is read ("source") has h x w pixels of c channels, the map that is walked over
  * ("target") has oh x ow. A pixel of the target meets the source at target * stride + tap - padding; where transposed,
- * at those source pixels whose own taps meet the target. Matches `_geometry` in native/events.py. */
+ * at those source pixels whose own taps meet the target. Rows have `more_above` added to their padding. Matches
+ * `Geometry` in native/events.py. */
 typedef struct {
-    int64_t n, h, w, c, oh, ow, oc, kh, kw, stride, padding, transposed;
+    int64_t n, h, w, c, oh, ow, oc, kh, kw, stride, padding, transposed, more_above;
 } geometry;
 
 /* Where target pixel (y, x) meets the source through tap (ky, kx): pixel inside its image, or -1. */
 INLINE int64_t meet(const geometry *g, int64_t y, int64_t x, int64_t ky, int64_t kx) {
     int64_t sy, sx;
     if (g->transposed) {
-        sy = y + g->padding - ky;
+        sy = y + g->padding + g->more_above - ky;
         sx = x + g->padding - kx;
         if (sy < 0 || sx < 0) return -1;
         if (g->stride > 1) {
@@ -27,7 +28,7 @@ INLINE int64_t meet(const geometry *g, int64_t y, int64_t x, int64_t ky, int64_t
             sx /= g->stride;
         }
     } else {
-        sy = y * g->stride + ky - g->padding;
+        sy = y * g->stride + ky - g->padding - g->more_above;
         sx = x * g->stride + kx - g->padding;
     }
     return sy < 0 || sy >= g->h || sx < 0 || sx >= g->w ? -1 : sy * g->w + sx;
@@ -35,7 +36,13 @@ INLINE int64_t meet(const geometry *g, int64_t y, int64_t x, int64_t ky, int64_t
 
 INLINE int64_t words(int64_t channels) { return (channels + 63) / 64; }
 
-enum { PANEL = 64 }; /* rows of weights in a panel: one for each bit of a word */
+enum {
+    PANEL = 64,       /* rows of weights in a panel: one for each bit of a word */
+    UNIT = 16,        /* rows of weights are padded to units of channels */
+    BLOCK = 4 * UNIT, /* channels done at once, in registers */
+};
+
+INLINE int64_t block_units(int64_t channels) { return channels >= BLOCK ? 4 : (channels + UNIT - 1) / UNIT; }
 
 /* The events of a map: a bit for each channel that is not zero, [pixels][words(c)], and the values where they are not
  * all 1. `meetings` is where each target pixel of an image meets the source: [taps][oh * ow], or -1. */
@@ -47,6 +54,9 @@ typedef struct {
     uint64_t *own_bits;
     int32_t *meetings;
 } events;
+
+/* The bits of a source of values, which the caller frees. NULL if there is not enough memory. */
+uint64_t *find_events(const geometry *g, const void *x, int is_half, int threads);
 
 /* Returns 0 if there is not enough memory. `source` are bits or values, as `kind` says. */
 int events_open(events *e, const geometry *g, int kind, const void *source, int threads);

@@ -4,7 +4,7 @@
 enum { ROWS = 1024 }; /* pixels of a task */
 
 /* Packs pixels begin..end. Returns whether a value is neither 0 nor 1. */
-INLINE int pack_pixels(const void *x, int is_half, int64_t begin, int64_t end, int64_t c, uint64_t *bits,
+INLINE int pack_pixels(const void *x, int is_half, int whole, int64_t begin, int64_t end, int64_t c, uint64_t *bits,
                        int32_t *counts) {
     mask other = {0};
     uint64_t *out = bits + begin * words(c);
@@ -13,7 +13,7 @@ INLINE int pack_pixels(const void *x, int is_half, int64_t begin, int64_t end, i
         for (int64_t first = 0; first < c; first += 64) {
             uint64_t word = 0;
             for (int64_t i = first; i < first + 64 && i < c; i += LANES) {
-                vec v = load(x, p * c + i, is_half, c - i);
+                vec v = load(x, p * c + i, is_half, whole ? LANES : c - i);
                 word |= (uint64_t)nonzero_bits(v) << (i - first);
                 other |= v * (v - 1.f) != splat(0.f);
             }
@@ -25,17 +25,16 @@ INLINE int pack_pixels(const void *x, int is_half, int64_t begin, int64_t end, i
     return any(other);
 }
 
-/* The same for one channel, where LANES pixels fit a register. */
-INLINE int pack_single(const void *x, int is_half, int64_t begin, int64_t end, uint64_t *bits, int32_t *counts) {
+/* The same for fewer channels than lanes: a register holds several pixels. */
+INLINE int pack_few(const void *x, int is_half, int64_t begin, int64_t end, int64_t c, uint64_t *bits,
+                    int32_t *counts) {
     mask other = {0};
-    for (int64_t p = begin; p < end; p += LANES) {
-        vec v = load(x, p, is_half, end - p);
-        uint32_t m = nonzero_bits(v);
+    for (int64_t p = begin, together = LANES / c; p < end;) {
+        vec v = load(x, p * c, is_half, (end - p) * c);
+        uint32_t set = nonzero_bits(v);
         other |= v * (v - 1.f) != splat(0.f);
-        for (int64_t lane = 0; lane < LANES && p + lane < end; lane++) {
-            bits[p + lane] = m >> lane & 1;
-            counts[p + lane] = (int32_t)(m >> lane & 1);
-        }
+        for (int64_t stop = minimum(p + together, end); p < stop; p++, set >>= c)
+            counts[p] = __builtin_popcountll(bits[p] = set & ((1u << c) - 1));
     }
     return any(other);
 }
@@ -48,9 +47,10 @@ int pack(const void *x, int is_half, int64_t pixels, int64_t c, uint64_t *bits, 
         int other = 0;
         for (int64_t task; (task = take(&counter)) * ROWS < pixels;) {
             int64_t begin = task * ROWS, end = begin + ROWS < pixels ? begin + ROWS : pixels;
-            if (c == 1) other |= pack_single(x, is_half, begin, end, bits, counts);
-            else if (is_half) other |= pack_pixels(x, 1, begin, end, c, bits, counts); /* faster for the common case */
-            else other |= pack_pixels(x, 0, begin, end, c, bits, counts);
+            if (c && c < LANES) other |= pack_few(x, is_half, begin, end, c, bits, counts);
+            else if (is_half && c % LANES == 0) other |= pack_pixels(x, 1, 1, begin, end, c, bits, counts); /* faster */
+            else if (is_half) other |= pack_pixels(x, 1, 0, begin, end, c, bits, counts);
+            else other |= pack_pixels(x, 0, 0, begin, end, c, bits, counts);
         }
         if (other) __atomic_store_n(graded, 1, __ATOMIC_RELAXED);
     }
@@ -59,25 +59,15 @@ int pack(const void *x, int is_half, int64_t pixels, int64_t c, uint64_t *bits, 
 
 /* bits -> [pixels][c] of 0.0 and 1.0 */
 int unpack(const uint64_t *bits, int64_t pixels, int64_t c, void *x, int is_half, int threads) {
+    mask lanes;
+    for (int lane = 0; lane < LANES; lane++) lanes[lane] = 1 << lane;
     TEAM for (int64_t task; (task = take(&counter)) * ROWS < pixels;)
         for (int64_t p = task * ROWS; p < (task + 1) * ROWS && p < pixels; p++)
-            for (int64_t i = 0; i < c; i++) {
-                uint64_t bit = bits[p * words(c) + i / 64] >> i % 64 & 1;
-                if (is_half) ((half *)x)[p * c + i] = bit ? 0x3c00 : 0;
-                else ((float *)x)[p * c + i] = (float)bit;
+            for (int64_t i = 0; i < c; i += LANES) {
+                int32_t set = (int32_t)(bits[p * words(c) + i / 64] >> i % 64);
+                store_ones(x, p * c + i, is_half, c - i, (lanes & set) != 0);
             }
     return failed;
-}
-
-/* Adds to seen[i] the counts of a row of `width` pixels that taps kx < kw connect with pixel i of the smaller map. */
-INLINE void see(const geometry *g, int64_t stride, const int32_t *row, int64_t width, int64_t *seen, int64_t count) {
-    for (int64_t kx = 0; kx < g->kw; kx++) {
-        int64_t shift = kx - g->padding;
-        if (width <= shift) continue;
-        int64_t begin = shift < 0 ? (stride - 1 - shift) / stride : 0, end = (width - shift + stride - 1) / stride;
-        if (end > count) end = count;
-        for (int64_t i = begin; i < end; i++) seen[i] += row[i * stride + shift];
-    }
 }
 
 /* ops[image] = sum over connected pixels of count[source] x grad[target]. Pixel i of a convolution's output is connected
@@ -86,21 +76,23 @@ int count_pairs(const geometry *g, const int32_t *count, const int32_t *grad, in
     const int32_t *inputs = g->transposed ? grad : count, *outputs = g->transposed ? count : grad;
     int64_t h = g->transposed ? g->oh : g->h, w = g->transposed ? g->ow : g->w;
     int64_t oh = g->transposed ? g->h : g->oh, ow = g->transposed ? g->w : g->ow;
+    int64_t line = maximum((ow - 1) * g->stride + g->kw, g->padding + w);
     TEAM {
-        int64_t *seen = scratch(ow * sizeof(int64_t));
+        int32_t *seen = scratch(line * sizeof(int32_t)); /* the counts of a row of windows, with their borders */
         failed = !seen;
         for (int64_t image; !failed && (image = take(&counter)) < g->n;) {
             int64_t total = 0;
             for (int64_t y = 0; y < oh; y++) {
-                memset(seen, 0, ow * sizeof(int64_t));
-                for (int64_t ky = 0; ky < g->kh; ky++) {
-                    int64_t from = y * g->stride + ky - g->padding;
-                    if (from < 0 || from >= h) continue;
-                    const int32_t *row = inputs + (image * h + from) * w;
-                    if (g->stride == 1) see(g, 1, row, w, seen, ow); /* faster for the common case */
-                    else see(g, g->stride, row, w, seen, ow);
-                }
-                for (int64_t x = 0; x < ow; x++) total += outputs[(image * oh + y) * ow + x] * seen[x];
+                int64_t top = y * g->stride - g->padding - g->more_above;
+                const int32_t *output = outputs + (image * oh + y) * ow;
+                memset(seen, 0, line * sizeof(int32_t));
+                for (int64_t from = maximum(top, 0); from < minimum(top + g->kh, h); from++)
+                    for (int64_t x = 0; x < w; x++) seen[g->padding + x] += inputs[(image * h + from) * w + x];
+                for (int64_t kx = 0; kx < g->kw; kx++)
+                    if (g->stride == 1) /* faster for the common case */
+                        for (int64_t x = 0; x < ow; x++) total += (int64_t)output[x] * seen[x + kx];
+                    else
+                        for (int64_t x = 0; x < ow; x++) total += (int64_t)output[x] * seen[x * g->stride + kx];
             }
             ops[image] = total;
         }
@@ -128,12 +120,12 @@ int tally(const int32_t *counts, int64_t steps, int64_t rows, int64_t h, int64_t
     return 0;
 }
 
-/* One row of windows: x and `to` begin at its first element. */
-INLINE void pool_row(const void *x, int is_half, int64_t first, int64_t w, int64_t c, int64_t k, int64_t ow, void *out,
-                     uint8_t *from, int64_t to) {
+/* One row of windows: x and `to` begin at its first element. With `whole`, the channels fill their registers. */
+INLINE void pool_row(const void *x, int is_half, int whole, int64_t first, int64_t w, int64_t c, int64_t k, int64_t ow,
+                     void *out, uint8_t *from, int64_t to) {
     for (int64_t ox = 0; ox < ow; ox++, to += c)
         for (int64_t i = 0; i < c; i += LANES) {
-            int64_t left = c - i, corner = first + ox * k * c + i;
+            int64_t left = whole ? LANES : c - i, corner = first + ox * k * c + i;
             vec best = load(x, corner, is_half, left);
             mask winner = {0};
             for (int32_t j = 1; j < k * k; j++) {
@@ -153,19 +145,19 @@ int pool_forward(const void *x, int is_half, int64_t n, int64_t h, int64_t w, in
     int64_t oh = h / k, ow = w / k;
     TEAM for (int64_t task; (task = take(&counter)) < n * oh;) {
         int64_t first = (task / oh * h + task % oh * k) * w * c, to = task * ow * c;
-        if (is_half && k == 2) pool_row(x, 1, first, w, c, 2, ow, out, from, to); /* faster for the common case */
-        else pool_row(x, is_half, first, w, c, k, ow, out, from, to);
+        if (is_half && k == 2 && c % LANES == 0) pool_row(x, 1, 1, first, w, c, 2, ow, out, from, to); /* faster */
+        else pool_row(x, is_half, 0, first, w, c, k, ow, out, from, to);
     }
     return failed;
 }
 
 /* One row of windows: each gradient goes to the pixel that won, the others get 0. With explicit vectors, because GCC 12
  * makes wrong code for AVX-512 of a plain loop over 32 channels or more. */
-INLINE void unpool_row(const void *grad, const uint8_t *from, int is_half, int64_t at, int64_t w, int64_t c, int64_t k,
-                       int64_t ow, void *out, int64_t first) {
+INLINE void unpool_row(const void *grad, const uint8_t *from, int is_half, int whole, int64_t at, int64_t w, int64_t c,
+                       int64_t k, int64_t ow, void *out, int64_t first) {
     for (int64_t ox = 0; ox < ow; ox++, at += c)
         for (int64_t i = 0; i < c; i += LANES) {
-            int64_t left = c - i, corner = first + ox * k * c + i;
+            int64_t left = whole ? LANES : c - i, corner = first + ox * k * c + i;
             vec g = load(grad, at + i, is_half, left);
             mask winner = load_bytes(from + at + i, left);
             for (int32_t j = 0; j < k * k; j++)
@@ -182,8 +174,8 @@ int pool_backward(const void *grad, const uint8_t *from, int is_half, int64_t n,
         int64_t high = h - y * k < k ? h - y * k : k;
         if (y == oh || ow * k < w) memset((char *)out + first * size, 0, high * w * c * size); /* not in a window */
         if (y == oh) continue;
-        if (is_half && k == 2) unpool_row(grad, from, 1, at, w, c, 2, ow, out, first); /* faster for the common case */
-        else unpool_row(grad, from, is_half, at, w, c, k, ow, out, first);
+        if (is_half && k == 2 && c % LANES == 0) unpool_row(grad, from, 1, 1, at, w, c, 2, ow, out, first); /* faster */
+        else unpool_row(grad, from, is_half, 0, at, w, c, k, ow, out, first);
     }
     return failed;
 }

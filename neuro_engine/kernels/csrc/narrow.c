@@ -1,101 +1,123 @@
-/* FP of a layer whose input has few channels, like a network's first. There, finding the events takes longer than
- * multiplying everything. The order of additions is that of `synapse_gather`, so the sums have the same bits. */
+/* FP and WG of a layer whose input has few channels, like a network's first. There, finding the events takes longer than
+ * multiplying everything. The order of additions is that of synapse.c, so the sums have the same bits. */
 #include "kernels.h"
 
 enum {
-    GROUP = 6,        /* pixels whose sums are in registers at once, for one unit of channels */
-    LEAST_PIXELS = 64 /* of a task, if the image has as many */
+    GROUP = 6,         /* sums that are in registers at once, for one unit of channels */
+    LEAST_PIXELS = 96, /* of a band, if the image has as many */
+    VECTORS = UNIT / LANES
 };
 
-/* A task is a band of lines of one image, at all steps. `width` is that of a line, filled up to whole groups. The band
- * reads `from_lines` of the input, which have `from_width` floats with their borders. */
+/* out [sums][width] = the sum over k < count of x[starts[sum] + terms[k]] times rows[k][width]. With `add`, it begins at
+ * what is there. */
+void multiply(const float *x, const int32_t *starts, int64_t sums, const int32_t *terms, int64_t count,
+              const float *rows, int64_t width, int add, float *out) {
+    for (int64_t first = 0; first < sums; first += GROUP) {
+        const float *from[GROUP];
+        float *to[GROUP];
+        for (int64_t q = 0; q < GROUP; q++) { /* a group that is not full repeats its last sum */
+            int64_t sum = minimum(first + q, sums - 1);
+            from[q] = x + starts[sum], to[q] = out + sum * width;
+        }
+        for (int64_t column = 0; column < width; column += UNIT) {
+            vec sum[GROUP][VECTORS];
+            for (int64_t q = 0; q < GROUP; q++)
+                for (int64_t v = 0; v < VECTORS; v++) sum[q][v] = add ? load_float(to[q] + column + v * LANES) : splat(0.f);
+            const float *row = rows + column;
+            for (const int32_t *term = terms; term < terms + count; term++, row += width)
+                for (int64_t q = 0; q < GROUP; q++) {
+                    vec factor = splat(from[q][*term]);
+                    for (int64_t v = 0; v < VECTORS; v++) sum[q][v] += factor * load_float(row + v * LANES);
+                }
+            for (int64_t q = 0; q < GROUP; q++)
+                for (int64_t v = 0; v < VECTORS; v++) store_float(to[q] + column + v * LANES, sum[q][v]);
+        }
+    }
+}
+
+/* An image is cut into bands of lines. A band reads `from_lines` of the input, which have `from_width` floats with their
+ * borders. There, the receptive field of a pixel begins at pixels[pixel], and has the values at taps[row of weights]. */
 typedef struct {
-    int64_t lines, bands, width, from_lines, from_width;
+    int64_t lines, bands, from_lines, from_width, rows;
+    int32_t *pixels, *taps;
 } cut;
 
-static cut cut_of(const geometry *g) {
-    int64_t lines = (LEAST_PIXELS + g->ow - 1) / g->ow, width = (g->ow + GROUP - 1) / GROUP * GROUP;
-    if (lines > g->oh) lines = g->oh;
-    return (cut){lines, (g->oh + lines - 1) / lines, width, (lines - 1) * g->stride + g->kh,
-                 ((width - 1) * g->stride + g->kw) * g->c};
+/* `pixels` is NULL if there is not enough memory. */
+static cut cut_open(const geometry *g) {
+    int64_t lines = minimum((LEAST_PIXELS + g->ow - 1) / g->ow, g->oh), length = g->kw * g->c;
+    cut k = {lines, (g->oh + lines - 1) / lines, (lines - 1) * g->stride + g->kh,
+             (g->ow - 1) * g->stride * g->c + length, g->kh * length, NULL, NULL};
+    if (k.from_lines * k.from_width <= INT32_MAX) k.pixels = scratch((lines * g->ow + k.rows) * sizeof(int32_t));
+    if (!k.pixels) return k;
+    k.taps = k.pixels + lines * g->ow;
+    for (int64_t p = 0; p < lines * g->ow; p++)
+        k.pixels[p] = (int32_t)((p / g->ow * k.from_width + p % g->ow * g->c) * g->stride);
+    for (int64_t row = 0; row < k.rows; row++) k.taps[row] = (int32_t)(row / length * k.from_width + row % length);
+    return k;
 }
 
-int64_t narrow_tasks(const geometry *g, int64_t steps) { return g->n / steps * cut_of(g).bands; }
-
-/* Writes the lines from `y` on of an image as floats, with zeros around it. */
-static void widen(const geometry *g, const cut *k, const void *x, int is_half, int64_t image, int64_t y, float *out) {
+/* Writes what the band from line `top` on reads of an image, as floats, with zeros around it. */
+static void read_band(const geometry *g, const cut *k, const void *x, int is_half, int64_t image, int64_t top,
+                      float *out) {
+    int64_t y = top * g->stride - g->padding - g->more_above;
+    int64_t count = minimum(g->w * g->c, k->from_width - g->padding * g->c);
     memset(out, 0, k->from_lines * k->from_width * sizeof(float));
-    int64_t room = k->from_width / g->c - g->padding, pixels = g->w < room ? g->w : room;
-    for (int64_t line = 0; line < k->from_lines; line++, out += k->from_width) {
-        if (y + line < 0 || y + line >= g->h) continue;
-        int64_t from = (image * g->h + y + line) * g->w * g->c;
-        for (int64_t i = 0; i < pixels * g->c; i += LANES)
-            store(out + g->padding * g->c, i, 0, pixels * g->c - i, load(x, from + i, is_half, pixels * g->c - i));
-    }
+    for (int64_t line = 0; line < k->from_lines && count > 0; line++, out += k->from_width)
+        if (y + line >= 0 && y + line < g->h)
+            widen(x, is_half, (image * g->h + y + line) * g->w * g->c, count, out + g->padding * g->c);
 }
 
-/* out [pixels][units * UNIT] = the sums of one line of the target. */
-INLINE void sum_line(int64_t units, const geometry *g, const float *from, int64_t from_width, int64_t pixels,
-                     const float *rows, float *out) {
-    const int64_t vectors = units * UNIT / LANES, group = GROUP / units, step = g->stride * g->c;
-    for (int64_t p = 0; p < pixels; p += group, from += group * step) {
-        vec sum[GROUP * UNIT / LANES] = {0};
-        const float *row = rows;
-        for (int64_t ky = 0; ky < g->kh; ky++)
-            for (int64_t i = 0; i < g->kw * g->c; i++, row += units * UNIT)
-                for (int64_t q = 0; q < group; q++) {
-                    vec x = splat(from[ky * from_width + q * step + i]);
-                    for (int64_t v = 0; v < vectors; v++) sum[q * vectors + v] += x * load_float(row + v * LANES);
-                }
-        for (int64_t v = 0; v < group * vectors; v++) store_float(out + v * LANES, sum[v]);
-        out += group * units * UNIT;
-    }
-}
-
-typedef void line(const geometry *g, const float *from, int64_t from_width, int64_t pixels, const float *rows,
-                  float *out);
-#define LINE(UNITS)                                                                                              \
-    static void line_##UNITS(const geometry *g, const float *from, int64_t from_width, int64_t pixels,           \
-                             const float *rows, float *out) {                                                    \
-        sum_line(UNITS, g, from, from_width, pixels, rows, out);                                                 \
-    }
-LINE(1)
-LINE(2)
-LINE(3)
-LINE(4)
-static line *const sums[4] = {line_1, line_2, line_3, line_4};
-
-/* Like `layer_forward`, for the values x of a map. fired[task][steps] has `narrow_tasks` tasks. */
-int narrow_forward(const geometry *g, const void *x, const float *weight, const float *bias, const neuron *n,
-                   int64_t steps, void *spikes, void *membrane, int is_half, int64_t *fired, int threads) {
-    const cut k = cut_of(g);
-    int64_t images = g->n / steps, size = k.from_lines * k.from_width;
+/* Like `gather`, for the values x of a map. A task is a band of one image, at all steps. */
+int narrow_gather(const geometry *g, const void *x, int is_half, weights w, const target *to, int threads) {
+    const cut k = cut_open(g);
+    int64_t images = g->n / to->steps, size = k.from_lines * k.from_width, area = k.lines * g->ow;
+    float *rows = scratch(k.rows * padded(g->oc) * sizeof(float));
+    if (rows) widen(w.rows, w.is_half, 0, k.rows * padded(g->oc), rows);
     TEAM {
-        float *from = scratch(steps * size * sizeof(float)), *acc = scratch(k.width * BLOCK * sizeof(float));
-        float *state = scratch(k.lines * g->ow * BLOCK * sizeof(float));
-        failed = !from || !acc || !state;
+        float *acc = scratch((2 * area * BLOCK + to->steps * size) * sizeof(float));
+        float *state = acc + area * BLOCK, *from = state + area * BLOCK;
+        failed = !k.pixels || !rows || !acc;
         for (int64_t task; !failed && (task = take(&counter)) < images * k.bands;) {
-            int64_t image = task / k.bands, top = task % k.bands * k.lines, units;
-            int64_t lines = g->oh - top < k.lines ? g->oh - top : k.lines;
-            for (int64_t t = 0; t < steps; t++)
-                widen(g, &k, x, is_half, t * images + image, top * g->stride - g->padding, from + t * size);
-            for (int64_t column = 0; column < g->oc; column += units * UNIT) {
-                units = block_units(g->oc - column);
-                const float *rows = weight + column * g->kh * g->kw * g->c;
-                for (int64_t t = 0; t < steps; t++)
-                    for (int64_t y = 0; y < lines; y++) {
-                        sums[units - 1](g, from + t * size + y * g->stride * k.from_width, k.from_width, k.width, rows,
-                                        acc);
-                        fired[task * steps + t] +=
-                            fire_block(n, g->ow, g->oc, acc, units * UNIT, bias, column,
-                                       state + y * g->ow * units * UNIT, !t, spikes, membrane, is_half,
-                                       ((t * images + image) * g->oh + top + y) * g->ow);
-                    }
+            int64_t image = task / k.bands, top = task % k.bands * k.lines;
+            int64_t pixels = minimum(g->oh - top, k.lines) * g->ow;
+            for (int64_t t = 0; t < to->steps; t++) read_band(g, &k, x, is_half, t * images + image, top, from + t * size);
+            for (int64_t column = 0; column < g->oc; column += BLOCK)
+                for (int64_t t = 0, width = block_units(g->oc - column) * UNIT; t < to->steps; t++) {
+                    multiply(from + t * size, k.pixels, pixels, k.taps, k.rows, rows + column * k.rows, width, 0, acc);
+                    finish_block(g, to, t, (image * g->oh + top) * g->ow, pixels, acc, width, column, state);
+                }
+        }
+        free(acc);
+    }
+    free(rows);
+    free(k.pixels);
+    return failed;
+}
+
+/* Like `synapse_scatter`, for the values x of a map. */
+int narrow_scatter(const geometry *g, const void *x, int x_is_half, const void *grad, int is_half, float *partial,
+                   int64_t chunks, int threads) {
+    const cut k = cut_open(g);
+    int64_t area = g->oh * g->ow, band = k.lines * g->ow, blocks = (g->oc + BLOCK - 1) / BLOCK;
+    TEAM {
+        float *gradient = scratch((band * BLOCK + k.from_lines * k.from_width) * sizeof(float));
+        float *from = gradient + band * BLOCK;
+        failed = !k.pixels || !gradient;
+        for (int64_t task; !failed && (task = take(&counter)) < chunks * blocks;) {
+            int64_t chunk = task / blocks, column = task % blocks * BLOCK, width = block_units(g->oc - column) * UNIT;
+            int64_t begin = g->n * area * chunk / chunks, end = g->n * area * (chunk + 1) / chunks;
+            float *out = partial + (chunk * padded(g->oc) + column) * k.rows;
+            memset(out, 0, k.rows * width * sizeof(float));
+            for (int64_t count; begin < end; begin += count) {
+                int64_t pixel = begin % area, skipped = pixel % band;
+                count = minimum(minimum(band - skipped, area - pixel), end - begin);
+                read_band(g, &k, x, x_is_half, begin / area, pixel / band * k.lines, from);
+                read_gradient(g, grad, is_half, width, column, begin, count, gradient);
+                multiply(from, k.taps, k.rows, k.pixels + skipped, count, gradient, width, 1, out);
             }
         }
-        free(state);
-        free(acc);
-        free(from);
+        free(gradient);
     }
+    free(k.pixels);
     return failed;
 }

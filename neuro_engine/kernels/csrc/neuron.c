@@ -1,14 +1,14 @@
 /* Multi-step leaky integrate-and-fire neurons: all time steps of a block of neurons while it is in the cache. Maps are
  * [steps][pixels][channels]. */
-#include "neuron.h"
+#include "kernels.h"
 
-enum { RECTANGLE, TRIANGLE, ATAN, FAST_SIGMOID, SIGMOID };
-enum { BLOCK = 2048 }; /* approximate number of neurons in a block */
+enum { NEURONS = 2048 }; /* approximate number of neurons in a block */
 
 INLINE int64_t block_pixels(int64_t channels) {
-    return channels >= BLOCK ? 1 : channels ? BLOCK / channels : BLOCK;
+    return channels >= NEURONS ? 1 : channels ? NEURONS / channels : NEURONS;
 }
-INLINE int64_t minimum(int64_t a, int64_t b) { return a < b ? a : b; }
+
+int64_t neuron_tasks(int64_t pixels, int64_t c) { return (pixels + block_pixels(c) - 1) / block_pixels(c); }
 
 /* A current as it is stored, and what normalises it: scale[c] current + shift[c], or NULL. */
 typedef struct {
@@ -41,7 +41,7 @@ INLINE void forward(const neuron *n, const currents *x, void *spikes, void *memb
 int neuron_forward(const neuron *n, const void *current, int current_is_half, int constant, const float *scale,
                    const float *shift, void *spikes, void *membrane, int is_half, int64_t *fired, int64_t steps,
                    int64_t pixels, int64_t c, int threads) {
-    int64_t block = block_pixels(c), tasks = (pixels + block - 1) / block;
+    int64_t block = block_pixels(c), tasks = neuron_tasks(pixels, c);
     const currents given = {current, current_is_half, constant, scale, shift};
     TEAM {
         float *state = scratch(block * (c + LANES) * sizeof(float));
@@ -67,41 +67,6 @@ int neuron_forward(const neuron *n, const void *current, int current_is_half, in
         free(state);
     }
     return failed;
-}
-
-/* e^-x for x >= 0, as 2^-n e^r with |r| <= ln(2) / 2 and the Taylor series of e^r; 0 where no normal float is as small. */
-INLINE vec decay(vec x) {
-    mask inside = x < 87.f;
-    x = blend(inside, x, splat(0.f));
-    mask n = __builtin_convertvector(x * 1.44269504f + 0.5f, mask);
-    vec whole = __builtin_convertvector(n, vec), sum = splat(1.f);
-    vec r = (whole * 0.693359375f - x) - whole * 2.12194440e-4f; /* ln(2) in two parts: the first product is exact */
-    for (int k = 7; k; k--) sum = sum * (r * (1.f / k)) + 1.f;
-    return blend(inside, sum * (vec)((127 - n) << 23), splat(0.f));
-}
-
-INLINE vec surrogate(vec x, const neuron *n) {
-    float k = n->scale;
-    vec size = absolute(x);
-    if (n->surrogate == RECTANGLE) return blend(size < 0.5f / k, splat(k), splat(0.f));
-    if (n->surrogate == TRIANGLE) return positive(k - size) * (1.f / (k * k));
-    if (n->surrogate == ATAN) {
-        vec y = x * (1.57079632679489662f * k);
-        return 0.5f * k / (y * y + 1.f);
-    }
-    if (n->surrogate == SIGMOID) {
-        vec e = decay(absolute(x * k)); /* sharing size * k would keep the sum below from being fused */
-        return k * e / ((e + 1.f) * (e + 1.f));
-    }
-    vec y = size * k + 1.f;
-    return 1.f / (y * y);
-}
-
-/* The membrane minus the nearest threshold. */
-INLINE vec above_threshold(vec h, const neuron *n) {
-    if (!fires_several(n)) return h - n->threshold;
-    vec nearest = (clamp_level(level_of(h, n), n) + 0x1p23f) - 0x1p23f; /* rounds to a whole number, ties to even */
-    return (h - n->threshold) - unfused(nearest * n->drop);
 }
 
 /* For a current that is used elsewhere, too: its gradient from there or NULL, and where the sum of both goes before it is
@@ -164,10 +129,53 @@ INLINE void backward(const neuron *n, const void *grad, const void *membrane, vo
         }
 }
 
+/* `backward` for the default neuron in half precision, where the channels fill their registers. It goes through a
+ * register of channels at a time, so that their sum stays in it. */
+INLINE void backward_default(const neuron *given, const half *grad, const half *membrane, half *grad_current,
+                             int constant, float *sums, int32_t *nonzeros, int64_t steps, int64_t pixels, int64_t c,
+                             int64_t begin, int64_t end, float *state, float *total) {
+    neuron n = *given;
+    n.surrogate = TRIANGLE;
+    int64_t count = end - begin;
+    memset(state, 0, count * c * sizeof(float));
+    if (constant) memset(total, 0, count * c * sizeof(float));
+    for (int64_t t = steps - 1; t >= 0; t--) {
+        int64_t from = (t * pixels + begin) * c, first = (constant ? 0 : t * pixels) + begin;
+        int last = !constant || !t;
+        if (last) memset(nonzeros + first, 0, count * sizeof(int32_t));
+        for (int64_t i = 0; i < c; i += LANES) {
+            vec sum = load_float(sums + i);
+            for (int64_t p = 0, k = i; p < count; p++, k += c) {
+                vec h = load_half(membrane + from + k);
+                vec dh = load_half(grad + from + k) * surrogate(h - n.threshold, &n);
+                dh = unfused(dh) + blend(h >= n.threshold, splat(0.f), load_float(state + k));
+                store_float(state + k, n.leak * dh);
+                vec g = unfused(dh * n.gain);
+                if (constant) store_float(total + k, g = g + load_float(total + k));
+                if (!last) continue;
+                g = store_rounded(grad_current, first * c + k, 1, LANES, g);
+                sum += g;
+                nonzeros[first + p] += __builtin_popcount(nonzero_bits(g));
+            }
+            store_float(sums + i, sum);
+        }
+    }
+}
+
+#define BACKWARD(NAME, CONSTANT)                                                                                 \
+    SEPARATE void NAME(const neuron *n, const half *grad, const half *membrane, half *grad_current, float *sums, \
+                       int32_t *nonzeros, int64_t steps, int64_t pixels, int64_t c, int64_t begin, int64_t end,  \
+                       float *state, float *total) {                                                             \
+        backward_default(n, grad, membrane, grad_current, CONSTANT, sums, nonzeros, steps, pixels, c, begin, end, \
+                         state, total);                                                                          \
+    }
+BACKWARD(backward_stepwise, 0)
+BACKWARD(backward_constant, 1)
+
 int neuron_backward(const neuron *n, const void *grad, const void *membrane, void *grad_current, int is_half,
                     int constant, const void *current, const float *more, float *total, float *sums, int32_t *nonzeros,
                     int64_t steps, int64_t pixels, int64_t c, int threads) {
-    int64_t block = block_pixels(c), tasks = (pixels + block - 1) / block, size = block * (c + LANES);
+    int64_t block = block_pixels(c), tasks = neuron_tasks(pixels, c), size = block * (c + LANES);
     const both given = {more, total}, *uses = total ? &given : NULL;
     TEAM {
         float *state = scratch(2 * size * sizeof(float)), *sum = scratch(2 * (c + LANES) * sizeof(float));
@@ -176,11 +184,15 @@ int neuron_backward(const neuron *n, const void *grad, const void *membrane, voi
             int64_t begin = task * block, end = minimum(begin + block, pixels);
             neuron k = *n;
             memset(sum, 0, 2 * (c + LANES) * sizeof(float));
-            if (k.reset == HARD && k.detach && is_half && k.surrogate == TRIANGLE) { /* faster for the common cases */
+            int usual = k.reset == HARD && k.detach && k.surrogate == TRIANGLE; /* faster for the common cases */
+            if (usual && is_half && c % LANES == 0 && !current && !uses) {
+                (constant ? backward_constant : backward_stepwise)(&k, grad, membrane, grad_current, sum, nonzeros, steps,
+                                                                   pixels, c, begin, end, state, state + size);
+            } else if (usual && is_half) {
                 k.reset = HARD, k.detach = 1, k.surrogate = TRIANGLE;
                 backward(&k, grad, membrane, grad_current, 1, constant, current, uses, sum, nonzeros, steps, pixels, c,
                          begin, end, state, state + size);
-            } else if (k.reset == HARD && k.detach && k.surrogate == TRIANGLE) {
+            } else if (usual) {
                 k.reset = HARD, k.detach = 1, k.surrogate = TRIANGLE;
                 backward(&k, grad, membrane, grad_current, 0, constant, current, uses, sum, nonzeros, steps, pixels, c,
                          begin, end, state, state + size);
@@ -199,4 +211,21 @@ int neuron_backward(const neuron *n, const void *grad, const void *membrane, voi
         free(sum);
     }
     return failed;
+}
+
+/* Neurons that never fire: membrane[t] = leak membrane[t - 1] + gain current[t], for maps [steps][count]. `backward` is
+ * the transpose. */
+int integrate(const float *x, float leak, float gain, int backward, int64_t steps, int64_t count, float *out,
+              int threads) {
+    (void)threads;
+    for (int64_t i = 0; i < count; i += LANES) {
+        vec h = splat(0.f);
+        for (int64_t step = 0; step < steps; step++) {
+            int64_t at = (backward ? steps - 1 - step : step) * count + i;
+            vec now = unfused(load(x, at, 0, count - i) * (backward ? 1.f : gain));
+            h = step && leak ? now + leak * h : now;
+            store(out, at, 0, count - i, h * (backward ? gain : 1.f));
+        }
+    }
+    return 0;
 }

@@ -5,8 +5,9 @@
 #include "simd.h"
 
 enum { HARD, SOFT, NONE };
+enum { RECTANGLE, TRIANGLE, ATAN, FAST_SIGMOID, SIGMOID };
 
-/* Matches `_neuron` in native/neuron.py. */
+/* Matches `NeuronStruct` in native/neuron.py. */
 typedef struct {
     float leak, gain, threshold, drop, scale;
     int32_t reset, detach, surrogate, max_spikes;
@@ -51,6 +52,41 @@ INLINE int fire(const neuron *n, vec x, float *v, int first, void *spikes, void 
     uint32_t fired = set_bits(fires);
     if (left < LANES) fired &= (1u << left) - 1; /* lanes after the last channel are not neurons */
     return __builtin_popcount(fired);
+}
+
+/* e^-x for x >= 0, as 2^-n e^r with |r| <= ln(2) / 2 and the Taylor series of e^r; 0 where no normal float is as small. */
+INLINE vec decay(vec x) {
+    mask inside = x < 87.f;
+    x = blend(inside, x, splat(0.f));
+    mask n = __builtin_convertvector(x * 1.44269504f + 0.5f, mask);
+    vec whole = __builtin_convertvector(n, vec), sum = splat(1.f);
+    vec r = (whole * 0.693359375f - x) - whole * 2.12194440e-4f; /* ln(2) in two parts: the first product is exact */
+    for (int k = 7; k; k--) sum = sum * (r * (1.f / k)) + 1.f;
+    return blend(inside, sum * (vec)((127 - n) << 23), splat(0.f));
+}
+
+INLINE vec surrogate(vec x, const neuron *n) {
+    float k = n->scale;
+    vec size = absolute(x);
+    if (n->surrogate == RECTANGLE) return blend(size < 0.5f / k, splat(k), splat(0.f));
+    if (n->surrogate == TRIANGLE) return positive(k - size) * (1.f / (k * k));
+    if (n->surrogate == ATAN) {
+        vec y = x * (1.57079632679489662f * k);
+        return 0.5f * k / (y * y + 1.f);
+    }
+    if (n->surrogate == SIGMOID) {
+        vec e = decay(absolute(x * k)); /* sharing size * k would keep the sum below from being fused */
+        return k * e / ((e + 1.f) * (e + 1.f));
+    }
+    vec y = size * k + 1.f;
+    return 1.f / (y * y);
+}
+
+/* The membrane minus the nearest threshold. */
+INLINE vec above_threshold(vec h, const neuron *n) {
+    if (!fires_several(n)) return h - n->threshold;
+    vec nearest = (clamp_level(level_of(h, n), n) + 0x1p23f) - 0x1p23f; /* rounds to a whole number, ties to even */
+    return (h - n->threshold) - unfused(nearest * n->drop);
 }
 
 #endif

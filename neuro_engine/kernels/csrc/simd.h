@@ -21,6 +21,7 @@
 #endif
 
 #define INLINE static inline __attribute__((always_inline))
+#define SEPARATE static __attribute__((noinline)) /* an inner loop that needs all registers */
 
 typedef float vec __attribute__((vector_size(4 * LANES)));
 typedef int32_t mask __attribute__((vector_size(4 * LANES)));
@@ -180,14 +181,43 @@ INLINE mask load_bytes(const uint8_t *p, int64_t n) {
     byte_lanes x = {0};
     if (n >= LANES) memcpy(&x, p, LANES);
     else memcpy(&x, p, n);
+#if LANES == 8 /* GCC would convert lane by lane */
+    return (mask)_mm256_cvtepu8_epi32(_mm_cvtsi64_si128((int64_t)x));
+#else
     return __builtin_convertvector(x, mask);
+#endif
 }
 
 INLINE void store_bytes(uint8_t *p, int64_t n, mask value) {
+#if LANES == 8
+    __m128i shorts = _mm_packs_epi32(_mm256_castsi256_si128((__m256i)value), _mm256_extracti128_si256((__m256i)value, 1));
+    byte_lanes x = (byte_lanes)_mm_cvtsi128_si64(_mm_packus_epi16(shorts, shorts));
+#else
     byte_lanes x = __builtin_convertvector(value, byte_lanes);
+#endif
     if (n >= LANES) memcpy(p, &x, LANES);
     else memcpy(p, &x, n);
 }
+
+/* Copies n values from element `at` on as floats. */
+INLINE void widen(const void *x, int is_half, int64_t at, int64_t n, float *to) {
+    int64_t i = 0;
+    if (is_half)
+        for (; i + LANES <= n; i += LANES) store_float(to + i, load_half((const half *)x + at + i));
+    else
+        for (; i + LANES <= n; i += LANES) store_float(to + i, load_float((const float *)x + at + i));
+    if (i < n) store(to, i, 0, n - i, load(x, at + i, is_half, n - i));
+}
+
+INLINE int64_t minimum(int64_t a, int64_t b) { return a < b ? a : b; }
+INLINE int64_t maximum(int64_t a, int64_t b) { return a > b ? a : b; }
+
+/* Lanes of two vectors of the type TYPE, by their numbers. */
+#if defined(__clang__)
+#define SHUFFLE(TYPE, A, B, ...) __builtin_shufflevector(A, B, __VA_ARGS__)
+#else
+#define SHUFFLE(TYPE, A, B, ...) __builtin_shuffle(A, B, (TYPE){__VA_ARGS__})
+#endif
 
 /* The place of the lowest bit, or 64. */
 INLINE int64_t lowest(uint64_t bits) {

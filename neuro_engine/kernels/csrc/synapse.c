@@ -1,41 +1,17 @@
-/* Event-driven synapses: FP and BP gather rows of weights at the events, WG scatters gradients to them. */
+/* Event-driven synapses: FP and BP gather rows of weights at the events, WG scatters gradients to them. A panel of rows
+ * fits a first-level cache, and a sum stays in registers. */
 #include "kernels.h"
 
-/* Values of events in a map of c channels: from `first` on, of event j the j-th, or the one at pixel met[j]. */
-typedef struct {
-    const void *x;
-    int64_t first, c;
-    const int32_t *met;
-} values;
+enum { SHORTEST_RUN = 8, LONGEST_RUN = 256 }; /* pixels of a task of FP and BP, the latter over all steps */
 
-INLINE vec value_of(const values *of, int kind, int64_t j) {
-    int64_t at = of->first + (of->met ? of->met[j] * of->c : j);
-    return kind == HALVES ? splat_half((const half *)of->x + at) : splat(((const float *)of->x)[at]);
-}
-
-/* Adds to `out` the rows that `bits` select, times their values. A panel of rows fits a first-level cache, and the sum
- * stays in registers. */
-INLINE void add_values(int64_t units, int kind, uint64_t bits, const float *rows, const values *of, float *out) {
-    const int64_t width = units * UNIT, vectors = width / LANES;
-    if (!bits) return;
-    vec sum[BLOCK / LANES];
-    for (int64_t v = 0; v < vectors; v++) sum[v] = load_float(out + v * LANES);
-    do {
-        int64_t j = __builtin_ctzll(bits);
-        vec x = value_of(of, kind, j);
-        for (int64_t v = 0; v < vectors; v++) sum[v] += x * load_float(rows + j * width + v * LANES);
-    } while (bits &= bits - 1);
-    for (int64_t v = 0; v < vectors; v++) store_float(out + v * LANES, sum[v]);
-}
-
-/* The same without values, for `count` sums, out [count][width]. A sum waits for its last addition, so several go side by
- * side. One with fewer rows than its neighbours goes on with a row of zeros, which follows the panel of 64: a loop whose
- * end is hard to predict would take longer. */
+/* Adds to `count` sums, out [count][width], the rows that their bits select. A sum waits for its last addition, so two
+ * go side by side. One with fewer rows than its neighbour goes on with a row of zeros, which follows the panel of 64: a
+ * loop whose end is hard to predict would take longer. */
 INLINE void add_spikes(int64_t units, int64_t count, const uint64_t *selected, uint64_t live, const float *rows,
                        float *out) {
     const int64_t width = units * UNIT, vectors = width / LANES;
-    uint64_t bits[4], any = 0;
-    vec sum[4 * BLOCK / LANES];
+    uint64_t bits[2], any = 0;
+    vec sum[2 * BLOCK / LANES];
     for (int64_t q = 0; q < count; q++) any |= bits[q] = selected[q] & live;
     if (!any) return;
     for (int64_t v = 0; v < count * vectors; v++) sum[v] = load_float(out + v * LANES);
@@ -50,6 +26,32 @@ INLINE void add_spikes(int64_t units, int64_t count, const uint64_t *selected, u
     for (int64_t v = 0; v < count * vectors; v++) store_float(out + v * LANES, sum[v]);
 }
 
+/* Values of events in a map of c channels: from `first` on, of event j the j-th, or the one at pixel met[j]. */
+typedef struct {
+    const void *x;
+    int64_t first, c;
+    const int32_t *met;
+} values;
+
+INLINE vec value_of(const values *of, int kind, int64_t j) {
+    int64_t at = of->first + (of->met ? of->met[j] * of->c : j);
+    return kind == HALVES ? splat_half((const half *)of->x + at) : splat(((const float *)of->x)[at]);
+}
+
+/* Adds to `out` the rows that `bits` select, times their values. */
+INLINE void add_values(int64_t units, int kind, uint64_t bits, const float *rows, const values *of, float *out) {
+    const int64_t width = units * UNIT, vectors = width / LANES;
+    if (!bits) return;
+    vec sum[BLOCK / LANES];
+    for (int64_t v = 0; v < vectors; v++) sum[v] = load_float(out + v * LANES);
+    do {
+        int64_t j = __builtin_ctzll(bits);
+        vec x = value_of(of, kind, j);
+        for (int64_t v = 0; v < vectors; v++) sum[v] += x * load_float(rows + j * width + v * LANES);
+    } while (bits &= bits - 1);
+    for (int64_t v = 0; v < vectors; v++) store_float(out + v * LANES, sum[v]);
+}
+
 /* FP and BP: adds a panel of weights to the sums of `count` pixels, out [count][width]. `bits` are the rows that each
  * pixel selects.
  * WG: adds the gradients of 64 pixels to the sums of a panel of `count` rows, out [count][width]. `bits` are the pixels
@@ -58,7 +60,7 @@ typedef void kernel(const uint64_t *bits, uint64_t live, int64_t count, const fl
 
 INLINE void add_panel(int64_t units, int kind, int is_scatter, const uint64_t *bits, uint64_t live, int64_t count,
                       const float *rows, values of, float *out) {
-    const int64_t together = units == 1 ? 4 : units < 4 ? 2 : 1, width = units * UNIT;
+    const int64_t together = units < 4 ? 2 : 1, width = units * UNIT;
     const int32_t *met = of.met;
     int64_t p = 0, channel = of.first;
     if (kind == BITS) {
@@ -91,59 +93,28 @@ EACH_KIND(4)
 static kernel *const gathers[3][4] = {TABLE(gather, BITS), TABLE(gather, FLOATS), TABLE(gather, HALVES)};
 static kernel *const scatters[3][4] = {TABLE(scatter, BITS), TABLE(scatter, FLOATS), TABLE(scatter, HALVES)};
 
-/* acc [pixels][width] = sum of the rows of weights that the fields select, for the block of channels at `column`.
- * Weights are [blocks][taps * c][width]. `copy` is memory for a panel and a row of zeros. */
-static void sum_block(const events *e, const fields *f, int64_t pixels, const float *weight, int64_t column,
-                      int64_t units, float *copy, float *acc) {
-    int64_t width = units * UNIT, c = e->g->c;
-    const float *block = weight + column * e->g->kh * e->g->kw * c;
+/* Copies the rows `used` of the panel that begins at element `at`, as floats. */
+INLINE void read_panel(int64_t width, weights w, int64_t at, uint64_t used, float *rows) {
+    for (; used; used &= used - 1) widen(w.rows, w.is_half, at + lowest(used) * width, width, rows + lowest(used) * width);
+}
+
+/* acc [pixels][width] = sum of the rows of weights that the fields select, for the block of channels at `column`. `rows`
+ * is memory for a panel and a row of zeros. */
+static void sum_block(const events *e, const fields *f, int64_t pixels, weights w, int64_t column, int64_t units,
+                      float *rows, float *acc) {
+    int64_t width = units * UNIT, c = e->g->c, block = column * e->g->kh * e->g->kw * c;
     memset(acc, 0, pixels * width * sizeof(float));
-    memset(copy + PANEL * width, 0, width * sizeof(float));
+    memset(rows + PANEL * width, 0, width * sizeof(float));
     for (int64_t k = 0; k < f->panels; k++) {
         panel at = panel_at(e, k);
-        const float *rows = block + at.row * width;
-        if (e->kind == BITS) rows = memcpy(copy, rows, at.rows * width * sizeof(float));
+        const uint64_t *bits = f->bits + k * f->capacity;
+        uint64_t used = 0;
+        for (int64_t p = 0; p < pixels; p++) used |= bits[p];
+        if (width == BLOCK) read_panel(BLOCK, w, block + at.row * width, used, rows); /* faster for the common case */
+        else read_panel(width, w, block + at.row * width, used, rows);
         values of = {e->values, at.channel, c, f->met + at.tap * f->capacity};
-        gathers[e->kind][units - 1](f->bits + k * f->capacity, ~0ull, pixels, rows, of, acc);
+        gathers[e->kind][units - 1](bits, ~0ull, pixels, rows, of, acc);
     }
-}
-
-static void write_block(const geometry *g, int64_t pixels, const float *acc, int64_t width, const float *bias,
-                        int64_t column, void *target, int is_half, int64_t begin) {
-    int64_t left = g->oc - column < width ? g->oc - column : width;
-    for (int64_t p = 0; p < pixels; p++)
-        for (int64_t v = 0; v < left; v += LANES) {
-            vec sum = load_float(acc + p * width + v);
-            if (bias) sum += load(bias, column + v, 0, left - v);
-            store(target, (begin + p) * g->oc + column + v, is_half, left - v, sum);
-        }
-}
-
-/* target[pixel] = bias + sum over taps and events of value * weight[tap][channel]. A task is `run` target pixels.
- * Returns 0, or 1 where memory ran out. */
-int synapse_gather(const geometry *g, int kind, const void *source, const float *weight, const float *bias,
-                   void *target, int is_half, int64_t run, int threads) {
-    int64_t pixels = g->n * g->oh * g->ow;
-    events e;
-    int open = events_open(&e, g, kind, source, threads);
-    TEAM {
-        fields f = {0};
-        float *acc = scratch((run + PANEL + 1) * BLOCK * sizeof(float)), *rows = acc + run * BLOCK;
-        failed = !open || !fields_open(&f, &e, run) || !acc;
-        for (int64_t task; !failed && (task = take(&counter)) * run < pixels;) {
-            int64_t begin = task * run, end = begin + run < pixels ? begin + run : pixels, units;
-            fields_fill(&f, &e, begin, end, 0);
-            for (int64_t column = 0; column < g->oc; column += units * UNIT) {
-                units = block_units(g->oc - column);
-                sum_block(&e, &f, end - begin, weight, column, units, rows, acc);
-                write_block(g, end - begin, acc, units * UNIT, bias, column, target, is_half, begin);
-            }
-        }
-        fields_close(&f);
-        free(acc);
-    }
-    events_close(&e);
-    return failed;
 }
 
 INLINE int64_t fire_sums(const neuron *n, int64_t pixels, int64_t channels, const float *acc, int64_t width,
@@ -160,9 +131,11 @@ INLINE int64_t fire_sums(const neuron *n, int64_t pixels, int64_t channels, cons
     return count;
 }
 
-int64_t fire_block(const neuron *n, int64_t pixels, int64_t channels, const float *acc, int64_t width,
-                   const float *bias, int64_t column, float *state, int first, void *spikes, void *membrane,
-                   int is_half, int64_t begin) {
+/* Fires a block of neurons from the sums acc [pixels][width] of its channels, which begin at `column`. `begin` is the
+ * first pixel in the maps. Returns how many fired. */
+SEPARATE int64_t fire_block(const neuron *n, int64_t pixels, int64_t channels, const float *acc, int64_t width,
+                            const float *bias, int64_t column, float *state, int first, void *spikes, void *membrane,
+                            int is_half, int64_t begin) {
     int whole = channels - column >= width;
     neuron k = *n;
     if (!whole || !is_half || k.reset != HARD)
@@ -174,54 +147,84 @@ int64_t fire_block(const neuron *n, int64_t pixels, int64_t channels, const floa
     return fire_sums(&k, pixels, channels, acc, width, bias, column, 1, state, 0, spikes, membrane, 1, begin);
 }
 
-/* All of FP: the current of some pixels at all steps, then their neurons, so that the current stays in a cache. The
- * geometry's images are steps x batch. A task is `run` pixels of a step; fired[task][steps] counts the spikes. */
-int layer_forward(const geometry *g, int kind, const void *source, const float *weight, const float *bias,
-                  const neuron *n, int64_t steps, void *spikes, void *membrane, int is_half, int64_t *fired,
-                  int64_t run, int threads) {
-    int64_t pixels = g->n / steps * g->oh * g->ow;
+static void write_block(const geometry *g, int64_t pixels, const float *acc, int64_t width, const float *bias,
+                        int64_t column, void *values, int is_half, int64_t begin) {
+    int64_t left = minimum(g->oc - column, width);
+    for (int64_t p = 0; p < pixels; p++)
+        for (int64_t v = 0; v < left; v += LANES) {
+            vec sum = load_float(acc + p * width + v);
+            if (bias) sum += load(bias, column + v, 0, left - v);
+            store(values, (begin + p) * g->oc + column + v, is_half, left - v, sum);
+        }
+}
+
+/* Hands the sums acc [pixels][width] of one step to their target. They are those of the pixels from `begin` on, and of
+ * the channels from `column` on. `state` is as large, and keeps the membranes from step to step. */
+void finish_block(const geometry *g, const target *to, int64_t step, int64_t begin, int64_t pixels, const float *acc,
+                  int64_t width, int64_t column, float *state) {
+    int64_t of_step = g->n / to->steps * g->oh * g->ow;
+    if (!to->n) write_block(g, pixels, acc, width, to->bias, column, to->values, to->is_half, step * of_step + begin);
+    for (int64_t t = step * to->repeats; to->n && t < (step + 1) * to->repeats; t++) {
+        int64_t fired = fire_block(to->n, pixels, g->oc, acc, width, to->bias, column, state, !t, to->values,
+                                   to->membrane, to->is_half, t * of_step + begin);
+        __atomic_fetch_add(to->fired + t, fired, __ATOMIC_RELAXED);
+    }
+}
+
+/* FP and BP: for each target pixel, the sum over taps and events of value * weight[tap][channel]. A task is a run of
+ * pixels at all steps, so that their current stays in a cache for the neurons. Returns 0, or 1 where memory ran out. */
+int gather(const geometry *g, int kind, const void *source, weights w, const target *to, int threads) {
+    if (kind != BITS && is_narrow(g)) return narrow_gather(g, source, kind == HALVES, w, to, threads);
+    if (kind != BITS && can_spread(g, to)) return spread(g, source, kind == HALVES, w, to, threads);
+    int64_t steps = to->steps, pixels = g->n / steps * g->oh * g->ow;
+    int64_t run = maximum(SHORTEST_RUN, minimum(LONGEST_RUN / steps, threads > 1 ? pixels / (4 * threads) : pixels));
     events e;
     int open = events_open(&e, g, kind, source, threads);
     TEAM {
         fields f = {0};
-        float *acc = scratch(steps * run * BLOCK * sizeof(float)), *state = scratch(run * BLOCK * sizeof(float));
-        float *rows = scratch((PANEL + 1) * BLOCK * sizeof(float));
-        failed = !open || !fields_open(&f, &e, steps * run) || !acc || !state || !rows;
+        float *acc = scratch(((steps + 1) * run + PANEL + 1) * BLOCK * sizeof(float));
+        float *state = acc + steps * run * BLOCK, *rows = state + run * BLOCK;
+        failed = !open || !acc || !fields_open(&f, &e, steps * run);
         for (int64_t task; !failed && (task = take(&counter)) * run < pixels;) {
-            int64_t begin = task * run, count = begin + run < pixels ? run : pixels - begin, units;
+            int64_t begin = task * run, count = minimum(run, pixels - begin), units;
             for (int64_t t = 0; t < steps; t++)
                 fields_fill(&f, &e, t * pixels + begin, t * pixels + begin + count, t * count);
             for (int64_t column = 0; column < g->oc; column += units * UNIT) {
                 units = block_units(g->oc - column);
-                sum_block(&e, &f, steps * count, weight, column, units, rows, acc);
-                for (int64_t t = 0; t < steps; t++) {
-                    const float *from = acc + t * count * units * UNIT;
-                    fired[task * steps + t] += fire_block(n, count, g->oc, from, units * UNIT, bias, column, state, !t,
-                                                          spikes, membrane, is_half, t * pixels + begin);
-                }
+                sum_block(&e, &f, steps * count, w, column, units, rows, acc);
+                for (int64_t t = 0; t < steps; t++)
+                    finish_block(g, to, t, begin, count, acc + t * count * units * UNIT, units * UNIT, column, state);
             }
         }
         fields_close(&f);
-        free(rows);
-        free(state);
         free(acc);
     }
     events_close(&e);
     return failed;
 }
 
-/* One block of a gradient as floats [pixels][width]. Returns a bit for each pixel where any of it is not 0. */
-static uint64_t read_gradient(const geometry *g, const void *grad, int is_half, int64_t width, int64_t column,
-                              int64_t begin, int64_t pixels, float *out) {
+/* `gather` for Python. With neurons `n`, `values` are their spikes, and fired[steps] counts them. */
+int synapse_gather(const geometry *g, int kind, const void *source, const void *rows, int rows_are_half,
+                   const float *bias, const neuron *n, int64_t steps, void *values, void *membrane, int is_half,
+                   int64_t *fired, int threads) {
+    const target to = {bias, n, steps, 1, values, membrane, is_half, fired};
+    return gather(g, kind, source, (weights){rows, rows_are_half}, &to, threads);
+}
+
+/* One block of a gradient as floats [pixels][width]. Returns a bit for each of the first 64 pixels where any of it is not
+ * 0. */
+uint64_t read_gradient(const geometry *g, const void *grad, int is_half, int64_t width, int64_t column, int64_t begin,
+                       int64_t pixels, float *out) {
     uint64_t live = 0;
-    for (int64_t p = 0; p < pixels; p++) {
-        uint32_t any = 0;
+    int whole_halves = is_half && g->oc - column >= width; /* faster for the common case */
+    for (int64_t p = 0, at = begin * g->oc + column; p < pixels; p++, at += g->oc) {
+        mask found = {0};
         for (int64_t v = 0; v < width; v += LANES) {
-            vec x = load(grad, (begin + p) * g->oc + column + v, is_half, g->oc - column - v);
-            any |= nonzero_bits(x);
+            vec x = whole_halves ? load(grad, at + v, 1, LANES) : load(grad, at + v, is_half, g->oc - column - v);
+            found |= (mask)x;
             store_float(out + p * width + v, x);
         }
-        live |= (uint64_t)(any != 0) << p;
+        live |= (uint64_t)(p < 64 && any((found & 0x7fffffff) != 0)) << p % 64;
     }
     return live;
 }
@@ -241,14 +244,14 @@ INLINE void exchange(quad *x, int side, uint64_t low) {
 }
 
 /* out[i] = bits i of the 64 words of x. */
-INLINE void transpose(const uint64_t *x, quad *out) {
+INLINE void transpose_bits(const uint64_t *x, quad *out) {
     const quad two = {0x3333333333333333, 0x3333333333333333, ~0x3333333333333333, ~0x3333333333333333};
     const quad one = {0x5555555555555555, ~0x5555555555555555, 0x5555555555555555, ~0x5555555555555555};
     for (int k = 0; k < 16; k++) { /* inside a register */
         quad a = ((const unaligned_quad *)x)[k];
-        quad b = __builtin_shuffle(a, (quad){2, 3, 0, 1}) & two;
+        quad b = SHUFFLE(quad, a, a, 2, 3, 0, 1) & two;
         a = (a & two) | b << (quad){2, 2, 0, 0} >> (quad){0, 0, 2, 2};
-        b = __builtin_shuffle(a, (quad){1, 0, 3, 2}) & one;
+        b = SHUFFLE(quad, a, a, 1, 0, 3, 2) & one;
         out[k] = (a & one) | b << (quad){1, 0, 1, 0} >> (quad){0, 1, 0, 1};
     }
     exchange(out, 4, 0x0f0f0f0f0f0f0f0f);
@@ -262,8 +265,9 @@ INLINE void transpose(const uint64_t *x, quad *out) {
  * threads. */
 int synapse_scatter(const geometry *g, int kind, const void *source, const void *grad, int is_half, float *partial,
                     int64_t chunks, int threads) {
+    if (kind != BITS && is_narrow(g))
+        return narrow_scatter(g, source, kind == HALVES, grad, is_half, partial, chunks, threads);
     int64_t rows = g->kh * g->kw * g->c, pixels = g->n * g->oh * g->ow, blocks = (g->oc + BLOCK - 1) / BLOCK;
-    int64_t padded = (g->oc + UNIT - 1) / UNIT * UNIT;
     events e;
     int open = events_open(&e, g, kind, source, threads);
     TEAM {
@@ -274,20 +278,22 @@ int synapse_scatter(const geometry *g, int kind, const void *source, const void 
             int64_t chunk = task / blocks, column = task % blocks * BLOCK;
             int64_t units = block_units(g->oc - column), width = units * UNIT;
             int64_t begin = pixels * chunk / chunks, end = pixels * (chunk + 1) / chunks;
-            float *out = partial + (chunk * padded + column) * rows;
+            float *out = partial + (chunk * padded(g->oc) + column) * rows;
             memset(out, 0, rows * width * sizeof(float));
             memset(gradient + 64 * width, 0, width * sizeof(float));
             for (; begin < end; begin += 64) {
-                int64_t count = end - begin < 64 ? end - begin : 64;
+                int64_t count = minimum(end - begin, 64);
                 fields_fill(&f, &e, begin, begin + count, 0);
                 uint64_t live = read_gradient(g, grad, is_half, width, column, begin, count, gradient);
                 for (int64_t k = 0; k < f.panels; k++) {
                     panel at = panel_at(&e, k);
                     values of = {e.values, at.channel, g->c, f.met + at.tap * 64};
-                    quad bits[16];
-                    transpose(f.bits + k * 64, bits);
-                    scatters[kind][units - 1]((const uint64_t *)bits, live, at.rows, gradient, of,
-                                              out + at.row * width);
+                    union {
+                        quad quads[16];
+                        uint64_t words[64];
+                    } bits;
+                    transpose_bits(f.bits + k * 64, bits.quads);
+                    scatters[kind][units - 1](bits.words, live, at.rows, gradient, of, out + at.row * width);
                 }
             }
         }

@@ -1,10 +1,8 @@
 /* Passes over weights: as they are stored, standardised, arranged for the synapses, and their gradients collected. */
-#include "simd.h"
+#include "kernels.h"
 
 enum {
-    PATCH = 16,      /* transposing goes by patches, which fit a cache */
     STRIP = 1 << 14, /* elements of a task where order does not matter */
-    BLOCK = 64,      /* output channels that the synapses do at once */
     WIDE = 16,       /* partial sums of a row: as many for every width of register, so that all give the same bits */
     VECTORS = WIDE / LANES,
 };
@@ -12,16 +10,14 @@ enum {
 /* x rounded to binary16, to nearest even; *overflow is set where a result is not finite. */
 int to_half(const float *x, int64_t count, half *out, int32_t *overflow, int threads) {
     TEAM {
-        uint32_t other = 0;
+        mask other = {0};
         for (int64_t task; (task = take(&counter)) * STRIP < count;)
             for (int64_t i = task * STRIP; i < (task + 1) * STRIP && i < count; i += LANES) {
-                half kept[LANES];
-                store_half(kept, load(x, i, 0, count - i));
-                vec v = load_half(kept);
-                other |= nonzero_bits(v - v); /* NaN for infinities and NaN */
+                vec v = load(x, i, 0, count - i);
+                other |= ~(absolute(v) < 65520.f); /* from there on, the nearest is infinity */
                 store(out, i, 1, count - i, v);
             }
-        if (other) __atomic_store_n(overflow, 1, __ATOMIC_RELAXED);
+        if (any(other)) __atomic_store_n(overflow, 1, __ATOMIC_RELAXED);
     }
     return failed;
 }
@@ -96,78 +92,54 @@ int standardise_backward(const float *grad, const float *w, const float *gain, c
     return failed;
 }
 
-/* n weights as floats. */
-INLINE void widen(const void *weight, int is_half, int64_t at, int64_t n, float *to) {
-    if (!is_half) memcpy(to, (const float *)weight + at, n * sizeof(float));
-    else
-        for (int64_t i = 0; i < n; i += LANES) store(to, i, 0, n - i, load(weight, at + i, 1, n - i));
+/* Where the rows of a block [taps][b][width] begin, in the order [b][taps] in which a layer has its weights. */
+static void find_places(int64_t b, int64_t taps, int64_t width, int64_t *places) {
+    for (int64_t i = 0; i < b; i++)
+        for (int64_t tap = 0; tap < taps; tap++) *places++ = (tap * b + i) * width;
 }
 
-/* Where the patch from column r0 on begins in blocks [blocks][lines][width], and the width of its block. */
-INLINE int64_t block_start(int64_t r0, int64_t lines, int64_t row, int64_t *width) {
-    int64_t first = r0 / BLOCK * BLOCK;
-    *width = row - first < BLOCK ? row - first : BLOCK;
-    return first * lines + r0 - first;
-}
-
-/* weight [a][b][taps] -> [blocks][taps][b][width] (blocks of a) or, transposed, [blocks][taps][a][width] (blocks of b).
- * `row` is the sum of the widths; beyond the channels 0. A task is a patch of the listed channels: it is copied together
- * first, since its rows lie far apart. */
-int arrange(const void *weight, int is_half, int64_t a, int64_t b, int64_t taps, int transposed, int64_t row,
-            float *out, int threads) {
-    int64_t listed = transposed ? a : b, rows = transposed ? b : a;
+/* weight [a][b][taps] -> [blocks][taps][b][width] (blocks of a) or, transposed, [blocks][taps][a][width] (blocks of b), in
+ * the same type. Beyond the channels there is 0. A task is a block. */
+int arrange(const void *weight, int is_half, int64_t a, int64_t b, int64_t taps, int transposed, void *out,
+            int threads) {
+    int64_t listed = transposed ? a : b, channels = transposed ? b : a, size = is_half ? sizeof(half) : sizeof(float);
     TEAM {
-        float *patch = scratch(PATCH * PATCH * taps * sizeof(float));
-        failed = !patch;
-        for (int64_t task; !failed && (task = take(&counter)) * PATCH < listed;) {
-            int64_t first = task * PATCH, wide = listed - first < PATCH ? listed - first : PATCH;
-            for (int64_t r0 = 0; r0 < row; r0 += PATCH) {
-                int64_t high = rows - r0 < PATCH ? rows - r0 : PATCH;
-                /* patch [high][wide][taps] or, transposed, [wide][high][taps] */
-                int64_t lines = transposed ? wide : high, length = (transposed ? high : wide) * taps;
-                for (int64_t k = 0; k < lines; k++)
-                    widen(weight, is_half, ((transposed ? first : r0) + k) * b * taps + (transposed ? r0 : first) * taps,
-                          length, patch + k * length);
-                int64_t step = transposed ? taps : length, other = transposed ? length : taps, width;
-                float *block = out + block_start(r0, taps * listed, row, &width);
-                for (int64_t l = 0; l < wide; l++)
-                    for (int64_t tap = 0; tap < taps; tap++) {
-                        float *to = block + (tap * listed + first + l) * width;
-                        for (int64_t r = 0; r < PATCH; r++) to[r] = r < high ? patch[l * other + r * step + tap] : 0.f;
-                    }
+        int64_t *places = scratch(listed * taps * sizeof(int64_t));
+        failed = !places;
+        for (int64_t first; !failed && (first = take(&counter) * BLOCK) < channels;) {
+            int64_t count = minimum(channels - first, BLOCK), width = padded(count);
+            char *block = (char *)out + first * listed * taps * size;
+            if (count < width) memset(block, 0, listed * taps * width * size);
+            find_places(listed, taps, width, places);
+            if (!transposed) transpose((const char *)weight + first * b * taps * size, NULL, count, b * taps, block, places, size);
+            for (int64_t i = 0; transposed && i < a; i++) {
+                const char *from = (const char *)weight + (i * b + first) * taps * size;
+                if (taps == 1) memcpy(block + i * width * size, from, count * size);
+                else transpose(from, NULL, count, taps, block, places + i * taps, size);
             }
         }
-        free(patch);
+        free(places);
     }
     return failed;
 }
 
-/* partial [chunks][blocks][taps][b][width] -> weight gradient [a][b][taps]. A task is a patch of b, put together before
- * it is written. */
-int collect(const float *partial, int64_t chunks, int64_t a, int64_t b, int64_t taps, int64_t row, float *out,
-            int threads) {
+/* partial [chunks][blocks][taps][b][width] -> weight gradient [a][b][taps]. The first chunk is overwritten. A task is a
+ * block. */
+int collect(float *partial, int64_t chunks, int64_t a, int64_t b, int64_t taps, float *out, int threads) {
+    int64_t rows = b * taps;
     TEAM {
-        float *patch = scratch(PATCH * PATCH * taps * sizeof(float));
-        failed = !patch;
-        for (int64_t task; !failed && (task = take(&counter)) * PATCH < b;) {
-            int64_t first = task * PATCH, wide = b - first < PATCH ? b - first : PATCH;
-            for (int64_t r0 = 0; r0 < a; r0 += PATCH) {
-                int64_t width;
-                const float *block = partial + block_start(r0, taps * b, row, &width);
-                for (int64_t tap = 0; tap < taps; tap++)
-                    for (int64_t i = 0; i < wide; i++) {
-                        float sum[PATCH] = {0};
-                        for (int64_t chunk = 0; chunk < chunks; chunk++) {
-                            const float *from = block + chunk * taps * b * row + (tap * b + first + i) * width;
-                            for (int64_t r = 0; r < PATCH; r++) sum[r] += from[r];
-                        }
-                        for (int64_t r = 0; r < PATCH; r++) patch[(r * wide + i) * taps + tap] = sum[r];
-                    }
-                for (int64_t r = 0; r < PATCH && r0 + r < a; r++)
-                    memcpy(out + ((r0 + r) * b + first) * taps, patch + r * wide * taps, wide * taps * sizeof(float));
-            }
+        int64_t *places = scratch(rows * sizeof(int64_t));
+        failed = !places;
+        for (int64_t first; !failed && (first = take(&counter) * BLOCK) < a;) {
+            int64_t count = minimum(a - first, BLOCK), width = padded(count);
+            float *block = partial + first * rows;
+            for (int64_t chunk = 1; chunk < chunks; chunk++)
+                for (int64_t i = 0; i < rows * width; i += LANES)
+                    store_float(block + i, load_float(block + i) + load_float(block + chunk * padded(a) * rows + i));
+            find_places(b, taps, width, places);
+            transpose(block, places, rows, count, out + first * rows, NULL, sizeof(float));
         }
-        free(patch);
+        free(places);
     }
     return failed;
 }

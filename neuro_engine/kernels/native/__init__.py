@@ -7,9 +7,9 @@ Maps are torch tensors whose channels are next to each other in memory: (N, C, H
 from neuro_engine.kernels.native.binding import library, unavailable_reason
 from neuro_engine.kernels.native.checks import pixels
 from neuro_engine.kernels.native.events import Geometry, Spikes, count_pairs, pack, tally, unpack
-from neuro_engine.kernels.native.layer import BackwardResult, Layer, Steps
-from neuro_engine.kernels.native.maps import WIDEST_POOL, pool_backward, pool_forward, round_half
-from neuro_engine.kernels.native.neuron import neuron_backward, neuron_forward, supports
+from neuro_engine.kernels.native.layer import BackwardResult, Layer, Limits, Steps
+from neuro_engine.kernels.native.maps import WIDEST_POOL, flatten_maps, pool_backward, pool_forward, round_half
+from neuro_engine.kernels.native.neuron import integrate, neuron_backward, neuron_forward, supports, supports_sequence
 from neuro_engine.kernels.native.norm import (
     Normalisation,
     channel_statistics,
@@ -17,20 +17,34 @@ from neuro_engine.kernels.native.norm import (
     norm_gradients,
     normalisation,
 )
+from neuro_engine.kernels.native.sequence import (
+    STATE_VARIABLES,
+    SequenceRecord,
+    SequenceTensors,
+    sequence_backward,
+    sequence_forward,
+)
 from neuro_engine.kernels.native.synapse import gather, layer_forward, scatter
-from neuro_engine.kernels.native.weights import standardise, standardise_backward, to_half
+from neuro_engine.kernels.native.weights import arrange_weights, standardise, standardise_backward, to_half
 
 __all__ = [
+    "STATE_VARIABLES",
     "WIDEST_POOL",
     "BackwardResult",
     "Geometry",
     "Layer",
+    "Limits",
     "Normalisation",
+    "SequenceRecord",
+    "SequenceTensors",
     "Spikes",
     "Steps",
+    "arrange_weights",
     "channel_statistics",
     "count_pairs",
+    "flatten_maps",
     "gather",
+    "integrate",
     "layer_forward",
     "library",
     "neuron_backward",
@@ -44,9 +58,12 @@ __all__ = [
     "pool_forward",
     "round_half",
     "scatter",
+    "sequence_backward",
+    "sequence_forward",
     "standardise",
     "standardise_backward",
     "supports",
+    "supports_sequence",
     "tally",
     "to_half",
     "unavailable_reason",

@@ -65,7 +65,7 @@ def call(function: Callable[..., int], *arguments: Any, tasks: int) -> None:
 
 
 def pointer(name: str, x: Tensor | None, *dtypes: torch.dtype) -> ctypes.c_void_p | None:
-    """The address of an operand's values; None for None. Every pointer that a kernel gets is made here.
+    """The address of an operand's values; None for None.
 
     The pointer does not keep the operand in memory. The caller must keep it until the kernel returns.
 
@@ -80,7 +80,17 @@ def pointer(name: str, x: Tensor | None, *dtypes: torch.dtype) -> ctypes.c_void_
     """
     if x is None:
         return None
-    layout = torch.channels_last if x.dim() == _MAP else torch.contiguous_format
+    return _check_address(name, x, dtypes, torch.channels_last if x.dim() == _MAP else torch.contiguous_format)
+
+
+def flat_pointer(name: str, x: Tensor, *dtypes: torch.dtype) -> ctypes.c_void_p:
+    """`pointer` for an operand that is no map: it has torch's usual order with any number of dimensions."""
+    return _check_address(name, x, dtypes, torch.contiguous_format)
+
+
+def _check_address(
+    name: str, x: Tensor, dtypes: tuple[torch.dtype, ...], layout: torch.memory_format
+) -> ctypes.c_void_p:
     if not (x.is_cpu and x.dtype in dtypes and x.is_contiguous(memory_format=layout)):
         wanted = " or ".join(str(dtype).removeprefix("torch.") for dtype in dtypes)
         raise ValueError(

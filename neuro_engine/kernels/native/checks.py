@@ -1,25 +1,48 @@
-"""Checks the shapes of operands. `binding.pointer` checks their types and where they are stored."""
+"""Checks the shapes of operands, and their order in memory. `binding.pointer` checks their types and devices."""
 
 from __future__ import annotations
 
+import ctypes
+import math
 from collections.abc import Sequence
 
 import torch
 from torch import Tensor
+
+from neuro_engine.kernels import buffers
+from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel
 
 _MAX_PIXELS = 2**31
 
 
 def pixels(shape: Sequence[int]) -> int:
     """Number of pixels of a map: N H W."""
-    return int(torch.Size((shape[0], *shape[2:])).numel())
+    return shape[0] * math.prod(shape[2:])
 
 
 def check_map(name: str, x: Tensor, dims: Sequence[int] = (2, 4)) -> Tensor:
     """The map with its channels next to each other in memory."""
     if x.dim() not in dims:
         raise ValueError(f"{name}: expected {' or '.join(map(str, dims))} dimensions, got {tuple(x.shape)}")
-    return x.contiguous(memory_format=torch.channels_last) if x.dim() == 4 else x.contiguous()
+    if x.dim() != 4:
+        return x.contiguous()
+    if x.is_contiguous(memory_format=torch.channels_last):
+        return x
+    if not (x.is_cpu and x.dtype in VALUES and x.is_contiguous()):
+        return x.contiguous(memory_format=torch.channels_last)
+    return transpose_maps(x, buffers.empty(x.shape, x.dtype), x.shape[0], x.shape[1])
+
+
+def transpose_maps(x: Tensor, out: Tensor, images: int, rows: int) -> Tensor:
+    """Write the memory of `x`, as matrices of so many rows, transposed into that of `out`. Neither may have gaps.
+
+    Torch copies element by element, which takes several times as long.
+    """
+    if x.numel():
+        addresses = (ctypes.c_void_p(tensor.data_ptr()) for tensor in (x, out))
+        sizes = map(int64, (images, rows, x.numel() // (images * rows)))
+        call(kernel("transpose_maps"), *addresses, x.dtype == torch.float16, *sizes, tasks=images)
+    return out
 
 
 def check_shape(name: str, shape: Sequence[int], n: int, c: int, h: int, w: int) -> None:
@@ -34,4 +57,4 @@ def check_per_channel(name: str, x: Tensor | None, c: int) -> Tensor | None:
     """Check that `x` has one value for each of `c` channels, or is None."""
     if x is not None and tuple(x.shape) != (c,):
         raise ValueError(f"{name}: expected one value for each of {c} channels, got the shape {tuple(x.shape)}")
-    return None if x is None else x.detach().contiguous()
+    return x if x is None or x.is_contiguous() else x.detach().contiguous()

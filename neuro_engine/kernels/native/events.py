@@ -15,7 +15,7 @@ from neuro_engine.kernels.native.checks import check_map, check_shape, pixels
 _BITS, _FLOATS, _HALVES = range(3)
 SOURCES = (torch.int64, *VALUES)
 """Types of maps with events. Their positions are the numbers that `source_of` returns."""
-_ROWS = 1024  # as in csrc
+_ROWS, _MAX_ROWS, _GROUP = 1024, 64, 6  # as in csrc
 
 
 class Geometry(ctypes.Structure):
@@ -23,7 +23,7 @@ class Geometry(ctypes.Structure):
 
     _fields_ = tuple(
         (name, ctypes.c_int64)
-        for name in ("n", "h", "w", "c", "oh", "ow", "oc", "kh", "kw", "stride", "padding", "transposed")
+        for name in ("n", "h", "w", "c", "oh", "ow", "oc", "kh", "kw", "stride", "padding", "transposed", "more_above")
     )
     n: int
     h: int
@@ -37,6 +37,17 @@ class Geometry(ctypes.Structure):
     stride: int
     padding: int
     transposed: int
+    more_above: int
+
+    @property
+    def has_few_rows(self) -> bool:
+        """True if an output has so few weights that the kernels keep up with torch on a dense input."""
+        return not self.transposed and self.kh * self.kw * self.c <= _MAX_ROWS and 0 not in (self.c, self.oh, self.ow)
+
+    @property
+    def is_narrow(self) -> bool:
+        """True if the kernels multiply all values of an input, instead of following its events."""
+        return self.has_few_rows and self.oh * self.ow >= _GROUP
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +147,7 @@ def tally(counts: Tensor, steps: int, by_row: Tensor, by_column: Tensor) -> tupl
 
 def count_pairs(geometry: Geometry, counts: Tensor, grad_counts: Tensor) -> Tensor:
     """For each image, the sum over target pixels of `grad_counts` times the connected `counts`: int64 (N,)."""
-    if min(geometry.n, geometry.h, geometry.w, geometry.oh, geometry.ow) < 0 or geometry.stride < 1:
+    if min(geometry.n, geometry.h, geometry.w, geometry.oh, geometry.ow, geometry.padding) < 0 or geometry.stride < 1:
         raise ValueError(f"geometry: expected sizes of at least 0 and a stride of at least 1, got {geometry.n} images")
     ops = torch.empty(geometry.n, dtype=torch.int64)
     for name, maps, wanted in (

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import math
 from typing import NamedTuple
 
 import torch
@@ -10,18 +11,25 @@ from torch import Tensor
 
 from neuro_engine.kernels import buffers
 from neuro_engine.kernels.native.binding import call, kernel, pointer
-from neuro_engine.kernels.native.checks import check_map, check_shape
+from neuro_engine.kernels.native.checks import check_map, check_per_channel, check_shape
 from neuro_engine.kernels.native.events import SOURCES, Geometry, Spikes, source_of
 from neuro_engine.kernels.native.neuron import NeuronStruct, neuron_struct, step_blocks
-from neuro_engine.kernels.native.synapse import check_offsets, count_chunks, row_length, run_length
+from neuro_engine.kernels.native.synapse import check_offsets, check_rows, count_chunks
+from neuro_engine.kernels.native.weights import row_length
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
 from neuro_engine.synapse import FanOut
 
 Steps = tuple[int, ...]
 """A number for each time step."""
-_MAX_ROWS = 64
-"""Most rows of weights for which the kernels multiply a dense input themselves. With more, torch is faster."""
+
+
+class Limits(NamedTuple):
+    """The densities below which events are followed: of an input of spikes, one of values, and of a gradient."""
+
+    spikes: float
+    values: float
+    gradient: float
 
 
 class _LayerStruct(ctypes.Structure):
@@ -32,17 +40,40 @@ class _LayerStruct(ctypes.Structure):
         ("backward", Geometry),
         ("neuron", NeuronStruct),
         *((name, ctypes.c_void_p) for name in ("input_rows", "input_columns", "output_rows", "output_columns")),
-        *((name, ctypes.c_int64) for name in ("input_factor", "output_factor", "steps")),
-        *((name, ctypes.c_int64) for name in ("is_half", "transposed", "narrow")),
-        *((name, ctypes.c_int64) for name in ("row", "back_row", "run", "back_run", "chunks")),
+        *((name, ctypes.c_int64) for name in ("input_factor", "output_factor", "steps", "repeats")),
+        *((name, ctypes.c_int64) for name in ("is_half", "transposed", "chunks", "narrow")),
+        *((f"{name}_limit", ctypes.c_double) for name in Limits._fields),
     )
+
+
+class _Layout:
+    """Shape, strides and type of maps (T, B, C, ...) whose channels are next to each other."""
+
+    def __init__(self, steps: int, image: torch.Size, dtype: torch.dtype) -> None:
+        self.shape, self.dtype = torch.Size((steps, *image)), dtype
+        self.strides = torch.empty(steps, image[0], *image[2:], image[1], device="meta").movedim(-1, 2).stride()
+
+    def empty(self) -> Tensor:
+        return buffers.empty_strided(self.shape, self.strides, self.dtype)
+
+    def read(self, name: str, x: Tensor) -> Tensor:
+        """`x` if it has this layout, or else a copy whose memory has it."""
+        if x.shape != self.shape or x.dtype != self.dtype or not x.is_cpu:
+            wanted = f"{self.dtype} {tuple(self.shape)} on the CPU"
+            raise ValueError(f"{name}: expected {wanted}, got {x.dtype} {tuple(x.shape)} on {x.device}")
+        return x if x.stride() == self.strides else check_map(name, x.flatten(0, 1))
+
+
+def _address(x: Tensor | None) -> ctypes.c_void_p | None:
+    """Of a tensor that `_Layout` has checked, or that was made here."""
+    return None if x is None else ctypes.c_void_p(x.data_ptr())
 
 
 class ForwardResult(NamedTuple):
     """What the forward pass of a layer found, and its spikes if it followed the events."""
 
-    values: bool
-    """True if an input is neither 0 nor 1."""
+    values: Tensor | None
+    """The input (steps N, C, ...), if a value is neither 0 nor 1."""
     input: Spikes
     """The input's events."""
     events: Steps
@@ -54,21 +85,19 @@ class ForwardResult(NamedTuple):
 
 
 class BackwardResult(NamedTuple):
-    """What the backward pass of a layer computed."""
+    """What the backward pass of a layer computed. A gradient that was not wanted is None."""
 
     gradient: Tensor
-    """The gradient of the current."""
-    sums: Tensor
-    """Its sum by channel, float64."""
+    """The gradient of the current (steps N, O, ...)."""
     events: Steps
     ops: Steps
     pairs: Steps
     error: Tensor | None
-    """The gradient of the input; None if it was not wanted, or multiplying everything is faster."""
+    """The gradient of the input; also None if multiplying everything is faster."""
     weights: Tensor | None
-    """The gradient of the weights; None if it was not wanted."""
+    bias: Tensor | None
     total: Tensor | None
-    """The gradient of the current in float32, before it is rounded; None if it was not wanted."""
+    """The gradient of the current in float32, before it is rounded."""
 
 
 class Layer:
@@ -81,14 +110,17 @@ class Layer:
         output_shape: (steps N, O, ...).
         weight_shape: shape of the weights.
         partners: operations of an input, and of a gradient.
-        steps: time steps.
+        steps: time steps of the input.
         neuron: parameters that `supports` accepts.
         surrogate: the surrogate gradient of the spike.
         dtype: type in which values and weights are stored.
-        multiply: True if a dense input of few channels may be multiplied in float32.
+        limits: where events are followed.
+        repeats: time steps of the neurons, if the input has one step that stands for all.
+        multiply: True if an input of few channels is taken however dense it is.
 
     Attributes:
         geometry: `forward`.
+        input_shape: as given.
     """
 
     def __init__(
@@ -103,58 +135,64 @@ class Layer:
         neuron: LIF,
         surrogate: Surrogate,
         dtype: torch.dtype,
+        limits: Limits,
         *,
+        repeats: int = 1,
         multiply: bool = True,
     ) -> None:
-        g = forward
+        g = self.geometry = forward
         check_shape("input", input_shape, g.n, g.c, g.h, g.w)
         check_shape("result", output_shape, g.n, g.oc, g.oh, g.ow)
         check_offsets(g)
         check_offsets(backward)
-        count, _, self._blocks = step_blocks(output_shape, steps)
-        self._input_shape, self._output_shape, self._dtype, self._steps = input_shape, output_shape, dtype, steps
+        step_blocks(output_shape, steps)
+        if repeats < 1 or min(steps, repeats) > 1:
+            raise ValueError(f"repeats: expected 1, or more for an input of one step, got {repeats} for {steps} steps")
+        inputs, outputs = (torch.Size((g.n // steps, *shape[1:])) for shape in (input_shape, output_shape))
+        self._input, self._output = _Layout(steps, inputs, dtype), _Layout(steps * repeats, outputs, dtype)
+        self._current = _Layout(steps, outputs, torch.float32)
+        self.input_shape, self._output_shape, self._weight_shape = input_shape, output_shape, weight_shape
+        self._dtype, self._steps = dtype, steps
+        self._bits_shape, self._counts_shape = (g.n * g.h * g.w, -(-g.c // 64)), (g.n, *input_shape[2:])
         self._partners = partners  # the description has only their addresses
-        row, back_row, chunks = row_length(g.oc), row_length(g.c), count_chunks(g)
-        taps = g.kh * g.kw
-        narrow = multiply and not g.transposed and taps * g.c <= _MAX_ROWS and 0 not in (g.c, g.oh, g.ow)
-        self._weight_shape = weight_shape
-        self._space = taps * g.c * row
-        self._back_space = max(taps * g.oc * back_row, chunks * self._space)
+        chunks, taps = count_chunks(g), g.kh * g.kw
+        self._space = taps * g.c * row_length(g.oc)
+        self._back_space = max(taps * g.oc * row_length(g.c), chunks * self._space)
         maps = [pointer("partners", x, torch.int32) for p in partners for x in (p.by_row, p.by_column)]
-        back_run = run_length(g.n * g.h * g.w)
         self._layer = _LayerStruct(
-            forward, backward, neuron_struct(neuron, surrogate), *maps, *(p.factor for p in partners), steps,
-            dtype == torch.float16, g.transposed, narrow, row, back_row, run_length(count, steps), back_run, chunks,
+            forward, backward, neuron_struct(neuron, surrogate), *maps, *(p.factor for p in partners), steps, repeats,
+            dtype == torch.float16, g.transposed, chunks, multiply and g.has_few_rows, *limits,
         )  # fmt: skip
-        self.geometry = forward
         self._reference = ctypes.byref(self._layer)
-        self._new_counters = ctypes.c_int64 * (2 + 3 * steps)
+        self._new_counters = ctypes.c_int64 * (2 + 2 * steps + steps * repeats)
+        as_collected = (g.oc, g.c, *weight_shape[2:])
+        self._gradient_strides = [math.prod(as_collected[axis + 1 :]) for axis in range(len(weight_shape))]
+        if g.transposed:
+            self._gradient_strides[:2] = self._gradient_strides[1::-1]
 
-    def forward(self, x: Tensor, weight: Tensor, bias: Tensor | None, limits: tuple[float, float]) -> ForwardResult:
+    def forward(self, x: Tensor, weight: Tensor, bias: Tensor | None, rows: Tensor | None = None) -> ForwardResult:
         """Pack the input into bits, count it, and run the synapse and the neurons if that is the faster way.
 
         Args:
-            x: the input (steps N, C, ...), in the type in which it is stored.
+            x: the input (steps, N, C, ...), in the type in which it is stored.
             weight: the weights, in that type.
             bias: (O,) float32, added to each current.
-            limits: the densities below which events are followed, for spikes and for values.
+            rows: the weights after `arrange_weights`, if that is done.
         """
-        g, dtype, x = self.geometry, self._dtype, check_map("events", x)
-        check_shape("events", x.shape, g.n, g.c, g.h, g.w)
-        bits = torch.empty(g.n * g.h * g.w, -(-g.c // 64), dtype=torch.int64)
-        counts = torch.empty((x.shape[0], *x.shape[2:]), dtype=torch.int32)
-        spikes, membrane = buffers.empty(self._output_shape, dtype), buffers.empty(self._output_shape, dtype)
-        flat = self._flat(weight)
-        rows, counters = buffers.empty((self._space,), torch.float32), self._new_counters()
+        g, dtype, x = self.geometry, self._dtype, self._input.read("events", x)
+        bits = torch.empty(self._bits_shape, dtype=torch.int64, device="cpu")
+        counts = torch.empty(self._counts_shape, dtype=torch.int32, device="cpu")
+        spikes, membrane, counters = self._output.empty(), self._output.empty(), self._new_counters()
+        stored, bias = self._read_weights(weight) if rows is None else None, check_per_channel("bias", bias, g.oc)
+        rows = buffers.empty((self._space,), dtype) if rows is None else check_rows(rows, g)
         call(
-            kernel("whole_forward"), self._reference, pointer("events", x, dtype), pointer("weights", flat, dtype),
-            pointer("bias", bias, torch.float32), ctypes.c_double(limits[0]), ctypes.c_double(limits[1]),
-            pointer("bits", bits, torch.int64), pointer("counts", counts, torch.int32),
-            pointer("rows", rows, torch.float32), pointer("spikes", spikes, dtype),
-            pointer("membrane", membrane, dtype), counters, tasks=g.n,
+            kernel("whole_forward"), self._reference, _address(x), _address(stored), pointer("rows", rows, dtype),
+            pointer("bias", bias, torch.float32), _address(bits), _address(counts), _address(spikes),
+            _address(membrane), counters, tasks=g.n * g.oh,
         )  # fmt: skip
+        values = x.view(self.input_shape) if counters[0] else None
         outputs = (spikes, membrane) if counters[1] else (None, None)
-        return ForwardResult(bool(counters[0]), Spikes(bits, counts, x.shape), *self._by_step(counters), *outputs)
+        return ForwardResult(values, Spikes(bits, counts, self.input_shape), *self._by_step(counters), *outputs)
 
     def backward(
         self,
@@ -162,73 +200,54 @@ class Layer:
         membrane: Tensor,
         weight: Tensor,
         source: Tensor | Spikes,
-        counts: Tensor,
-        limit: float,
+        counts: Tensor | None,
+        wanted: tuple[bool, bool, bool],
         *,
-        propagate: bool,
-        learn: bool,
-        count: bool,
         more: Tensor | None = None,
         total: bool = False,
     ) -> BackwardResult:
         """Run the neurons backward, then what is faster by events of the gradients of input and weights.
 
         Args:
-            grad: gradient of the spikes (steps N, O, ...), in the type of the membrane.
+            grad: gradient of the spikes (T, N, O, ...), in the type of the membrane.
             membrane: as `forward` returned it.
             weight: as in `forward`.
-            source: the input: its events if it is spikes, or its values.
-            counts: the non-zeros of the input at each pixel.
-            limit: the density of the gradient below which its events are followed.
-            propagate: True if the gradient of the input is wanted.
-            learn: True if the gradient of the weights is wanted from here.
-            count: True if the operations of WG are counted.
-            more: added to the gradient of the current (steps N, O, ...), float32. It needs `total`.
+            source: the input (steps N, C, ...): its events if it is spikes, or its values.
+            counts: the non-zeros of the input at each pixel, if the operations of WG are counted.
+            wanted: whether the gradients of the input, the weights and the bias are wanted from here.
+            more: added to the gradient of the current (T, N, O, ...), float32. It needs `total`.
             total: True if the gradient of the current is also wanted in float32.
         """
-        g, dtype = self.geometry, self._dtype
-        grad, membrane = check_map("gradient", grad), check_map("membrane", membrane)
-        for name, x in (("gradient", grad), ("membrane", membrane)):
-            check_shape(name, x.shape, g.n, g.oc, g.oh, g.ow)
-        if more is not None:
-            more = check_map("gradient of the current", more)
-            check_shape("gradient of the current", more.shape, g.n, g.oc, g.oh, g.ow)
-        whole = buffers.empty(self._output_shape, torch.float32) if total else None
-        flat = self._flat(weight)
-        kind, events = source_of(source, g)
-        current, nonzeros = buffers.empty(self._output_shape, dtype), torch.empty((g.n, g.oh, g.ow), dtype=torch.int32)
-        sums, counters = torch.empty(self._blocks, 2, g.oc), self._new_counters()
-        error = buffers.empty(self._input_shape, dtype) if propagate else None
-        weights = buffers.empty((g.oc, g.c * g.kh * g.kw), torch.float32) if learn else None  # as for a convolution
-        space = buffers.empty((self._back_space,), torch.float32) if propagate or learn else None
+        g, dtype, wide = self.geometry, self._dtype, torch.float32
+        grad, membrane = self._output.read("gradient", grad), self._output.read("membrane", membrane)
+        if total and self._current.shape != self._output.shape:
+            raise ValueError("total: expected an input for each step, got one that is repeated")
+        if counts is not None and counts.shape != self._counts_shape:
+            raise ValueError(f"counts: expected the shape {self._counts_shape}, got {tuple(counts.shape)}")
+        more = None if more is None else self._current.read("gradient of the current", more)
+        whole = self._current.empty() if total else None
+        stored, (kind, events) = self._read_weights(weight), source_of(source, g)
+        current, counters = buffers.empty(self._output_shape, dtype), self._new_counters()
+        error = self._input.empty() if wanted[0] else None
+        weights = buffers.empty_strided(self._weight_shape, self._gradient_strides, wide) if wanted[1] else None
+        bias = torch.empty(g.oc, dtype=wide, device="cpu") if wanted[2] else None
+        space = buffers.empty((self._back_space,), wide) if wanted[0] or wanted[1] else None
         call(
-            kernel("whole_backward"), self._reference, pointer("gradient", grad, dtype),
-            pointer("membrane", membrane, dtype), pointer("weights", flat, dtype), kind,
-            pointer("events", events, SOURCES[kind]), pointer("counts", counts, torch.int32), ctypes.c_double(limit),
-            count, pointer("gradient of the current", more, torch.float32), pointer("total", whole, torch.float32),
-            pointer("result", current, dtype),
-            pointer("sums", sums, torch.float32), pointer("non-zeros", nonzeros, torch.int32),
-            pointer("error", error, dtype), pointer("weights", weights, torch.float32),
-            pointer("space", space, torch.float32), counters, tasks=g.n,
+            kernel("whole_backward"), self._reference, _address(grad), _address(membrane), _address(stored), kind,
+            pointer("events", events, SOURCES[kind]), pointer("counts", counts, torch.int32), _address(more),
+            _address(whole), pointer("result", current, dtype), _address(error), _address(weights), _address(bias),
+            _address(space), counters, tasks=g.n * g.oh,
         )  # fmt: skip
-        if weights is not None:
-            weights = self._as_stored(weights)
-        by_channel = sums.sum(0, dtype=torch.float64)[0]
-        return BackwardResult(
-            current, by_channel, *self._by_step(counters), error if counters[0] else None, weights, whole
-        )
+        events_by_step, ops, pairs = self._by_step(counters)
+        error = error if counters[0] else None
+        return BackwardResult(current, events_by_step, ops, pairs[: self._steps], error, weights, bias, whole)
 
-    def _as_stored(self, weights: Tensor) -> Tensor:
-        shape = self._weight_shape
-        if not self.geometry.transposed:
-            return weights.view(shape)
-        return weights.view(shape[1], shape[0], *shape[2:]).transpose(0, 1)
-
-    def _flat(self, weight: Tensor) -> Tensor:
-        if weight.shape != self._weight_shape:
-            raise ValueError(f"weights: expected {tuple(self._weight_shape)}, got the shape {tuple(weight.shape)}")
-        return weight.contiguous().view(-1)
+    def _read_weights(self, weight: Tensor) -> Tensor:
+        if weight.shape != self._weight_shape or weight.dtype != self._dtype or not weight.is_cpu:
+            wanted = f"{self._dtype} {tuple(self._weight_shape)} on the CPU"
+            raise ValueError(f"weights: expected {wanted}, got {weight.dtype} {tuple(weight.shape)} on {weight.device}")
+        return weight if weight.is_contiguous() else weight.contiguous()
 
     def _by_step(self, counters: ctypes.Array[ctypes.c_int64]) -> tuple[Steps, Steps, Steps]:
-        numbers, n = counters[2:], self._steps
-        return tuple(numbers[:n]), tuple(numbers[n : 2 * n]), tuple(numbers[2 * n :])
+        numbers, n = tuple(counters[2:]), self._steps
+        return numbers[:n], numbers[n : 2 * n], numbers[2 * n :]

@@ -1,8 +1,9 @@
-"""Max-pooling, and rounding to binary16."""
+"""Max-pooling, flattening, and rounding to binary16."""
 
 from __future__ import annotations
 
 import ctypes
+import math
 from collections.abc import Sequence
 
 import torch
@@ -10,7 +11,7 @@ from torch import Tensor
 
 from neuro_engine.kernels import buffers
 from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel, pointer
-from neuro_engine.kernels.native.checks import check_map
+from neuro_engine.kernels.native.checks import check_map, transpose_maps
 
 WIDEST_POOL = 15
 """Side of the largest window that the kernels can pool over."""
@@ -53,6 +54,19 @@ def pool_backward(grad: Tensor, winner: Tensor, shape: Sequence[int], k: int) ->
         pointer("result", out, grad.dtype), tasks=n * h,
     )  # fmt: skip
     return out
+
+
+def flatten_maps(x: Tensor) -> Tensor:
+    """Maps (T, B, C, ...) whose channels are next to each other, as (T, B, F) in torch's usual order."""
+    if x.dim() < 4 or not (x.is_cpu and x.dtype in VALUES and x.movedim(2, -1).is_contiguous()):
+        raise ValueError(
+            f"maps: expected float32 or float16 (T, B, C, ...) with neighbouring channels on the CPU, got {x.dtype} "
+            f"{tuple(x.shape)} with strides {x.stride()} on {x.device}"
+        )
+    steps, batch, c, *sides = x.shape
+    area = math.prod(sides)
+    out = buffers.empty_strided((steps, batch, c * area), (batch * c * area, c * area, 1), x.dtype)
+    return transpose_maps(x, out, steps * batch, area)
 
 
 def round_half(x: Tensor, seed: int = 0) -> Tensor:

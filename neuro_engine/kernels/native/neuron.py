@@ -31,9 +31,14 @@ class NeuronStruct(ctypes.Structure):
 
 def supports(neuron: LIF, surrogate: Surrogate | None, *, gpu: bool = False) -> bool:
     """True if the kernels support this neuron and its surrogate. Those for GPUs have no sigmoid, and one spike."""
-    if neuron.synapse_leak or neuron.adaptation or neuron.learn_leak or neuron.max_spikes > (1 if gpu else _MAX_SPIKES):
+    if neuron.synapse_leak or neuron.adaptation or neuron.learn_leak or not supports_sequence(neuron, surrogate):
         return False
-    return surrogate is not None and surrogate.name in _SURROGATES and not (gpu and surrogate.name == "sigmoid")
+    return not gpu or (neuron.max_spikes == 1 and surrogate is not None and surrogate.name != "sigmoid")
+
+
+def supports_sequence(neuron: LIF, surrogate: Surrogate | None) -> bool:
+    """True if `sequence_forward` supports this neuron and its surrogate."""
+    return surrogate is not None and surrogate.name in _SURROGATES and neuron.max_spikes <= _MAX_SPIKES
 
 
 def neuron_struct(neuron: LIF, surrogate: Surrogate) -> NeuronStruct:
@@ -141,3 +146,16 @@ def neuron_backward(
         pointer("non-zeros", nonzeros, torch.int32), int64(steps), int64(count), int64(c), tasks=blocks,
     )  # fmt: skip
     return out, sums.sum(0, dtype=torch.float64), nonzeros
+
+
+def integrate(x: Tensor, neuron: LIF, *, backward: bool = False) -> Tensor:
+    """Membranes (T, B, O) of neurons that never fire, from their current in float32. `backward` is the transpose."""
+    if x.dim() != 3:
+        raise ValueError(f"current: expected (T, B, O), got {tuple(x.shape)}")
+    x, out = x.contiguous(), buffers.empty(x.shape, torch.float32)
+    call(
+        kernel("integrate"), pointer("current", x, torch.float32), ctypes.c_float(neuron.leak),
+        ctypes.c_float(neuron.gain), backward, int64(len(x)), int64(x.shape[1] * x.shape[2]),
+        pointer("result", out, torch.float32), tasks=1,
+    )  # fmt: skip
+    return out

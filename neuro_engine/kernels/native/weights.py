@@ -10,12 +10,19 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel, pointer
+from neuro_engine.kernels.native.binding import VALUES, call, flat_pointer, int64, kernel, pointer
 from neuro_engine.kernels.native.checks import check_per_channel
 
 UNIT = 16
 """Rows of weights are padded to a multiple of this, as in csrc."""
-_PATCH, _STRIP = 16, 1 << 14  # as in csrc
+BLOCK = 64
+"""Output channels that the synapses do at once, as in csrc."""
+_STRIP = 1 << 14  # as in csrc
+
+
+def row_length(channels: int) -> int:
+    """Length of a row of weights of so many channels, as the kernels pad it."""
+    return -(-channels // UNIT) * UNIT
 
 
 def to_half(x: Tensor) -> tuple[Tensor, bool]:
@@ -27,22 +34,22 @@ def to_half(x: Tensor) -> tuple[Tensor, bool]:
     Returns:
         A tensor of the same shape, and whether all its values are finite.
     """
-    x = x.detach().contiguous()
-    out = buffers.empty((x.numel(),), torch.float16)
+    x = x.contiguous()
+    out = buffers.empty_strided(x.shape, x.stride(), torch.float16)
     overflow = ctypes.c_int32(0)
     call(
-        kernel("to_half"), pointer("weights", x.view(-1), torch.float32), int64(x.numel()),
-        pointer("result", out, torch.float16), ctypes.byref(overflow),
+        kernel("to_half"), flat_pointer("weights", x, torch.float32), int64(x.numel()),
+        flat_pointer("result", out, torch.float16), ctypes.byref(overflow),
         tasks=-(-x.numel() // _STRIP),
     )  # fmt: skip
-    return out.view(x.shape), not overflow.value
+    return out, not overflow.value
 
 
 def standardise(rows: Tensor, gain: Tensor, epsilon: float) -> tuple[Tensor, Tensor, Tensor]:
     """Give each row mean 0 and norm 1, times `gain`.
 
     Args:
-        rows: (O, fan-in) float32.
+        rows: (O, ...) float32.
         gain: (O,) float32.
         epsilon: added to the squared norm.
 
@@ -50,12 +57,13 @@ def standardise(rows: Tensor, gain: Tensor, epsilon: float) -> tuple[Tensor, Ten
         The rows, and the mean and the inverse norm of each (O,).
     """
     rows = _check_rows(rows)
-    outputs, fan_in = rows.shape
+    outputs, fan_in = rows.shape[0], math.prod(rows.shape[1:])
     factor = check_per_channel("gain", gain, outputs)
-    out, mean, inverse = buffers.empty(rows.shape, torch.float32), torch.empty(outputs), torch.empty(outputs)
+    out = buffers.empty_strided(rows.shape, rows.stride(), torch.float32)
+    mean, inverse = torch.empty(outputs), torch.empty(outputs)
     call(
-        kernel("standardise"), pointer("weights", rows, torch.float32), pointer("gain", factor, torch.float32),
-        int64(outputs), int64(fan_in), ctypes.c_float(epsilon), pointer("result", out, torch.float32),
+        kernel("standardise"), flat_pointer("weights", rows, torch.float32), pointer("gain", factor, torch.float32),
+        int64(outputs), int64(fan_in), ctypes.c_float(epsilon), flat_pointer("result", out, torch.float32),
         pointer("mean", mean, torch.float32), pointer("inverse", inverse, torch.float32), tasks=outputs,
     )  # fmt: skip
     return out, mean, inverse
@@ -64,19 +72,19 @@ def standardise(rows: Tensor, gain: Tensor, epsilon: float) -> tuple[Tensor, Ten
 def standardise_backward(
     grad: Tensor, rows: Tensor, gain: Tensor, mean: Tensor, inverse: Tensor
 ) -> tuple[Tensor, Tensor]:
-    """Gradients of the rows (O, fan-in) and the gain (O,) of `standardise`, from the gradient of its result."""
-    grad, rows = grad.detach().contiguous(), _check_rows(rows)
+    """Gradients of the rows (O, ...) and the gain (O,) of `standardise`, from the gradient of its result."""
+    grad, rows = grad.contiguous(), _check_rows(rows)
     if grad.shape != rows.shape:
         raise ValueError(f"gradient: expected the shape of the rows {tuple(rows.shape)}, got {tuple(grad.shape)}")
-    outputs, fan_in = rows.shape
+    outputs, fan_in = rows.shape[0], math.prod(rows.shape[1:])
     factors = [
         check_per_channel(name, x, outputs) for name, x in (("gain", gain), ("mean", mean), ("inverse", inverse))
     ]
-    rows_grad, gain_grad = buffers.empty(rows.shape, torch.float32), torch.empty(outputs)
+    rows_grad, gain_grad = buffers.empty_strided(rows.shape, rows.stride(), torch.float32), torch.empty(outputs)
     call(
-        kernel("standardise_backward"), pointer("gradient", grad, torch.float32),
-        pointer("weights", rows, torch.float32), *(pointer("factors", x, torch.float32) for x in factors),
-        int64(outputs), int64(fan_in), pointer("result", rows_grad, torch.float32),
+        kernel("standardise_backward"), flat_pointer("gradient", grad, torch.float32),
+        flat_pointer("weights", rows, torch.float32), *(pointer("factors", x, torch.float32) for x in factors),
+        int64(outputs), int64(fan_in), flat_pointer("result", rows_grad, torch.float32),
         pointer("result", gain_grad, torch.float32), tasks=outputs,
     )  # fmt: skip
     return rows_grad, gain_grad
@@ -90,16 +98,16 @@ def arrange_weights(weight: Tensor, *, transposed: bool) -> Tensor:
     other.
 
     Returns:
-        The blocks in float32.
+        The blocks, in the type of the weights.
     """
-    weight = weight.detach().contiguous()
+    weight = weight.contiguous()
+    source = flat_pointer("weights", weight, *VALUES)
     a, b, taps = weight.shape[0], weight.shape[1], math.prod(weight.shape[2:])
     listed, length = (a, b) if transposed else (b, a)
-    row = -(-length // UNIT) * UNIT
-    out = buffers.empty((taps * listed, row), torch.float32)
+    out = buffers.empty((taps * listed, row_length(length)), weight.dtype)
     call(
-        kernel("arrange"), pointer("weights", weight.view(-1), *VALUES), weight.dtype == torch.float16, int64(a),
-        int64(b), int64(taps), transposed, int64(row), pointer("rows", out, torch.float32), tasks=-(-listed // _PATCH),
+        kernel("arrange"), source, weight.dtype == torch.float16, int64(a), int64(b), int64(taps), transposed,
+        pointer("rows", out, *VALUES), tasks=-(-length // BLOCK),
     )  # fmt: skip
     return out
 
@@ -108,20 +116,20 @@ def sum_partial_gradients(partial: Tensor, weight_shape: Sequence[int]) -> Tenso
     """Sum the parts of WG to the gradient of the weights (O, I, ...) float32.
 
     Args:
-        partial: (chunks, row, taps, I), stored in blocks as `arrange_weights` does.
+        partial: (chunks, row, taps, I), stored in blocks as `arrange_weights` does. It is overwritten.
         weight_shape: (O, I, ...).
     """
-    chunks, row, taps, inputs = partial.shape
+    chunks, _, taps, inputs = partial.shape
     outputs = weight_shape[0]
     out = buffers.empty((outputs, inputs * taps), torch.float32)
     call(
         kernel("collect"), pointer("parts", partial.view(-1), torch.float32), int64(chunks), int64(outputs),
-        int64(inputs), int64(taps), int64(row), pointer("result", out, torch.float32), tasks=-(-inputs // _PATCH),
+        int64(inputs), int64(taps), pointer("result", out, torch.float32), tasks=-(-outputs // BLOCK),
     )  # fmt: skip
     return out.view(tuple(weight_shape))
 
 
 def _check_rows(rows: Tensor) -> Tensor:
-    if rows.dim() != 2 or not rows.shape[1]:
-        raise ValueError(f"weights: expected rows (outputs, fan-in), got {tuple(rows.shape)}")
-    return rows.detach().contiguous()
+    if rows.dim() < 2 or 0 in rows.shape[1:]:
+        raise ValueError(f"weights: expected rows (outputs, ...), got {tuple(rows.shape)}")
+    return rows.contiguous()

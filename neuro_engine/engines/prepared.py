@@ -1,0 +1,70 @@
+"""Weights that are normalised, rounded and arranged once, for all calls that need no gradient.
+
+A change is found by a hash of the weights. Torch's own version counter misses `.data`, NumPy's views and optimizers of
+other libraries.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import weakref
+from collections.abc import Callable, Hashable, Sequence
+from typing import NamedTuple, Protocol
+
+import xxhash
+from torch import Tensor
+
+from neuro_engine.engines.storage import round_weights
+from neuro_engine.kernels import native
+from neuro_engine.precision import Precision
+from neuro_engine.synapse import ConvTransposeSynapse, Synapse
+
+
+class _Layer(Protocol):
+    synapse: Synapse
+    precision: Precision
+
+
+class PreparedWeights(NamedTuple):
+    """Weights as they are stored, and as the event-driven kernels read them if those serve the synapse."""
+
+    values: Tensor
+    rows: Tensor | None
+
+
+_prepared: weakref.WeakKeyDictionary[_Layer, tuple[Hashable, Tensor | None, Tensor | None]] = (
+    weakref.WeakKeyDictionary()
+)
+"""By layer: the version of the sources, the values unless they are the first source itself, and the rows. It is no
+attribute of the layer, so that copies and files of a network do not have it."""
+
+
+def prepare_weights(layer: _Layer, sources: Sequence[Tensor], compute: Callable[[], Tensor]) -> PreparedWeights:
+    """The prepared weights of a layer on the CPU whose precision is not stochastic.
+
+    Args:
+        layer: they are kept as long as it exists, or until `forget_weights`.
+        sources: all tensors that the weights depend on.
+        compute: computes the weights. It is called if a source has changed.
+
+    Raises:
+        ValueError: as `round_weights` does.
+    """
+    synapse, precision = layer.synapse, layer.precision
+    version = synapse, precision.storage, *map(_hash_values, sources)
+    kept = _prepared.get(layer)
+    if kept is None or kept[0] != version:
+        values, transposed = round_weights(compute(), precision), isinstance(synapse, ConvTransposeSynapse)
+        rows = native.arrange_weights(values, transposed=transposed) if synapse.plain else None
+        kept = _prepared[layer] = version, None if values.data_ptr() == sources[0].data_ptr() else values, rows
+    return PreparedWeights(sources[0] if kept[1] is None else kept[1], kept[2])
+
+
+def forget_weights(layer: _Layer) -> None:
+    """Free the prepared weights of a layer, because it trains."""
+    _prepared.pop(layer, None)
+
+
+def _hash_values(x: Tensor) -> Hashable:
+    x = x if x.is_contiguous() else x.contiguous()
+    return x.shape, x.dtype, xxhash.xxh3_64_intdigest((ctypes.c_char * x.nbytes).from_address(x.data_ptr()))
