@@ -5,6 +5,7 @@ python -m benchmarks.attention --json benchmarks/results/attention.json
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import torch
@@ -81,7 +82,8 @@ def measure(channels: int, batch: int, rounds: int) -> list[dict[str, Any]]:
     trainers: dict[str, Any] = {"SpikingJelly": _PeerBlockTrainer(blocks()[0])}
     trainers |= {precision: _OurBlockTrainer(blocks()[1], precision) for precision in ("fp32", "fp16")}
     inputs = (torch.rand(STEPS, batch, channels, SIDE, SIDE) < RATE).float()
-    found = timing.time_in_turns(trainers, inputs, torch.arange(batch), rounds=rounds, passes=1)
+    steps = {name: partial(trainer.step, inputs, torch.arange(batch)) for name, trainer in trainers.items()}
+    found = timing.time_in_turns(steps, rounds=rounds, passes=1)
     case = {"channels": channels, "batch": batch}
     return [
         {**case, "contestant": name, **time.row(), "times_as_fast": timing.ratio(found["SpikingJelly"], time)}

@@ -11,6 +11,7 @@ from torch import Tensor, nn
 from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.layers import Chain, EngineLayer, engine_layers
 from neuro_engine.layers.base import counting_into
+from neuro_engine.plain_chain import predict_at_once
 from neuro_engine.precision import precision
 from neuro_engine.replay import Graphs
 from neuro_engine.trace import Trace
@@ -52,7 +53,8 @@ class SpikingNetwork(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Run the network on the input (T, B, ...) and return the output of the last layer."""
-        return self.layers(x)  # type: ignore[no-any-return]
+        output = predict_at_once(self.layers, x)
+        return self.layers(x) if output is None else output
 
     @contextmanager
     def recording(self, trace: Trace | None, graphs: Graphs | None = None) -> Iterator[None]:

@@ -139,7 +139,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "train_step": (
         Table(
-            "Processor time of a training step, ms: median (quartiles)",
+            "CPU time of a training step, ms: median (quartiles)",
             "measured",
             ("contestant",),
             {"cpu_ms": ""},
@@ -148,6 +148,24 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=_whole,
             drawn=True,
         ),
+        Table(
+            "Speed of NeuroFed",
+            "measured",
+            ("net",),
+            {"over_twin": "over the best twin", "over_peer": "over the best peer", "of_peak": "share of the peak"},
+            show=_hundredths,
+        ),
+    ),
+    "inference": (
+        Table(
+            "One prediction",
+            "measured",
+            ("net",),
+            {"ours_ms": "CPU ms", "onnx_ms": "ONNX Runtime's", "over_onnx": "speed", "of_peak": "share of the peak"},
+            show=_hundredths,
+        ),
+    ),
+    "snn_libraries": (
         Table("Peak memory of a training step, MB", "measured", ("contestant",), {"peak_mb": ""}, "net", show=_whole),
         Table("Accuracy, by seed", "measured", ("task", "contestant"), {"accuracies": "accuracy"}, show=units.percent),
     ),
@@ -405,15 +423,8 @@ HIGHLIGHTS: Final[Mapping[str, str]] = {
         "CPU time of a round without training, relative to a bare gRPC stream"
     ),
     "FedAvg: times as fast as Flower's": "speed of `fedavg`, relative to Flower",
-    "video-classification: plain torch over NeuroFed": (
-        "speed of a training step of `make run`, relative to an uncompiled torch loop with batch norm"
-    ),
-    "video-classification: SpikingJelly over NeuroFed": "the same, relative to SpikingJelly",
-    "a: VGG-like 32x32: NeuroFed fp16 weight, times faster than the fastest library": (
-        "speed of a training step, relative to the fastest of four libraries: VGG-like"
-    ),
-    "c: SEW-ResNet-18: NeuroFed fp16 weight, times faster than the fastest library": (
-        "speed of a training step, relative to the fastest of four libraries: SEW-ResNet-18"
-    ),
+    "default: speed over the best peer": "speed of a training step of `make run`, relative to the best peer",
+    "VGG-like: speed over the best twin": "the same for a VGG-like network, relative to the best of plain torch",
+    "traffic-signs: speed over ONNX Runtime": "speed of a prediction of `traffic-signs`, relative to ONNX Runtime",
 }
 """The README's figures, in its order: the name of a target, and its text in the README. All are measured."""

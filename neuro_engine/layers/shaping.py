@@ -39,7 +39,10 @@ def _resolve_window(kernel_size: int, stride: int | None, padding: int) -> tuple
 def _pool_all_steps(pool: MaxPool2d | AvgPool2d | SumPool2d, x: Tensor, function: Callable[[Tensor], Tensor]) -> Tensor:
     """Apply a function to the maps of all time steps."""
     _check_maps(pool, x, pool.kernel_size - 2 * pool.padding)
-    pooled = function(x.flatten(0, 1))
+    maps = x.flatten(0, 1)
+    if not is_exporting() and len(maps) == 1 and maps.is_contiguous(memory_format=torch.channels_last):
+        maps = maps[0].permute(1, 2, 0)[None].permute(0, 3, 1, 2)  # torch tells the format by the first stride too
+    pooled = function(maps)
     return pooled.view(*x.shape[:2], *pooled.shape[1:])
 
 

@@ -110,6 +110,7 @@ def profile(
     from torch import nn
 
     from neuro_engine.core_group import CoreGroup
+    from neuro_engine.slow_layers import describe_slow_layers
     from worker.trainer import load_chip
     from workloads.task import RoundContext
     from workloads.torch_module import define_workload
@@ -134,6 +135,7 @@ def profile(
     cost, uncounted = group.compute_cost(step.trace), network.uncounted_layers()
     totals = cost.energy_j, cost.seconds(emulated), cost.cycles, cost.dram_total_bytes
     notes = [*task.list_notes(), *([describe_uncounted(uncounted)] if uncounted else [])]
+    notes += describe_slow_layers(network)
     return Profile(emulated.name, len(examples), *totals, _list_layers(step.trace, cost), uncounted, notes)
 
 

@@ -1,1 +1,1 @@
-"""One training step of a spiking network, in NeuroFed and in four other libraries."""
+"""Spiking networks in NeuroFed, in plain torch and in four other libraries."""

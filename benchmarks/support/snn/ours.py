@@ -37,8 +37,6 @@ class Variant:
 
 
 VARIANTS = tuple(Variant(norm, precision) for precision in ("fp16", "fp32") for norm in ("weight", "batch"))
-UNCOUNTED = Variant("weight", "fp16", counting=False)
-"""For comparison: the difference to this variant is the cost of counting."""
 
 
 def build(net: Net, norm: Norm) -> SpikingNetwork:

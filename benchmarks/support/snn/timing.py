@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import gc
-import os
 import statistics
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from torch import Tensor
-
-from benchmarks.support.snn.trainers import Trainer
+import torch
 
 WARM_UP_STEPS = 2
 
@@ -54,30 +51,26 @@ def ratio_quartiles(slower: Timing, faster: Timing) -> list[float]:
     return [round(q, 3) for q in quartiles([s / f for s, f in zip(slower.cpu_s, faster.cpu_s, strict=True)])]
 
 
-def time_in_turns(
-    trainers: Mapping[str, Trainer], inputs: Tensor, targets: Tensor, *, rounds: int, passes: int
-) -> dict[str, Timing]:
-    """Measure the steps of all trainers in turn.
+def time_in_turns(calls: Mapping[str, Callable[[], object]], *, rounds: int, passes: int) -> dict[str, Timing]:
+    """Measure the steps of all contestants in turn.
 
     Args:
-        trainers: the contestants by name. Their first steps are not measured.
-        inputs: inputs (T, B, ...), the same for all.
-        targets: class numbers (B,).
+        calls: a step of each contestant, by name. The first steps are not measured.
         rounds: number of measurements.
         passes: number of steps that a contestant makes in each round, because the CPU clock may not be precise.
     """
-    for trainer in trainers.values():
+    for call in calls.values():
         for _ in range(WARM_UP_STEPS):
-            trainer.step(inputs, targets)
+            call()
     gc.collect()
     gc.freeze()  # as in a worker: libraries and models are not searched for garbage again and again
-    timings = {name: Timing() for name in trainers}
+    timings = {name: Timing() for name in calls}
     for _ in range(rounds):
-        spent = dict.fromkeys(trainers, (0.0, 0.0))
+        spent = dict.fromkeys(calls, (0.0, 0.0))
         for _ in range(passes):
-            for name, trainer in trainers.items():
+            for name, call in calls.items():
                 cpu_s, wall_s = time.process_time(), time.perf_counter()
-                trainer.step(inputs, targets)
+                call()
                 spent_cpu_s, spent_wall_s = spent[name]
                 spent[name] = (spent_cpu_s + time.process_time() - cpu_s, spent_wall_s + time.perf_counter() - wall_s)
         for name, (cpu_s, wall_s) in spent.items():
@@ -86,6 +79,9 @@ def time_in_turns(
     return timings
 
 
-def load_average() -> float:
-    """Mean number of running processes in the last minute."""
-    return os.getloadavg()[0]
+def measure_peak() -> float:
+    """Multiply-adds in a CPU second: those of the fastest of some large matrix products in float32."""
+    side = 768
+    a, b, out = (torch.rand(side, side) for _ in range(3))
+    (timed,) = time_in_turns({"product": lambda: torch.mm(a, b, out=out)}, rounds=5, passes=1).values()
+    return side**3 / min(timed.cpu_s)

@@ -31,6 +31,11 @@ int tally(const int32_t *counts, int64_t steps, int64_t rows, int64_t h, int64_t
 int count_pairs(const geometry *g, const int32_t *count, const int32_t *grad, int64_t *ops, int threads);
 void transpose(const void *from, const int64_t *from_rows, int64_t rows, int64_t columns, void *to,
                const int64_t *to_rows, int64_t size);
+int transpose_maps(const void *x, void *out, int is_half, int64_t n, int64_t rows, int64_t columns, int threads);
+int pool_forward(const void *x, int is_half, int64_t n, int64_t h, int64_t w, int64_t c, int64_t k, void *out,
+                 uint8_t *from, int threads);
+int integrate(const float *x, float leak, float gain, int backward, int64_t steps, int64_t count, float *out,
+              int threads);
 int arrange(const void *weight, int is_half, int64_t a, int64_t b, int64_t taps, int transposed, void *out,
             int threads);
 int collect(float *partial, int64_t chunks, int64_t a, int64_t b, int64_t taps, float *out, int threads);
@@ -42,7 +47,7 @@ uint64_t read_gradient(const geometry *g, const void *grad, int is_half, int64_t
 
 /* True if multiplying everything is faster than finding the events of values. Matches `is_narrow` in native/events.py. */
 INLINE int is_narrow(const geometry *g) {
-    return !g->transposed && g->kh * g->kw * g->c <= 64 && g->c && g->oh * g->ow >= 6;
+    return !g->transposed && (g->kh * g->kw * g->c <= 64 || g->c <= 4) && g->c && g->oh * g->ow >= 6;
 }
 int narrow_gather(const geometry *g, const void *x, int is_half, weights w, const target *to, int threads);
 int narrow_scatter(const geometry *g, const void *x, int x_is_half, const void *grad, int is_half, float *partial,

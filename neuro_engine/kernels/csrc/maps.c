@@ -1,5 +1,5 @@
 /* Helpers of the engines: packing spikes to bits, pooling, counting operations. */
-#include "events.h"
+#include "kernels.h"
 
 enum { ROWS = 1024 }; /* pixels of a task */
 

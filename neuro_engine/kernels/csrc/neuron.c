@@ -60,6 +60,9 @@ int neuron_forward(const neuron *n, const void *current, int current_is_half, in
             } else if (k.reset == HARD && !is_half && !x.is_half && !x.scale) {
                 k.reset = HARD, x.is_half = 0, x.scale = NULL;
                 forward(&k, &x, spikes, membrane, 0, count, steps, pixels, c, begin, end, state);
+            } else if (fires_several(&k) && is_half && !x.is_half && !x.scale) {
+                k.reset = SOFT, x.is_half = 0, x.scale = NULL;
+                forward(&k, &x, spikes, membrane, 1, count, steps, pixels, c, begin, end, state);
             } else {
                 forward(&k, &x, spikes, membrane, is_half, count, steps, pixels, c, begin, end, state);
             }

@@ -138,10 +138,12 @@ SEPARATE int64_t fire_block(const neuron *n, int64_t pixels, int64_t channels, c
                             int is_half, int64_t begin) {
     int whole = channels - column >= width;
     neuron k = *n;
+    if (whole && is_half && fires_several(&k)) /* faster for the common cases */
+        return fire_sums(&k, pixels, channels, acc, width, bias, column, 1, state, first, spikes, membrane, 1, begin);
     if (!whole || !is_half || k.reset != HARD)
         return fire_sums(n, pixels, channels, acc, width, bias, column, whole, state, first, spikes, membrane, is_half,
                          begin);
-    k.reset = HARD; /* faster for the common case */
+    k.reset = HARD;
     if (first)
         return fire_sums(&k, pixels, channels, acc, width, bias, column, 1, state, 1, spikes, membrane, 1, begin);
     return fire_sums(&k, pixels, channels, acc, width, bias, column, 1, state, 0, spikes, membrane, 1, begin);

@@ -15,7 +15,7 @@ from neuro_engine.kernels.native.checks import check_map, check_shape, pixels
 _BITS, _FLOATS, _HALVES = range(3)
 SOURCES = (torch.int64, *VALUES)
 """Types of maps with events. Their positions are the numbers that `source_of` returns."""
-_ROWS, _MAX_ROWS, _GROUP = 1024, 64, 6  # as in csrc
+_ROWS, _MAX_ROWS, _MAX_CHANNELS, _GROUP = 1024, 64, 4, 6  # as in csrc
 
 
 class Geometry(ctypes.Structure):
@@ -47,7 +47,8 @@ class Geometry(ctypes.Structure):
     @property
     def is_narrow(self) -> bool:
         """True if the kernels multiply all values of an input, instead of following its events."""
-        return self.has_few_rows and self.oh * self.ow >= _GROUP
+        few = self.has_few_rows or (not self.transposed and 0 < self.c <= _MAX_CHANNELS)
+        return few and self.oh * self.ow >= _GROUP
 
 
 @dataclass(frozen=True, slots=True)

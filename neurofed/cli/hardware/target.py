@@ -174,6 +174,7 @@ def _measure_workload(name: str, preset: str) -> ProfileTarget:
     task = workload.prepare(workload.settings(preset, {}), 0)
 
     from neuro_engine.core_group import CoreGroup  # imports torch, so only after the checks
+    from neuro_engine.slow_layers import describe_slow_layers
 
     model = task.build_model()
     task.calibrate(model)
@@ -185,7 +186,8 @@ def _measure_workload(name: str, preset: str) -> ProfileTarget:
             f"workload {name!r}: its model does not count operations; build it with the layers of neuro_engine"
         )
     shape = NetworkShape.of_trace(trace, f"{WORKLOAD_PREFIX}{name}", _find_norm(model))
-    shape = replace(shape, description=f"preset {preset}: {workload.summary}{_describe_backbone(task)}")
+    summary = f"preset {preset}: {workload.summary}{_describe_backbone(task)}"
+    shape = replace(shape, description="; ".join([summary, *describe_slow_layers(model)]))
     measured = replace(Sparsity.measured(trace), origin="measured: one training step of a fresh model")
     return ProfileTarget(shape, batch.size, measured)
 

@@ -1,30 +1,28 @@
 """How steps are timed and compared, and what becomes of numbers that could not be measured."""
 
+from dataclasses import replace
+from functools import partial
+
 import pytest
 import torch
 
+from benchmarks import inference, train_step
+from benchmarks.snn_libraries import __main__ as snn_libraries
+from benchmarks.snn_libraries import gradients
 from benchmarks.support.common import must
 from benchmarks.support.snn import timing
-from benchmarks.support.snn.peers import LIBRARIES, PLAIN
+from benchmarks.support.snn.cases import build_case, draw_case
+from benchmarks.support.snn.library_neurons import LIBRARY_NEURONS
+from benchmarks.support.snn.peers import LIBRARIES, installed_libraries
 from benchmarks.support.snn.timing import Timing
-from benchmarks.train_step import __main__ as train_step
-from benchmarks.train_step import gradients, shipped
+from benchmarks.support.snn.twin import PlainNeurons
 from neuro_engine.layers import SpikingConv2d
 from neuro_engine.neuron import LIF
 
 
-class _Recorder:
-    def __init__(self, name, calls):
-        self.name, self.calls = name, calls
-
-    def step(self, inputs, targets):
-        self.calls.append(self.name)
-
-
 def test_contestants_take_turns_after_a_warm_up():
     calls = []
-    trainers = {name: _Recorder(name, calls) for name in "ab"}
-    timings = timing.time_in_turns(trainers, torch.zeros(1), torch.zeros(1), rounds=3, passes=2)
+    timings = timing.time_in_turns({name: partial(calls.append, name) for name in "ab"}, rounds=3, passes=2)
     assert "".join(calls) == "aabb" + "ab" * 6
     assert [len(t.cpu_s) for t in timings.values()] == [3, 3]
 
@@ -42,45 +40,49 @@ def test_what_could_not_be_measured_is_not_met():
     assert must("a", None, "<=", 1.0) == {"name": "a", "value": None, "op": "<=", "limit": 1.0, "met": False}
 
 
-@pytest.mark.parametrize("absent", [None, "Norse"])
-def test_speed_needs_all_libraries(absent):
-    ratios = {library: 3.0 + n for n, library in enumerate(LIBRARIES) if library != absent}
-    ratios[str(train_step.UNCOUNTED)] = 0.98
-    variants = [str(train_step.WEIGHT), str(train_step.BATCH)]
-    rows = [{"net": "a", "contestant": v, "times_faster_than": ratios, "highest_rate": 0.08} for v in variants]
-    speeds = [row["value"] for row in train_step.step_musts(rows) if "faster" in row["name"]]
-    assert speeds == ([None, None] if absent else [3.0, 3.0])
-    (counting,) = [row for row in train_step.step_musts(rows) if "counting" in row["name"]]
-    assert counting["value"] == pytest.approx(1 / 0.98)
+def test_the_fastest_form_of_a_peer_counts():
+    timings = {"NeuroFed": Timing([1.0]), "twin, eager": Timing([4.0]), "twin, compiled": Timing([3.0])}
+    timings["snnTorch, eager"] = Timing([2.0])
+    assert train_step.find_lead(timings, "twin") == 3.0
+    assert train_step.find_lead(timings, "") == 2.0
+    assert train_step.find_lead(timings, "SpikingJelly") is None
 
 
-def test_the_first_workload_is_compared_with_each_contestant():
-    rows = [
-        {"contestant": name, "times_ours": [1.0, n, 9.0]} for name, n in {"plain torch": 1.9, "snnTorch": 3.1}.items()
-    ]
-    assert [(row["value"], row["met"]) for row in train_step.shipped_musts(rows)] == [
-        (1.9, False),
-        (None, False),
-        (3.1, True),
-    ]
+@pytest.mark.parametrize("seed", range(8))
+def test_a_twin_has_the_gradients_of_its_network(seed):
+    assert train_step.compare_gradients(draw_case(seed)) <= train_step.MAX_GRADIENT_ERROR
 
 
-def test_plain_torch_has_the_network_of_the_first_workload():
-    task = shipped.task(shipped.DEFAULT_WORKLOAD, "tiny")
-    batch, found = shipped.first_batch(task), shipped.contestants(shipped.DEFAULT_WORKLOAD, "tiny")
-    ours, plain = (found[name].model for name in (shipped.OURS, PLAIN))
-    assert [p.shape for p in plain.parameters() if p.dim() > 1] == [p.shape for p in ours.parameters() if p.dim() > 1]
-    before = [p.detach().clone() for p in plain.parameters()]
-    found[PLAIN].step(batch.inputs, batch.targets)
-    assert all(p.grad is not None for p in plain.parameters())
-    assert not all(torch.equal(p, old) for p, old in zip(plain.parameters(), before, strict=True))
+def test_a_twin_with_other_neurons_is_noticed():
+    def make_neurons(layer):
+        neurons = PlainNeurons(layer)
+        neurons.neuron = replace(layer.neuron, leak=0.45)
+        return neurons
+
+    assert train_step.compare_gradients(build_case("conv3"), make_neurons) > 100 * train_step.MAX_GRADIENT_ERROR
+
+
+@pytest.mark.parametrize("library", LIBRARY_NEURONS)
+def test_the_neurons_of_a_library_are_ours(library):
+    if library not in installed_libraries():
+        pytest.skip(f"{library} is not installed")
+    error = train_step.compare_gradients(build_case("conv3"), LIBRARY_NEURONS[library])
+    assert error <= train_step.MAX_GRADIENT_ERROR
+
+
+def test_onnx_runtime_predicts_what_the_network_does():
+    case = build_case("conv3")
+    row = inference.measure_case("conv3", case.network, case.inputs, rounds=1)
+    assert row["output_error"] <= 1e-5
 
 
 def test_memory_is_compared_with_the_leanest():
     rows = [{"net": "a", "contestant": name, "peak_mb": 90.0} for name in LIBRARIES]
     rows[2]["peak_mb"] = 60.0
-    assert train_step.memory_must([*rows, {"net": "a", "contestant": str(train_step.WEIGHT), "peak_mb": 15.0}])["met"]
-    assert train_step.memory_must(rows[:2])["value"] is None
+    assert snn_libraries.memory_must([*rows, {"net": "a", "contestant": str(snn_libraries.WEIGHT), "peak_mb": 15.0}])[
+        "met"
+    ]
+    assert snn_libraries.memory_must(rows[:2])["value"] is None
 
 
 @pytest.mark.parametrize("norm", ["weight", "batch", "none"])
@@ -104,12 +106,3 @@ def test_the_reference_refuses_a_neuron_that_it_does_not_know():
     layer = SpikingConv2d(3, 8, 3, padding=1, neuron=LIF(reset="soft"))
     with pytest.raises(AssertionError):
         gradients.layer_errors(layer, torch.rand(2, 1, 3, 6, 6))
-
-
-def test_two_trainers_of_a_workload_whose_loss_reads_its_model_do_not_disturb_each_other():
-    batch = shipped.first_batch(shipped.task("super-resolution", "tiny"))
-    trainers = shipped.contestants("super-resolution", "tiny").values()
-    for trainer in trainers:
-        trainer.step(batch.inputs, batch.targets)
-    counted, uncounted = (trainer.model.state_dict() for trainer in trainers)
-    assert all(counted[name].equal(uncounted[name]) for name in counted)

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import torch
 
+from benchmarks.snn_libraries import contestants
 from benchmarks.support.snn.nets import NETS, Net, batch
-from benchmarks.train_step import contestants
 
 _STEPS = 3
 
@@ -31,7 +31,7 @@ def peak_mb(name: str, net: Net, parameters: Path | None) -> float:
     """
     index = next(n for n, known in enumerate(NETS) if known.name == net.name)
     size = [str(net.batch), str(net.steps), str(net.side)]
-    command = [sys.executable, "-m", "benchmarks.train_step.memory", name, str(index), *size]
+    command = [sys.executable, "-m", "benchmarks.snn_libraries.memory", name, str(index), *size]
     if parameters is not None:
         command.append(str(parameters))
     done = subprocess.run(command, capture_output=True, text=True, check=True)

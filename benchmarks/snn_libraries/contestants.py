@@ -10,7 +10,7 @@ from pathlib import Path
 import torch
 
 from benchmarks.support.snn.nets import Net, batch
-from benchmarks.support.snn.ours import UNCOUNTED, VARIANTS, OurTrainer, Variant
+from benchmarks.support.snn.ours import VARIANTS, OurTrainer, Variant
 from benchmarks.support.snn.peers import ANN, PeerTrainer, installed_libraries
 from benchmarks.support.snn.trainers import Trainer
 
@@ -31,7 +31,7 @@ def trainer(name: str, net: Net, parameters: Path | None = None) -> Trainer:
         parameters: file in which `save_parameters` stored the parameters of ours; None to calibrate again.
     """
     torch.manual_seed(_SEED)
-    for variant in (*VARIANTS, UNCOUNTED):
+    for variant in VARIANTS:
         if str(variant) == name:
             sample = batch(net)[0] if parameters is None else torch.load(parameters, mmap=True, weights_only=True)
             return OurTrainer(variant, net, sample)

@@ -1,0 +1,98 @@
+"""The speed of one prediction, compared with ONNX Runtime on the same spiking network.
+
+The twin of the network, with its norm applied to the weights, is exported. Both get one example at a time, on one thread,
+in turns. NeuroFed computes in fp16 and does not count; the outputs are compared in fp32. The ResNet-18 is downloaded, and
+gets images of 128 pixels. The share of the peak is as in `benchmarks.train_step`.
+"""
+
+from __future__ import annotations
+
+import copy
+import io
+import itertools
+import warnings
+from typing import Any
+
+import numpy as np
+import onnxruntime
+import torch
+from torch import Tensor
+
+from benchmarks.support.common import finish, must, parse_arguments
+from benchmarks.support.snn import timing
+from benchmarks.support.snn.cases import build_case
+from benchmarks.support.snn.twin import build_twin
+from neuro_engine.models import prepare_input, pretrained
+from neuro_engine.models.pretrained.calibration_images import make_calibration_images
+from neuro_engine.network import SpikingNetwork
+from neuro_engine.trace import Trace
+from worker.memory import reuse_heap
+
+RESNET = "pretrained ResNet-18"
+TARGETS = {"conv3": 1.0, "VGG-like": 1.0, "traffic-signs": 1.0, RESNET: 1.0, "MLP": 0.5, "recurrent": 0.5}
+"""Least speed over ONNX Runtime."""
+MAX_OUTPUT_ERROR = 1e-4
+_EXAMPLES, _ROUNDS, _RESNET_SIZE = 8, 15, 128
+
+
+def open_session(network: SpikingNetwork, example: Tensor) -> onnxruntime.InferenceSession:
+    """ONNX Runtime with all its optimisations, on the twin of a network."""
+    file, settings = io.BytesIO(), onnxruntime.SessionOptions()
+    twin = build_twin(network, example, frozen=True).eval()
+    with warnings.catch_warnings(action="ignore"):  # the tracer's, about the fixed shapes
+        torch.onnx.export(twin, (example,), file, input_names=["x"], dynamo=False)  # type: ignore[arg-type]
+    settings.intra_op_num_threads = settings.inter_op_num_threads = 1
+    return onnxruntime.InferenceSession(file.getvalue(), settings)
+
+
+@torch.no_grad()
+def measure_case(name: str, network: SpikingNetwork, inputs: Tensor, rounds: int = _ROUNDS) -> dict[str, Any]:
+    """The row of a network, on the first examples of its inputs (T, B, ...)."""
+    examples = [x if inputs.stride(0) == 0 else x.contiguous() for x in inputs[:, :_EXAMPLES].split(1, 1)]
+    feeds = [{"x": x.contiguous().numpy()} for x in examples]
+    session, exact, trace = open_session(network.eval(), examples[0]), copy.deepcopy(network), Trace()
+    exact.set_precision("fp32")
+    network.set_precision("fp16")
+    wanted = np.stack([exact(x).numpy() for x in examples])
+    found = np.stack([session.run(None, feed)[0] for feed in feeds])
+    with network.recording(trace):
+        for x in examples:
+            network(x)
+    ours, theirs = itertools.cycle(examples), itertools.cycle(feeds)
+    calls = {"ours": lambda: network(next(ours)), "onnx": lambda: session.run(None, next(theirs))}
+    timings = timing.time_in_turns(calls, rounds=rounds, passes=len(examples))
+    ours_ms, onnx_ms = (timed.row()["cpu_ms"] for timed in timings.values())
+    ops = sum(count.executed_ops for _, _, count in trace) / len(examples)
+    return {
+        "net": name,
+        "ours_ms": ours_ms,
+        "onnx_ms": onnx_ms,
+        "over_onnx": timing.ratio(timings["onnx"], timings["ours"]),
+        "of_peak": 1e3 * ops / ours_ms / timing.measure_peak(),
+        "output_error": float(np.linalg.norm(found - wanted) / np.linalg.norm(wanted)),
+    }
+
+
+def load_case(name: str) -> tuple[SpikingNetwork, Tensor]:
+    """A network and its inputs."""
+    if name != RESNET:
+        case = build_case(name)
+        return case.network, case.inputs
+    backbone = pretrained.load_backbone(pretrained.convert_backbone(pretrained.DEFAULT_BACKBONE))
+    images = prepare_input(make_calibration_images(_EXAMPLES, _RESNET_SIZE), backbone.info.input)
+    return backbone.network(), images.contiguous()[None]
+
+
+def main() -> None:
+    """Run the benchmark."""
+    options = parse_arguments(__doc__)
+    torch.set_num_threads(1)
+    reuse_heap()
+    rows = [measure_case(name, *load_case(name)) for name in (("conv3", "MLP") if options.quick else TARGETS)]
+    targets = [must(f"{r['net']}: speed over ONNX Runtime", r["over_onnx"], ">=", TARGETS[r["net"]]) for r in rows]
+    error = must("largest error of a twin's output", max(row["output_error"] for row in rows), "<=", MAX_OUTPUT_ERROR)
+    finish("inference", options, [0], rows, [*targets, error], ["onnxruntime"])
+
+
+if __name__ == "__main__":
+    main()

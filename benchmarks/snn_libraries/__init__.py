@@ -1,0 +1,1 @@
+"""The benchmark `snn_libraries` and its parts."""

@@ -1,1 +1,0 @@
-"""The benchmark `train_step` and its parts."""

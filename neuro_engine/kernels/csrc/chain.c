@@ -1,0 +1,50 @@
+/* A prediction of a plain chain of layers in one call. For one example, a call for each layer would take longer than
+ * what it computes. */
+#include "kernels.h"
+
+enum { LAYER, POOL, FLATTEN, READOUT };
+
+/* Matches `Stage` in native/chain.py. */
+typedef struct {
+    int64_t kind;
+    geometry g;
+    neuron n;
+    int64_t steps, repeats; /* as in `target` */
+} stage;
+
+/* Runs a stage from the map x to `out`. `spare` is memory for a map. */
+static int run_stage(const stage *s, weights w, const float *bias, const void *x, void *out, void *spare, int threads) {
+    const geometry *g = &s->g;
+    int64_t pixels = g->n * g->h * g->w, steps = s->steps * s->repeats;
+    if (s->kind == POOL) return pool_forward(x, w.is_half, g->n, g->h, g->w, g->c, g->kh, out, spare, threads);
+    if (s->kind == FLATTEN) return transpose_maps(x, out, w.is_half, g->n, g->h * g->w, g->c, threads);
+    int64_t *fired = scratch((steps + pixels * (words(g->c) + 1)) * sizeof(int64_t));
+    if (!fired) return 1;
+    uint64_t *bits = (uint64_t *)fired + steps;
+    int32_t graded = 0;
+    memset(fired, 0, steps * sizeof(int64_t));
+    pack(x, w.is_half, pixels, g->c, bits, (int32_t *)(bits + pixels * words(g->c)), &graded, threads);
+    const target neurons = {bias, &s->n, s->steps, s->repeats, out, spare, w.is_half, fired};
+    const target current = {bias, NULL, 1, 1, spare, NULL, 0, NULL};
+    int failed = gather(g, !graded ? BITS : w.is_half ? HALVES : FLOATS, graded ? x : bits, w,
+                        s->kind == LAYER ? &neurons : &current, threads);
+    if (!failed && s->kind == READOUT) integrate(spare, s->n.leak, s->n.gain, 0, steps, g->n / steps * g->oc, out, threads);
+    free(fired);
+    return failed;
+}
+
+/* x -> the membranes of the last stage, a readout. Each stage has its rows of weights and its bias, or NULL. No map has
+ * more than `most` values. */
+int run_chain(const stage *stages, int64_t count, const void *const *rows, const float *const *biases, const void *x,
+              int is_half, int64_t most, float *out, int threads) {
+    most = padded(most);
+    float *maps = scratch(3 * most * sizeof(float));
+    int failed = !maps;
+    for (int64_t k = 0; !failed && k < count; k++) {
+        void *next = k == count - 1 ? out : maps + k % 2 * most;
+        failed = run_stage(stages + k, (weights){rows[k], is_half}, biases[k], x, next, maps + 2 * most, threads);
+        x = next;
+    }
+    free(maps);
+    return failed;
+}

@@ -1,0 +1,79 @@
+"""A prediction of a plain chain of layers as one call."""
+
+from __future__ import annotations
+
+import ctypes
+from collections.abc import Sequence
+from enum import IntEnum
+
+import torch
+from torch import Tensor
+
+from neuro_engine.kernels.native.binding import call, int64, kernel, pointer
+from neuro_engine.kernels.native.checks import check_map, check_per_channel, check_shape
+from neuro_engine.kernels.native.events import Geometry
+from neuro_engine.kernels.native.neuron import NeuronStruct
+from neuro_engine.kernels.native.synapse import check_offsets, check_rows
+
+
+class StageKind(IntEnum):
+    """What a stage does."""
+
+    LAYER = 0
+    POOL = 1
+    FLATTEN = 2
+    READOUT = 3
+
+
+class Stage(ctypes.Structure):
+    """See `stage` in csrc/chain.c. Without a synapse, the geometry has the shapes, and a pool's window as its kernel."""
+
+    _fields_ = (
+        ("kind", ctypes.c_int64),
+        ("geometry", Geometry),
+        ("neuron", NeuronStruct),
+        ("steps", ctypes.c_int64),
+        ("repeats", ctypes.c_int64),
+    )
+
+
+class KernelChain:
+    """Stages that each take the output of the one before, and end with a readout.
+
+    Raises:
+        ValueError: if they do not.
+    """
+
+    def __init__(self, stages: Sequence[Stage], dtype: torch.dtype) -> None:
+        self._stages, self._dtype = (Stage * len(stages))(*stages), dtype
+        self._geometries = [stage.geometry for stage in self._stages]
+        inputs = [g.n * g.h * g.w * g.c for g in self._geometries]
+        outputs = [s.repeats * g.n * g.oh * g.ow * g.oc for s, g in zip(stages, self._geometries, strict=True)]
+        if inputs[1:] != outputs[:-1] or stages[-1].kind != StageKind.READOUT:
+            raise ValueError(f"stages: expected a chain that ends with a readout, got maps of {inputs} and {outputs}")
+        for g in self._geometries:
+            check_offsets(g)
+        last, steps = self._geometries[-1], stages[-1].steps
+        self._most, self._output_shape = int64(max(outputs)), (steps, last.n // steps, last.oc)
+        self._weighted = [n for n, stage in enumerate(stages) if stage.kind in (StageKind.LAYER, StageKind.READOUT)]
+
+    def run(self, x: Tensor, weights: Sequence[tuple[Tensor, Tensor | None]]) -> Tensor:
+        """The membranes of the readout (T, B, O).
+
+        Args:
+            x: the input (N, C, ...), in the type in which it is stored.
+            weights: for each layer and the readout, its weights after `arrange_weights`, and its bias in float32.
+        """
+        first, count, x = self._geometries[0], len(self._stages), check_map("input", x)
+        check_shape("input", x.shape, first.n, first.c, first.h, first.w)
+        all_rows, biases, alive = (ctypes.c_void_p * count)(), (ctypes.c_void_p * count)(), []
+        for n, (rows, bias) in zip(self._weighted, weights, strict=True):
+            alive.append(check_per_channel("bias", bias, self._geometries[n].oc))
+            all_rows[n] = pointer("rows", check_rows(rows, self._geometries[n]), self._dtype)
+            biases[n] = pointer("bias", alive[-1], torch.float32)
+        out = torch.empty(self._output_shape, dtype=torch.float32)
+        call(
+            kernel("run_chain"), self._stages, int64(count), all_rows, biases, pointer("input", x, self._dtype),
+            self._dtype == torch.float16, self._most, pointer("result", out, torch.float32), tasks=first.n * first.oh,
+        )  # fmt: skip
+        return out
