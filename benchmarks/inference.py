@@ -1,8 +1,8 @@
 """The speed of one prediction, compared with ONNX Runtime on the same spiking network.
 
-The twin of the network, with its norm applied to the weights, is exported. Both get one example at a time, on one thread,
-in turns. NeuroFed computes in fp16 and does not count; the outputs are compared in fp32. The ResNet-18 is downloaded, and
-gets images of 128 pixels. The share of the peak is as in `benchmarks.train_step`.
+The twin of the network, with its norm applied to the weights, is exported. Both get one example at a time, on one
+thread, in turns. NeuroFed computes in fp16 and does not count; the outputs are compared in fp32. The ResNet-18 is
+downloaded, and gets images of 128 pixels. The share of the peak is as in `benchmarks.train_step`.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """The speed of a training step, compared with the same network in plain torch, SpikingJelly and snnTorch.
 
-NeuroFed trains as a worker does: in fp16, counting operations, with Adam. A twin has the same weights, norm, neurons and
-surrogate gradient in float32, and Adam's fused form. Its gradients are compared with ours in fp32. It runs eager, with
-compiled neurons, and compiled as a whole; the fastest form counts. A library's contestant is the twin with the library's
-neurons. Contestants take turns on one thread, and CPU times are compared round by round.
+NeuroFed trains as a worker does: in fp16, counting operations, with Adam. A twin has the same weights, norm, neurons
+and surrogate gradient in float32, and Adam's fused form. Its gradients are compared with ours in fp32. It runs eager,
+with compiled neurons, and compiled as a whole; the fastest form counts. A library's contestant is the twin with the
+library's neurons. Contestants take turns on one thread, and CPU times are compared round by round.
 
 The share of the peak is the chip's executed operations in a second, over the multiply-adds of a large matrix product.
 """

@@ -1,7 +1,7 @@
 """Predicts with a plain chain of layers in one kernel call, if there are few examples.
 
-Python's share of each layer would take longer than its kernels. The results are those of the layers when they follow all
-events.
+Python's share of each layer would take longer than its kernels. The results are those of the layers when they follow
+all events.
 """
 
 from __future__ import annotations

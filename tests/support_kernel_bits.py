@@ -14,6 +14,7 @@ import torch
 
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.function import run_layer
+from neuro_engine.engines.sequence import run_sequence
 from neuro_engine.kernels import native
 from neuro_engine.models.pretrained import load_backbone
 from neuro_engine.neuron import LIF
@@ -30,6 +31,34 @@ SEVERAL_SPIKES = (
     (LIF(1.0, threshold=0.5, reset="soft", reset_by=1.0, max_spikes=31), Surrogate("rectangle", 1.0)),
     (LIF(0.9, 0.7, 0.2, "soft", False, reset_by=0.3, max_spikes=5), Surrogate("triangle", 0.3)),
 )
+MORE_STATE = (
+    (LIF(0.9), Surrogate("triangle", 1.0)),
+    (LIF(0.6, 0.7, 0.9, "soft", False, synapse_leak=0.3, adaptation=0.2), Surrogate("atan", 2.0)),
+    (LIF(0.7, learn_leak=True, decay_input=True, learn_threshold=True), Surrogate("sigmoid", 4.0)),
+    SEVERAL_SPIKES[1],
+)
+
+
+def _recurrent(draw, channels, neuron, number_format):
+    """Results of recurrent neurons, and of a readout on their current, in both directions."""
+    current, weight, leak, threshold = (
+        torch.from_numpy(draw.uniform(*bounds, size).astype(np.float32)).requires_grad_()
+        for bounds, size in (((-1, 2), (5, 7, channels)), ((-0.3, 0.3), (channels,) * 2), *[((0.5, 0.9), channels)] * 2)
+    )
+    learned, trace = (leak, threshold) if neuron[0].learn_leak else (None, None), Trace()
+    spikes = run_sequence(
+        current, *learned, weight, None, LayerSpec("", LinearSynapse(), *neuron, False, trace, number_format)
+    )
+    spikes.backward(torch.from_numpy(draw.uniform(-1, 1, spikes.shape).astype(np.float32)).to(spikes.dtype))
+    readout = [native.integrate(current, neuron[0], backward=backward) for backward in (False, True)]
+    return [spikes, *readout, *(x.grad for x in (current, weight, *learned) if x is not None)], repr(list(trace))
+
+
+def _print_digest(number, tensors, counted):
+    digest = hashlib.sha256(counted.encode())
+    for tensor in tensors:
+        digest.update(tensor.detach().contiguous().numpy().tobytes())
+    sys.stdout.write(f"{number} {digest.hexdigest()}\n")
 
 
 def _layer(draw, synapse, channels, neuron, number_format, *, graded):
@@ -62,11 +91,9 @@ def main():
     )
     for number, (synapse, channels, neuron, number_format, graded) in enumerate(cases):
         draw = np.random.RandomState(number)
-        tensors, counted = _layer(draw, synapse, channels, neuron, number_format, graded=graded)
-        digest = hashlib.sha256(counted.encode())
-        for tensor in tensors:
-            digest.update(tensor.detach().contiguous().numpy().tobytes())
-        sys.stdout.write(f"{number} {digest.hexdigest()}\n")
+        _print_digest(number, *_layer(draw, synapse, channels, neuron, number_format, graded=graded))
+    for number, case in enumerate(itertools.product((5, 80), MORE_STATE, formats)):
+        _print_digest(number, *_recurrent(np.random.RandomState(number), *case))
     images = torch.from_numpy(np.random.RandomState(0).uniform(-2, 2, (1, 2, 3, 40, 40)).astype(np.float32))
     for file, crossover in itertools.product(sys.argv[1:], ("2", "0")):  # the kernels, then torch's convolutions
         os.environ["NEUROFED_CROSSOVER"] = crossover

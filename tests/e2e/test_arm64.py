@@ -116,6 +116,6 @@ def test_kernels_compute_the_same_bits(python: tuple[list[str], dict[str, str]],
             ([*command, *program], environment | {"NEUROFED_CACHE": str(tmp_path)}),
         )
     )
-    assert len(here) == 194
+    assert len(here) == 210
     assert here[-1] == here[-2]
     assert there == here

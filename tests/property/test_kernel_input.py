@@ -126,16 +126,9 @@ def _layer(geometry, output_shape, weight_shape):
     partners = shapes.forward_partners, shapes.backward_partners
     layer = native.Layer(
         geometry, shapes.backward, torch.Size((4, 3, 5, 5)), torch.Size(output_shape), weight_shape, partners, 2,
-        NEURON, SURROGATE, torch.float32,
+        NEURON, SURROGATE, torch.float32, native.Limits(2.0, 2.0, 2.0),
     )  # fmt: skip
-
-    def forward(x, weight, bias):
-        return layer.forward(x, weight, bias, (2.0, 2.0))
-
-    def backward(*operands):
-        return layer.backward(*operands, 2.0, propagate=True, learn=True, count=True)
-
-    return forward, backward
+    return layer.forward, lambda *operands: layer.backward(*operands, (True, True, True))
 
 
 def _operands():
@@ -160,11 +153,21 @@ def _operands():
     def backward(gradient, membrane, current):
         return native.neuron_backward(gradient, membrane, 2, NEURON, SURROGATE, current=current)
 
+    def sequence(current, *others):
+        return native.sequence_forward(current, native.SequenceTensors(*others), NEURON, SURROGATE, torch.float32)
+
+    square = torch.rand(2, 2)
     step, back = _layer(geometry, shape, weight.shape)
 
     return {
-        "Layer.forward": (step, [spikes, weight, channels]),
-        "Layer.backward": (back, [out, out, weight, spikes, counts]),
+        "Layer.forward": (step, [spikes.view(2, 2, 3, 5, 5), weight, channels]),
+        "Layer.backward": (back, [*[out.view(2, 2, 2, 5, 5)] * 2, weight, spikes, counts]),
+        "sequence_forward": (
+            sequence,
+            [out[:, :, 0, :2], channels, channels, square, out[:, :, 0, :2].clone(), square],
+        ),
+        "integrate": (lambda x: native.integrate(x, NEURON), [maps[0]]),
+        "flatten_maps": (native.flatten_maps, [dense[None]]),
         "pack": (native.pack, [spikes]),
         "gather": (gather, [maps, weight, channels]),
         "layer_forward": (layer, [spikes, weight, channels]),

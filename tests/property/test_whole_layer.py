@@ -11,6 +11,7 @@ from neuro_engine.engines.function import run_layer, run_neuron, run_synapse
 from neuro_engine.engines.residual import run_residual
 from neuro_engine.kernels import native
 from neuro_engine.neuron import LIF
+from neuro_engine.padded_synapse import conv_synapse
 from neuro_engine.precision import BF16, FP16, FP32
 from neuro_engine.surrogate import Surrogate
 from neuro_engine.synapse import ConvSynapse, ConvTransposeSynapse, LinearSynapse
@@ -27,9 +28,11 @@ def layers(draw):
     c, o, k, stride = draw(channels), draw(channels), draw(st.integers(1, 3)), draw(st.integers(1, 2))
     padding = draw(st.integers(0, k - 1))
     shape = (draw(st.integers(1, 3)), c, draw(st.integers(k, 7)), draw(st.integers(k, 7)))
-    kind = draw(st.sampled_from(["linear", "convolution", "transposed"]))
+    kind = draw(st.sampled_from(["linear", "convolution", "padded", "transposed"]))
     if kind == "linear":
         return LinearSynapse(), shape[:2], (o, c)
+    if kind == "padded":
+        return conv_synapse(stride, tuple(draw(st.integers(0, k)) for _ in range(4))), shape, (o, c, k, k)
     if kind == "convolution":
         return ConvSynapse(stride, padding), shape, (o, c, k, k)
     return ConvTransposeSynapse(stride, padding, stride - 1), shape, (c, o, k, k)
@@ -142,6 +145,49 @@ def test_residual_layer_and_parts_agree(layer, steps, precision, crossover, skip
         else:  # oneDNN rounds a dense product by how it lies in memory
             torch.testing.assert_close(*pair, rtol=1e-2, atol=1e-3)
     assert counted == expected
+
+
+@settings(max_examples=60, deadline=None)
+@given(layers(), st.sampled_from([FP16, FP32]), st.booleans(), st.booleans(), st.integers(0, 2**31 - 1))
+def test_the_kernels_compute_and_count_what_torch_does(layer, precision, graded, constant, seed):
+    """Small whole numbers and quarters make every sum exact, in any order."""
+    synapse, shape, weight_shape = layer
+    generator = torch.Generator().manual_seed(seed)
+    x = torch.randint(3 if graded else 2, (2, *shape), generator=generator).to(precision.storage)
+    weight = torch.randint(-2, 3, weight_shape, generator=generator) / 4
+    neuron, surrogate = LIF(), Surrogate("rectangle", 0.25)
+
+    def results():
+        trace, leaves = Trace(), [x.clone().requires_grad_(not constant), weight.clone().requires_grad_()]
+        spec = LayerSpec("layer", synapse, neuron, surrogate, graded, trace, precision)
+        spikes = run_layer(leaves[0][0].expand(x.shape) if constant else leaves[0], leaves[1], None, spec)
+        spikes.backward(torch.randint(-1, 2, spikes.shape, generator=torch.Generator().manual_seed(seed)).to(x.dtype))
+        return [spikes.detach(), *(leaf.grad for leaf in leaves if leaf.requires_grad)], list(trace)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("NEUROFED_CROSSOVER", "2")
+        found, counted = results()
+        patch.setattr(native, "library", lambda: None)
+        wanted, expected = results()
+    assert all(map(torch.equal, found, wanted))
+    assert counted == expected
+
+
+@settings(max_examples=60, deadline=None)
+@given(
+    st.sampled_from([1, 3, 7, 70]), channels, st.sampled_from([3, 5]), st.integers(1, 2), st.integers(0, 3),
+    st.sampled_from([(5, 5), (19, 13)]), st.integers(0, 1), st.integers(0, 2**31 - 1),
+)  # fmt: skip
+def test_kernels_for_few_channels_add_in_the_order_of_the_others(c, o, k, stride, padding, size, transposed, seed):
+    """Values take the kernels for few channels. The same events as bits do not."""
+    generator = torch.Generator().manual_seed(seed)
+    sides = [side * stride + 1 if transposed else (side + 2 * padding - k) // stride + 1 for side in size]
+    g, shape = native.Geometry(9, *size, c, *sides, o, k, k, stride, padding, transposed), (9, o, *sides)
+    values = (torch.rand(9, c, *size, generator=generator) < 0.4).float()
+    weight, grad = torch.randn(o, c, k, k, generator=generator), torch.randn(shape, generator=generator)
+    both = values, native.pack(values)[0]
+    assert torch.equal(*(native.gather(x, weight, None, g, shape, torch.float32) for x in both))
+    assert torch.equal(*(native.scatter(x, grad, g, weight.shape) for x in both))
 
 
 def test_an_empty_output_is_refused_whatever_the_crossover(monkeypatch):

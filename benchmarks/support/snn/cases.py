@@ -132,7 +132,7 @@ _NEURONS = (
 def draw_case(seed: int) -> SpeedCase:
     """A random network: up to three convolutions in one or two dimensions, then up to two fully connected layers."""
     torch.manual_seed(seed)
-    draw = random.Random(seed)
+    draw = random.Random(seed)  # noqa: S311 - no secret
     axes, steps, size = draw.choice((0, 1, 2, 2)), draw.choice((2, 4, 8, 16)), draw.choice((8, 16, 32))
     features = ((draw.choice((100, 400)),), (draw.choice((3, 12)), 96), (draw.choice((2, 3)), 24, 24))[axes]
     analog = draw.random() < 0.5

@@ -26,7 +26,7 @@ class StageKind(IntEnum):
 
 
 class Stage(ctypes.Structure):
-    """See `stage` in csrc/chain.c. Without a synapse, the geometry has the shapes, and a pool's window as its kernel."""
+    """See `stage` in csrc/chain.c. The window of a pool is the kernel of its geometry."""
 
     _fields_ = (
         ("kind", ctypes.c_int64),
