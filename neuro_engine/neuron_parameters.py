@@ -28,8 +28,7 @@ class LIF:
         leak_by_channel: True if each output channel has a learned leak of its own.
         reset_after_leak: True if a soft reset subtracts from the membrane after the leak, with a learned leak or
             threshold. For fixed ones, set `reset_by` to threshold / leak instead.
-        learn_threshold: True if the threshold is a trained parameter of the layer that starts at `threshold`. Such
-            neurons run step by step, which is slower.
+        learn_threshold: True if the threshold is a trained parameter of the layer that starts at `threshold`.
         max_spikes: most spikes of a neuron in one time step. It fires again while a soft reset leaves the membrane
             at the threshold or above. The surrogate gradient is that of the nearest of these thresholds. With more
             than 1, their output counts as values.

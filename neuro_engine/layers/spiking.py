@@ -146,7 +146,7 @@ class SpikingLayer(EngineLayer):
             assert self.gain is not None
             return prepare_weights(self, [weight, self.gain], lambda: self.synapse_weights()[0]), self.bias
         used, bias = self.synapse_weights()  # what else they depend on is not known
-        learns = used.requires_grad and torch.is_grad_enabled()
+        learns = torch.is_grad_enabled() and (used.requires_grad or (bias is not None and bias.requires_grad))
         return used if learns else prepare_weights(self, [used], lambda: used), bias
 
     def fold_norm(self) -> None:
