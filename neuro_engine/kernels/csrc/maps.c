@@ -13,10 +13,11 @@ INLINE int pack_pixels(const void *x, int is_half, int whole, int64_t begin, int
         for (int64_t first = 0; first < c; first += 64) {
             uint64_t word = 0;
             for (int64_t i = first; i < first + 64 && i < c; i += LANES) {
-                vec v = load(x, p * c + i, is_half, whole ? LANES : c - i);
+                vec v = load(x, p * c + i, is_half, whole ? LANES : (end - p) * c - i);
                 word |= (uint64_t)nonzero_bits(v) << (i - first);
                 other |= v * (v - 1.f) != splat(0.f);
             }
+            if (!whole && c - first < 64) word &= (1ull << (c - first)) - 1; /* the rest is of the next pixel */
             *out++ = word;
             count += __builtin_popcountll(word);
         }

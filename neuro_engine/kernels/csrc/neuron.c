@@ -132,8 +132,7 @@ INLINE void backward(const neuron *n, const void *grad, const void *membrane, vo
         }
 }
 
-/* `backward` for the default neuron in half precision, where the channels fill their registers. It goes through a
- * register of channels at a time, so that their sum stays in it. */
+/* `backward` for the default neuron in half precision, where the channels fill their registers. */
 INLINE void backward_default(const neuron *given, const half *grad, const half *membrane, half *grad_current,
                              int constant, float *sums, int32_t *nonzeros, int64_t steps, int64_t pixels, int64_t c,
                              int64_t begin, int64_t end, float *state, float *total) {
@@ -145,10 +144,12 @@ INLINE void backward_default(const neuron *given, const half *grad, const half *
     for (int64_t t = steps - 1; t >= 0; t--) {
         int64_t from = (t * pixels + begin) * c, first = (constant ? 0 : t * pixels) + begin;
         int last = !constant || !t;
-        if (last) memset(nonzeros + first, 0, count * sizeof(int32_t));
-        for (int64_t i = 0; i < c; i += LANES) {
-            vec sum = load_float(sums + i);
-            for (int64_t p = 0, k = i; p < count; p++, k += c) {
+        int64_t ahead = t ? -pixels * c : (steps - 1) * pixels * c + count * c; /* what is read next lies far away */
+        for (int64_t p = 0, k = 0; p < count; p++) {
+            int32_t found = 0;
+            for (int64_t i = 0; i < c; i += LANES, k += LANES) {
+                __builtin_prefetch(membrane + from + k + ahead);
+                __builtin_prefetch(grad + from + k + ahead);
                 vec h = load_half(membrane + from + k);
                 vec dh = load_half(grad + from + k) * surrogate(h - n.threshold, &n);
                 dh = unfused(dh) + blend(h >= n.threshold, splat(0.f), load_float(state + k));
@@ -157,10 +158,10 @@ INLINE void backward_default(const neuron *given, const half *grad, const half *
                 if (constant) store_float(total + k, g = g + load_float(total + k));
                 if (!last) continue;
                 g = store_rounded(grad_current, first * c + k, 1, LANES, g);
-                sum += g;
-                nonzeros[first + p] += __builtin_popcount(nonzero_bits(g));
+                store_float(sums + i, load_float(sums + i) + g);
+                found += __builtin_popcount(nonzero_bits(g));
             }
-            store_float(sums + i, sum);
+            if (last) nonzeros[first + p] = found;
         }
     }
 }
@@ -189,23 +190,23 @@ int neuron_backward(const neuron *n, const void *grad, const void *membrane, voi
             memset(sum, 0, 2 * (c + LANES) * sizeof(float));
             int usual = k.reset == HARD && k.detach && k.surrogate == TRIANGLE; /* faster for the common cases */
             if (usual && is_half && c % LANES == 0 && !current && !uses) {
-                (constant ? backward_constant : backward_stepwise)(&k, grad, membrane, grad_current, sum, nonzeros, steps,
-                                                                   pixels, c, begin, end, state, state + size);
+                (constant ? backward_constant : backward_stepwise)(
+                    &k, grad, membrane, grad_current, sum, nonzeros, steps, pixels, c, begin, end, state, state + size);
             } else if (usual && is_half) {
                 k.reset = HARD, k.detach = 1, k.surrogate = TRIANGLE;
-                backward(&k, grad, membrane, grad_current, 1, constant, current, uses, sum, nonzeros, steps, pixels, c,
-                         begin, end, state, state + size);
+                backward(&k, grad, membrane, grad_current, 1, constant, current, uses, sum, nonzeros, steps, pixels,
+                         c, begin, end, state, state + size);
             } else if (usual) {
                 k.reset = HARD, k.detach = 1, k.surrogate = TRIANGLE;
-                backward(&k, grad, membrane, grad_current, 0, constant, current, uses, sum, nonzeros, steps, pixels, c,
-                         begin, end, state, state + size);
+                backward(&k, grad, membrane, grad_current, 0, constant, current, uses, sum, nonzeros, steps, pixels,
+                         c, begin, end, state, state + size);
             } else if (fires_several(&k)) {
-                backward(&k, grad, membrane, grad_current, is_half, constant, current, uses, sum, nonzeros, steps, pixels, c,
-                         begin, end, state, state + size);
+                backward(&k, grad, membrane, grad_current, is_half, constant, current, uses, sum, nonzeros, steps, pixels,
+                         c, begin, end, state, state + size);
             } else {
                 k.max_spikes = 1; /* the branch for several would change which products the compiler fuses */
-                backward(&k, grad, membrane, grad_current, is_half, constant, current, uses, sum, nonzeros, steps, pixels, c,
-                         begin, end, state, state + size);
+                backward(&k, grad, membrane, grad_current, is_half, constant, current, uses, sum, nonzeros, steps, pixels,
+                         c, begin, end, state, state + size);
             }
             memcpy(sums + task * 2 * c, sum, c * sizeof(float));
             memcpy(sums + (task * 2 + 1) * c, sum + c + LANES, c * sizeof(float));

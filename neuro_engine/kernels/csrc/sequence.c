@@ -34,16 +34,20 @@ INLINE factors factors_at(const sequence *s, int64_t i) {
 INLINE int64_t task_pixels(const sequence *s) { return s->recurrent ? SAMPLES : maximum(1, NEURONS / maximum(1, s->c)); }
 int sequence_tasks(const sequence *s) { return (int)((s->pixels + task_pixels(s) - 1) / task_pixels(s)); }
 
-/* A task's copy of a state is [pixels][VARIABLES][padded channels]. */
+/* A task's copy of a state is [pixels][VARIABLES][padded channels]. This is where its row k is in the state. */
+INLINE int64_t variable_at(const sequence *s, int64_t begin, int64_t k) {
+    return (k % VARIABLES * s->pixels + begin + k / VARIABLES) * s->c;
+}
+
 static void read_state(const sequence *s, const float *state, int64_t begin, int64_t count, float *own) {
     memset(own, 0, count * VARIABLES * padded(s->c) * sizeof(float));
     for (int64_t k = 0; state && k < count * VARIABLES; k++)
-        memcpy(own + k * padded(s->c), state + (k % VARIABLES * s->pixels + begin + k / VARIABLES) * s->c, s->c * sizeof(float));
+        memcpy(own + k * padded(s->c), state + variable_at(s, begin, k), s->c * sizeof(float));
 }
 
 static void write_state(const sequence *s, const float *own, int64_t begin, int64_t count, float *state) {
     for (int64_t k = 0; state && k < count * VARIABLES; k++)
-        memcpy(state + (k % VARIABLES * s->pixels + begin + k / VARIABLES) * s->c, own + k * padded(s->c), s->c * sizeof(float));
+        memcpy(state + variable_at(s, begin, k), own + k * padded(s->c), s->c * sizeof(float));
 }
 
 /* The recurrent weights as floats [strips][c][width], with zeros after the last channel. Strips are of the outputs for FP,
@@ -96,7 +100,8 @@ INLINE int step_forward(const sequence *s, vec x, float *state, int64_t at, int6
     vec a = load_float(state + A * row);
     if (s->adaptation) store(s->adapted, at, 0, left, a), threshold += unfused(s->adaptation * a);
     mask fires = h >= threshold, passed = fires & 1;
-    if (fires_several(&s->n)) passed = fires & (__builtin_convertvector(clamp_level((h - threshold) / f.drop, &s->n), mask) + 1);
+    if (fires_several(&s->n))
+        passed = fires & (__builtin_convertvector(clamp_level((h - threshold) / f.drop, &s->n), mask) + 1);
     vec spikes = store_rounded(s->spikes, at, is_half, left, __builtin_convertvector(passed, vec));
     if (s->adaptation) store_float(state + A * row, unfused(s->adaptation_leak * a) + spikes);
     if (s->late) store_float(state + LATE * row, f.drop * spikes);
@@ -178,7 +183,8 @@ INLINE vec step_backward(const sequence *s, vec ds, float *state, float *sums, i
     vec dh = through + (n->reset == HARD ? unfused(dv * (1.f - spikes)) : dv);
     if (s->leak) store_float(sums, load_float(sums) + unfused(dh * leak_effect(s, &f, h, t, at, is_half, left)));
     if (s->threshold) {
-        vec by_reset = n->reset != SOFT || !s->drops_threshold ? splat(0.f) : s->late ? load_float(state + LATE * row) : -dv;
+        vec by_reset = s->late ? load_float(state + LATE * row) : -dv;
+        if (n->reset != SOFT || !s->drops_threshold) by_reset = splat(0.f);
         store_float(sums + row, load_float(sums + row) + (unfused(by_reset * spikes) - through));
     }
     if (s->adaptation) store_float(state + A * row, unfused(s->adaptation_leak * da) - unfused(s->adaptation * through));
@@ -214,8 +220,9 @@ int sequence_backward(const sequence *given, const void *grad, const float *grad
                         vec ds = load(grad, at, is_half, c - i);
                         float *own = state + p * VARIABLES * row + i;
                         if (rows && t < s->steps - 1) ds = rounded(ds + rounded(ERROR(p, i), is_half), is_half);
-                        vec g = is_half && c - i >= LANES ? step_backward(s, ds, own, sum + i, t, at, i, 1, LANES) /* faster */
-                                                          : step_backward(s, ds, own, sum + i, t, at, i, is_half, c - i);
+                        vec g = is_half && c - i >= LANES /* faster for the common case */
+                                    ? step_backward(s, ds, own, sum + i, t, at, i, 1, LANES)
+                                    : step_backward(s, ds, own, sum + i, t, at, i, is_half, c - i);
                         store(grad_current, at, 0, c - i, g);
                         if (rows) store_float(stored + p * row + i, rounded(g, is_half));
                     }
@@ -223,7 +230,8 @@ int sequence_backward(const sequence *given, const void *grad, const float *grad
                     multiply(stored, starts, count, terms, c, rows + i * c, UNIT, 0, error + i * block);
             }
             for (int64_t p = 0; grad_spikes_before && p < count; p++)
-                for (int64_t i = 0; i < c; i += LANES) store(grad_spikes_before, (begin + p) * c + i, is_half, c - i, ERROR(p, i));
+                for (int64_t i = 0; i < c; i += LANES)
+                    store(grad_spikes_before, (begin + p) * c + i, is_half, c - i, ERROR(p, i));
             write_state(s, state, begin, count, grad_before);
             memcpy(sums + task * 2 * c, sum, c * sizeof(float));
             memcpy(sums + (task * 2 + 1) * c, sum + row, c * sizeof(float));

@@ -121,13 +121,13 @@ INLINE int64_t fire_sums(const neuron *n, int64_t pixels, int64_t channels, cons
                          const float *bias, int64_t column, int whole, float *state, int first, void *spikes,
                          void *membrane, int is_half, int64_t begin) {
     int64_t count = 0, left = whole ? width : channels - column;
-    for (int64_t v = 0; v < left; v += LANES) {
-        int64_t lanes = whole ? LANES : left - v;
-        vec summand = bias ? load(bias, column + v, 0, lanes) : splat(-0.f); /* x + -0 is x, for -0 too */
-        for (int64_t p = 0; p < pixels; p++)
-            count += fire(n, load_float(acc + p * width + v) + summand, state + p * width + v, first, spikes, membrane,
-                          (begin + p) * channels + column + v, is_half, lanes);
-    }
+    vec summands[BLOCK / LANES];
+    for (int64_t v = 0; v < left; v += LANES) /* x + -0 is x, for -0 too */
+        summands[v / LANES] = bias ? load(bias, column + v, 0, left - v) : splat(-0.f);
+    for (int64_t p = 0, at = begin * channels + column; p < pixels; p++, at += channels, acc += width, state += width)
+        for (int64_t v = 0, k = 0; v < left; v += LANES, k++)
+            count += fire(n, load_float(acc + v) + summands[k], state + v, first, spikes, membrane, at + v, is_half,
+                          whole ? LANES : left - v);
     return count;
 }
 

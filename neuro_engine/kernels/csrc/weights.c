@@ -34,12 +34,17 @@ INLINE float total(const vec *part) {
 /* Sums over a row of x and of x times y - mean. */
 INLINE void row_sums(const float *x, const float *y, int64_t n, float mean, float *sum, float *product) {
     vec s[VECTORS] = {0}, p[VECTORS] = {0};
-    for (int64_t i = 0; i < n; i += WIDE)
+    int64_t i = 0;
+    for (; i + WIDE <= n; i += WIDE) /* faster without the test for the end */
         for (int v = 0; v < VECTORS; v++) {
-            vec a = load(x, i + v * LANES, 0, n - i - v * LANES);
-            s[v] += a;
-            p[v] += a * (load(y, i + v * LANES, 0, n - i - v * LANES) - mean);
+            s[v] += load_float(x + i + v * LANES);
+            p[v] += load_float(x + i + v * LANES) * (load_float(y + i + v * LANES) - mean);
         }
+    for (int v = 0; i < n && v < VECTORS; v++) {
+        vec a = load(x, i + v * LANES, 0, n - i - v * LANES);
+        s[v] += a;
+        p[v] += a * (load(y, i + v * LANES, 0, n - i - v * LANES) - mean);
+    }
     *sum = total(s);
     *product = total(p);
 }
@@ -47,14 +52,18 @@ INLINE void row_sums(const float *x, const float *y, int64_t n, float mean, floa
 /* Sum over a row of (w - mean) squared. */
 INLINE float row_square(const float *w, int64_t n, float mean) {
     vec s[VECTORS] = {0};
-    for (int64_t i = 0; i < n; i += WIDE)
+    int64_t i = 0;
+    for (; i + WIDE <= n; i += WIDE)
         for (int v = 0; v < VECTORS; v++) {
-            int64_t at = i + v * LANES;
-            vec d = load(w, at, 0, n - at) - mean;
-            if (n - at < LANES)
-                for (int64_t lane = n - at > 0 ? n - at : 0; lane < LANES; lane++) d[lane] = 0.f;
+            vec d = load_float(w + i + v * LANES) - mean;
             s[v] += d * d;
         }
+    for (int v = 0; i < n && v < VECTORS; v++) {
+        int64_t left = n - i - v * LANES;
+        vec d = load(w, i + v * LANES, 0, left) - mean;
+        for (int64_t lane = maximum(left, 0); lane < LANES; lane++) d[lane] = 0.f;
+        s[v] += d * d;
+    }
     return total(s);
 }
 
@@ -111,7 +120,8 @@ int arrange(const void *weight, int is_half, int64_t a, int64_t b, int64_t taps,
             char *block = (char *)out + first * listed * taps * size;
             if (count < width) memset(block, 0, listed * taps * width * size);
             find_places(listed, taps, width, places);
-            if (!transposed) transpose((const char *)weight + first * b * taps * size, NULL, count, b * taps, block, places, size);
+            if (!transposed)
+                transpose((const char *)weight + first * b * taps * size, NULL, count, b * taps, block, places, size);
             for (int64_t i = 0; transposed && i < a; i++) {
                 const char *from = (const char *)weight + (i * b + first) * taps * size;
                 if (taps == 1) memcpy(block + i * width * size, from, count * size);
