@@ -1,11 +1,12 @@
 """Predicts with a plain chain of layers in one kernel call, if there are few examples.
 
-Python's share of each layer would take longer than its kernels. The results are those of the layers when they follow
-all events.
+Python's share of each layer would take longer than its kernels. The results are those of the layers, bit for
+bit: if one of them would multiply everything in torch, they run one by one.
 """
 
 from __future__ import annotations
 
+import math
 from functools import lru_cache
 from typing import Any, NamedTuple
 
@@ -18,8 +19,9 @@ from neuro_engine.engines.operand import is_constant
 from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.engines.prepared import PreparedWeights
 from neuro_engine.engines.storage import widen
-from neuro_engine.kernels import crossover, native
+from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import is_exporting, kernels_of
+from neuro_engine.kernels.crossover import GATHER, VALUED, find_limit, read_setting
 from neuro_engine.kernels.native.chain import KernelChain, Stage, StageKind
 from neuro_engine.kernels.native.neuron import neuron_struct
 from neuro_engine.neuron import LIF
@@ -51,22 +53,20 @@ def predict_at_once(chain: layers.Chain, x: Tensor) -> Tensor | None:
     if _global_forward_hooks or _global_forward_pre_hooks or any(map(_is_changed, (chain, *modules))):
         return None
     settings, constant = tuple(map(_read_settings, modules)), is_constant(x)
-    if None in settings or not (planned := _plan(settings, x.shape, constant)):
+    if None in settings or not (planned := _plan(settings, x.shape, constant, read_setting())):
         return None
     weights = []
-    for prepared, bias in (module.find_weights(x) for module in modules if type(module) in _WEIGHTED):
+    for prepared, bias in (module._find_weights(x) for module in modules if type(module) in _WEIGHTED):
         if not isinstance(prepared, PreparedWeights) or prepared.rows is None:
             return None
         weights.append((prepared.rows, bias if bias is None else widen(bias)))
     membrane = planned.run((x[0] if constant else x.flatten(0, 1)).to(modules[0].precision.storage), weights)
-    return membrane.mean(0) if modules[-1].mean else membrane
+    return membrane.mean(0) if membrane is not None and modules[-1].mean else membrane
 
 
 def _is_small_input(x: Tensor) -> bool:
-    """Also False if the user's crossover sends some layers to torch."""
-    if not isinstance(x, Tensor) or x.dim() < 3 or not x.numel() or x.shape[1] > MAX_EXAMPLES:
-        return False
-    return kernels_of(x) is native and float(crossover.read_setting() or "inf") > 1
+    is_small = isinstance(x, Tensor) and x.dim() > 2 and x.numel() > 0 and x.shape[1] <= MAX_EXAMPLES
+    return is_small and kernels_of(x) is native
 
 
 def _is_changed(module: nn.Module) -> bool:
@@ -88,7 +88,9 @@ def _read_settings(module: Any) -> _Settings | None:
 
 
 @lru_cache(maxsize=64)
-def _plan(settings: tuple[_Settings, ...], input_shape: torch.Size, constant: bool) -> KernelChain | None:
+def _plan(
+    settings: tuple[_Settings, ...], input_shape: torch.Size, constant: bool, _crossover: str | None
+) -> KernelChain | None:
     """None if the kernels cannot run these modules, or the input does not fit them."""
     weighted = [part for part in settings if isinstance(part, _LayerSettings)]
     readouts = [part for part in weighted if part.surrogate is None]
@@ -97,11 +99,13 @@ def _plan(settings: tuple[_Settings, ...], input_shape: torch.Size, constant: bo
     if {part.precision for part in weighted} not in ({FP16}, {FP32}):
         return None
     steps, batch = input_shape[:2]
-    stages, features = [], input_shape[2:]
+    stages, features = list[Stage](), input_shape[2:]
     for part in settings:
         repeats = steps if constant and not stages else 1
         shape = torch.Size((steps // repeats * batch, *features))
-        planned = _plan_layer(part, shape) if isinstance(part, _LayerSettings) else _plan_reshaping(part, shape)
+        planned = (
+            _plan_layer(part, shape, repeats) if isinstance(part, _LayerSettings) else _plan_reshaping(part, shape)
+        )
         if planned is None:
             return None
         stage, features = planned
@@ -110,7 +114,7 @@ def _plan(settings: tuple[_Settings, ...], input_shape: torch.Size, constant: bo
     return KernelChain(stages, weighted[0].precision.storage)
 
 
-def _plan_layer(layer: _LayerSettings, shape: torch.Size) -> tuple[Stage, torch.Size] | None:
+def _plan_layer(layer: _LayerSettings, shape: torch.Size, repeats: int) -> tuple[Stage, torch.Size] | None:
     """The stage, and the features of its output."""
     synapse, neuron, surrogate, _, weight_shape = layer
     supported = synapse.plain and native.supports(neuron, surrogate or triangle()) and not neuron.learn_threshold
@@ -118,7 +122,11 @@ def _plan_layer(layer: _LayerSettings, shape: torch.Size) -> tuple[Stage, torch.
     if not (supported and fits) or min(synapse.output_shape(shape, weight_shape)) < 1:
         return None
     plan, kind = plan_synapse(synapse, shape, weight_shape), StageKind.LAYER if surrogate else StageKind.READOUT
-    return Stage(kind, plan.forward, neuron_struct(neuron, surrogate or triangle())), plan.output_shape[1:]
+    stage = Stage(kind, plan.forward, neuron_struct(neuron, surrogate or triangle()))
+    limits = find_limit(GATHER, plan.forward, values=False), find_limit(VALUED, plan.forward, values=True)
+    takes_all = surrogate and repeats == 1 and plan.forward.has_few_rows  # as in `whole_layer`
+    stage.limits = (math.inf, math.inf) if takes_all else limits
+    return stage, plan.output_shape[1:]
 
 
 def _plan_reshaping(window: int, shape: torch.Size) -> tuple[Stage, torch.Size] | None:

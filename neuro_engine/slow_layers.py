@@ -14,7 +14,7 @@ _STEPWISE = (layers.SpikingLSTM, layers.SpikingGRU, layers.ThresholdLSTM, layers
 
 def find_slow_layers(network: nn.Module) -> dict[str, str]:
     """The reason why a layer leaves the fast path, by the layer's name."""
-    found = {}
+    found: dict[str, str] = {}
     for module in network.modules():
         if isinstance(module, layers.Loop):
             found |= {layer.name: "a loop runs step by step" for _, layer in layers.engine_layers(module)}

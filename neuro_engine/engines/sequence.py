@@ -7,6 +7,7 @@ synapse. The gradient of its weights is one sum over all time steps.
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import torch
@@ -24,6 +25,7 @@ from neuro_engine.engines.weight_gradient import weight_gradient
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.kernels.native import STATE_VARIABLES, SequenceRecord, SequenceTensors
+from neuro_engine.trace import Engine
 
 
 def can_run(current: Tensor, leak: Tensor | None, threshold: Tensor | None, spec: LayerSpec) -> bool:
@@ -111,7 +113,15 @@ def _count_recurrent_backward(
             )
             synapse = _describe_recurrent(spec, steps, operand.steps - begin)
             part = replace(operand, folded_shape=shape)
-            count_synapse_backward(counted, shape.numel(), weight, part, synapse, propagate=propagate)
+            record = partial(
+                count_synapse_backward,
+                elements=shape.numel(),
+                weight=weight,
+                operand=part,
+                spec=synapse,
+                propagate=propagate,
+            )
+            synapse.record_when_known(Engine.BP, counted, record)
 
 
 def run_sequence(

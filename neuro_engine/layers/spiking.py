@@ -98,7 +98,7 @@ class SpikingLayer(EngineLayer):
         if self.norm.on_current:
             self._count_norm(x)
             return self.norm.fire(x, self.synapse_weights()[0], self.spec, self.leak)
-        return run_layer(x, *self.find_weights(x), self.spec, self.leak)
+        return run_layer(x, *self._find_weights(x), self.spec, self.leak)
 
     @exclude_from_compile
     def current(self, x: Tensor) -> Tensor:
@@ -108,7 +108,7 @@ class SpikingLayer(EngineLayer):
     def _current(self, x: Tensor) -> Tensor:
         self._check(x)
         self._count_norm(x)
-        return self.norm(run_synapse(x, *self.find_weights(x), self.spec))  # type: ignore[no-any-return]
+        return self.norm(run_synapse(x, *self._find_weights(x), self.spec))  # type: ignore[no-any-return]
 
     @exclude_from_compile
     def residual(self, x: Tensor, skip: Tensor | None = None) -> tuple[Tensor, Tensor]:
@@ -126,7 +126,7 @@ class SpikingLayer(EngineLayer):
             current = current if skip is None else current + skip
             return run_lif(self, current, self.leak, self.threshold), current
         self._check(x)
-        return run_residual(x, *self.find_weights(x), skip, self.spec)
+        return run_residual(x, *self._find_weights(x), skip, self.spec)
 
     def synapse_weights(self) -> tuple[Tensor, Tensor | None]:
         """The weights and the bias (O,) that the synapse uses, after the norm; at least float32."""
@@ -137,7 +137,7 @@ class SpikingLayer(EngineLayer):
         rows, bias = norm.synapse(self.synapse.by_output(weight), gain, self.bias)
         return self.synapse.from_rows(rows, weight.shape), bias
 
-    def find_weights(self, x: Tensor) -> tuple[Tensor | PreparedWeights, Tensor | None]:
+    def _find_weights(self, x: Tensor) -> tuple[Tensor | PreparedWeights, Tensor | None]:
         """`synapse_weights`. They are prepared, if the call with this input needs no gradient."""
         weight = self.weight
         if not self._can_prepare(x, weight):
@@ -374,12 +374,12 @@ class Readout(EngineLayer):
         """
         check_input(self.name, x, self.weight.shape[1])
         if self._whole:
-            membrane = run_layer(x, *self.find_weights(x), self.spec)
+            membrane = run_layer(x, *self._find_weights(x), self.spec)
         else:
-            membrane = run_lif(self, run_synapse(x, *self.find_weights(x), self.spec), None, None)
+            membrane = run_lif(self, run_synapse(x, *self._find_weights(x), self.spec), None, None)
         return mean_over_time(membrane, self._mask) if self.mean else membrane
 
-    def find_weights(self, x: Tensor) -> tuple[Tensor | PreparedWeights, Tensor | None]:
+    def _find_weights(self, x: Tensor) -> tuple[Tensor | PreparedWeights, Tensor | None]:
         """See `SpikingLayer`."""
         weight = self.weight
         return prepare_weights(self, [weight], lambda: weight) if self._can_prepare(x, weight) else weight, self.bias

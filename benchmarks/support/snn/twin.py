@@ -102,7 +102,8 @@ def _map_steps(function: Callable[[Tensor], Tensor], x: Tensor) -> Tensor:
     folded = x.flatten(0, 1)
     if folded.dim() == 4:
         folded = folded.contiguous(memory_format=torch.channels_last)
-    return function(folded).unflatten(0, x.shape[:2])
+    unfolded: Tensor = function(folded).unflatten(0, x.shape[:2])
+    return unfolded
 
 
 class _SpikingTwin(nn.Module):
@@ -146,7 +147,8 @@ class _SpikingTwin(nn.Module):
         return spikes.movedim(axis, 2)
 
     def _compute_current(self, x: Tensor) -> Tensor:
-        weight, synapse = self.weight, self.synapse
+        weight: Tensor = self.weight
+        synapse = self.synapse
         if self.gain is not None:
             fan_in = tuple(range(1, weight.dim()))
             centred = weight - weight.mean(fan_in, keepdim=True)
@@ -219,7 +221,7 @@ def build_twin(
         return module
 
     with torch.no_grad():
-        twin = convert(copy.deepcopy(network)).to(memory_format=torch.channels_last)  # type: ignore[call-overload]
+        twin: nn.Module = convert(copy.deepcopy(network)).to(memory_format=torch.channels_last)  # type: ignore[call-overload]
     first = next(module for module in twin.modules() if isinstance(module, _SpikingTwin))
     first.is_constant = inputs.stride(0) == 0
     return twin

@@ -10,10 +10,12 @@ typedef struct {
     geometry g;
     neuron n;
     int64_t steps, repeats; /* as in `target` */
+    double limits[2];       /* densities of spikes and of values below which events are followed */
 } stage;
 
-/* Runs a stage from the map x to `out`. `spare` is memory for a map. */
-static int run_stage(const stage *s, weights w, const float *bias, const void *x, void *out, void *spare, int threads) {
+/* Runs a stage from the map x to `out`. `spare` is memory for a map. *dense is set instead if x has too many events. */
+static int run_stage(const stage *s, weights w, const float *bias, const void *x, void *out, void *spare, int32_t *dense,
+                     int threads) {
     const geometry *g = &s->g;
     int64_t pixels = g->n * g->h * g->w, steps = s->steps * s->repeats;
     if (s->kind == POOL) return pool_forward(x, w.is_half, g->n, g->h, g->w, g->c, g->kh, out, spare, threads);
@@ -21,28 +23,32 @@ static int run_stage(const stage *s, weights w, const float *bias, const void *x
     int64_t *fired = scratch((steps + pixels * (words(g->c) + 1)) * sizeof(int64_t));
     if (!fired) return 1;
     uint64_t *bits = (uint64_t *)fired + steps;
-    int32_t graded = 0;
+    int32_t graded = 0, *counts = (int32_t *)(bits + pixels * words(g->c));
+    int64_t events = 0;
     memset(fired, 0, steps * sizeof(int64_t));
-    pack(x, w.is_half, pixels, g->c, bits, (int32_t *)(bits + pixels * words(g->c)), &graded, threads);
+    pack(x, w.is_half, pixels, g->c, bits, counts, &graded, threads);
+    for (int64_t p = 0; p < pixels; p++) events += counts[p];
+    *dense = !is_sparse(events, g, s->limits[graded]);
     const target neurons = {bias, &s->n, s->steps, s->repeats, out, spare, w.is_half, fired};
     const target current = {bias, NULL, 1, 1, spare, NULL, 0, NULL};
-    int failed = gather(g, !graded ? BITS : w.is_half ? HALVES : FLOATS, graded ? x : bits, w,
-                        s->kind == LAYER ? &neurons : &current, threads);
-    if (!failed && s->kind == READOUT) integrate(spare, s->n.leak, s->n.gain, 0, steps, g->n / steps * g->oc, out, threads);
+    int failed = !*dense && gather(g, !graded ? BITS : w.is_half ? HALVES : FLOATS, graded ? x : bits, w,
+                                   s->kind == LAYER ? &neurons : &current, threads);
+    if (!failed && !*dense && s->kind == READOUT)
+        integrate(spare, s->n.leak, s->n.gain, 0, steps, g->n / steps * g->oc, out, threads);
     free(fired);
     return failed;
 }
 
 /* x -> the membranes of the last stage, a readout. Each stage has its rows of weights and its bias, or NULL. No map has
- * more than `most` values. */
+ * more than `most` values. It stops and sets *dense at a map with too many events. */
 int run_chain(const stage *stages, int64_t count, const void *const *rows, const float *const *biases, const void *x,
-              int is_half, int64_t most, float *out, int threads) {
+              int is_half, int64_t most, float *out, int32_t *dense, int threads) {
     most = padded(most);
     float *maps = scratch(3 * most * sizeof(float));
     int failed = !maps;
-    for (int64_t k = 0; !failed && k < count; k++) {
+    for (int64_t k = 0; !failed && !*dense && k < count; k++) {
         void *next = k == count - 1 ? out : maps + k % 2 * most;
-        failed = run_stage(stages + k, (weights){rows[k], is_half}, biases[k], x, next, maps + 2 * most, threads);
+        failed = run_stage(stages + k, (weights){rows[k], is_half}, biases[k], x, next, maps + 2 * most, dense, threads);
         x = next;
     }
     free(maps);

@@ -45,6 +45,12 @@ int synapse_scatter(const geometry *g, int kind, const void *source, const void 
 uint64_t read_gradient(const geometry *g, const void *grad, int is_half, int64_t width, int64_t column, int64_t begin,
                        int64_t pixels, float *out);
 
+/* True if so few of the map's values are not 0 that following them is faster than multiplying everything. */
+INLINE int is_sparse(int64_t events, const geometry *g, double limit) {
+    int64_t elements = g->n * g->h * g->w * g->c;
+    return (elements ? (double)events / (double)elements : 0.) < limit;
+}
+
 /* True if multiplying everything is faster than finding the events of values. Matches `is_narrow` in native/events.py. */
 INLINE int is_narrow(const geometry *g) {
     return !g->transposed && (g->kh * g->kw * g->c <= 64 || g->c <= 4) && g->c && g->oh * g->ow >= 6;

@@ -23,12 +23,6 @@ static int64_t tallied(const int32_t *counts, int64_t steps, const geometry *g, 
     return total;
 }
 
-/* True if so few of the map's values are not 0 that following them is faster than multiplying everything. */
-static int sparse(int64_t events, const geometry *g, double limit) {
-    int64_t elements = g->n * g->h * g->w * g->c;
-    return (elements ? (double)events / (double)elements : 0.) < limit;
-}
-
 static int arranged(const layer *l, const void *weight, int backward, void *rows, int threads) {
     const geometry *g = &l->forward;
     int64_t a = l->transposed ? g->c : g->oc, b = l->transposed ? g->oc : g->c;
@@ -45,7 +39,7 @@ int whole_forward(const layer *l, const void *x, const void *weight, void *rows,
     int32_t graded = 0, is_half = (int32_t)l->is_half;
     if (pack(x, is_half, g->n * g->h * g->w, g->c, bits, counts, &graded, threads)) return 1;
     int64_t total = tallied(counts, steps, g, l->input_rows, l->input_columns, l->input_factor, events, events + steps);
-    int follow = sparse(total, g, graded ? l->values_limit : l->spikes_limit);
+    int follow = is_sparse(total, g, graded ? l->values_limit : l->spikes_limit);
     found[0] = graded, found[1] = follow || l->narrow;
     if (!found[1]) return 0;
     const target to = {bias, &l->neuron, steps, l->repeats, spikes, membrane, is_half, events + 2 * steps};
@@ -93,7 +87,7 @@ int whole_backward(const layer *l, const void *grad, const void *membrane, const
     const int is_half = (int)l->is_half;
     int64_t live = run_neurons(l, grad, membrane, counts, more, total, grad_current, bias_grad, found + 2, threads);
     if (live < 0) return 1;
-    found[0] = error && sparse(live, back, l->gradient_limit);
+    found[0] = error && is_sparse(live, back, l->gradient_limit);
     const target to = {NULL, NULL, 1, 1, error, NULL, is_half, NULL};
     if (found[0] && (arranged(l, weight, 1, space, threads) ||
                      gather(back, is_half ? HALVES : FLOATS, grad_current, (weights){space, is_half}, &to, threads)))

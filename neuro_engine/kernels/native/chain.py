@@ -34,6 +34,7 @@ class Stage(ctypes.Structure):
         ("neuron", NeuronStruct),
         ("steps", ctypes.c_int64),
         ("repeats", ctypes.c_int64),
+        ("limits", ctypes.c_double * 2),
     )
 
 
@@ -57,8 +58,8 @@ class KernelChain:
         self._most, self._output_shape = int64(max(outputs)), (steps, last.n // steps, last.oc)
         self._weighted = [n for n, stage in enumerate(stages) if stage.kind in (StageKind.LAYER, StageKind.READOUT)]
 
-    def run(self, x: Tensor, weights: Sequence[tuple[Tensor, Tensor | None]]) -> Tensor:
-        """The membranes of the readout (T, B, O).
+    def run(self, x: Tensor, weights: Sequence[tuple[Tensor, Tensor | None]]) -> Tensor | None:
+        """The membranes of the readout (T, B, O); None if the input of a stage is denser than its limit.
 
         Args:
             x: the input (N, C, ...), in the type in which it is stored.
@@ -71,9 +72,10 @@ class KernelChain:
             alive.append(check_per_channel("bias", bias, self._geometries[n].oc))
             all_rows[n] = pointer("rows", check_rows(rows, self._geometries[n]), self._dtype)
             biases[n] = pointer("bias", alive[-1], torch.float32)
-        out = torch.empty(self._output_shape, dtype=torch.float32)
+        out, dense = torch.empty(self._output_shape, dtype=torch.float32), ctypes.c_int32(0)
         call(
             kernel("run_chain"), self._stages, int64(count), all_rows, biases, pointer("input", x, self._dtype),
-            self._dtype == torch.float16, self._most, pointer("result", out, torch.float32), tasks=first.n * first.oh,
+            self._dtype == torch.float16, self._most, pointer("result", out, torch.float32), ctypes.byref(dense),
+            tasks=first.n * first.oh,
         )  # fmt: skip
-        return out
+        return None if dense.value else out

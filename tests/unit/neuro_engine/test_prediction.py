@@ -90,13 +90,22 @@ def test_one_call_has_the_bits_of_training(norm, precision, constant):
     assert found.std(0).min() > 0 or norm == "affine"  # nothing scales its neurons
 
 
+@pytest.mark.parametrize("crossover", ["0", "0.2", "0.4", "0.6", "0.9"])
+@pytest.mark.parametrize("constant", [False, True])
+def test_a_prediction_has_the_bits_of_training_at_any_crossover(crossover, constant, monkeypatch):
+    network, x = build("fp32")
+    x = x[0].expand(x.shape) if constant else x
+    monkeypatch.setenv("NEUROFED_CROSSOVER", crossover)
+    assert torch.equal(predict(network, x), network(x))
+
+
 def test_weights_are_arranged_once_and_freed_by_training():
     network, x = build()
     layer = network.layers["conv1"]
     with torch.no_grad():
-        rows = weakref.ref(layer.find_weights(x)[0].rows)
-        assert layer.find_weights(x)[0].rows is rows()
-        assert copy.deepcopy(layer).find_weights(x)[0].rows is not rows()
+        rows = weakref.ref(layer._find_weights(x)[0].rows)
+        assert layer._find_weights(x)[0].rows is rows()
+        assert copy.deepcopy(layer)._find_weights(x)[0].rows is not rows()
     network(x)
     assert rows() is None
 
