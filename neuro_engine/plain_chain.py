@@ -17,8 +17,6 @@ from torch.nn.modules.module import _global_forward_hooks, _global_forward_pre_h
 from neuro_engine import layers
 from neuro_engine.engines.operand import is_constant
 from neuro_engine.engines.plan import plan_synapse
-from neuro_engine.engines.prepared import PreparedWeights
-from neuro_engine.engines.storage import widen
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import is_exporting, kernels_of
 from neuro_engine.kernels.crossover import GATHER, VALUED, find_limit, read_setting
@@ -55,18 +53,14 @@ def predict_at_once(chain: layers.Chain, x: Tensor) -> Tensor | None:
     settings, constant = tuple(map(_read_settings, modules)), is_constant(x)
     if None in settings or not (planned := _plan(settings, x.shape, constant, read_setting())):
         return None
-    weights = []
-    for prepared, bias in (module._find_weights(x) for module in modules if type(module) in _WEIGHTED):
-        if not isinstance(prepared, PreparedWeights) or prepared.rows is None:
-            return None
-        weights.append((prepared.rows, bias if bias is None else widen(bias)))
-    membrane = planned.run((x[0] if constant else x.flatten(0, 1)).to(modules[0].precision.storage), weights)
+    prepared = [module._prepare_weights() for module in modules if type(module) in _WEIGHTED]
+    membrane = planned.run(x[0] if constant else x.flatten(0, 1), [(weights.rows, bias) for weights, bias in prepared])
     return membrane.mean(0) if membrane is not None and modules[-1].mean else membrane
 
 
 def _is_small_input(x: Tensor) -> bool:
     is_small = isinstance(x, Tensor) and x.dim() > 2 and x.numel() > 0 and x.shape[1] <= MAX_EXAMPLES
-    return is_small and kernels_of(x) is native
+    return is_small and x.dtype != torch.float64 and kernels_of(x) is native
 
 
 def _is_changed(module: nn.Module) -> bool:
@@ -82,9 +76,10 @@ def _read_settings(module: Any) -> _Settings | None:
         return module.kernel_size if (module.stride, module.padding) == (module.kernel_size, 0) else None
     if kind not in _WEIGHTED or module.trace is not None or module._watched or module._mask is not None:
         return None
-    if kind is not layers.Readout and module.norm.on_current:
+    weight = module.weight
+    if (kind is not layers.Readout and module.norm.on_current) or weight.dtype != torch.float32 or not weight.is_cpu:
         return None
-    return _LayerSettings(module.synapse, module.neuron, module.surrogate, module.precision, module.weight.shape)
+    return _LayerSettings(module.synapse, module.neuron, module.surrogate, module.precision, weight.shape)
 
 
 @lru_cache(maxsize=64)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from functools import lru_cache
 from itertools import zip_longest
 from types import MappingProxyType
 
@@ -67,6 +68,7 @@ class TensorCount:
         return cls(elements, nonzeros, -(-elements // 8))
 
     @classmethod
+    @lru_cache(maxsize=1024)  # most counts are the same in each step
     def values(cls, elements: int, nonzeros: int, bits: int = 16) -> TensorCount:
         """A dense tensor: `bits` bits per element."""
         return cls(elements, nonzeros, -(-elements * bits // 8))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import torch
@@ -17,31 +18,34 @@ _MIN_FLATTENED = 1 << 15
 """Torch flattens fewer values sooner than a kernel is called."""
 
 
+def _detach_view(x: Tensor) -> Tensor:
+    """A large buffer is a view. Autograd would forbid changing it in place."""
+    return x if x._base is None else x.detach()
+
+
 class _MaxPool(torch.autograd.Function):
     @staticmethod
     def forward(ctx: Any, x: Tensor, kernel_size: int) -> Tensor:
         ctx.kernels = kernels_of(x)
         out: Tensor
-        maps = x.flatten(0, -4)
-        out, winner = ctx.kernels.pool_forward(maps, kernel_size)
+        out, winner = ctx.kernels.pool_forward(x, kernel_size)
         ctx.save_for_backward(winner)
-        ctx.shapes, ctx.kernel_size = (x.shape, maps.shape), kernel_size
-        return out.view(*x.shape[:-2], *out.shape[2:]).detach()  # autograd forbids changing a view in place
+        ctx.shape, ctx.kernel_size = x.shape, kernel_size
+        return _detach_view(out)
 
     @staticmethod
     @once_differentiable
     @exclude_from_compile
     def backward(ctx: Any, grad: Tensor) -> tuple[Tensor, None]:
         (winner,) = ctx.saved_tensors
-        shape, folded_shape = ctx.shapes
-        return ctx.kernels.pool_backward(grad.flatten(0, -4), winner, folded_shape, ctx.kernel_size).view(shape), None
+        return ctx.kernels.pool_backward(grad, winner, ctx.shape, ctx.kernel_size), None
 
 
 class _Flatten(torch.autograd.Function):
     @staticmethod
     def forward(ctx: Any, x: Tensor) -> Tensor:
         ctx.shape = x.shape
-        return native.flatten_maps(x).detach()  # as in `_MaxPool`
+        return _detach_view(native.flatten_maps(x))
 
     @staticmethod
     def backward(ctx: Any, grad: Tensor) -> Tensor:
@@ -60,11 +64,12 @@ def max_pool(x: Tensor, kernel_size: int) -> Tensor:
         (..., C, H // kernel_size, W // kernel_size).
     """
     narrow = kernel_size <= native.WIDEST_POOL
-    if is_exporting() or kernels_of(x) is None or not narrow or x.dtype not in (torch.float32, torch.float16):
-        maps = F.max_pool2d(x.flatten(0, -4), kernel_size)
-        return maps.view(*x.shape[:-3], *maps.shape[1:])
-    pooled: Tensor = _MaxPool.apply(x, kernel_size)  # type: ignore[no-untyped-call]
-    return pooled
+    kernels = None if is_exporting() or not narrow or x.dtype not in (torch.float32, torch.float16) else kernels_of(x)
+    pool: Callable[[Tensor, int], Tensor] = F.max_pool2d if kernels is None else _MaxPool.apply
+    if kernels is native:  # they take the time steps as they are
+        return pool(x, kernel_size)
+    maps = pool(x.flatten(0, -4), kernel_size)
+    return maps.view(*x.shape[:-3], *maps.shape[1:])
 
 
 @exclude_from_compile

@@ -139,12 +139,16 @@ class SpikingLayer(EngineLayer):
 
     def _find_weights(self, x: Tensor) -> tuple[Tensor | PreparedWeights, Tensor | None]:
         """`synapse_weights`. They are prepared, if the call with this input needs no gradient."""
-        weight = self.weight
-        if not self._can_prepare(x, weight):
-            return self.synapse_weights()
-        if type(self.norm) is WeightNorm and type(self).synapse_weights is SpikingLayer.synapse_weights:
-            assert self.gain is not None
-            return prepare_weights(self, [weight, self.gain], lambda: self.synapse_weights()[0]), self.bias
+        return self._prepare_weights() if self._can_prepare(x, self.weight) else self.synapse_weights()
+
+    def _prepare_weights(self) -> tuple[Tensor | PreparedWeights, Tensor | None]:
+        gain = self.gain
+        if (
+            gain is not None
+            and type(self.norm) is WeightNorm
+            and type(self).synapse_weights is SpikingLayer.synapse_weights
+        ):
+            return prepare_weights(self, [self.weight, gain], lambda: self.synapse_weights()[0]), self.bias
         used, bias = self.synapse_weights()  # what else they depend on is not known
         learns = torch.is_grad_enabled() and (used.requires_grad or (bias is not None and bias.requires_grad))
         return used if learns else prepare_weights(self, [used], lambda: used), bias
@@ -380,6 +384,7 @@ class Readout(EngineLayer):
         return mean_over_time(membrane, self._mask) if self.mean else membrane
 
     def _find_weights(self, x: Tensor) -> tuple[Tensor | PreparedWeights, Tensor | None]:
-        """See `SpikingLayer`."""
-        weight = self.weight
-        return prepare_weights(self, [weight], lambda: weight) if self._can_prepare(x, weight) else weight, self.bias
+        return self._prepare_weights() if self._can_prepare(x, self.weight) else (self.weight, self.bias)
+
+    def _prepare_weights(self) -> tuple[Tensor | PreparedWeights, Tensor | None]:
+        return prepare_weights(self, [self.weight], lambda: self.weight), self.bias

@@ -100,6 +100,11 @@ def _check_address(
     return ctypes.c_void_p(x.data_ptr())
 
 
+def address(x: Tensor | None) -> ctypes.c_void_p | None:
+    """`pointer` for a tensor that the caller has made or checked."""
+    return None if x is None else ctypes.c_void_p(x.data_ptr())
+
+
 def int64(x: int) -> ctypes.c_int64:
     """An integer in the type that the kernels expect."""
     return ctypes.c_int64(x)

@@ -9,11 +9,12 @@ from enum import IntEnum
 import torch
 from torch import Tensor
 
-from neuro_engine.kernels.native.binding import call, int64, kernel, pointer
-from neuro_engine.kernels.native.checks import check_map, check_per_channel, check_shape
+from neuro_engine.kernels.native.binding import address, call, flat_pointer, int64, kernel, pointer
+from neuro_engine.kernels.native.checks import check_map, check_shape
 from neuro_engine.kernels.native.events import Geometry
 from neuro_engine.kernels.native.neuron import NeuronStruct
-from neuro_engine.kernels.native.synapse import check_offsets, check_rows
+from neuro_engine.kernels.native.synapse import check_offsets
+from neuro_engine.kernels.native.weights import row_length
 
 
 class StageKind(IntEnum):
@@ -56,26 +57,35 @@ class KernelChain:
             check_offsets(g)
         last, steps = self._geometries[-1], stages[-1].steps
         self._most, self._output_shape = int64(max(outputs)), (steps, last.n // steps, last.oc)
-        self._weighted = [n for n, stage in enumerate(stages) if stage.kind in (StageKind.LAYER, StageKind.READOUT)]
+        self._new_addresses = ctypes.c_void_p * len(stages)
+        self._weighted = [
+            (n, (g.kh * g.kw * g.c, row_length(g.oc)), (g.oc,))
+            for n, g in enumerate(self._geometries)
+            if stages[n].kind in (StageKind.LAYER, StageKind.READOUT)
+        ]
 
     def run(self, x: Tensor, weights: Sequence[tuple[Tensor, Tensor | None]]) -> Tensor | None:
         """The membranes of the readout (T, B, O); None if the input of a stage is denser than its limit.
 
         Args:
-            x: the input (N, C, ...), in the type in which it is stored.
-            weights: for each layer and the readout, its weights after `arrange_weights`, and its bias in float32.
+            x: the input (N, C, ...).
+            weights: for each layer and the readout, its weights after `arrange_weights`, and its bias.
         """
-        first, count, x = self._geometries[0], len(self._stages), check_map("input", x)
+        first, count, x = self._geometries[0], len(self._stages), check_map("input", x.to(self._dtype))
         check_shape("input", x.shape, first.n, first.c, first.h, first.w)
-        all_rows, biases, alive = (ctypes.c_void_p * count)(), (ctypes.c_void_p * count)(), []
-        for n, (rows, bias) in zip(self._weighted, weights, strict=True):
-            alive.append(check_per_channel("bias", bias, self._geometries[n].oc))
-            all_rows[n] = pointer("rows", check_rows(rows, self._geometries[n]), self._dtype)
-            biases[n] = pointer("bias", alive[-1], torch.float32)
-        out, dense = torch.empty(self._output_shape, dtype=torch.float32), ctypes.c_int32(0)
+        all_rows, biases, alive = self._new_addresses(), self._new_addresses(), []
+        for (n, rows_shape, bias_shape), (rows, bias) in zip(self._weighted, weights, strict=True):
+            if rows.shape != rows_shape or (bias is not None and bias.shape != bias_shape):
+                raise ValueError(f"stage {n}: expected rows {rows_shape} and a bias {bias_shape}, got other shapes")
+            all_rows[n] = flat_pointer("rows", rows, self._dtype)
+            if bias is not None:
+                alive.append(
+                    bias if bias.dtype == torch.float32 and bias.is_contiguous() else bias.float().contiguous()
+                )
+                biases[n] = flat_pointer("bias", alive[-1], torch.float32)
+        out, dense = torch.empty(self._output_shape, dtype=torch.float32, device="cpu"), ctypes.c_int32(0)
         call(
             kernel("run_chain"), self._stages, int64(count), all_rows, biases, pointer("input", x, self._dtype),
-            self._dtype == torch.float16, self._most, pointer("result", out, torch.float32), ctypes.byref(dense),
-            tasks=first.n * first.oh,
+            self._dtype == torch.float16, self._most, address(out), ctypes.byref(dense), tasks=first.n * first.oh,
         )  # fmt: skip
         return None if dense.value else out

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import ctypes
 import math
 from collections.abc import Sequence
+from functools import lru_cache
 
 import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel
+from neuro_engine.kernels.native.binding import VALUES, address, call, int64, kernel
 
 _MAX_PIXELS = 2**31
 
@@ -33,15 +33,32 @@ def check_map(name: str, x: Tensor, dims: Sequence[int] = (2, 4)) -> Tensor:
     return transpose_maps(x, buffers.empty(x.shape, x.dtype), x.shape[0], x.shape[1])
 
 
+def read_maps(name: str, x: Tensor, sides: int, dtypes: Sequence[torch.dtype] = VALUES) -> Tensor:
+    """`x` (..., C, *sides) if its channels are next to each other, or else a copy whose memory has that order."""
+    if not x.is_cpu or x.dtype not in dtypes:
+        raise ValueError(f"{name}: expected {' or '.join(map(str, dtypes))} on the CPU, got {x.dtype} on {x.device}")
+    return x if x.stride() == _find_strides(x.shape, sides) else check_map(name, x.flatten(0, -2 - sides))
+
+
+def empty_maps(shape: tuple[int, ...], sides: int, dtype: torch.dtype) -> Tensor:
+    """Uninitialised maps (..., C, *sides) whose channels are next to each other."""
+    return buffers.empty_strided(shape, _find_strides(shape, sides), dtype)
+
+
+@lru_cache(maxsize=1024)
+def _find_strides(shape: tuple[int, ...], sides: int) -> tuple[int, ...]:
+    axis = len(shape) - sides - 1
+    return torch.empty(*shape[:axis], *shape[axis + 1 :], shape[axis], device="meta").movedim(-1, axis).stride()
+
+
 def transpose_maps(x: Tensor, out: Tensor, images: int, rows: int) -> Tensor:
     """Write the memory of `x`, as matrices of so many rows, transposed into that of `out`. Neither may have gaps.
 
     Torch copies element by element, which takes several times as long.
     """
     if x.numel():
-        addresses = (ctypes.c_void_p(tensor.data_ptr()) for tensor in (x, out))
         sizes = map(int64, (images, rows, x.numel() // (images * rows)))
-        call(kernel("transpose_maps"), *addresses, x.dtype == torch.float16, *sizes, tasks=images)
+        call(kernel("transpose_maps"), address(x), address(out), x.dtype == torch.float16, *sizes, tasks=images)
     return out
 
 

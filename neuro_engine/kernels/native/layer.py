@@ -10,8 +10,8 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import call, kernel, pointer
-from neuro_engine.kernels.native.checks import check_map, check_per_channel, check_shape
+from neuro_engine.kernels.native.binding import address, call, kernel, pointer
+from neuro_engine.kernels.native.checks import check_per_channel, check_shape, empty_maps, read_maps
 from neuro_engine.kernels.native.events import SOURCES, Geometry, Spikes, source_of
 from neuro_engine.kernels.native.neuron import NeuronStruct, neuron_struct, step_blocks
 from neuro_engine.kernels.native.synapse import check_offsets, check_rows, count_chunks
@@ -46,27 +46,19 @@ class _LayerStruct(ctypes.Structure):
     )
 
 
-class _Layout:
-    """Shape, strides and type of maps (T, B, C, ...) whose channels are next to each other."""
+class _Layout(NamedTuple):
+    """Shape and type of maps (T, B, C, ...) whose channels are next to each other."""
 
-    def __init__(self, steps: int, image: torch.Size, dtype: torch.dtype) -> None:
-        self.shape, self.dtype = torch.Size((steps, *image)), dtype
-        self.strides = torch.empty(steps, image[0], *image[2:], image[1], device="meta").movedim(-1, 2).stride()
+    shape: tuple[int, ...]
+    dtype: torch.dtype
 
     def empty(self) -> Tensor:
-        return buffers.empty_strided(self.shape, self.strides, self.dtype)
+        return empty_maps(self.shape, len(self.shape) - 3, self.dtype)
 
     def read(self, name: str, x: Tensor) -> Tensor:
-        """`x` if it has this layout, or else a copy whose memory has it."""
-        if x.shape != self.shape or x.dtype != self.dtype or not x.is_cpu:
-            wanted = f"{self.dtype} {tuple(self.shape)} on the CPU"
-            raise ValueError(f"{name}: expected {wanted}, got {x.dtype} {tuple(x.shape)} on {x.device}")
-        return x if x.stride() == self.strides else check_map(name, x.flatten(0, 1))
-
-
-def _address(x: Tensor | None) -> ctypes.c_void_p | None:
-    """Of a tensor that `_Layout` has checked, or that was made here."""
-    return None if x is None else ctypes.c_void_p(x.data_ptr())
+        if x.shape != self.shape:
+            raise ValueError(f"{name}: expected the shape {self.shape}, got {tuple(x.shape)}")
+        return read_maps(name, x, len(self.shape) - 3, (self.dtype,))
 
 
 class ForwardResult(NamedTuple):
@@ -149,8 +141,8 @@ class Layer:
         if repeats < 1 or min(steps, repeats) > 1:
             raise ValueError(f"repeats: expected 1, or more for an input of one step, got {repeats} for {steps} steps")
         inputs, outputs = (torch.Size((g.n // steps, *shape[1:])) for shape in (input_shape, output_shape))
-        self._input, self._output = _Layout(steps, inputs, dtype), _Layout(steps * repeats, outputs, dtype)
-        self._current = _Layout(steps, outputs, torch.float32)
+        self._input, self._output = _Layout((steps, *inputs), dtype), _Layout((steps * repeats, *outputs), dtype)
+        self._current = _Layout((steps, *outputs), torch.float32)
         self.input_shape, self._output_shape, self._weight_shape = input_shape, output_shape, weight_shape
         self._dtype, self._steps = dtype, steps
         self._bits_shape, self._counts_shape = (g.n * g.h * g.w, -(-g.c // 64)), (g.n, *input_shape[2:])
@@ -186,9 +178,9 @@ class Layer:
         stored, bias = self._read_weights(weight) if rows is None else None, check_per_channel("bias", bias, g.oc)
         rows = buffers.empty((self._space,), dtype) if rows is None else check_rows(rows, g)
         call(
-            kernel("whole_forward"), self._reference, _address(x), _address(stored), pointer("rows", rows, dtype),
-            pointer("bias", bias, torch.float32), _address(bits), _address(counts), _address(spikes),
-            _address(membrane), counters, tasks=g.n * g.oh,
+            kernel("whole_forward"), self._reference, address(x), address(stored), pointer("rows", rows, dtype),
+            pointer("bias", bias, torch.float32), address(bits), address(counts), address(spikes),
+            address(membrane), counters, tasks=g.n * g.oh,
         )  # fmt: skip
         values = x.view(self.input_shape) if counters[0] else None
         outputs = (spikes, membrane) if counters[1] else (None, None)
@@ -233,10 +225,10 @@ class Layer:
         bias = torch.empty(g.oc, dtype=wide, device="cpu") if wanted[2] else None
         space = buffers.empty((self._back_space,), wide) if wanted[0] or wanted[1] else None
         call(
-            kernel("whole_backward"), self._reference, _address(grad), _address(membrane), _address(stored), kind,
-            pointer("events", events, SOURCES[kind]), pointer("counts", counts, torch.int32), _address(more),
-            _address(whole), pointer("result", current, dtype), _address(error), _address(weights), _address(bias),
-            _address(space), counters, tasks=g.n * g.oh,
+            kernel("whole_backward"), self._reference, address(grad), address(membrane), address(stored), kind,
+            pointer("events", events, SOURCES[kind]), pointer("counts", counts, torch.int32), address(more),
+            address(whole), pointer("result", current, dtype), address(error), address(weights), address(bias),
+            address(space), counters, tasks=g.n * g.oh,
         )  # fmt: skip
         events_by_step, ops, pairs = self._by_step(counters)
         error = error if counters[0] else None

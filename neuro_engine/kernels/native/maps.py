@@ -10,8 +10,8 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import VALUES, call, int64, kernel, pointer
-from neuro_engine.kernels.native.checks import check_map, transpose_maps
+from neuro_engine.kernels.native.binding import VALUES, address, call, int64, kernel, pointer
+from neuro_engine.kernels.native.checks import empty_maps, read_maps, transpose_maps
 
 WIDEST_POOL = 15
 """Side of the largest window that the kernels can pool over."""
@@ -20,38 +20,38 @@ _SEEDS = 2**32
 
 
 def pool_forward(x: Tensor, k: int) -> tuple[Tensor, Tensor]:
-    """Max-pooling over k x k windows: the maxima, and the position of each in its window, uint8."""
-    x = check_map("pool", x, (4,))
-    n, c, h, w = x.shape
+    """Max-pooling of (N, C, H, W) or (T, B, C, H, W): the maxima, and the position of each in its window, uint8."""
+    if x.dim() not in (4, 5):
+        raise ValueError(f"pool: expected 4 or 5 dimensions, got {tuple(x.shape)}")
+    *images, c, h, w = shape = x.shape
+    x, n = read_maps("pool", x, 2), math.prod(images)
     if not 1 <= k <= WIDEST_POOL or h < k or w < k:
         raise ValueError(
-            f"pool: expected a window from 1 to {WIDEST_POOL} that fits into the map, got {k} for {tuple(x.shape)}"
+            f"pool: expected a window from 1 to {WIDEST_POOL} that fits into the map, got {k} for {tuple(shape)}"
         )
-    out, winner = buffers.empty((n, c, h // k, w // k), x.dtype), buffers.empty((n, c, h // k, w // k), torch.uint8)
+    pooled = (*images, c, h // k, w // k)
+    out, winner = empty_maps(pooled, 2, x.dtype), empty_maps(pooled, 2, torch.uint8)
     call(
-        kernel("pool_forward"), pointer("pool", x, *VALUES), x.dtype == torch.float16, int64(n), int64(h), int64(w),
-        int64(c), int64(k), pointer("maxima", out, x.dtype), pointer("winners", winner, torch.uint8),
-        tasks=n * (h // k),
+        kernel("pool_forward"), address(x), x.dtype == torch.float16, int64(n), int64(h), int64(w), int64(c), int64(k),
+        address(out), address(winner), tasks=n * (h // k),
     )  # fmt: skip
     return out, winner
 
 
 def pool_backward(grad: Tensor, winner: Tensor, shape: Sequence[int], k: int) -> Tensor:
     """The gradient of the input of `pool_forward`, which has the shape `shape`."""
-    grad = check_map("gradient", grad, (4,))
-    if not 1 <= k <= WIDEST_POOL or len(shape) != 4:
+    if not 1 <= k <= WIDEST_POOL or len(shape) not in (4, 5):
         raise ValueError(
-            f"pool: expected a window from 1 to {WIDEST_POOL} and a map of 4 dimensions, got {k} for {shape}"
+            f"pool: expected a window from 1 to {WIDEST_POOL} and a map of 4 or 5 dimensions, got {k} for {shape}"
         )
-    if grad.shape != winner.shape or tuple(grad.shape) != (*shape[:2], shape[2] // k, shape[3] // k):
+    *images, c, h, w = shape
+    if grad.shape != winner.shape or tuple(grad.shape) != (*images, c, h // k, w // k):
         raise ValueError(f"gradient: expected {tuple(winner.shape)}, got {tuple(grad.shape)} for a map of {shape}")
-    winner = winner.contiguous(memory_format=torch.channels_last)
-    n, c, h, w = shape
-    out = buffers.empty(shape, grad.dtype)
+    grad, winner = read_maps("gradient", grad, 2), read_maps("winners", winner, 2, (torch.uint8,))
+    out, n = empty_maps(tuple(shape), 2, grad.dtype), math.prod(images)
     call(
-        kernel("pool_backward"), pointer("gradient", grad, *VALUES), pointer("winners", winner, torch.uint8),
-        grad.dtype == torch.float16, int64(n), int64(h), int64(w), int64(c), int64(k),
-        pointer("result", out, grad.dtype), tasks=n * h,
+        kernel("pool_backward"), address(grad), address(winner), grad.dtype == torch.float16, int64(n), int64(h),
+        int64(w), int64(c), int64(k), address(out), tasks=n * h,
     )  # fmt: skip
     return out
 
