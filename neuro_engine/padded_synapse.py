@@ -50,7 +50,9 @@ class PaddedConvSynapse(ConvSynapse):
 
     def input_gradient(self, grad: Tensor, weight: Tensor, input_shape: torch.Size) -> Tensor:
         """See `Synapse`."""
-        return F.pad(super().input_gradient(grad, weight, self._padded(input_shape)), [-n for n in self.margins])
+        left, _, above, _ = self.margins
+        padded = super().input_gradient(grad, weight, self._padded(input_shape))
+        return padded[:, :, above : above + input_shape[2], left : left + input_shape[3]]
 
     def weight_gradient(self, grad: Tensor, x: Tensor, weight_shape: torch.Size) -> Tensor:
         """See `Synapse`."""

@@ -32,6 +32,8 @@ INPUTS, OUTPUTS = (2, 16, 64, 256), (16, 64, 256)
 _SPARSE, _DENSE = 0.05, 0.25
 _MIN_CROSSOVER, _MAX_CROSSOVER = 0.0, 0.9
 _REPEATS = 3
+_SHORT_SUM = 16
+"""Terms of a sum, as in the BP of a readout, for which converting torch's result takes longer than adding them."""
 _SIDE, _STEPS, _MAX_IMAGES = 16, 4, 512
 _NEURON, _SURROGATE = LIF(), triangle()
 _PRODUCTS = 1 << 25
@@ -53,7 +55,8 @@ def crossover(kernel: str, inputs: int, outputs: int) -> float:
 
 def find_limit(kernel: str, geometry: native.Geometry, *, values: bool) -> float:
     """The `crossover` of a layer. With values in few channels, the kernels are faster than oneDNN at any density."""
-    if values and geometry.is_narrow and read_setting() is None:
+    is_short = kernel == VALUED and geometry.kh * geometry.kw * geometry.c <= _SHORT_SUM
+    if (is_short or (values and geometry.is_narrow)) and read_setting() is None:
         return math.inf
     return crossover(kernel, geometry.c, geometry.oc)
 

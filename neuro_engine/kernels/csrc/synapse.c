@@ -98,6 +98,17 @@ INLINE void read_panel(int64_t width, weights w, int64_t at, uint64_t used, floa
     for (; used; used &= used - 1) widen(w.rows, w.is_half, at + lowest(used) * width, width, rows + lowest(used) * width);
 }
 
+/* The rows of panel k that any pixel selects. It begins to fetch them: with few pixels, waiting for the memory would take
+ * longer than the sums. */
+INLINE uint64_t find_rows(const fields *f, int64_t k, int64_t pixels, const char *rows, int64_t row_bytes) {
+    uint64_t used = 0;
+    for (int64_t p = 0; p < pixels; p++) used |= f->bits[k * f->capacity + p];
+    for (uint64_t left = used; left; left &= left - 1)
+        for (int64_t byte = 0; byte < row_bytes; byte += 64)
+            __builtin_prefetch(rows + lowest(left) * row_bytes + byte, 0, 2);
+    return used;
+}
+
 /* acc [pixels][width] = sum of the rows of weights that the fields select, for the block of channels at `column`. `rows`
  * is memory for a panel and a row of zeros. */
 static void sum_block(const events *e, const fields *f, int64_t pixels, weights w, int64_t column, int64_t units,
@@ -105,15 +116,16 @@ static void sum_block(const events *e, const fields *f, int64_t pixels, weights 
     int64_t width = units * UNIT, c = e->g->c, block = column * e->g->kh * e->g->kw * c;
     memset(acc, 0, pixels * width * sizeof(float));
     memset(rows + PANEL * width, 0, width * sizeof(float));
+    const int64_t size = w.is_half ? sizeof(half) : sizeof(float);
+    const char *first = (const char *)w.rows + block * size;
+    uint64_t used = f->panels ? find_rows(f, 0, pixels, first, width * size) : 0;
     for (int64_t k = 0; k < f->panels; k++) {
         panel at = panel_at(e, k);
-        const uint64_t *bits = f->bits + k * f->capacity;
-        uint64_t used = 0;
-        for (int64_t p = 0; p < pixels; p++) used |= bits[p];
         if (width == BLOCK) read_panel(BLOCK, w, block + at.row * width, used, rows); /* faster for the common case */
         else read_panel(width, w, block + at.row * width, used, rows);
         values of = {e->values, at.channel, c, f->met + at.tap * f->capacity};
-        gathers[e->kind][units - 1](bits, ~0ull, pixels, rows, of, acc);
+        if (k + 1 < f->panels) used = find_rows(f, k + 1, pixels, first + (at.row + at.rows) * width * size, width * size);
+        gathers[e->kind][units - 1](f->bits + k * f->capacity, ~0ull, pixels, rows, of, acc);
     }
 }
 
