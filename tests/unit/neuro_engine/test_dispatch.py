@@ -14,7 +14,7 @@ from neuro_engine.kernels import crossover, native
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import FP16, FP16_STOCHASTIC, FP32
 from neuro_engine.surrogate import triangle
-from neuro_engine.synapse import LinearSynapse
+from neuro_engine.synapse import ConvSynapse, LinearSynapse
 
 pytestmark = pytest.mark.skipif(native.library() is None, reason="no kernels for this machine and no compiler")
 
@@ -25,10 +25,23 @@ def test_events_are_followed_below_their_crossover(value, most, monkeypatch):
     monkeypatch.setattr(crossover, "crossover", lambda kernel, inputs, outputs: densities[kernel])
     followed = []
     for events in range(11):
-        x = torch.zeros(1, 1, 10)
-        x[..., :events] = value
-        followed.append(follows_events(read_operand(x, FP32), torch.ones(3, 10), LinearSynapse()))
+        x = torch.zeros(1, 1, 100)
+        x[..., : 10 * events] = value
+        followed.append(follows_events(read_operand(x, FP32), torch.ones(3, 100), LinearSynapse()))
     assert followed == [events <= most for events in range(11)]
+
+
+@pytest.mark.parametrize(
+    ("synapse", "shape", "weight_shape"),
+    [(LinearSynapse(), (10,), (40, 10)), (ConvSynapse(), (3, 9, 9), (8, 3, 7, 7))],
+    ids=["short sums", "few channels"],
+)
+def test_few_values_stay_in_the_kernels_unless_a_crossover_is_set(synapse, shape, weight_shape, monkeypatch):
+    operand = read_operand(torch.full((1, 1, *shape), 2.0), FP32)
+    monkeypatch.delenv("NEUROFED_CROSSOVER", raising=False)
+    assert follows_events(operand, torch.ones(weight_shape), synapse)
+    monkeypatch.setenv("NEUROFED_CROSSOVER", "0.5")
+    assert not follows_events(operand, torch.ones(weight_shape), synapse)
 
 
 @pytest.mark.parametrize("value", [1.0, 2.0], ids=["spikes", "values"])
