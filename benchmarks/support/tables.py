@@ -280,24 +280,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
     ),
-    "paper_federation": (
-        Table(
-            "Accuracy on the 12,630 test images",
-            "measured",
-            ("variant", "seed"),
-            {
-                "accuracy_measured": "five workers",
-                "largest_class_counted": "always the largest class",
-                "best_alone_measured": "best worker alone",
-                "pooled_measured": "pooled",
-                "all_classes_before_measured": "before fine-tuning",
-                "all_classes_after_measured": "after",
-            },
-            show=units.percent,
-        ),
-        Table("Energy of all boards", "modelled", ("variant",), {"energy_j_modelled": ""}, "seed", show=units.energy),
-        Table("CPU time, s", "measured", ("variant",), {"cpu_s": ""}, "seed", show=_whole),
-    ),
     "paper_chip": (
         Table("Dense energy over the port's", "modelled", ("network",), {"ratio": ""}, "engine", show=_hundredths),
         Table(
