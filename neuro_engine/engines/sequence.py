@@ -59,7 +59,7 @@ class _SequenceFunction(torch.autograd.Function):
         ctx.save_for_backward(*record, *given)
         ctx.spec = spec
         ctx.set_materialize_grads(False)
-        return record.spikes, after
+        return record.spikes.clone() if any(ctx.needs_input_grad) else record.spikes, after  # callers may change it
 
     @staticmethod
     @once_differentiable
@@ -165,5 +165,5 @@ def run_sequence(
         variables = after.view(-1, *shape[1:]).movedim(-1, 2).unbind()
         state.update({name: x for name, x, is_used in zip(STATE_VARIABLES, variables, used, strict=True) if is_used})
         if recurrent is not None:
-            state["spikes"] = spikes[-1]
+            state["spikes"] = spikes[-1].clone()
     return spikes

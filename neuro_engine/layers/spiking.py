@@ -121,7 +121,7 @@ class SpikingLayer(EngineLayer):
         Returns:
             The spikes, and the current that the neurons received, both (T, B, ...).
         """
-        if self.norm.on_current or self._has_more_state or not self._whole:
+        if self.norm.on_current or self.leak_logit is not None or self._has_more_state or not self._whole:
             current = self._current(x)
             current = current if skip is None else current + skip
             return run_lif(self, current, self.leak, self.threshold), current

@@ -111,3 +111,14 @@ def test_a_readout_continues_from_call_to_call():
     torch.testing.assert_close(found[0], wanted[0])
     torch.testing.assert_close(torch.cat(found[1][:3]), wanted[1][0])
     torch.testing.assert_close(found[1][3:], wanted[1][1:])
+
+
+def test_the_spikes_may_be_changed_in_place():
+    torch.manual_seed(0)
+    layer, x = _build("recurrent", 16, LIF(), SURROGATES[0])[0], 2 * torch.randn(4, 3, 6)
+    found = []
+    for double in (torch.Tensor.mul, torch.Tensor.mul_):
+        with layers.keep_state(layer):
+            total = sum(double(layer(x), 2).sum() for _ in range(2))
+        found.append((total, *torch.autograd.grad(total, layer.recurrent_weight)))
+    assert all(map(torch.equal, *found))
