@@ -133,7 +133,7 @@ def vary_assumptions(name: str) -> dict[str, Any]:
 
 
 def run_claims() -> tuple[Rows, float]:
-    """The figures of `neurofed claims`, and the CPU time of the whole command."""
+    """The modelled figures of `neurofed claims`, and the CPU time of the whole command."""
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
     command = [sys.executable, "-m", "neurofed", "claims", "--json"]
     output = subprocess.run(command, capture_output=True, check=True, text=True).stdout
@@ -149,6 +149,7 @@ def run_claims() -> tuple[Rows, float]:
             "basis": row["basis"],
         }
         for row in json.loads(output)["rows"]
+        if row["provenance"] == "modelled"
     ]
     return rows, after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 

@@ -280,6 +280,24 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
     ),
+    "paper_federation": (
+        Table(
+            "Accuracy on the 12,630 test images",
+            "measured",
+            ("variant", "seed"),
+            {
+                "accuracy_measured": "five workers",
+                "largest_class_counted": "always the largest class",
+                "best_alone_measured": "best worker alone",
+                "pooled_measured": "pooled",
+                "all_classes_before_measured": "before fine-tuning",
+                "all_classes_after_measured": "after",
+            },
+            show=units.percent,
+        ),
+        Table("Energy of all boards", "modelled", ("variant",), {"energy_j_modelled": ""}, "seed", show=units.energy),
+        Table("CPU time, s", "measured", ("variant",), {"cpu_s": ""}, "seed", show=_whole),
+    ),
     "paper_chip": (
         Table("Dense energy over the port's", "modelled", ("network",), {"ratio": ""}, "engine", show=_hundredths),
         Table(
@@ -414,6 +432,9 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
 
 HIGHLIGHTS: Final[Mapping[str, str]] = {
     "accuracy, mean of seeds": "accuracy of `make run`, mean of three seeds",
+    "accuracy of five workers on traffic signs, mean of the seeds": (
+        "accuracy of five workers on traffic signs, mean of three seeds; the paper has 0.9475 (quoted from a review)"
+    ),
     "trashnet, accuracy": "accuracy of the preset `pretrained` on six kinds of waste, from 1000 photos",
     "SIGKILLs of the aggregator: run ended with the very weights": (
         "kills of the aggregator after which the run ended with the same weights"
