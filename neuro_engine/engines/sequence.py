@@ -96,7 +96,7 @@ def _read_recurrent_input(record: SequenceRecord, given: SequenceTensors, spec: 
 def _describe_recurrent(spec: LayerSpec, steps: int, last_steps: int) -> LayerSpec:
     """The recurrent synapse of a layer, at the last of its time steps."""
     first = steps - last_steps
-    shifted = spec_at_step(spec, first, steps, first)
+    shifted = spec_at_step(spec, first, steps, set())
     return replace(shifted, name=spec.name + RECURRENT, analog_input=spec.neuron.max_spikes > 1)
 
 

@@ -10,18 +10,21 @@ from neuro_engine.trace import Engine, EngineCount, TensorClass, Trace
 
 RECURRENT = ".recurrent"
 """What follows the name of a layer in that of its recurrent synapse."""
+Counted = set[tuple[str, Engine, TensorClass]]
+_KEPT_IN_CORE = (TensorClass.WEIGHTS, TensorClass.WEIGHT_GRADIENT)
 
 
 class StepTrace(Trace):
     """Records time steps of a recurrent layer, from `step` on, at their position in time.
 
     The weights stay in the core from step to step, and their gradient stays in its accumulators, so both are counted
-    once, at the step `first`. For NAME.recurrent, the layer's own synapse counts the write of the current's gradient.
+    once in a call of the layer. For NAME.recurrent, the layer's own synapse counts the write of the current's
+    gradient.
     """
 
-    def __init__(self, trace: Trace, step: int, of_steps: int, first: int) -> None:
+    def __init__(self, trace: Trace, step: int, of_steps: int, counted: Counted) -> None:
         super().__init__()
-        self._trace, self._step, self._of_steps, self._first = trace, step, of_steps, first
+        self._trace, self._step, self._of_steps, self._counted = trace, step, of_steps, counted
 
     def describe(self, layer: str, geometry: Geometry) -> None:
         """Store the shape of a layer's synapses. The recurrent synapse runs at each step but the first."""
@@ -29,7 +32,8 @@ class StepTrace(Trace):
 
     def record(self, layer: str, engine: Engine, count: EngineCount) -> None:
         """Add a count of what `engine` did for `layer` in this step."""
-        once = {TensorClass.WEIGHTS, TensorClass.WEIGHT_GRADIENT} if self._step > self._first else set()
+        once = {kind for kind in _KEPT_IN_CORE if (layer, engine, kind) in self._counted}
+        self._counted.update((layer, engine, kind) for kind in (*count.reads, *count.writes))
         shared = TensorClass.GRADIENT if layer.endswith(RECURRENT) else None
         writes = {k: replace(v, bytes=0) if k is shared else v for k, v in count.writes.items()}
         before = (0,) * self._step
@@ -46,6 +50,6 @@ class StepTrace(Trace):
         )
 
 
-def spec_at_step(spec: LayerSpec, step: int, of_steps: int, first: int = 0) -> LayerSpec:
-    """The layer at one time step. `first` is the step at which its synapse runs for the first time."""
-    return spec if spec.trace is None else replace(spec, trace=StepTrace(spec.trace, step, of_steps, first))
+def spec_at_step(spec: LayerSpec, step: int, of_steps: int, counted: Counted) -> LayerSpec:
+    """The layer at one time step. All steps of a call get the same `counted`, which is empty at first."""
+    return spec if spec.trace is None else replace(spec, trace=StepTrace(spec.trace, step, of_steps, counted))

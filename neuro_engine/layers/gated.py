@@ -11,7 +11,7 @@ from torch import Tensor, nn
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.function import run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
-from neuro_engine.engines.step_trace import spec_at_step
+from neuro_engine.engines.step_trace import Counted, spec_at_step
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers.base import EngineLayer, StateVariables, apply_mask, check_input
 from neuro_engine.layers.stepping import fire_once, recurrent_current
@@ -54,9 +54,9 @@ class _GatedLayer(EngineLayer):
         """
         check_input(self.name, x, self.weight.shape[1])
         state, spec, outputs = self._variables(x), self.spec, []
-        first = int("h" not in state)
+        counted = Counted()
         for t, input_current in enumerate(run_synapse(x, self.weight, self.bias, spec)):
-            step_spec, recurrent = spec_at_step(spec, t, len(x), first), widen(self.recurrent_bias)
+            step_spec, recurrent = spec_at_step(spec, t, len(x), counted), widen(self.recurrent_bias)
             if "h" in state:
                 synapse = replace(step_spec, analog_input=self._RETURNS_VALUES)
                 recurrent = recurrent + recurrent_current(state["h"], self.recurrent_weight, synapse)

@@ -10,7 +10,7 @@ from typing import Literal, get_args
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.engines.step_trace import spec_at_step
+from neuro_engine.engines.step_trace import Counted, spec_at_step
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers.attention import MatMul
 from neuro_engine.layers.base import TemporalLayer, apply_mask, engine_layers, follow, mean_over_time
@@ -85,13 +85,13 @@ class Loop(Graph, TemporalLayer):
         for name in self._returning:
             state.setdefault(name, x.new_zeros(x.shape[1], *self.shapes.get(name, x.shape[2:])))
         specs = {layer: layer.spec for _, layer in engine_layers(self)}
-        membranes = {layer: list[Tensor]() for layer in specs}
+        membranes, counted = {layer: list[Tensor]() for layer in specs}, Counted()
         with override_attribute(inner, "_kept", {} if self._kept is None else self._kept), ExitStack() as cleanup:
             for layer in specs:
                 cleanup.callback(setattr, layer, "trace", layer.trace)
             for t, frame in enumerate(x):
                 for layer, spec in specs.items():
-                    layer.trace = spec_at_step(spec, t, len(x)).trace
+                    layer.trace = spec_at_step(spec, t, len(x), counted).trace
                 outputs = {name: y[None] for name, y in {"": frame, **state}.items()}
                 results.append(self._run(outputs))
                 state.update({name: outputs[name][0] for name in self._returning})

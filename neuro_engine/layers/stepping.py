@@ -18,7 +18,7 @@ from neuro_engine.engines.counting import read_counts
 from neuro_engine.engines.forward import LayerSpec, count_neuron
 from neuro_engine.engines.function import run_neuron, run_synapse
 from neuro_engine.engines.no_compile import exclude_from_compile
-from neuro_engine.engines.step_trace import RECURRENT, spec_at_step
+from neuro_engine.engines.step_trace import RECURRENT, Counted, spec_at_step
 from neuro_engine.engines.storage import widen
 from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.layers.base import EngineLayer, StateVariables, apply_mask
@@ -105,10 +105,10 @@ def lif_step(neuron: LIF, learned_leak: Tensor | None, learned_threshold: Tensor
 def run_steps(layer: EngineLayer, current: Tensor, step: StepFunction, *, membranes: bool = False) -> Tensor:
     """Run a layer's neurons step by step on their current (T, B, ...). Returns their output, or their membranes."""
     state, spec = layer._variables(current), layer.spec
-    first = int(not state)  # without a state, a recurrent synapse has no input at step 0
+    counted = Counted()
     frames = enumerate(apply_mask(current, layer._mask))
     outputs, potentials = zip(
-        *(step(x, state, spec_at_step(spec, t, len(current), first)) for t, x in frames), strict=True
+        *(step(x, state, spec_at_step(spec, t, len(current), counted)) for t, x in frames), strict=True
     )
     if layer._membranes is not None:
         layer._record(torch.stack(potentials))

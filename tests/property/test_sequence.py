@@ -12,7 +12,7 @@ from neuro_engine.kernels import native
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
-from neuro_engine.trace import Engine, Trace
+from neuro_engine.trace import Engine, TensorClass, Trace
 
 pytestmark = pytest.mark.skipif(native.library() is None, reason="no kernels for this machine and no compiler")
 
@@ -99,7 +99,8 @@ def test_no_error_is_counted_for_spikes_that_were_detached(monkeypatch):
     found, wanted = (_train(network, parts, stepwise=stepwise, detach=True) for stepwise in (False, True))
     torch.testing.assert_close(found[1], wanted[1])
     counts = [trace.count("layer.recurrent", Engine.BP) for _, _, trace in (found, wanted)]
-    assert counts[0].step_ops == counts[1].step_ops
+    assert counts[0] == counts[1]
+    assert counts[0].reads[TensorClass.WEIGHTS].elements == 2 * 24 * 24  # once in each call
     assert counts[0].step_ops[0] == 0 < counts[0].step_ops[1]
 
 
