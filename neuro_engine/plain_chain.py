@@ -20,7 +20,7 @@ from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import is_exporting, kernels_of
 from neuro_engine.kernels.crossover import GATHER, VALUED, find_limit, read_setting
-from neuro_engine.kernels.native.chain import KernelChain, Stage, StageKind
+from neuro_engine.kernels.native.chain import ChainStage, KernelChain, StageKind
 from neuro_engine.kernels.native.neuron import neuron_struct
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import FP16, FP32, Precision
@@ -94,7 +94,7 @@ def _plan(
     if {part.precision for part in weighted} not in ({FP16}, {FP32}):
         return None
     steps, batch = input_shape[:2]
-    stages, features = list[Stage](), input_shape[2:]
+    stages, features = list[ChainStage](), input_shape[2:]
     for part in settings:
         repeats = steps if constant and not stages else 1
         shape = torch.Size((steps // repeats * batch, *features))
@@ -109,7 +109,7 @@ def _plan(
     return KernelChain(stages, weighted[0].precision.storage)
 
 
-def _plan_layer(layer: _LayerSettings, shape: torch.Size, repeats: int) -> tuple[Stage, torch.Size] | None:
+def _plan_layer(layer: _LayerSettings, shape: torch.Size, repeats: int) -> tuple[ChainStage, torch.Size] | None:
     """The stage, and the features of its output."""
     synapse, neuron, surrogate, _, weight_shape = layer
     supported = synapse.plain and native.supports(neuron, surrogate or triangle()) and not neuron.learn_threshold
@@ -117,18 +117,18 @@ def _plan_layer(layer: _LayerSettings, shape: torch.Size, repeats: int) -> tuple
     if not (supported and fits) or min(synapse.output_shape(shape, weight_shape)) < 1:
         return None
     plan, kind = plan_synapse(synapse, shape, weight_shape), StageKind.LAYER if surrogate else StageKind.READOUT
-    stage = Stage(kind, plan.forward, neuron_struct(neuron, surrogate or triangle()))
+    stage = ChainStage(kind, plan.forward, neuron_struct(neuron, surrogate or triangle()))
     limits = find_limit(GATHER, plan.forward, values=False), find_limit(VALUED, plan.forward, values=True)
     takes_all = surrogate and repeats == 1 and plan.forward.has_few_rows  # as in `whole_layer`
     stage.limits = (math.inf, math.inf) if takes_all else limits
     return stage, plan.output_shape[1:]
 
 
-def _plan_reshaping(window: int, shape: torch.Size) -> tuple[Stage, torch.Size] | None:
+def _plan_reshaping(window: int, shape: torch.Size) -> tuple[ChainStage, torch.Size] | None:
     if len(shape) != 4 or window > min(*shape[2:], native.WIDEST_POOL):
         return None
     n, c, h, w = shape
     if not window:
-        return Stage(StageKind.FLATTEN, native.Geometry(n, h, w, c, h, w, c)), torch.Size((c * h * w,))
+        return ChainStage(StageKind.FLATTEN, native.Geometry(n, h, w, c, h, w, c)), torch.Size((c * h * w,))
     geometry = native.Geometry(n, h, w, c, h // window, w // window, c, window, window)
-    return Stage(StageKind.POOL, geometry), torch.Size((c, geometry.oh, geometry.ow))
+    return ChainStage(StageKind.POOL, geometry), torch.Size((c, geometry.oh, geometry.ow))

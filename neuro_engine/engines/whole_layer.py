@@ -154,7 +154,7 @@ def _prepare_layer(
     steps, repeats = (1, shape[0]) if constant else (shape[0], 1)
     input_shape = torch.Size((steps * shape[1], *shape[2:]))
     shapes = plan_synapse(synapse, input_shape, weight_shape)
-    limits = native.Limits(
+    limits = native.DensityLimits(
         find_limit(GATHER, shapes.forward, values=False),
         find_limit(VALUED, shapes.forward, values=True),
         find_limit(VALUED, shapes.backward, values=False),

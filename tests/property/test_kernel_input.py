@@ -126,7 +126,7 @@ def _layer(geometry, output_shape, weight_shape):
     partners = shapes.forward_partners, shapes.backward_partners
     layer = native.Layer(
         geometry, shapes.backward, torch.Size((4, 3, 5, 5)), torch.Size(output_shape), weight_shape, partners, 2,
-        NEURON, SURROGATE, torch.float32, native.Limits(2.0, 2.0, 2.0),
+        NEURON, SURROGATE, torch.float32, native.DensityLimits(2.0, 2.0, 2.0),
     )  # fmt: skip
     return layer.forward, lambda *operands: layer.backward(*operands, (True, True, True))
 

@@ -4,7 +4,7 @@
 
 enum { LAYER, POOL, FLATTEN, READOUT };
 
-/* Matches `Stage` in native/chain.py. */
+/* Matches `ChainStage` in native/chain.py. */
 typedef struct {
     int64_t kind;
     geometry g;

@@ -26,7 +26,7 @@ class StageKind(IntEnum):
     READOUT = 3
 
 
-class Stage(ctypes.Structure):
+class ChainStage(ctypes.Structure):
     """See `stage` in csrc/chain.c. The window of a pool is the kernel of its geometry."""
 
     _fields_ = (
@@ -46,8 +46,8 @@ class KernelChain:
         ValueError: if they do not.
     """
 
-    def __init__(self, stages: Sequence[Stage], dtype: torch.dtype) -> None:
-        self._stages, self._dtype = (Stage * len(stages))(*stages), dtype
+    def __init__(self, stages: Sequence[ChainStage], dtype: torch.dtype) -> None:
+        self._stages, self._dtype = (ChainStage * len(stages))(*stages), dtype
         self._geometries = [stage.geometry for stage in self._stages]
         inputs = [g.n * g.h * g.w * g.c for g in self._geometries]
         outputs = [s.repeats * g.n * g.oh * g.ow * g.oc for s, g in zip(stages, self._geometries, strict=True)]

@@ -24,7 +24,7 @@ Steps = tuple[int, ...]
 """A number for each time step."""
 
 
-class Limits(NamedTuple):
+class DensityLimits(NamedTuple):
     """The densities below which events are followed: of an input of spikes, one of values, and of a gradient."""
 
     spikes: float
@@ -42,7 +42,7 @@ class _LayerStruct(ctypes.Structure):
         *((name, ctypes.c_void_p) for name in ("input_rows", "input_columns", "output_rows", "output_columns")),
         *((name, ctypes.c_int64) for name in ("input_factor", "output_factor", "steps", "repeats")),
         *((name, ctypes.c_int64) for name in ("is_half", "transposed", "chunks", "narrow")),
-        *((f"{name}_limit", ctypes.c_double) for name in Limits._fields),
+        *((f"{name}_limit", ctypes.c_double) for name in DensityLimits._fields),
     )
 
 
@@ -127,7 +127,7 @@ class Layer:
         neuron: LIF,
         surrogate: Surrogate,
         dtype: torch.dtype,
-        limits: Limits,
+        limits: DensityLimits,
         *,
         repeats: int = 1,
         multiply: bool = True,
