@@ -1,0 +1,1 @@
+"""The video workloads on real clips."""

@@ -1,0 +1,51 @@
+"""The presets `pretrained` of TCLSTA and OA-BTG on real clips: against plain baselines, and without each of their parts.
+
+`--keep FILE` keeps the finished rows in FILE, and the clips and caches in a folder beside it. `--part NAME` measures
+one part, and leaves the others in the file of `--json` as they are. With --quick, the backbone is tiny and random.
+"""
+
+from __future__ import annotations
+
+import importlib
+import json
+import tempfile
+from pathlib import Path
+
+import torch
+
+from benchmarks.pretrained.federation import share_caches
+from benchmarks.support.common import finish
+from benchmarks.support.ledger import Ledger, Row, make_parser
+
+PARTS = ("classification", "captioning", "long_video")
+"""Modules with `measure(ledger, work, seeds, quick)`, which returns the rows and the targets."""
+SEEDS = (0, 1, 2)
+
+
+def main() -> None:
+    """Run the benchmark."""
+    parser = make_parser(__doc__)
+    parser.add_argument("--part", choices=PARTS, action="append", help="measure only this part")
+    options = parser.parse_args()
+    torch.set_num_threads(1)
+    parts, seeds = options.part or PARTS, SEEDS[:1] if options.quick else SEEDS
+    measured: dict[str, list[Row]] = {"rows": [], "must": []}
+    with tempfile.TemporaryDirectory() as temporary:
+        work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
+        (work / "cache").mkdir(0o700, parents=True, exist_ok=True)
+        share_caches(work / "cache")
+        ledger = Ledger.open(options.keep)
+        for part in parts:
+            results = importlib.import_module(f"{__package__}.{part}").measure(ledger, work, seeds, options.quick)
+            for rows, new in zip(measured.values(), results, strict=True):
+                rows += [{"part": part, **row} for row in new]
+    if options.part and options.json and options.json.exists():
+        earlier = json.loads(options.json.read_text())
+        for name, rows in measured.items():
+            rows += [row for row in earlier[name] if row["part"] not in parts]
+            rows.sort(key=lambda row: PARTS.index(row["part"]))
+    finish("real_video", options, seeds, measured["rows"], measured["must"], ("av", "scikit-learn"))
+
+
+if __name__ == "__main__":
+    main()

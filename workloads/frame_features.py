@@ -1,0 +1,73 @@
+"""Runs the frames of videos through the frozen backbone that the settings `backbone` and `spikes` name."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cached_property
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from neuro_engine.models import prepare_input
+from neuro_engine.models.pretrained import ConvertedBackbone, SpikingResNet
+from neuro_engine.network import SpikingNetwork
+from neuro_engine.trace import Trace
+from workloads import device, frozen
+from workloads.data.transforms import Pixels
+from workloads.pretrained import open_backbone
+
+_BATCH_PIXELS = 10 * 128**2
+"""The size of a batch in the backbone. It limits the memory."""
+
+
+def compute_maps(network: SpikingResNet, backbone: ConvertedBackbone, frames: Tensor) -> dict[int, Tensor]:
+    """The numbers of spikes (N, C, H, W) of each stage, for RGB frames (N, 3, S, S) from 0 to 1.
+
+    A frame gets the same bits in any batch.
+    """
+    batches = frames.split(max(1, _BATCH_PIXELS // frames.shape[-1] ** 2))
+    maps = [network.maps(prepare_input(batch, backbone.info.input)[None]) for batch in batches]
+    return {stage: torch.cat([batch[stage][0] for batch in maps]).float() for stage in network.stages}
+
+
+class FrameBackbone:
+    """The frozen backbone of a task. It is loaded when it is first used, with the errors of `open_backbone`."""
+
+    def __init__(self, settings: Any) -> None:
+        self._settings = settings
+
+    @cached_property
+    def converted(self) -> ConvertedBackbone:
+        """Its weights. `converted.network()` builds it again, for the whole network of a prediction."""
+        return open_backbone(self._settings)
+
+    @cached_property
+    def digest(self) -> str:
+        """Identifies its weights, for the key of a cache."""
+        return frozen.find_digest(self._settings, "backbone")
+
+    @cached_property
+    def _stages(self) -> SpikingResNet:
+        return self.converted.network().eval()
+
+    @cached_property
+    def _network(self) -> SpikingNetwork:
+        """It gives the layers the names that they have in the whole network."""
+        network = SpikingNetwork({"backbone": self._stages.layers}).eval()
+        device.place(network)
+        return network
+
+    @torch.no_grad()
+    def compute_maps(self, frames: Pixels) -> dict[int, Tensor]:
+        """See `compute_maps`, for frames (N, S, S, 3). The maps are on the CPU."""
+        inputs = (torch.tensor(frames).movedim(3, 1) / 255).to(next(self._network.parameters()).device)
+        return {stage: maps.cpu() for stage, maps in compute_maps(self._stages, self.converted, inputs).items()}
+
+    def trace(self, extract: Callable[[], object], clips: int) -> Trace:
+        """Count what the backbone does while `extract` computes the features of so many clips."""
+        trace = Trace()
+        with self._network.recording(trace):
+            extract()
+        trace.steps, trace.samples = 1, clips
+        return trace
