@@ -1,4 +1,4 @@
-"""The presets `pretrained` of TCLSTA and OA-BTG on real clips: against plain baselines, and without each of their parts.
+"""The presets `pretrained` of TCLSTA and OA-BTG on real clips: against plain baselines, and without each part.
 
 `--keep FILE` keeps the finished rows in FILE, and the clips and caches in a folder beside it. `--part NAME` measures
 one part, and leaves the others in the file of `--json` as they are. With --quick, the backbone is tiny and random.
