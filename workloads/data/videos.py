@@ -4,8 +4,8 @@ Only the frames from the key frame before each wanted one are decoded. So neithe
 length of a video. A long video can be read window by window:
 
     with Video(path, 160, colour=True) as video:
-        for start_s in np.arange(0, video.duration_s, 2.0):
-            frames = video.sample_frames(8, start_s=start_s, end_s=start_s + 2.0)
+        for window in video.iter_windows(2.0):
+            frames = window.sample_frames(8)
 """
 
 from __future__ import annotations
@@ -41,6 +41,8 @@ ENDINGS = (
 """Endings of video files, in lower case."""
 _KEPT_BYTES = 32 << 20
 """A video without an index is decoded once to count its frames. They are kept if they take no more than this."""
+_ROUNDING_S = 1e-3
+"""Files round times to this. A frame that is so little before the start of a window belongs to it."""
 
 
 class Video:
@@ -62,6 +64,7 @@ class Video:
         self._frames: Iterator[Any] = iter(())
         self._position: int | None = None  # the number of the next of `_frames`
         self._kept: list[Bytes] = []
+        self._last_read: dict[int, Bytes] = {}  # the next window may need them, and going back needs a key frame
         with convert_video_errors(path):
             self._stream = VideoStream(path)
             try:
@@ -95,16 +98,46 @@ class Video:
         """Time from the first frame to the last."""
         return float(self.times_s[-1] - self.times_s[0])
 
+    @property
+    def length_s(self) -> float:
+        """Time from the first frame to the end of the last."""
+        return self.duration_s + self._frame_s
+
+    def as_window(self) -> VideoWindow:
+        """The whole video as one window."""
+        return VideoWindow(self, 0.0, math.inf)
+
+    def iter_windows(self, window_s: float) -> Iterator[VideoWindow]:
+        """Windows of this length that cover the video, in order.
+
+        A rest of less than half a window belongs to the last one. Neighbours without a new frame are one window.
+        """
+        count, number, start_s = max(1, round(self.length_s / window_s)), 0, 0.0
+        while number < count:
+            following = self._count_before(start_s)
+            next_s = self.times_s[following] - self.times_s[0] if following < len(self.times_s) else self.length_s
+            number = max(number + 1, int((next_s + _ROUNDING_S) / window_s))
+            end_s = number * window_s if number < count else max(start_s, self.length_s)
+            yield VideoWindow(self, start_s, end_s)
+            start_s = end_s
+
     def select_indices(self, count: int, following: int = 0, start_s: float = 0.0, end_s: float = math.inf) -> Indices:
         """The numbers of the frames that `sample_frames` returns, from 0, without the following ones."""
         times_s = self.times_s[: max(0, len(self.times_s) - following)]
         if not len(times_s):
             got = "one frame" if len(self.times_s) == 1 else f"{len(self.times_s)} frames"
             raise DataError(f"{self._path.name}: the video has only {got}; motion needs at least {following + 1}")
-        start, end = np.searchsorted(times_s - times_s[0], (start_s, end_s)).tolist()
-        if start >= end:  # one frame is shown all the time
-            return np.full(count, max(0, start - 1))
-        indices: Indices = start + _select_evenly(times_s[start:end], count)
+        start, end = self._count_before(start_s), self._count_before(end_s)
+        if start >= min(end, len(times_s)):  # one frame is shown all the time
+            return np.full(count, max(0, min(start, len(times_s)) - 1))
+        first_s, last_s = times_s[0] + start_s, times_s[0] + min(end_s, self.length_s)
+        stop = max(start + 1, end - following)  # as in a clip of its own, the following frames are in the window
+        step_s = (last_s - first_s) / count
+        if max(times_s[start] - first_s, last_s - self.times_s[end - 1]) > max(step_s, 2 * self._frame_s):
+            # A variable frame rate: the window begins or ends with a frame that is shown for long.
+            shown = np.searchsorted(times_s, first_s + (np.arange(count) + 0.5) * step_s, side="right") - 1
+            return shown.clip(0).astype(np.int64)
+        indices: Indices = start + _select_evenly(times_s[start:stop], count)
         return indices
 
     def sample_frames(self, count: int, following: int = 0, *, start_s: float = 0.0, end_s: float = math.inf) -> Bytes:
@@ -131,6 +164,15 @@ class Video:
         return self._read_selected(lambda: np.arange(len(self.times_s)))
 
     @cached_property
+    def _frame_s(self) -> float:
+        """The usual time between two frames."""
+        gaps_s = np.diff(self.times_s)
+        return float(np.median(gaps_s[gaps_s > 0])) if gaps_s.any() else 1 / self._stream.frame_rate
+
+    def _count_before(self, time_s: float) -> int:
+        return int(np.searchsorted(self.times_s, self.times_s[0] + time_s - _ROUNDING_S))
+
+    @cached_property
     def _index(self) -> FrameIndex | None:
         return self._stream.read_index(self._first_stamp)
 
@@ -139,14 +181,19 @@ class Video:
             try:
                 return self._read(select())
             except SeekError:  # the frames have other numbers than the index says
-                self._index, self._position = None, None
+                self._index, self._position, self._last_read = None, None, {}
                 del self.times_s
                 return self._read(select())
 
     def _read(self, indices: Indices) -> Bytes:
         wanted, places = np.unique(indices, return_inverse=True)
-        frames = [self._kept[n] if self._kept else self.scaler.scale(self._decode(n)) for n in wanted.tolist()]
-        return np.stack(frames)[places.reshape(indices.shape)]
+        self._last_read = {number: self._read_frame(number) for number in wanted.tolist()}
+        return np.stack(list(self._last_read.values()))[places.reshape(indices.shape)]
+
+    def _read_frame(self, number: int) -> Bytes:
+        if self._kept:
+            return self._kept[number]
+        return self._last_read[number] if number in self._last_read else self.scaler.scale(self._decode(number))
 
     def _decode(self, number: int) -> Any:
         """Decode up to a frame: from the last one, or from the key frame before it if that is nearer."""
@@ -182,6 +229,34 @@ class Video:
             return np.arange(len(times_s)) / self._stream.frame_rate
         # Frames come in the order in which they are shown, but old AVI files have times in the order of decoding.
         return np.sort(np.array(times_s, np.float64))
+
+
+class FrameFormat(NamedTuple):
+    """The frames that a model takes. The fields are the arguments of `Video`."""
+
+    size: int
+    colour: bool = False
+    fit: Fit = "stretch"
+
+    def open(self, path: Path) -> Video:
+        """Open a video whose frames have this format. Errors are those of `Video`."""
+        return Video(path, self.size, colour=self.colour, fit=self.fit)
+
+
+class VideoWindow(NamedTuple):
+    """A part of an open video that is read as a clip of its own. The times are those of `Video.sample_frames`."""
+
+    video: Video
+    start_s: float
+    end_s: float
+
+    def sample_frames(self, count: int, following: int = 0) -> Bytes:
+        """`Video.sample_frames` of this part. Call it once for a window: another call may decode the frames again."""
+        return self.video.sample_frames(count, following, start_s=self.start_s, end_s=self.end_s)
+
+    def select_indices(self, count: int, following: int = 0) -> Indices:
+        """`Video.select_indices` of this part. Call it after `sample_frames`, which finds damaged frames."""
+        return self.video.select_indices(count, following, self.start_s, self.end_s)
 
 
 class FrameScaler:

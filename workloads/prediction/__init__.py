@@ -6,13 +6,14 @@ import base64
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, runtime_checkable
 
 if TYPE_CHECKING:
     import torch
 
     from neuro_engine.network import SpikingNetwork
     from neurofed.evaluation import Comparison
+    from workloads.data.videos import FrameFormat, VideoWindow
     from workloads.prediction.scan import FileScan
 
 UNKNOWN_ABOVE: Final = 1.0
@@ -47,6 +48,46 @@ class TensorInput:
 
 
 @dataclass(frozen=True, slots=True)
+class WindowInput:
+    """How a window of a video becomes the input of a classifier.
+
+    Attributes:
+        frames: the format in which the video is opened.
+        read: as `FileInput.read`, with the same result if the window is the whole video.
+    """
+
+    frames: FrameFormat
+    read: Callable[[VideoWindow], torch.Tensor]
+
+    def read_file(self, path: Path) -> torch.Tensor:
+        """Read a whole video, for `FileInput.read`."""
+        with self.frames.open(path) as video:
+            return self.read(video.as_window())
+
+
+class WindowCaption(NamedTuple):
+    """The caption of a window, a function that draws its objects as a PNG file, and `Prediction.warning`."""
+
+    text: str
+    draw: Callable[[], bytes]
+    warning: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class WindowAnswer:
+    """How a model captions a window of a video.
+
+    Attributes:
+        frames: the format in which the video is opened.
+        caption: takes the network, the window, and the file of a detector's boxes for the whole video or None. If the
+            window is the whole video, the caption is that of `FileAnswer.answer`.
+    """
+
+    frames: FrameFormat
+    caption: Callable[[Any, VideoWindow, Path | None], WindowCaption]
+
+
+@dataclass(frozen=True, slots=True)
 class FileInput:
     """How files become the input of a trained classifier.
 
@@ -62,6 +103,7 @@ class FileInput:
         classify: takes the whole network and an input. Returns its output, and each example's
             `Prediction.unknown_score` or None. Without this function, no example is ever unknown.
         tensor: the input of an exported model. With None it is the network's input, with the batch first.
+        windows: how the model reads a part of a video. Without it, a long video has no timeline.
     """
 
     classes: tuple[str, ...]
@@ -72,6 +114,7 @@ class FileInput:
     complete: Callable[[Any], SpikingNetwork] | None = None
     classify: Callable[[Any, torch.Tensor], tuple[torch.Tensor, torch.Tensor | None]] | None = None
     tensor: TensorInput | None = None
+    windows: WindowInput | None = None
 
     def apply(self, network: torch.nn.Module, inputs: torch.Tensor) -> tuple[torch.Tensor, list[float | None]]:
         """The output (B, classes) of the whole network, and the `Prediction.unknown_score` of each example."""
@@ -99,6 +142,7 @@ class FileAnswer:
         files: content of other files that the model needs, such as a vocabulary, by the setting that has their path.
         warning: says why the answer for a file should not be trusted; empty if there is no reason.
         compare: takes the network and test files, and scores its answers beside a baseline, for `neurofed evaluate`.
+        windows: how the model captions a part of a video. Without it, a long video has no timeline.
     """
 
     endings: Collection[str]
@@ -107,6 +151,7 @@ class FileAnswer:
     files: Mapping[str, bytes] = field(default_factory=dict)
     warning: Callable[[Path], str] | None = None
     compare: Callable[[Any, FileScan], Comparison] | None = None
+    windows: WindowAnswer | None = None
 
 
 @runtime_checkable

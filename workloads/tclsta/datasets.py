@@ -26,12 +26,13 @@ from workloads.data.private.disk_cache import DiskCache
 from workloads.data.synthetic import moving_actions
 from workloads.data.synthetic.actions import ALL_MOTIONS, MOTIONS, Actions
 from workloads.data.synthetic.moving_actions import MovingActions, Split
+from workloads.data.videos import FrameFormat, VideoWindow
 from workloads.dataset_task import parse_classes
 from workloads.own_data import KINDS, OwnData, describe_read_error
 from workloads.settings import data_folder, require
 from workloads.tclsta import videos
 from workloads.tclsta.cameras import create_cameras
-from workloads.tclsta.decoding import Motion, pairs_to_input, read_input, read_pairs
+from workloads.tclsta.decoding import DECODED_SIDE, Motion, pairs_to_input, read_input
 from workloads.tclsta.settings import Settings
 from workloads.tclsta.spool import Spool
 
@@ -280,11 +281,21 @@ class FileDecoder:
         """See `Decode`."""
         return repr(self)
 
+    @property
+    def frame_format(self) -> FrameFormat:
+        """The format in which videos are opened."""
+        return FrameFormat(max(self.size, DECODED_SIDE), self.colour, self.fit)
+
+    def read_window(self, window: VideoWindow) -> NDArray[np.float16]:
+        """(T, F + 2, S, S) of a video that is open in `frame_format`."""
+        pairs = window.sample_frames(self.frames, following=1)
+        return pairs_to_input(pairs, self.size, self.motion, self.threshold).astype(np.float16)
+
     def __call__(self, path: Path) -> NDArray[np.float16]:
-        """(T, F + 2, S, S). Errors are as in `read_pairs` and `read_recording`."""
+        """(T, F + 2, S, S). Errors are as in `Video` and `read_recording`."""
         if path.suffix.lower() in KINDS["clips"]:
-            pairs = read_pairs(path, self.frames, self.size, colour=self.colour, fit=self.fit)
-            return pairs_to_input(pairs, self.size, self.motion, self.threshold).astype(np.float16)
+            with self.frame_format.open(path) as video:
+                return self.read_window(video.as_window())
         if self.motion != "events":
             raise DataError(f"{path}: workload.motion={self.motion} needs videos, but this is an event recording")
         events, sensor = read_recording(path, self.sensor)

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 
 import numpy as np
 import torch
+from numpy.typing import NDArray
 
 from workloads.data.events.frames import clips_to_inputs
 from workloads.data.events.recordings import FORMATS
-from workloads.data.videos import read_frames
+from workloads.data.videos import FrameFormat, VideoWindow
 from workloads.own_data import KINDS, format_class_names
-from workloads.prediction import FileInput, TensorInput
+from workloads.prediction import FileInput, TensorInput, WindowInput
 from workloads.settings import require
 from workloads.tclsta import videos
 from workloads.tclsta.datasets import FileDecoder, needs_colour
@@ -32,7 +32,8 @@ def describe_file_input(settings: Settings, classes: tuple[str, ...]) -> FileInp
     """
     s = settings
     if s.data != "own" and s.data not in FORMATS and s.data not in videos.FORMATS:
-        return FileInput(classes, KINDS["clips"], lambda path: _read_like_generated(path, s))
+        windows = WindowInput(FrameFormat(s.size, fit=s.fit), lambda window: _read_like_generated(window, s))
+        return FileInput(classes, KINDS["clips"], windows.read_file, windows=windows)
     endings = KINDS["clips"] | KINDS["recordings"] if s.data == "own" else KINDS["clips"]
     own = replace(s, data="own", folder="", cache="", classes=format_class_names(classes))
     if s.data in FORMATS:
@@ -43,7 +44,8 @@ def describe_file_input(settings: Settings, classes: tuple[str, ...]) -> FileInp
         side = FORMATS[s.data].sensor
         own, endings = replace(own, sensor=f"{side}x{side}", motion="events"), KINDS["recordings"]
     decode = FileDecoder.from_settings(own)
-    return FileInput(classes, endings, lambda path: torch.from_numpy(decode(path).astype(np.float32)[:, None]), own)
+    windows = WindowInput(decode.frame_format, lambda window: _to_batch(decode.read_window(window)))
+    return FileInput(classes, endings, lambda path: _to_batch(decode(path)), own, windows=windows)
 
 
 def describe_clips(settings: Settings, encode: Callable[[torch.Tensor], torch.Tensor], *, flow: bool) -> TensorInput:
@@ -61,7 +63,11 @@ def describe_clips(settings: Settings, encode: Callable[[torch.Tensor], torch.Te
     return TensorInput("clips", shape, description, encode=encode, encoded=motion if s.streams == "motion" else "")
 
 
-def _read_like_generated(path: Path, settings: Settings) -> torch.Tensor:
+def _to_batch(example: NDArray[np.float16]) -> torch.Tensor:
+    return torch.from_numpy(example.astype(np.float32)[:, None])
+
+
+def _read_like_generated(window: VideoWindow, settings: Settings) -> torch.Tensor:
     """A video as if it were a generated clip: its events are changes between the frames that the model sees."""
-    frames = read_frames(path, settings.frames, settings.size, fit=settings.fit).astype(np.float32)
+    frames = window.sample_frames(settings.frames).astype(np.float32)
     return torch.from_numpy(clips_to_inputs(frames[None] / np.float32(255), settings.event_threshold))

@@ -20,16 +20,18 @@ from neurofed.evaluation import Comparison
 from workloads.backbones import blame_setting
 from workloads.base import Batch
 from workloads.data.captions import Words, join_words
+from workloads.data.videos import FrameFormat, VideoWindow
 from workloads.dataset_task import DatasetTask, RandomStreams
 from workloads.optimizers import create_optimizer
 from workloads.own_data import KINDS, OwnData
 from workloads.parameters import load_state
-from workloads.prediction import FileAnswer
+from workloads.prediction import FileAnswer, WindowAnswer, WindowCaption
 from workloads.prediction.capture import capture_file
 from workloads.prediction.scan import FileScan
 from workloads.samples import Sample, png
 from workloads.task import RoundContext, evaluation_mode
 from workloads.video_captioning import out_of_distribution
+from workloads.video_captioning.clips.detections import read_window_detections
 from workloads.video_captioning.datasets import (
     CaptionDataset,
     CaptionedClip,
@@ -233,10 +235,28 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
         def warn(path: Path) -> str:
             return out_of_distribution.describe_outlier(read(path), statistics)
 
+        with_boxes = CaptionWriter(replace(s, regions="given"), self.vocabulary)
+
+        def caption_window(model: Captioner, window: VideoWindow, boxes: Path | None) -> WindowCaption:
+            frames = window.sample_frames(s.frames).astype(np.float32) / np.float32(255)
+            regions = read_window_detections(boxes, window, s) if boxes else None
+            words, image = (with_boxes if boxes else self.writer).describe(model, weights, frames, regions)
+            warning = out_of_distribution.describe_outlier(frames, statistics)
+            if regions is not None and not regions.present.any():
+                warning = f"{boxes} has no box inside these frames"
+            return WindowCaption(join_words(words), partial(png, image), warning)
+
+        windows = WindowAnswer(FrameFormat(s.size, s.image_channels == 3, s.fit), caption_window)
         standalone = replace(s, data="own", folder="", vocabulary="")
         files = {"vocabulary": capture_file(self.vocabulary.save, ".json")}
         return FileAnswer(
-            KINDS["clips"], lambda model, path: join_words(write_words(model, path)), standalone, files, warn, compare
+            KINDS["clips"],
+            lambda model, path: join_words(write_words(model, path)),
+            standalone,
+            files,
+            warn,
+            compare,
+            windows,
         )
 
     def _sample_captions(self, captions: Sequence[Words], rng: np.random.Generator | None) -> list[list[int]]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from pathlib import Path
 
 import numpy as np
 import torch
@@ -16,10 +15,10 @@ from workloads.backbones import choose_width
 from workloads.data.dataset import Dataset, Labelled, Splits
 from workloads.data.synthetic.moving_actions import CLASSES, MovingActions, Split, labels
 from workloads.data.transforms import as_tensor
-from workloads.data.videos import ENDINGS, read_frames
+from workloads.data.videos import ENDINGS, FrameFormat, VideoWindow
 from workloads.dataset_task import ClassificationTask
 from workloads.own_data import Array, OwnData
-from workloads.prediction import FileInput, TensorInput, put_time_first
+from workloads.prediction import FileInput, TensorInput, WindowInput, put_time_first
 from workloads.samples import Sample
 from workloads.task import AnyTask
 from workloads.tclsta.settings import Settings as TclstaSettings
@@ -88,11 +87,11 @@ class VideoClassification(ClassificationTask[Settings, SpikingNetwork]):
         frames = f"grey frames from 0 to 1, evenly spaced over the clip, with fit={s.fit}"
         description, encoded = f"(N, frames, rows, columns): {frames}", f"one frame at each step: {frames}"
         tensor = TensorInput("clips", (s.frames, s.size, s.size), description, encode=self.encode, encoded=encoded)
-        return FileInput(CLASSES, ENDINGS, self._read_file, tensor=tensor)
+        windows = WindowInput(FrameFormat(s.size, fit=s.fit), self._read_window)
+        return FileInput(CLASSES, ENDINGS, windows.read_file, tensor=tensor, windows=windows)
 
-    def _read_file(self, path: Path) -> torch.Tensor:
-        frames = read_frames(path, self.settings.frames, self.settings.size, fit=self.settings.fit)
-        return self.encode(frames[None].astype(np.float32) / 255)
+    def _read_window(self, window: VideoWindow) -> torch.Tensor:
+        return self.encode(window.sample_frames(self.settings.frames)[None].astype(np.float32) / 255)
 
 
 def _tile_frames(frames: NDArray[np.uint8]) -> NDArray[np.uint8]:

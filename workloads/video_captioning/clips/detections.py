@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import bisect
+import functools
 import math
 import re
 from collections import defaultdict
@@ -10,8 +12,9 @@ from pathlib import Path
 import numpy as np
 
 from neurofed.errors import DataError
+from workloads.data.private.disk_cache import read_file_version
 from workloads.data.tables import Column, Row, read_table
-from workloads.data.videos import Video
+from workloads.data.videos import Video, VideoWindow
 from workloads.video_captioning.clips.regions import Regions, collect_regions, suppress_overlaps
 from workloads.video_captioning.settings import Settings
 
@@ -41,20 +44,51 @@ def read_detections(path: Path, video: Path, settings: Settings) -> Regions:
     Raises:
         DataError: if a row is wrong, or no box is in these frames.
     """
-    s, boxes = settings, _read_boxes(path)
+    s = settings
+    _load_table.cache_clear()  # the version of a file does not show two writes in one tick of the clock
     with Video(video, s.size, fit=s.fit) as opened:
         opened.sample_frames(s.frames)  # damaged frames change the numbers of the others
-        frame_numbers, to_square = opened.select_indices(s.frames) + 1, opened.scaler.scale_boxes
-    frames = [np.array(_find_nearest(boxes, int(number)), np.float32).reshape(-1, 5) for number in frame_numbers]
-    regions = collect_regions(
-        [to_square(rows[suppress_overlaps(rows[:, :4], rows[:, 4]), :4]) for rows in frames], s.objects, s.size, s.size
-    )
+        frame_numbers, regions = (
+            opened.select_indices(s.frames) + 1,
+            read_window_detections(path, opened.as_window(), s),
+        )
     if not regions.present.any():
         raise DataError(
             f"{path} has no box inside the frames {', '.join(map(str, frame_numbers))} of {video.name}; "
             f"write rows {_ROW_FORMAT}"
         )
     return regions
+
+
+def read_window_detections(path: Path, window: VideoWindow, settings: Settings) -> Regions:
+    """`read_detections` for a window whose frames have been read. It may have no box."""
+    s, table, to_square = settings, _load_table(path, read_file_version(path)), window.video.scaler.scale_boxes
+    numbers = window.select_indices(s.frames) + 1
+    frames = [np.array(table.find_nearest(int(number)), np.float32).reshape(-1, 5) for number in numbers]
+    return collect_regions(
+        [to_square(rows[suppress_overlaps(rows[:, :4], rows[:, 4]), :4]) for rows in frames], s.objects, s.size, s.size
+    )
+
+
+class _BoxTable:
+    """The boxes of a video by frame, from 1."""
+
+    def __init__(self, boxes: dict[int, list[Box]]) -> None:
+        self._boxes, self._numbers = boxes, sorted(boxes)
+        self._stride = math.gcd(*(number - self._numbers[0] for number in self._numbers))
+
+    def find_nearest(self, frame: int) -> list[Box]:
+        """The boxes of a frame. If the detector saw only every n-th frame, those of the nearest such frame."""
+        if len(self._numbers) < _MIN_SAMPLED_FRAMES:
+            return self._boxes.get(frame, [])
+        place = bisect.bisect(self._numbers, frame)
+        nearest = min(self._numbers[max(0, place - 1) : place + 1], key=lambda number: abs(number - frame))
+        return self._boxes[nearest] if abs(nearest - frame) < self._stride else []
+
+
+@functools.lru_cache(maxsize=1)  # all windows of a video use one table
+def _load_table(path: Path, _version: tuple[int, ...]) -> _BoxTable:
+    return _BoxTable(_read_boxes(path))
 
 
 def _read_boxes(path: Path) -> dict[int, list[Box]]:
@@ -84,13 +118,3 @@ def _convert_to_box(row: Row) -> Box | None:
         right, bottom = left + row["width"], top + row["height"]
     box = (left, top, right, bottom, 1.0 if row["score"] is None else row["score"])
     return box if left <= right and top <= bottom and max(map(abs, box)) < _MAX_VALUE else None
-
-
-def _find_nearest(boxes: dict[int, list[Box]], frame: int) -> list[Box]:
-    """The boxes of a frame. If the detector saw only every n-th frame, those of the nearest such frame."""
-    numbers = sorted(boxes)
-    if len(numbers) < _MIN_SAMPLED_FRAMES:
-        return boxes.get(frame, [])
-    stride = math.gcd(*(number - numbers[0] for number in numbers))
-    nearest = min(numbers, key=lambda number: abs(number - frame))
-    return boxes[nearest] if abs(nearest - frame) < stride else []

@@ -215,6 +215,41 @@ def test_a_long_video_is_read_window_by_window(tmp_path, decoded, monkeypatch, e
         assert np.array_equal(video.sample_frames(2, start_s=60), everything[[199, 199]])
 
 
+@pytest.mark.parametrize("ending", ["mp4", "mkv", "h264"])
+def test_windows_cover_a_video_and_are_read_like_clips_of_their_own(tmp_path, decoded, monkeypatch, ending):
+    monkeypatch.setattr(videos, "_KEPT_BYTES", 1000)
+    path = encode(tmp_path / f"a.{ending}", "libx264", 100)
+    everything, in_clip = decode_everything(path, 16), np.array([[0, 1], [11, 12], [22, 23]])
+    with Video(path, 16) as video:
+        windows = list(video.iter_windows(0.96))
+        assert [w.start_s for w in windows] + [windows[-1].end_s] == pytest.approx([0, 0.96, 1.92, 2.88, 4])
+        decoded.clear()
+        for n, window in enumerate(windows[:3]):
+            assert np.array_equal(window.sample_frames(3, following=1), everything[24 * n + in_clip])
+        assert len(decoded) <= 73  # no frame twice
+        assert [window[1:] for window in video.iter_windows(np.inf)] == [pytest.approx((0, 4))]
+
+
+def test_windows_of_one_frame_decode_no_frame_twice(tmp_path, decoded):
+    with Video(encode(tmp_path / "a.mp4", "libx264", 50), 16) as video:
+        decoded.clear()
+        assert len([window.sample_frames(2, following=1) for window in video.iter_windows(0.04)]) == 50
+        assert len(decoded) <= 51
+
+
+def test_a_window_has_the_frames_that_are_shown_in_it_at_a_variable_rate(tmp_path):
+    times_ms = [*range(0, 1200, 100), *range(900_800, 902_000, 100)]  # a screen that stands still for 15 minutes
+    with Video(film(tmp_path / "a.mp4", levels(24), times_ms), 16) as video:
+        found = [(w.start_s, seen(w.sample_frames(4))) for w in video.iter_windows(1.0)]
+    assert found == [
+        (0, [0, 3, 6, 9]),
+        (1, [11, 11, 11, 11]),
+        (2, [11, 11, 11, 11]),
+        (900, [11, 11, 11, 12]),
+        (901, [14, 17, 20, 23]),
+    ]
+
+
 def test_decoded_frames_are_freed_without_the_garbage_collector(tmp_path):
     path = film(tmp_path / "a.mp4", levels(5), range(0, 500, 100), degrees=90)
     gc.collect()
