@@ -41,7 +41,7 @@ def load_results() -> list[Result]:
 def render_markdown(found: Sequence[Result]) -> str:
     """The report as Markdown."""
     lines = ["# Benchmarks", "", "Written by `make bench` from the files in [results](results).", _ABOUT, ""]
-    rows = [[f"[{r['name']}](#{r['name']})", _read_summary(r["name"]), _score(r)] for r in found]
+    rows = [[_link_section(r["name"]), _read_summary(r["name"]), _score(r)] for r in found]
     lines += _table(["benchmark", "what it asks", "met"], rows)
     for result in found:
         name = result["name"]
@@ -141,10 +141,15 @@ def _provenance(result: Result) -> str:
     return f"Commit {result['commit']}; seeds {seeds}; {where}; {versions}."
 
 
+def _link_section(name: str) -> str:
+    return f"[{name}](#{name.replace('.', '')})"
+
+
 def _read_summary(name: str) -> str:
-    """The first line of a benchmark's docstring. Does not import the benchmark."""
-    file = HERE / name / "__main__.py"
-    text = ast.get_docstring(ast.parse((file if file.exists() else HERE / f"{name}.py").read_text())) or ""
+    """The first line of the docstring of a benchmark, or of a part such as `pictures.upscaling`. Imports nothing."""
+    module = HERE.joinpath(*name.split("."))
+    file = module / "__main__.py" if module.is_dir() else module.with_suffix(".py")
+    text = ast.get_docstring(ast.parse(file.read_text())) or ""
     return text.splitlines()[0]
 
 

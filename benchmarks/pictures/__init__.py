@@ -1,1 +1,6 @@
-"""Super-resolution and interpolation on photos that nothing was trained or tuned on."""
+"""Benchmarks of super-resolution and interpolation on photos.
+
+A long part is a module with its own `main`, whose results have the name `pictures.PART`:
+
+python -m benchmarks.pictures.PART --json benchmarks/results/pictures.PART.json
+"""
