@@ -5,7 +5,8 @@
 
 `run` trains on this machine. `federate` trains your own torch module, `define_workload` makes a workload of it, and
 `profile` models its cost. `open_run` opens a run that is on the disk, `predict` classifies files with its model,
-`evaluate` scores that model on a folder, `connect` talks to an aggregator. Every error is one of `neurofed.errors`.
+`predict_timeline` long videos, `evaluate` scores that model on a folder, `connect` talks to an aggregator. Every error
+is one of `neurofed.errors`.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ __all__ = [
     "federate",
     "open_run",
     "predict",
+    "predict_timeline",
     "profile",
     "run",
     "run_spec",
@@ -41,6 +43,7 @@ _LAZY_NAMES = {
     "federate": "neurofed.api.federating",
     "open_run": "neurofed.api.stored",
     "predict": "neurofed.api.predicting",
+    "predict_timeline": "neurofed.api.predicting",
     "profile": "neurofed.api.profiling",
     "run": "neurofed.api.training",
     "run_spec": "neurofed.api.options",
@@ -52,7 +55,7 @@ if TYPE_CHECKING:
     from neurofed.api.evaluating import evaluate
     from neurofed.api.federating import define_workload, federate
     from neurofed.api.options import run_spec
-    from neurofed.api.predicting import predict
+    from neurofed.api.predicting import predict, predict_timeline
     from neurofed.api.profiling import Profile, profile
     from neurofed.api.stored import Run, open_run
     from neurofed.api.training import run

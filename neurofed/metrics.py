@@ -24,6 +24,8 @@ SUMS = "sums"
 CONFUSION = "confusion"
 """`confusion/TRUE/PREDICTED`: number of test examples, by the indices of two classes. `all` in place of an index gives
 the sum of a row or column. Zeros are left out."""
+CLIP_S = "video/clip-s"
+"""Median length of the held-out videos in seconds, which is the window of a timeline. Measured."""
 SPIKE_RATE = "spike-rate"
 """Fraction of neuron-steps that fired, over all layers; `spike-rate/LAYER` for one. Measured."""
 GRADIENT_DENSITY = "gradient-density"

@@ -18,6 +18,7 @@ from neurofed.errors import ConfigError
 from workloads import partition
 from workloads.balancing import BalancedLoss
 from workloads.base import Batch, evaluate_classifier
+from workloads.data.clip_length import measure_median_length_s
 from workloads.data.dataset import Dataset, Indices, Labelled, Splits
 from workloads.notices import warn_once
 from workloads.optimizers import create_optimizer
@@ -66,6 +67,7 @@ class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
 
     streams = RandomStreams()
     test_batch_size = 120
+    _own_data: OwnData | None = None
 
     def __init__(self, settings: S, seed: int) -> None:
         super().__init__(settings, seed)
@@ -93,7 +95,12 @@ class DatasetTask(BaseTask[S, M], Generic[S, M, E]):
 
     def use_own_data(self, own: OwnData) -> None:
         """See `BaseTask`."""
-        self.data = self.datasets(own)
+        self.data, self._own_data = self.datasets(own), own
+
+    def measure_clip_s(self) -> float | None:
+        """See `BaseTask`. It measures held-out videos, because scores must not depend on the training examples."""
+        own = self._own_data
+        return measure_median_length_s((own.folder / e.path for e in own.test) if own else self.data.test.video_files)
 
     @property
     def classes(self) -> tuple[str, ...]:

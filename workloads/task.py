@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 import numpy as np
 
+from neurofed import metrics
 from neurofed.errors import ConfigError
 from neurofed.scores import Evaluation
 
@@ -239,6 +240,10 @@ class BaseTask(ABC, Generic[S, M]):
         """How a model makes a caption or an image of a file. `scores` are those of its evaluation, or empty."""
         return None
 
+    def measure_clip_s(self) -> float | None:
+        """The usual length of the task's videos in seconds, which a timeline takes for its windows. None if unknown."""
+        return None
+
     def upscaler(self) -> Upscaler | None:
         """What `neurofed upscale --run` calls."""
         return None
@@ -261,7 +266,8 @@ class BaseTask(ABC, Generic[S, M]):
         scores = values.scores if isinstance(values, Evaluation) else None
         if scores and scores.confusion and len(scores.confusion.classes) == len(classes := self.classes):
             scores = replace(scores, confusion=replace(scores.confusion, classes=tuple(classes)))
-        return Evaluation(values, scores)
+        clip_s = self.measure_clip_s() if values else None
+        return Evaluation({**values, metrics.CLIP_S: clip_s} if clip_s else values, scores)
 
     def start_round(
         self, model: M, partition: int, partitions: int, round_number: int, *, local_steps: int = 0, work: float = 1.0
@@ -370,7 +376,7 @@ class _ManualLoop:
 _FORWARDED = (
     *("build_model", "train_batches", "optimizer", "loss"),
     *("batches_in_pass", "use_own_data", "head_names", "personal", "samples", "file_input", "file_answer"),
-    *("constant_names", "sum_sizes", "compute_sums", "apply_totals"),
+    *("constant_names", "sum_sizes", "compute_sums", "apply_totals", "measure_clip_s"),
 )
 """Methods of a plug-in that replace those of `BaseTask`, if it has them."""
 

@@ -1,4 +1,4 @@
-"""`neurofed.predict`: apply a trained model to files."""
+"""`neurofed.predict` and `neurofed.predict_timeline`: apply a trained model to files."""
 
 from __future__ import annotations
 
@@ -35,7 +35,8 @@ def predict(
         chip: the chip whose time and energy are modelled. By default it is that of the run.
 
     Returns:
-        A prediction for each file, in order. One that cannot be read has no `label`, but an `error`.
+        A prediction for each file, in order. One that cannot be read has no `label`, but an `error`. A long video has
+        one too, with a `warning`: see `predict_timeline`.
 
     Raises:
         ConfigError: unless there is a run or a model that reads files.
@@ -43,12 +44,47 @@ def predict(
         CheckpointError: if the run has not finished a round.
         DataError: if the model file is damaged.
     """
+    predictor = _open_given(run, model, out, chip)
+    given = [files] if isinstance(files, str | os.PathLike) else files
+    return [predictor.predict(file) for file in expand_paths(map(Path, given), predictor.reading.endings)]
+
+
+def predict_timeline(
+    files: StrPath | Iterable[StrPath],
+    *,
+    window_s: float | None = None,
+    run: StrPath | Run = "",
+    model: StrPath = "",
+    out: StrPath = "runs",
+    chip: str = "",
+) -> Iterator[Prediction]:
+    """Classify or caption long videos window by window. Errors are those of `predict`.
+
+    Args:
+        files: as in `predict`.
+        window_s: length of a window in seconds. By default it is that of the model's clips, and a video of at most
+            three such clips has one prediction, whose `start_s` is None.
+        run: as in `predict`.
+        model: as in `predict`.
+        out: as in `predict`.
+        chip: as in `predict`.
+
+    Returns:
+        A prediction for each window, with `start_s` and `end_s`, as soon as it is made. If a file cannot be read to
+        its end, its last prediction has an `error`.
+    """
+    predictor = _open_given(run, model, out, chip)
+    predictor.check_options(window_s)
+    given = [files] if isinstance(files, str | os.PathLike) else files
+    paths = expand_paths(map(Path, given), predictor.reading.endings)
+    return (window for file in paths for window in predictor.predict_timeline(file, window_s))
+
+
+def _open_given(run: StrPath | Run, model: StrPath, out: StrPath, chip: str) -> Predictor:
     from neurofed.api.stored import provide_workload
 
     with provide_workload(run):
-        predictor = open_predictor(str(getattr(run, "folder", run)), str(model), Path(out), chip)
-    given = [files] if isinstance(files, str | os.PathLike) else files
-    return [predictor.predict(file) for file in expand_paths(map(Path, given), predictor.reading.endings)]
+        return open_predictor(str(getattr(run, "folder", run)), str(model), Path(out), chip)
 
 
 def open_predictor(run: str, model: str, out: Path, chip: str = "") -> Predictor:

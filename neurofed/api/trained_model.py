@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from neurofed import metrics
 from neurofed.api.run_folder import EVENTS_FILE, find_model, load_latest_checkpoint
 from neurofed.best import BEST
 from neurofed.errors import ConfigError
@@ -66,8 +68,11 @@ def load_from_run(run: str, out: Path) -> TrainedModel:
 
 
 def _read_scores(events: Path, round_number: int) -> dict[str, float]:
-    """The finite scores of a round's model."""
-    scores = read_evaluation(events, round_number).metrics
+    """The finite scores of a round's model. One that is not scored yet has the clips of the round before."""
+    scores: Mapping[str, float] = read_evaluation(events, round_number).metrics
+    if not scores and round_number:
+        earlier = read_evaluation(events, round_number - 1).metrics
+        scores = {name: score for name, score in earlier.items() if name == metrics.CLIP_S}
     return {name: score for name, score in sorted(scores.items()) if math.isfinite(score)}
 
 

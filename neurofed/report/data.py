@@ -223,7 +223,8 @@ def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject]) -> JsonO
 def headline(snapshot: Snapshot) -> str:
     """The name of the main metric: accuracy, or the workload's own metric."""
     latest = next((v.metrics for v in reversed(snapshot.rounds) if v.metrics), snapshot.initial_metrics)
-    others = sorted(name for name in latest if name != metrics.LOSS and not name.startswith(f"{metrics.WORKERS}/"))
+    names = {*latest} - {metrics.LOSS, metrics.CLIP_S}
+    others = sorted(name for name in names if not name.startswith(f"{metrics.WORKERS}/"))
     return metrics.ACCURACY if metrics.ACCURACY in others or not others else others[0]
 
 

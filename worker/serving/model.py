@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from neurofed import metrics
 from neurofed.codecs.base import digest
 from neurofed.errors import ConfigError, DataError, StorageError
 from worker.serving import MAX_REQUESTS
@@ -124,7 +125,8 @@ class ServedModel:
         run, trainer, self._usable = model.trainer.run, model.trainer, False
         try:
             described = (run.workload, registry.resolve_settings(run), run.preset, run.seed, trainer.chip.name)
-            trained = TrainedModel(*described, model.weights, model.run, model.round_number)
+            scores = {metrics.CLIP_S: clip_s} if (clip_s := trainer.task.measure_clip_s()) else {}
+            trained = TrainedModel(*described, model.weights, model.run, model.round_number, scores=scores)
             trained = trained.make_standalone(trained.reading(trainer.task))
             predictor = trained.predictor()
         except Exception as error:  # must not fail the training

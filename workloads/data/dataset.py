@@ -29,6 +29,8 @@ class Dataset(ABC, Generic[E]):
     """The camera, scene or session of each example, for the partition `group`. None if there are no groups."""
     independent: bool = False
     """Whether the examples of a group are independent. Otherwise the interval of an accuracy is over the groups."""
+    video_files: Sequence[Path] = ()
+    """The files of a published data set of videos, whose lengths decide the windows of a timeline."""
 
     def __len__(self) -> int:
         return len(self.labels)

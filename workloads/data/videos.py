@@ -41,6 +41,8 @@ ENDINGS = (
 """Endings of video files, in lower case."""
 _KEPT_BYTES = 32 << 20
 """A video without an index is decoded once to count its frames. They are kept if they take no more than this."""
+_SLOW_SCAN_PIXELS = 2 * 10**9
+"""Decoding so many pixels takes some seconds: 80 s of 720p."""
 _ROUNDING_S = 1e-3
 """Files round times to this. A frame that is so little before the start of a window belongs to it."""
 
@@ -135,8 +137,9 @@ class Video:
         step_s = (last_s - first_s) / count
         if max(times_s[start] - first_s, last_s - self.times_s[end - 1]) > max(step_s, 2 * self._frame_s):
             # A variable frame rate: the window begins or ends with a frame that is shown for long.
-            shown = np.searchsorted(times_s, first_s + (np.arange(count) + 0.5) * step_s, side="right") - 1
-            return shown.clip(0).astype(np.int64)
+            middles_s = first_s + (np.arange(count) + 0.5) * step_s
+            shown: Indices = np.maximum(np.searchsorted(times_s, middles_s, side="right") - 1, 0)
+            return shown
         indices: Indices = start + _select_evenly(times_s[start:stop], count)
         return indices
 
@@ -221,6 +224,8 @@ class Video:
                         if len(self._kept) * self._kept[0].nbytes > _KEPT_BYTES:
                             self._kept.clear()
                     times_s.append(frame.time)
+                    if len(times_s) == _SLOW_SCAN_PIXELS // (frame.width * frame.height):
+                        warn_once(f"{self._path}: counting its frames first, because it is damaged or has no index")
         except DataError as error:
             if not times_s:
                 raise

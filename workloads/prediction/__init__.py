@@ -164,7 +164,7 @@ class AnswersFiles(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Prediction:
-    """The classes of a file, its caption, or the enlarged image.
+    """The classes of a file or of a window of a video, its caption, or the enlarged image.
 
     Attributes:
         file: the file.
@@ -177,6 +177,9 @@ class Prediction:
         warning: why the answer should not be trusted; otherwise empty.
         unknown_score: the file's distance from the training data, relative to the threshold of `unknown`. None if the
             model has no statistics of its training data.
+        start_s: start of the window, in seconds from the first frame. None if the answer is for the whole file.
+        end_s: its end, where the next window starts.
+        video_s: length of the video that has this window.
     """
 
     file: Path
@@ -188,6 +191,9 @@ class Prediction:
     png: bytes = field(default=b"", repr=False)
     warning: str = ""
     unknown_score: float | None = None
+    start_s: float | None = None
+    end_s: float | None = None
+    video_s: float | None = None
 
     @property
     def unknown(self) -> bool | None:
@@ -222,4 +228,6 @@ class Prediction:
             fields |= {"unknown": self.unknown, "unknown_score": self.unknown_score}
         if self.warning:
             fields["warning"] = self.warning
+        if self.start_s is not None and self.end_s is not None:
+            fields = {"start_s": round(self.start_s, 3), "end_s": round(self.end_s, 3), **fields}
         return {**fields, "modelled": {"chip": chip, "time_s": self.chip_s, "energy_j": self.energy_j}}

@@ -24,6 +24,7 @@ from workloads.base import FederatedTask
 from workloads.own_data import KINDS
 from workloads.prediction import FileAnswer, FileInput
 from workloads.prediction.predictor import Predictor
+from workloads.prediction.timeline import read_clip_s
 from workloads.task import as_task
 
 FORMAT: Final = 2
@@ -88,7 +89,7 @@ class TrainedModel:
                 raise UnknownChipError(str(error)) from None
             emulated = Chip.load(spec.DEFAULT_CHIP)  # the run had a file that is not on this machine
         with self.prepare_task() as task:
-            return Predictor(task, self.reading(task), self.weights, emulated)
+            return Predictor(task, self.reading(task), self.weights, emulated, read_clip_s(self.scores))
 
     def read_output_names(self) -> tuple[str, ...]:
         """The classes, or the words of a captioning model. Empty for other models."""

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import math
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,10 +17,13 @@ from neuro_engine.trace import Trace
 from neurofed.errors import CheckpointError, ConfigError, DataError
 from workloads.base import FederatedTask
 from workloads.data.private.listing import is_archive
+from workloads.data.videos import VideoWindow
+from workloads.notices import warn_once
 from workloads.own_data import KINDS, describe_read_error
 from workloads.parameters import load_state
 from workloads.prediction import FileAnswer, FileInput, Prediction
 from workloads.prediction.chip_cost import prediction_cost
+from workloads.prediction.timeline import ASSUMED_CLIP_S, check_window, is_long
 
 
 class Predictor:
@@ -29,6 +34,7 @@ class Predictor:
         reading: how files become its input.
         weights: the trained model.
         chip: the chip whose time and energy are modelled.
+        clip_s: usual length of the videos that the model was trained on, if it is known.
 
     Attributes:
         trained: the task's model, which has the weights.
@@ -39,9 +45,14 @@ class Predictor:
     """
 
     def __init__(
-        self, task: FederatedTask, reading: FileInput | FileAnswer, weights: Mapping[str, npt.NDArray[Any]], chip: Chip
+        self,
+        task: FederatedTask,
+        reading: FileInput | FileAnswer,
+        weights: Mapping[str, npt.NDArray[Any]],
+        chip: Chip,
+        clip_s: float | None = None,
     ) -> None:
-        self.reading, self.chip = reading, chip
+        self.reading, self.chip, self.clip_s = reading, chip, clip_s
         self.network = self.trained = task.build_model()
         if isinstance(reading, FileInput) and reading.complete:
             self.network = reading.complete(self.trained)
@@ -63,36 +74,112 @@ class Predictor:
             ) from None
 
     def predict(self, file: Path, *, attention: bool = False) -> Prediction:
-        """Apply the model to a file. If it cannot be read, the prediction has the reason.
+        """Apply the model to a whole file. If it cannot be read, the prediction has the reason.
 
         Raises:
             ConfigError: if `attention` asks for an image that this model cannot draw.
         """
+        self.check_options(attention=attention)
+        (prediction,) = self._predict_parts(file, None, attention, None, divide=False)
+        return prediction
+
+    def predict_timeline(
+        self, file: Path, window_s: float | None = None, *, draw: bool = False, boxes: Path | None = None
+    ) -> Iterator[Prediction]:
+        """A prediction for each window of a video, as soon as it is made. Other files have one, as in `predict`.
+
+        If the file cannot be read to its end, the last prediction has the reason.
+
+        Args:
+            file: the file.
+            window_s: length of a window, or infinity for the whole video. By default a long video has windows as long
+                as the model's clips, and a short one is read as a whole.
+            draw: whether each prediction has an image: of a classifier's attention, or of the objects of a caption.
+            boxes: the file of a detector's boxes, for a model that writes captions.
+
+        Raises:
+            ConfigError: as `check_options`.
+        """
+        self.check_options(window_s, attention=draw and isinstance(self.reading, FileInput))
+        return self._predict_parts(file, window_s, draw, boxes, divide=True)
+
+    def check_options(self, window_s: float | None = None, *, attention: bool = False) -> None:
+        """Raise `ConfigError` if this model cannot read such windows, or cannot draw its attention."""
+        check_window(window_s)
         if attention and not (isinstance(self.reading, FileInput) and self.reading.attention):
             raise ConfigError("--attention: this model has no attention; train one with --workload tclsta")
-        trace = Trace()
-        trace.steps = trace.samples = 1
+        if window_s not in (None, math.inf) and (
+            not self.reading.windows or KINDS["clips"].isdisjoint(self.reading.endings)
+        ):
+            raise ConfigError("--window: this model does not read windows of videos; remove the option")
+
+    def _predict_parts(
+        self, file: Path, window_s: float | None, draw: bool, boxes: Path | None, *, divide: bool
+    ) -> Iterator[Prediction]:
+        windows, clips = self.reading.windows, KINDS["clips"]
         try:
             self._check_file_kind(file)
-            with torch.no_grad():
-                prediction = self._run_model(file, trace, attention)
+            if not windows or not (file.suffix.lower() in clips or clips.issuperset(self.reading.endings)):
+                whole = self._add_cost(partial(self._run_on_file, file, draw))
+                advice = "only videos have windows: this answer is for the whole file"
+                yield whole if window_s in (None, math.inf) else _add_warning(whole, advice)
+                return
+            with windows.frames.open(file) as video:
+                too_long = window_s is None and is_long(video.length_s, self.clip_s)
+                if too_long and divide:
+                    window_s = self._choose_window_s()
+                if window_s is None or window_s == math.inf:
+                    whole = self._add_cost(partial(self._run_on_window, file, video.as_window(), draw, boxes))
+                    yield _add_warning(whole, _describe_long_video(video.length_s)) if too_long else whole
+                    return
+                for window in video.iter_windows(window_s):
+                    part = self._add_cost(partial(self._run_on_window, file, window, draw, boxes))
+                    yield replace(part, start_s=window.start_s, end_s=window.end_s, video_s=video.length_s)
         except (ConfigError, DataError, OSError) as error:
-            return Prediction(file, (), describe_read_error(file, error))
+            yield Prediction(file, (), describe_read_error(file, error))
+
+    def _choose_window_s(self) -> float:
+        if self.clip_s is None:
+            warn_once(
+                f"the model does not record how long its clips were, so windows last {ASSUMED_CLIP_S:g} s: "
+                "give the length of its clips with --window SECONDS"
+            )
+        return self.clip_s or ASSUMED_CLIP_S
+
+    def _add_cost(self, run_model: Callable[[Trace], Prediction]) -> Prediction:
+        trace = Trace()
+        trace.steps = trace.samples = 1
+        with torch.no_grad():
+            prediction = run_model(trace)
         cost = prediction_cost(trace, self.chip)
         return replace(prediction, chip_s=cost.seconds(self.chip), energy_j=cost.energy_j)
 
-    def _run_model(self, file: Path, trace: Trace, attention: bool) -> Prediction:
-        if isinstance(self.reading, FileAnswer):
-            with self.network.recording(trace):
-                answer = self.reading.answer(self.network, file)
-            empty = Prediction(file, (), warning=self.reading.warning(file) if self.reading.warning else "")
-            return replace(empty, caption=answer) if isinstance(answer, str) else replace(empty, png=answer)
-        inputs = self.reading.read(file)
+    def _run_on_file(self, file: Path, draw: bool, trace: Trace) -> Prediction:
+        if isinstance(self.reading, FileInput):
+            return self._classify(file, self.reading, self.reading.read(file), draw, trace)
         with self.network.recording(trace):
-            outputs, (unknown_score,) = self.reading.apply(self.network, inputs)
+            answer = self.reading.answer(self.network, file)
+        empty = Prediction(file, (), warning=self.reading.warning(file) if self.reading.warning else "")
+        return replace(empty, caption=answer) if isinstance(answer, str) else replace(empty, png=answer)
+
+    def _run_on_window(
+        self, file: Path, window: VideoWindow, draw: bool, boxes: Path | None, trace: Trace
+    ) -> Prediction:
+        reading = self.reading
+        if isinstance(reading, FileInput):
+            assert reading.windows
+            return self._classify(file, reading, reading.windows.read(window), draw, trace)
+        assert reading.windows
+        with self.network.recording(trace):
+            caption = reading.windows.caption(self.network, window, boxes)
+        return Prediction(file, (), caption=caption.text, png=caption.draw() if draw else b"", warning=caption.warning)
+
+    def _classify(self, file: Path, reading: FileInput, inputs: torch.Tensor, draw: bool, trace: Trace) -> Prediction:
+        with self.network.recording(trace):
+            outputs, (unknown_score,) = reading.apply(self.network, inputs)
         confidences = outputs[0].softmax(0).tolist()
-        scores = sorted(zip(self.reading.classes, confidences, strict=True), key=lambda score: -score[1])
-        png = self.reading.attention(self.network, inputs) if attention and self.reading.attention else b""
+        scores = sorted(zip(reading.classes, confidences, strict=True), key=lambda score: -score[1])
+        png = reading.attention(self.network, inputs) if draw and reading.attention else b""
         return Prediction(file, tuple(scores), png=png, unknown_score=unknown_score)
 
     def _check_file_kind(self, file: Path) -> None:
@@ -107,3 +194,14 @@ class Predictor:
         if ending not in endings and any(ending in kind_endings for kind_endings in KINDS.values()):
             verb = "reads" if isinstance(self.reading, FileAnswer) else "classifies"
             raise DataError(f"this model {verb} {kinds}, got a file that ends with {ending}")
+
+
+def _add_warning(prediction: Prediction, warning: str) -> Prediction:
+    return replace(prediction, warning="; ".join(filter(None, (prediction.warning, warning))))
+
+
+def _describe_long_video(video_s: float) -> str:
+    return (
+        f"this answer is from a few frames of a long video ({video_s:.0f} s): for a timeline, use `neurofed predict` "
+        "with --run or --model, or `neurofed.predict_timeline`"
+    )

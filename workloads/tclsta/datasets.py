@@ -186,6 +186,12 @@ class Recordings(PublishedSplit):
 class Videos(PublishedSplit):
     """Video clips. A group is a scene, or the video from which clips were cut."""
 
+    @cached_property
+    def video_files(self) -> list[Path]:  # type: ignore[override]
+        """See `Dataset`."""
+        s = self._settings
+        return [clip.path for clip in videos.list_clips(s.data, self._folder, self._split, s.split)[1]]
+
     def _decode_all(self) -> Iterator[tuple[Floats, int, str]]:
         s = self._settings
         clips = videos.list_clips(s.data, self._folder, self._split, s.split)[1]

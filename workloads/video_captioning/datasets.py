@@ -129,6 +129,7 @@ class PublishedClips(CaptionDataset):
         self.skipped: list[str] = []
         clips = list_clips(data_folder(settings.folder, settings.data), split)
         self._clips = list(islice(filter(self._is_usable, clips), limit))
+        self.video_files = [clip.path for clip in self._clips if clip.path]
         self._frames: dict[int, Bytes] = {}  # keeping a clip is cheaper than decoding it
         self._sampler, self._disk = FrameSampler.from_settings(settings), DiskCache.from_environment()
         self.labels = np.arange(len(self._clips), dtype=np.int64) % 10

@@ -16,6 +16,7 @@ from neurofed.api.run_folder import find_model
 from neurofed.cli import numbers
 from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, model_options, out_option, security_options
+from neurofed.cli.predict.timeline import format_picture_suffix, format_span, print_timeline, window_option
 from neurofed.cli.predict.watch import read_file_versions, reload_model_before_each, watch_files
 from neurofed.errors import ConfigError, DataError
 from neurofed.security.options import Security
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
     help="Also take the files that arrive in FOLDER, until Ctrl-C.",
 )
 @click.option("--top", type=numbers.COUNT, default=5, show_default=True, help="Number of classes to print.")
+@window_option
 @click.option("--chip", default="", help="Chip whose time and energy are modelled. Default: that of the run.")
 @click.option(
     "-o",
@@ -51,7 +53,7 @@ if TYPE_CHECKING:
     "--attention",
     type=click.Path(file_okay=False, path_type=Path),
     metavar="FOLDER",
-    help="Write the spatial and temporal attention for each video to FOLDER. For models of tclsta.",
+    help="Write the spatial and temporal attention for each video or window to FOLDER. For models of tclsta.",
 )
 @out_option
 @json_option
@@ -65,6 +67,7 @@ def predict(
     watch: Path | None,
     attention: Path | None,
     top: int,
+    window_s: float | None,
     chip: str,
     out: Path,
     as_json: bool,
@@ -73,15 +76,15 @@ def predict(
 
     Prints a line for each file: the best classes and their confidence, the caption, or the upscaled image. Of
     a folder, it takes all files that the model can read. With --json, each line is a JSON object.
+
+    A long video gets a timeline: a line for each stretch with the same answer, or with --json for each window.
     """
     if not files and not watch:
         raise click.UsageError("no input: give a file, a folder, or --watch FOLDER")
     if sum(map(bool, (run_id, model, worker))) != 1:
         raise click.UsageError("give exactly one of --run RUN, --model FILE and --worker HOST:PORT")
-    if worker and chip:
-        raise click.UsageError("--chip cannot be used with --worker, which models its own chip: remove it")
-    if worker and attention:
-        raise click.UsageError("--attention cannot be used with --worker: use --run or --model")
+    if worker:
+        _refuse_local_options(chip, attention, window_s)
     if watch and not watch.is_dir():
         raise ConfigError(f"--watch: there is no folder {watch}")
     from neurofed.api.predicting import expand_paths, list_files
@@ -90,7 +93,7 @@ def predict(
     source = (
         _make_remote_source(worker, security, top)
         if worker
-        else _make_local_source(run_id, model, out, chip, bool(attention))
+        else _make_local_source(run_id, model, out, chip, window_s, bool(attention))
     )
     printer = PredictionPrinter(top, attention or output, as_json=as_json)
     paths = list(expand_paths(files, source.endings))
@@ -108,8 +111,17 @@ def predict(
                     printer.show(*source.predict(path))
                 else:
                     click.echo(escape_line(f"{path}: left out: the model does not read such files"), err=True)
-    elif printer.read < len(paths):
-        raise DataError(f"{len(paths) - printer.read} of {len(paths)} files could not be read")
+    elif printer.failed:
+        raise DataError(f"{printer.failed} of {len(paths)} files could not be read")
+
+
+def _refuse_local_options(chip: str, attention: Path | None, window_s: float | None) -> None:
+    if chip:
+        raise click.UsageError("--chip cannot be used with --worker, which models its own chip: remove it")
+    if attention:
+        raise click.UsageError("--attention cannot be used with --worker: use --run or --model")
+    if window_s:
+        raise click.UsageError("--window cannot be used with --worker, which reads whole files: use --run or --model")
 
 
 class _PredictionSource(NamedTuple):
@@ -117,23 +129,26 @@ class _PredictionSource(NamedTuple):
 
     Attributes:
         endings: endings of the files that it reads.
-        predict: returns the prediction of a file, and the name of the chip.
+        predict: returns the prediction of a file or those of its windows, and the name of the chip.
         reload_before_each: loads the newest model before each of some files.
     """
 
     endings: Collection[str]
-    predict: Callable[[Path], tuple[Prediction, str]]
+    predict: Callable[[Path], tuple[Iterable[Prediction], str]]
     reload_before_each: Callable[[Iterable[Path]], Iterable[Path]] = iter
 
 
-def _make_local_source(run_id: str, model: str, out: Path, chip: str, attention: bool) -> _PredictionSource:
+def _make_local_source(
+    run_id: str, model: str, out: Path, chip: str, window_s: float | None, attention: bool
+) -> _PredictionSource:
     from neurofed.api.predicting import open_predictor
 
     with pause_garbage_collection():
         predictor = open_predictor(run_id, model, out, chip)
+    predictor.check_options(window_s, attention=attention)
     return _PredictionSource(
         predictor.reading.endings,
-        lambda file: (predictor.predict(file, attention=attention), predictor.chip.name),
+        lambda file: (predictor.predict_timeline(file, window_s, draw=attention), predictor.chip.name),
         lambda files: reload_model_before_each(files, predictor, *find_model(out, run_id)) if run_id else files,
     )
 
@@ -142,9 +157,11 @@ def _make_remote_source(address: str, security: Security, top: int) -> _Predicti
     from neurofed.cli.predict.remote import request_prediction
     from workloads.own_data import KINDS
 
-    return _PredictionSource(
-        frozenset().union(*KINDS.values()), lambda file: request_prediction(address, security, file, top)
-    )
+    def request(file: Path) -> tuple[list[Prediction], str]:
+        prediction, chip = request_prediction(address, security, file, top)
+        return [prediction], chip
+
+    return _PredictionSource(frozenset().union(*KINDS.values()), request)
 
 
 class PredictionPrinter:
@@ -156,52 +173,61 @@ class PredictionPrinter:
         as_json: whether each line is a JSON object.
 
     Attributes:
-        read: number of files that could be read.
+        failed: number of files that could not be read.
     """
 
     def __init__(self, top: int, folder: Path, *, as_json: bool) -> None:
         self._top, self._folder, self._as_json = top, folder, as_json
-        self.read, self._chip, self._time_s, self._energy_j = 0, "", 0.0, 0.0
+        self.failed, self._count, self._chip, self._time_s, self._energy_j = 0, 0, "", 0.0, 0.0
         self._written: set[Path] = set()
 
-    def show(self, prediction: Prediction, chip: str) -> None:
-        """Print the prediction of a file as a line. The reason why a file cannot be read goes to standard error."""
-        picture = str(self._save(prediction)) if prediction.png else ""
-        if self._as_json:
-            view = {"file": str(prediction.file), **prediction.view(chip, self._top)}
-            view.pop("png", None)
-            if picture:
-                view["picture"] = picture
-            click.echo(json.dumps(view))
-        else:
-            best = ", ".join(
-                f"{label} {units.percent(confidence)}" for label, confidence in prediction.scores[: self._top]
-            )
-            if prediction.unknown:
-                best = f"unknown (unlike the training data); nearest: {best}"
-            line = f"{prediction.file}: {prediction.error or best or picture or prediction.caption}"
-            line += f" ({picture})" if best and picture else ""
-            click.echo(escape_line(line), err=bool(prediction.error))
-            if prediction.warning:
-                click.echo(f"warning: {prediction.warning}", err=True)
-        if not prediction.error:
-            self.read, self._chip = self.read + 1, chip
-            self._time_s += prediction.chip_s
-            self._energy_j += prediction.energy_j
+    def show(self, predictions: Iterable[Prediction], chip: str) -> None:
+        """Print the predictions of one file. The reason why it cannot be read goes to standard error."""
+        recorded = (self._record(prediction, chip) for prediction in predictions)
+        print_timeline(recorded, self._print_json if self._as_json else self._print_text, join=not self._as_json)
 
     def show_cost(self) -> None:
         """Print the mean cost so far, if the chip had work."""
         if self._energy_j and not self._as_json:
-            cost = f"{units.duration(self._time_s / self.read)} and {units.energy(self._energy_j / self.read)}"
+            cost = f"{units.duration(self._time_s / self._count)} and {units.energy(self._energy_j / self._count)}"
             click.echo(f"a prediction takes {cost} on the chip {self._chip} (modelled)", err=True)
 
     def has_written(self, path: Path) -> bool:
         """Whether a file is a result of this command."""
         return path.resolve() in self._written
 
+    def _record(self, prediction: Prediction, chip: str) -> tuple[Prediction, str]:
+        """Count a prediction and save its image. Returns it with the path of the image."""
+        if prediction.error:
+            self.failed += 1
+        else:
+            self._count, self._chip = self._count + 1, chip
+            self._time_s += prediction.chip_s
+            self._energy_j += prediction.energy_j
+        return prediction, str(self._save(prediction)) if prediction.png else ""
+
+    def _print_json(self, prediction: Prediction, picture: str) -> None:
+        view = {"file": str(prediction.file), **prediction.view(self._chip, self._top)}
+        view.pop("png", None)
+        if picture:
+            view["picture"] = picture
+        click.echo(json.dumps(view))
+
+    def _print_text(self, prediction: Prediction, picture: str) -> None:
+        best = ", ".join(f"{label} {units.percent(confidence)}" for label, confidence in prediction.scores[: self._top])
+        if prediction.unknown:
+            best = f"unknown (unlike the training data); nearest: {best}"
+        subject = f"{prediction.file} {span}" if (span := format_span(prediction)) else prediction.file
+        line = f"{subject}: {prediction.error or best or picture or prediction.caption}"
+        line += f" ({picture})" if best and picture else ""
+        click.echo(escape_line(line), err=bool(prediction.error))
+        if prediction.warning:
+            click.echo(f"warning: {prediction.warning}", err=True)
+
     def _save(self, prediction: Prediction) -> Path:
         """Save an image under a name that is still free."""
-        names = (f"{prediction.file.stem}{f'-{n}' if n > 1 else ''}.png" for n in itertools.count(1))
+        stem = prediction.file.stem + format_picture_suffix(prediction)
+        names = (f"{stem}{f'-{n}' if n > 1 else ''}.png" for n in itertools.count(1))
         path = next(self._folder / name for name in names if not (self._folder / name).exists())
         write_atomically(path, prediction.png)
         self._written.add(path.resolve())

@@ -11,9 +11,12 @@ import urllib.request
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
+import numpy as np
 import pytest
 from flwr.app import ConfigRecord, Context, RecordDict
+from support import need
 from support_pictures import pictures
+from support_predict import film
 
 from neurofed import flower, spec
 from neurofed.cli.predict import remote
@@ -100,6 +103,22 @@ def test_the_answer_is_that_of_neurofed_predict_with_the_run_and_the_round(board
     )
     assert len(answer["classes"]) == 2
     assert ask(board.url, "GET", "/health") == (200, {"model": {"run": "garden", "round": 1}})
+
+
+def test_a_video_that_is_much_longer_than_the_workers_clips_gets_a_warning(tmp_path):
+    need("av", "video")
+    need("cv2", "video")
+    frames = np.random.default_rng(0).integers(256, size=(40, 16, 16), dtype=np.uint8)
+    for number, folder in enumerate(("train/blue", "train/red", "test/blue", "test/red")):
+        (tmp_path / "data" / folder).mkdir(parents=True)
+        clip = film(tmp_path / "data" / folder / f"{number}.avi", frames[number : number + 10])
+    run, model = run_of("tclsta"), ServedModel(tmp_path)
+    run.data, app = "camera", build_app(on_model=model.update)
+    for number in (1, 2):
+        train(app, run, number, {"data-camera": str(tmp_path / "data"), "state-dir": str(tmp_path)})
+    for served in (model, ServedModel(tmp_path)):  # also after a restart
+        assert served.predict(clip)[0].warning == ""
+        assert "a long video (4 s)" in served.predict(film(tmp_path / "long.avi", frames))[0].warning
 
 
 def test_training_has_the_same_bits_without_predictions(board):

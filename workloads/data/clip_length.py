@@ -1,0 +1,34 @@
+"""Measures how long the videos of a data set are."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Iterable
+from pathlib import Path
+
+import numpy as np
+from numpy.typing import NDArray
+
+from neurofed.errors import ConfigError, DataError
+from workloads.data.private.disk_cache import DiskCache
+from workloads.data.videos import ENDINGS, Video
+
+_MAX_VIDEOS = 16
+
+
+def measure_median_length_s(files: Iterable[Path]) -> float | None:
+    """The median length of a few of the videos among some files. None if none of them can be read."""
+    videos = [file for file in files if file.suffix.lower() in ENDINGS]
+    if not videos:
+        return None
+    lengths_s, cache = [], DiskCache.from_environment()
+    for video in videos[:: math.ceil(len(videos) / _MAX_VIDEOS)]:
+        with contextlib.suppress(ConfigError, DataError, OSError):  # the evaluation names such files
+            lengths_s.append(cache.read(video, "length_s", _read_length_s).item())
+    return float(np.median(lengths_s)) if lengths_s else None
+
+
+def _read_length_s(path: Path) -> NDArray[np.float64]:
+    with Video(path, 1) as video:
+        return np.array([video.length_s])
