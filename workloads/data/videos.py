@@ -43,6 +43,8 @@ _KEPT_BYTES = 32 << 20
 """A video without an index is decoded once to count its frames. They are kept if they take no more than this."""
 _SLOW_SCAN_PIXELS = 2 * 10**9
 """Decoding so many pixels takes some seconds: 80 s of 720p."""
+_REORDERED_FRAMES = 16
+"""A decoder changes the order of at most so many frames."""
 _ROUNDING_S = 1e-3
 """Files round times to this. A frame that is so little before the start of a window belongs to it."""
 
@@ -114,12 +116,12 @@ class Video:
 
         A rest of less than half a window belongs to the last one. Neighbours without a new frame are one window.
         """
-        count, number, start_s = max(1, round(self.length_s / window_s)), 0, 0.0
-        while number < count:
+        number, start_s = 0, 0.0
+        while start_s < self.length_s:  # the length can shrink when a window finds damage
             following = self._count_before(start_s)
             next_s = self.times_s[following] - self.times_s[0] if following < len(self.times_s) else self.length_s
             number = max(number + 1, int((next_s + _ROUNDING_S) / window_s))
-            end_s = number * window_s if number < count else max(start_s, self.length_s)
+            end_s = number * window_s if number < round(self.length_s / window_s) else self.length_s
             yield VideoWindow(self, start_s, end_s)
             start_s = end_s
 
@@ -233,7 +235,7 @@ class Video:
         if None in times_s:
             return np.arange(len(times_s)) / self._stream.frame_rate
         # Frames come in the order in which they are shown, but old AVI files have times in the order of decoding.
-        return np.sort(np.array(times_s, np.float64))
+        return np.sort(_remove_restarts(np.array(times_s, np.float64)))
 
 
 class FrameFormat(NamedTuple):
@@ -341,6 +343,15 @@ def check_video(path: Path) -> None:
         DataError: if the frame cannot be decoded. The message has the reason.
     """
     Video(path, 1).close()
+
+
+def _remove_restarts(times_s: NDArray[np.float64]) -> NDArray[np.float64]:
+    """Let the times go on where the clock starts again, as it does in recordings that were joined."""
+    gaps_s = np.diff(times_s)
+    if gaps_s.any():
+        usual_s = np.median(np.abs(gaps_s[gaps_s != 0]))
+        times_s[1:] += np.cumsum(np.where(gaps_s < -_REORDERED_FRAMES * usual_s, usual_s - gaps_s, 0.0))
+    return times_s
 
 
 def _select_evenly(times_s: NDArray[np.float64], count: int) -> NDArray[np.int64]:

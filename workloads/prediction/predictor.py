@@ -134,7 +134,9 @@ class Predictor:
                     return
                 for window in video.iter_windows(window_s):
                     part = self._add_cost(partial(self._run_on_window, file, window, draw, boxes))
-                    yield replace(part, start_s=window.start_s, end_s=window.end_s, video_s=video.length_s)
+                    video_s = video.length_s  # it shrinks if this window has found that the rest is damaged
+                    if window.start_s < video_s:
+                        yield replace(part, start_s=window.start_s, end_s=min(window.end_s, video_s), video_s=video_s)
         except (ConfigError, DataError, OSError) as error:
             yield Prediction(file, (), describe_read_error(file, error))
 

@@ -29,7 +29,7 @@ from workloads.prediction import Prediction
 from workloads.prediction.timeline import join_windows, read_clip_s
 from workloads.task import as_task
 
-need("av", "video")
+av = need("av", "video")
 need("cv2", "video")
 OWN = RunSpec(workload="tclsta", preset="tiny", data="camera", settings={"classes": "a,b,c"})
 CAPTIONS = RunSpec(workload="video-captioning", preset="tiny")
@@ -133,6 +133,23 @@ def test_a_cut_off_video_has_the_timeline_of_its_start(caplog: pytest.LogCapture
     cut = read_lines("predict", "cut.avi")
     assert (len(cut), cut[:4]) == (5, whole[:4])
     assert "the video is cut off" in caplog.text
+
+
+def test_a_timeline_ends_where_the_frames_turn_out_to_be_lost(caplog: pytest.LogCaptureFixture) -> None:
+    store(OWN)
+    with av.open("lost.mp4", "w") as container:
+        stream = container.add_stream("libx264", 10, options={"bf": "0"})
+        stream.width = stream.height = 32
+        for frame in np.concatenate([*CLIPS, *CLIPS]):
+            container.mux(stream.encode(av.VideoFrame.from_ndarray(frame, format="gray")))
+        container.mux(stream.encode())
+    with av.open("lost.mp4") as container:
+        lost = [(packet.pos, packet.size) for packet in container.demux() if packet.size][45:]
+    with Path("lost.mp4").open("r+b") as file:  # the index stays, as after a download that has stopped
+        for position, size in lost:
+            os.pwrite(file.fileno(), bytes(size), position)
+    assert [line["end_s"] for line in read_lines("predict", "lost.mp4")] == [1, 2, 3, 4, 4.5]
+    assert "damaged frames are left out" in caplog.text
 
 
 def test_windows_are_refused_where_there_are_none() -> None:

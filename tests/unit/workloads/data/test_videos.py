@@ -230,6 +230,15 @@ def test_windows_cover_a_video_and_are_read_like_clips_of_their_own(tmp_path, de
         assert [window[1:] for window in video.iter_windows(np.inf)] == [pytest.approx((0, 4))]
 
 
+def test_the_time_goes_on_in_recordings_that_were_joined(tmp_path):
+    path = encode(tmp_path / "a.ts", "libx264", 50)
+    path.write_bytes(2 * path.read_bytes())
+    with Video(path, 16) as video:
+        first, second = (window.sample_frames(4) for window in video.iter_windows(2.0))
+        assert video.length_s == pytest.approx(4)
+    assert np.array_equal(first, second)
+
+
 def test_windows_of_one_frame_decode_no_frame_twice(tmp_path, decoded):
     with Video(encode(tmp_path / "a.mp4", "libx264", 50), 16) as video:
         decoded.clear()
