@@ -26,6 +26,7 @@ class ScoredFile:
         answer: the predicted class, or the caption.
         expected: the true class, or the first reference caption.
         draw: makes a PNG file that shows the answer. With None, the file itself is shown.
+        shipped: the score of the model that comes with NeuroFed, if there is one.
     """
 
     path: str
@@ -34,6 +35,7 @@ class ScoredFile:
     answer: str = ""
     expected: str = ""
     draw: Callable[[], bytes] | None = field(default=None, repr=False, compare=False)
+    shipped: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +63,12 @@ class Comparison:
     def baseline(self) -> float:
         """The baseline's mean score."""
         return sum(file.baseline or 0.0 for file in self.files) / len(self.files)
+
+    @property
+    def shipped(self) -> float | None:
+        """The mean score of the model that comes with NeuroFed. None if there is no such model."""
+        scores = [file.shipped for file in self.files if file.shipped is not None]
+        return sum(scores) / len(scores) if scores else None
 
     @property
     def title(self) -> str:
@@ -133,7 +141,8 @@ class FolderEvaluation:
         if scores := self.scores:
             return {metrics.ACCURACY: scores.accuracy, metrics.BALANCED_ACCURACY: scores.balanced_accuracy}
         if both := self.comparison:
-            return {both.metric: both.score, f"{both.metric}/{both.baseline_name}": both.baseline}
+            shipped = {} if both.shipped is None else {f"{both.metric}/{metrics.SHIPPED}": both.shipped}
+            return {both.metric: both.score, f"{both.metric}/{both.baseline_name}": both.baseline, **shipped}
         return {}
 
     def describe_model(self) -> str:

@@ -33,6 +33,7 @@ from neurofed.events.log import fold_beginning
 from neurofed.local_fleet import LocalData, find_devices
 from neurofed.report.best import advise_best_round
 from neurofed.report.data import headline
+from neurofed.report.tables import format_references
 from neurofed.storage.folders import has_pending_baselines, request_baselines, reserve_run_id
 from neurofed.v1.monitor_pb2 import Event
 
@@ -197,7 +198,8 @@ def _print_result_and_exit(run: Run, outcome: Mapping[str, Any], verdict: str, a
     else:
         last = next((view for view in reversed(snapshot.rounds) if view.metrics), None)
         if last and (name := headline(snapshot)) in last.metrics:
-            click.echo(f"{name} {last.metrics[name]:.4g}, measured")
+            parts = f"{name} {last.metrics[name]:.4g}", format_references(last.metrics, name), "measured"
+            click.echo(", ".join(filter(None, parts)))
         print_quality(snapshot)
         click.echo(
             f"simulated time {outcome['now_s_modelled']:.4g} s, including {outcome['waited_s_modelled']:.4g} s without "

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from neurofed.best import forget_best_rounds, record_best_round
+from neurofed.earlier_presets import add_earlier_values
 from neurofed.events.summary import is_over, one_line
 from neurofed.standing import format_wait_condition
 from neurofed.transport.record_names import IN_USE, SUMS_QUERY
@@ -56,7 +57,9 @@ def fold_all(events: Iterable[Event]) -> Snapshot:
 
 def _on_run_submitted(snapshot: Snapshot, event: monitor_pb2.RunSubmitted) -> None:
     snapshot.run_id = event.run_id
-    snapshot.spec.CopyFrom(event.spec)
+    run = snapshot.spec
+    run.CopyFrom(event.spec)
+    run.settings.update(add_earlier_values(run.workload, run.preset, event.version, run.settings))
     snapshot.version = event.version
     snapshot.commit = event.commit
     snapshot.state = control_pb2.RUN_STATE_WAITING

@@ -27,6 +27,8 @@ def render_evaluation(result: FolderEvaluation, draw: Callable[[ScoredFile], byt
     if both:
         cards.append((both.title, both.format(both.score), "mean of the files", "measured"))
         cards.append((both.baseline_title, both.format(both.baseline), "without a model", "measured"))
+        if both.shipped is not None:
+            cards.append(("shipped model", both.format(both.shipped), "without a run", "measured"))
     model = result.describe_model() + f", {SELECTED}" * result.selected
     facts = [("model", model), ("workload", result.workload), ("folder", str(result.folder)), ("layout", result.layout)]
     facts += [("unknown", unknown)] if (unknown := result.describe_unknown()) else []

@@ -107,6 +107,8 @@ def _render_summary_cards(report: JsonObject) -> str:
     by_workers = final.get("evaluated_by") == EVALUATED_BY_WORKERS
     if spread := score_range(final["metrics"], headline):
         done = f"workers: {' to '.join(map(tables.get_metric_formatter(headline), spread))}, {done}"
+    if references := tables.format_references(final["metrics"], headline):
+        done = f"{references}, {done}"
     if interval := final.get("accuracy_interval"):
         done = f"{format_interval(interval)} (95 %), {rounds}"
     executed, dense = (sum(final["ops"][kind].values()) for kind in ("executed", "dense"))
@@ -158,6 +160,9 @@ def render_curves(report: JsonObject) -> str:
         show, on_axis = tables.get_metric_formatter(headline), tables.get_axis_formatter(headline)
         balanced = filter_drawable((row["round"], row["metrics"].get(metrics.BALANCED_ACCURACY)) for row in tested)
         lines = [ChartLine(headline, quality), *([ChartLine("balanced accuracy", balanced)] if balanced else [])]
+        for name in metrics.REFERENCES:
+            if points := filter_drawable((row["round"], row["metrics"].get(f"{headline}/{name}")) for row in tested):
+                lines.append(ChartLine(name, points))
         ceiling = tables.get_axis_ceiling(headline)
         chart = line_chart(lines, f"{headline} by round", show, on_axis, band=spread, ceiling=ceiling)
         chart += legend([line.name for line in lines])

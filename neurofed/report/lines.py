@@ -9,7 +9,7 @@ from neurofed.events.summary import is_finished, one_line
 from neurofed.report.data import headline, round_data
 from neurofed.report.own_data import score_range
 from neurofed.report.quality import WARNING_TITLES, ModelQuality, find_warnings
-from neurofed.report.tables import get_metric_formatter
+from neurofed.report.tables import format_references, get_metric_formatter
 from neurofed.scores import ScoreWarning, format_interval
 from neurofed.standing import format_utc, is_standing
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot
@@ -49,6 +49,8 @@ def format_round(snapshot: Snapshot, view: RoundView) -> str:
     """A finished round as one line of text."""
     row, name = round_data(view), headline(snapshot)
     spread = f" ({text})" if (text := format_score_range(view.metrics, name)) else ""
+    if references := format_references(view.metrics, name):
+        spread += f", {references}"
     if metrics.BALANCED_ACCURACY in view.metrics:
         spread += f", balanced {units.percent(view.metrics[metrics.BALANCED_ACCURACY])}"
     return (

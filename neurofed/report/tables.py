@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from html import escape
 from typing import Final
 
@@ -44,6 +44,13 @@ def render_tag(provenance: str) -> str:
 def get_metric_formatter(name: str) -> Callable[[float | None], str]:
     """The format of a metric: accuracy in percent, others as plain numbers."""
     return units.percent if name in _FRACTIONS else units.number
+
+
+def format_references(scores: Mapping[str, float | None], name: str) -> str:
+    """The score `name` of the methods that need no run, such as `bicubic 16.48`. Empty if there are none."""
+    found = {reference: scores.get(f"{name}/{reference}") for reference in metrics.REFERENCES}
+    show = get_metric_formatter(name)
+    return ", ".join(f"{reference} {show(score)}" for reference, score in found.items() if score is not None)
 
 
 def get_axis_formatter(name: str) -> Callable[[float], str]:

@@ -30,6 +30,11 @@ _REQUIREMENTS: Final[tuple[tuple[str, Callable[[RunSpec], object], str], ...]] =
         lambda run: run.workload == "video-captioning" and run.settings.get("precision") not in ("fp32", "bf16"),
         "clips and corrects gradients that still have their loss scale",
     ),
+    (
+        FROZEN_FILES,
+        lambda run: (run.workload, run.preset) == ("super-resolution", "photos"),
+        "trains with its own, earlier values of the preset",
+    ),
 )
 """A capability, when a run needs it, and what a worker without it does."""
 

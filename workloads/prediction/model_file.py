@@ -14,6 +14,7 @@ import numpy as np
 
 from neuro_engine.chip import Chip, ChipError
 from neurofed import spec
+from neurofed.earlier_presets import add_earlier_values
 from neurofed.errors import ConfigError, DataError, UnknownChipError
 from neurofed.storage import frozen_store, state_file
 from neurofed.storage.frozen_store import FOLDER_NAME, FrozenStore
@@ -201,13 +202,15 @@ def read(path: Path) -> TrainedModel:
     if version > FORMAT:
         raise DataError(f"{path}: model files of version {version} are not supported; install a newer NeuroFed")
     try:
-        settings = registry.load(metadata["workload"]).settings(metadata["preset"], metadata["settings"])
+        workload, preset = metadata["workload"], metadata["preset"]
+        stored = add_earlier_values(workload, preset, metadata.get("neurofed", ""), metadata["settings"])
+        settings = registry.load(workload).settings(preset, stored)
         _load_frozen_files(path, settings, arrays)
         spent = metadata.get("privacy_spent")
         return TrainedModel(
-            metadata["workload"],
+            workload,
             settings,
-            metadata["preset"],
+            preset,
             int(metadata["seed"]),
             metadata["chip"],
             weights,

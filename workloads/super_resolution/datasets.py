@@ -22,7 +22,7 @@ from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.latent import BLOCK, to_latent
 from workloads.super_resolution.networks.upsampling import UPSAMPLERS, upsample_to_latent
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.photos.degradation import MILD, REAL_ESRGAN, draw_worker_pipeline
+from workloads.super_resolution.photos.degradation import MILD, REAL_ESRGAN, compress_jpeg, draw_worker_pipeline
 from workloads.super_resolution.photos.images import Image, Split
 from workloads.super_resolution.photos.patches import (
     build_pyramid,
@@ -30,6 +30,7 @@ from workloads.super_resolution.photos.patches import (
     random_crops,
     random_resized_crop,
 )
+from workloads.super_resolution.photos.resize import to_bytes
 from workloads.super_resolution.quality import MIN_TEST_SIDE, check_test_image
 from workloads.super_resolution.settings import Settings
 from workloads.super_resolution.training.distillation import make_targets
@@ -42,9 +43,11 @@ _PYRAMID_LEVELS = 3
 _LEAF_SIZE, _TEST_LEAVES, _FIRST_TEST_LEAF = 160, 4, 10_000
 _MIN_TEST_STD = 1.0
 """In grey levels. An image of one colour is enlarged without error and has no PSNR."""
+_JPEG_SHARE, _MAX_NOISE_STD, _JPEG_QUALITIES = 0.25, 10.0, (40, 90)
+"""Of the degradation `some-jpeg`. The noise is in grey levels."""
 
 TrainingPairs = tuple[DistillationTargets, Tensor]
-"""Patches with the teacher's results, and the y that the student gets."""
+"""Patches with their targets, and the student's y. The original stands for a teacher's result that no loss uses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,12 +82,24 @@ class PatchSource(ABC):
     def _make_training_pairs(
         self, patches: Image, worker: int, rng: np.random.Generator, noise_seed: int, teacher: Teacher
     ) -> TrainingPairs:
-        """Degrade a worker's patches (N, S, S, 3) with `rng`, and run the teacher. `noise_seed` is that of x_T."""
+        """Degrade a worker's patches (N, S, S, 3) with `rng`, and add the targets. `noise_seed` is that of x_T."""
         kind = self._settings.upsampler
         low_images = [self._degrade(patch, rng, worker) for patch in patches]
         y = upsample_to_latent(low_images)  # the teacher was trained with bicubic images only
         student_y = y if kind == "bicubic" else upsample_to_latent(low_images, UPSAMPLERS[kind])
-        return make_targets(teacher, to_latent(patches), y, noise_seed), student_y
+        truth = to_latent(patches)
+        if self._settings.needs_teacher_result:
+            return make_targets(teacher, truth, y, noise_seed), student_y
+        noise = torch.randn(y.shape, generator=torch.Generator().manual_seed(noise_seed))
+        return DistillationTargets(truth, truth, y, teacher.process.start(y, noise)), student_y
+
+    def _cut_plain_patch(self, image: Image, rng: np.random.Generator) -> Image:
+        """A random patch in the image's own scale and orientation. A smaller image is mirrored beyond its border."""
+        side = self._patch_side
+        # The middle is drawn, not the corner: else the pixels near the border would hardly ever be trained on.
+        top, left = (max(0, min(int(rng.integers(length)) - side // 2, length - side)) for length in image.shape[:2])
+        patch = image[top : top + side, left : left + side]
+        return np.pad(patch, ((0, side - patch.shape[0]), (0, side - patch.shape[1]), (0, 0)), mode="symmetric")
 
     def _make_test_pair(self, index: int, name: str, image: Image) -> EvaluationPair:
         """The middle of a test image, in the size of the settings, with its low-resolution version."""
@@ -97,7 +112,11 @@ class PatchSource(ABC):
     def _degrade(self, image: Image, rng: np.random.Generator, worker: int | None) -> Image:
         """Degrade an image. Test images belong to no worker and get the milder degradation."""
         kind = self._settings.degradation
-        if kind == "clean":
+        if kind == "some-jpeg" and worker is not None and rng.random() < _JPEG_SHARE:
+            low = downsample_bicubic(image)
+            noisy = low + rng.uniform(0, _MAX_NOISE_STD) * rng.standard_normal(low.shape)
+            return compress_jpeg(to_bytes(noisy), int(rng.integers(*_JPEG_QUALITIES, endpoint=True)))
+        if kind in ("clean", "some-jpeg"):
             return downsample_bicubic(image)
         if worker is None:
             return MILD(image, rng)
@@ -151,7 +170,7 @@ class SharedPatches(PatchSource):
 
     @cached_property
     def _train_images(self) -> list[Image]:
-        size = self._patch_side
+        size = _find_min_side(self._settings)
         usable = [image for _, image in self._iter_images("train") if min(image.shape[:2]) >= size]
         require(bool(usable), f"no training image has {size}x{size} pixels or more; set a smaller workload.size")
         return usable
@@ -174,8 +193,12 @@ class SharedPatches(PatchSource):
         patches = []
         for image in np.unique(image_indices):
             rng = np.random.default_rng([self._seed, _CROP_STREAM, int(image)])
-            levels = build_pyramid(self._train_images[image], rng, _PYRAMID_LEVELS, size)
-            patches.append(random_crops(levels, per_image, size, rng)[crop_indices[image_indices == image]])
+            pixels = self._train_images[image]
+            if self._settings.augment:
+                crops = random_crops(build_pyramid(pixels, rng, _PYRAMID_LEVELS, size), per_image, size, rng)
+            else:
+                crops = np.stack([self._cut_plain_patch(pixels, rng) for _ in range(per_image)])
+            patches.append(crops[crop_indices[image_indices == image]])
         rng = np.random.default_rng([self._seed, _DEGRADATION_STREAM, partition, partitions])
         noise_seed = np.random.SeedSequence([self._seed, _NOISE_STREAM, partition, partitions]).generate_state(1)[0]
         return self._make_training_pairs(np.concatenate(patches), partition, rng, int(noise_seed), teacher)
@@ -183,7 +206,13 @@ class SharedPatches(PatchSource):
 
 def create_photo_reader(settings: Settings) -> PhotoReader:
     """Reads a worker's own photos. Each must be large enough for a patch, and for a test."""
-    return PhotoReader(max(_round_patch_side(settings), MIN_TEST_SIDE))
+    return PhotoReader(max(_find_min_side(settings), MIN_TEST_SIDE))
+
+
+def _find_min_side(settings: Settings) -> int:
+    """Least number of rows and columns of a training image."""
+    side = _round_patch_side(settings)
+    return side if settings.augment else min(side, MIN_TEST_SIDE)
 
 
 def _round_patch_side(settings: Settings) -> int:
@@ -191,7 +220,7 @@ def _round_patch_side(settings: Settings) -> int:
 
 
 class PrivatePatches(PatchSource):
-    """Patches of a worker's own photos. They are cut, and enlarged by the teacher, when they are needed."""
+    """Patches of a worker's own photos. They are cut when they are needed."""
 
     def __init__(self, settings: Settings, seed: int, own: OwnData) -> None:
         super().__init__(settings, seed)
@@ -220,4 +249,7 @@ class PrivatePatches(PatchSource):
         order = [self._own.train[index] for index in rng.permutation(len(self._own.train))]
         for _, photo in iter_examples(self._own, order, self._reader):
             for _ in range(self._settings.own_patches):
-                yield random_resized_crop(photo, self._patch_side, rng)
+                if self._settings.augment:
+                    yield random_resized_crop(photo, self._patch_side, rng)
+                else:
+                    yield self._cut_plain_patch(photo, rng)

@@ -17,25 +17,25 @@ _DETAIL_SIDE = 64
 _WHITE = 255
 
 
-def plot_comparison(pair: EvaluationPair, ours: npt.NDArray[Any]) -> Sample:
-    """A detail of an image side by side: low resolution, bicubic, ours and the original. The caption has the PSNR.
+def plot_comparison(pair: EvaluationPair, ours: npt.NDArray[Any], shipped: npt.NDArray[Any] | None = None) -> Sample:
+    """A detail of an image side by side: low resolution, bicubic, shipped, ours, original. The caption has the PSNR.
 
     Args:
         pair: the original and its low-resolution version.
         ours: the enlarged image (H, W, 3).
+        shipped: the same by the shipped student, or None to leave it out.
     """
-    bicubic = to_bytes(enlarge(pair.low, BLOCK))
+    methods = {"bicubic": enlarge(pair.low, BLOCK), "shipped": shipped, "ours": ours}
+    results = {name: to_bytes(result) for name, result in methods.items() if result is not None}
     squares = pair.low.repeat(BLOCK, 0).repeat(BLOCK, 1)
     top, left = _find_detail(pair.original)
     window = np.s_[top : top + _DETAIL_SIDE, left : left + _DETAIL_SIDE]
-    rounded = to_bytes(ours)
-    parts = [part[window] for part in (squares, bicubic, rounded, pair.original)]
+    parts = [part[window] for part in (squares, *results.values(), pair.original)]
     height = parts[0].shape[0]
     line = np.full((height, 2, 3), _WHITE, np.uint8)
     image_row = np.hstack([piece for part in parts for piece in (part, line)][:-1])
-    bicubic_db, student_db = (measure_psnr(part, pair.original) for part in (bicubic, rounded))
-    caption = f"{pair.name}: low resolution, bicubic {bicubic_db:.2f} dB, ours {student_db:.2f} dB, original"
-    return Sample(caption, image_row)
+    scores = ", ".join(f"{name} {measure_psnr(result, pair.original):.2f} dB" for name, result in results.items())
+    return Sample(f"{pair.name}: low resolution, {scores}, original", image_row)
 
 
 def _find_detail(image: npt.NDArray[np.uint8]) -> tuple[int, int]:

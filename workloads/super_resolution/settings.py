@@ -36,12 +36,15 @@ class Settings(TrainSettings):
     """Number of patches that each epoch cuts from each of a worker's own photos. Every epoch cuts others."""
     size: Annotated[int, Range(16)] = 64
     """Rows and columns of a patch, in pixels of the original. Rounded down to a multiple of 8."""
+    augment: bool = True
+    """Whether patches are scaled, turned and mirrored at random. If not, the student can learn an orientation."""
     test_size: Annotated[int, Range(32)] = 256
     """Tests use the middle of an image, with this number of rows and columns. Smaller images are used whole."""
     test_images: Count = 16
     """Largest number of held-out photos that a worker tests on."""
-    degradation: Literal["clean", "mixed", "shifted"] = "clean"
-    """`clean`: bicubic. `mixed`: as in RealESRGAN. `shifted`: other blur, noise and JPEG on each worker."""
+    degradation: Literal["clean", "some-jpeg", "mixed", "shifted"] = "clean"
+    """`clean`: bicubic. `some-jpeg`: the same, but some training patches also get noise and JPEG. `mixed`: as in
+    RealESRGAN. `shifted`: other blur, noise and JPEG on each worker."""
     upsampler: UpsamplerName = "bicubic"
     """Method that enlarges the image first: bicubic, or the workload `interpolation`. The student then improves it."""
     teacher: str = ""
@@ -72,6 +75,8 @@ class Settings(TrainSettings):
     """Highest firing rate without a penalty."""
     rate_weight: NonNegative = 1.0
     """Weight of the penalty on higher firing rates."""
+    optimizer: Literal["adam", "sgd", "muon"] = "adam"  # type: ignore[assignment]
+    """Adam, stochastic gradient descent with momentum, or Muon. It is new in each round."""
     lr: NonNegative = 4e-3
     """Learning rate in the first round."""
     lr_schedule: Literal["constant", "cosine"] = "cosine"
@@ -82,6 +87,11 @@ class Settings(TrainSettings):
     """Number of epochs that a worker trains in each round."""
     partition: Literal["image", "iid"] = "image"
     """`image`: each worker gets whole images. `iid`: each worker gets patches of all images."""
+
+    @property
+    def needs_teacher_result(self) -> bool:
+        """Whether a loss compares with the teacher's result, which takes all its steps for each patch."""
+        return bool(self.regression or self.distillation)
 
     def estimate_footprint(self) -> Footprint:
         """See `Footprint`."""
@@ -97,8 +107,9 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "small": Settings(),
         "full": Settings(distillation=1.0, adversarial=0.1),
         "photos": Settings(
-            teacher=PHOTOS, student=PHOTOS, width=48, blocks=4, truth=1.0, hints=0.0, rate_weight=0.0, lr=1e-4,
-            rounds=4, local_epochs=1,
+            teacher=PHOTOS, student=PHOTOS, width=48, blocks=4, regression=0.0, truth=1.0, hints=0.0, rate_weight=0.0,
+            optimizer="muon", lr=1e-2, degradation="some-jpeg", augment=False, size=96, batch_size=1, patches=8,
+            own_patches=2, local_epochs=1,
         ),
         "leaves": Settings(data="leaves"),
         "tiny": Settings(
@@ -107,5 +118,5 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         ),
     }
 )  # fmt: skip
-"""`small` is the default. `full` adds the terms of TAD-SR. `photos` goes on training the shipped student.
+"""`small` is the default. `full` adds the terms of TAD-SR. `photos` fine-tunes the shipped student.
 `tiny` is for tests: it takes seconds and learns little."""

@@ -43,16 +43,18 @@ from workloads.super_resolution.photo_student import PhotoStudent, load_student
 from workloads.super_resolution.photos.images import Image, generate_leaves
 from workloads.super_resolution.photos.patches import downsample_bicubic, make_latent_pairs, random_crops
 from workloads.super_resolution.plots import plot_comparison
-from workloads.super_resolution.pretrained import resolve_path
+from workloads.super_resolution.pretrained import PHOTOS, resolve_path
 from workloads.super_resolution.quality import MIN_TEST_SIDE, mean_scores, measure_psnr, score_image
 from workloads.super_resolution.settings import Settings
 from workloads.super_resolution.teacher import load_teacher
 from workloads.super_resolution.training.distillation import multi_step_enlarger
+from workloads.super_resolution.training.muon import Muon
 from workloads.task import BaseTask, FileUpscaler, Loss, RoundContext, Upscaler, adapt_upscale
 
 PSNR, QUALITY = "psnr-db", "quality"
 """Names of the mean scores on the test images: `psnr-db`, and `quality/NAME` for all others. Scores of
-bicubic and of the teacher end with `/bicubic` and `/teacher`."""
+the baselines end with `/bicubic`, with `/shipped` for a student for photos, and with `/teacher` if a loss uses its
+result."""
 GAIN = "psnr-db/gain"
 """Our PSNR minus that of bicubic, in dB."""
 # Each stream of random numbers has a number of its own after the seed, so that no two streams are the same.
@@ -155,11 +157,12 @@ class SuperResolution(BaseTask[Settings, Student]):
         groups: list[dict[str, Any]] = [{"params": [p for p in model.parameters() if id(p) not in head_ids]}]
         if heads:
             groups.append({"params": heads, "betas": ADAM_BETAS})
-        return create_optimizer(groups, self.settings, self.settings.lr_in_round(context.round_number))
+        s, lr = self.settings, self.settings.lr_in_round(context.round_number)
+        return Muon(groups, lr, s.weight_decay) if s.optimizer == "muon" else create_optimizer(groups, s, lr)
 
     @torch.no_grad()
     def evaluate(self, model: Student) -> dict[str, float]:
-        """Scores on the test images, for the student, bicubic and the teacher. Empty if there are no test images."""
+        """Scores on the test images, for the student and the baselines. Empty if there are no test images."""
         pairs, network = self._patches.test, self._wrap_student(model)
         if not pairs:
             return {}
@@ -177,9 +180,12 @@ class SuperResolution(BaseTask[Settings, Student]):
 
     @torch.no_grad()
     def samples(self, model: Student) -> list[Sample]:
-        """A detail of each test image: low resolution, bicubic, ours, original."""
-        network = self._wrap_student(model)
-        return [plot_comparison(pair, self._enlarge(network, pair.low)) for pair in self._patches.test[:_MAX_SAMPLES]]
+        """A detail of each test image, see `plot_comparison`."""
+        network, samples = self._wrap_student(model), []
+        for pair in self._patches.test[:_MAX_SAMPLES]:
+            shipped = self._enlarge_by_shipped(pair.low) if self.settings.blocks else None
+            samples.append(plot_comparison(pair, self._enlarge(network, pair.low), shipped))
+        return samples
 
     def upscaler(self) -> Upscaler:
         """See `BaseTask`. A subclass may have another model, so only its `upscale` is used."""
@@ -231,25 +237,40 @@ class SuperResolution(BaseTask[Settings, Student]):
             original = photo[: photo.shape[0] // BLOCK * BLOCK, : photo.shape[1] // BLOCK * BLOCK]
             pair = EvaluationPair(path.name, original, downsample_bicubic(original))
             ours = enlarge(pair.low)
-            bicubic_db = measure_psnr(upsample_bicubic(pair.low), original)
-            return Restoration(measure_psnr(ours, original), bicubic_db, plot_comparison(pair, ours))
+            shipped = self._enlarge_by_shipped(pair.low) if self.settings.blocks else None
+            return Restoration(
+                measure_psnr(ours, original),
+                measure_psnr(upsample_bicubic(pair.low), original),
+                plot_comparison(pair, ours, shipped),
+                None if shipped is None else measure_psnr(shipped, original),
+            )
 
+        shown = "bicubic, the shipped model, this model" if self.settings.blocks else "bicubic, the model"
         method = (
             f"Each image is reduced bicubically to a quarter and enlarged again. PSNR is of the luma, without a border "
-            f"of {BLOCK} pixels. Plots show a detail of the input, bicubic, the model, and the original."
+            f"of {BLOCK} pixels. Plots show a detail of the input, {shown}, and the original."
         )
         return compare_with_bicubic(scan, restore, method)
 
     def _score_baselines(self, pair: EvaluationPair) -> dict[str, dict[str, float]]:
-        """Scores of bicubic and of the teacher for an image. They are the same in every round."""
+        """Scores of the baselines for an image. They are the same in every round."""
         key = hashlib.sha256(pair.low.tobytes() + pair.original.tobytes()).digest()
         if key not in self._baselines:
-            by_teacher = enlarge_image(multi_step_enlarger(self.teacher), pair.low, seed=self.seed)
-            self._baselines[key] = {
-                "bicubic": score_image(upsample_bicubic(pair.low), pair.original),
-                "teacher": score_image(by_teacher, pair.original),
-            }
+            results = {metrics.BICUBIC: upsample_bicubic(pair.low)}
+            if self.settings.blocks:
+                results[metrics.SHIPPED] = self._enlarge_by_shipped(pair.low)
+            if self.settings.needs_teacher_result:
+                results["teacher"] = enlarge_image(multi_step_enlarger(self.teacher), pair.low, seed=self.seed)
+            self._baselines[key] = {name: score_image(result, pair.original) for name, result in results.items()}
         return self._baselines[key]
+
+    def _enlarge_by_shipped(self, low: Image) -> npt.NDArray[np.float32]:
+        return enlarge_image(self._shipped_student.enlarge, low, seed=self.seed)
+
+    @cached_property
+    def _shipped_student(self) -> PhotoStudent:
+        """What `neurofed upscale` uses without a run. A student for photos is only worth training if it beats this."""
+        return load_student(resolve_path(PHOTOS, "student"))
 
     def _wrap_student(self, model: Student) -> Enlarge:
         return lambda noise, y: model(student_input(noise, y, self.settings.steps))

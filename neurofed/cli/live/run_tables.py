@@ -20,7 +20,7 @@ from neurofed.report.data import JsonObject, headline, report_data, worker_data
 from neurofed.report.lines import SnapshotChanges, format_round, format_score_range, format_standing_run
 from neurofed.report.own_data import EVALUATED_BY_WORKERS, get_worker_scores
 from neurofed.report.quality import WARNING_TITLES, assess_model, find_warnings
-from neurofed.report.tables import get_metric_formatter
+from neurofed.report.tables import format_references, get_metric_formatter
 from neurofed.scores import format_interval
 from neurofed.standing import format_wait_condition
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerRound, WorkerView
@@ -153,7 +153,10 @@ def render_final_table(snapshot: Snapshot) -> RenderableType:
         table.add_row("sums", *format_cells(dict.fromkeys(final) | report["initial"]))
     for row in report["rounds"]:
         table.add_row(str(row["round"]), *format_cells(row))
-    return Group(table, Text(final["cost_remark"], "dim")) if final["cost_remark"] else table
+    remarks = [Text(final["cost_remark"], "dim")] if final["cost_remark"] else []
+    if references := format_references(final["metrics"], name):
+        remarks.insert(0, Text(f"{one_line(name, 12)} {show(final['metrics'].get(name))}, {references}, measured"))
+    return Group(table, *remarks) if remarks else table
 
 
 def render_curve(snapshot: Snapshot, name: str, width: int = CURVE_CELLS) -> Text:
@@ -172,7 +175,7 @@ def render_curve(snapshot: Snapshot, name: str, width: int = CURVE_CELLS) -> Tex
 
 
 def render_score_line(snapshot: Snapshot) -> Text:
-    """What puts a classifier's accuracy into perspective, in 80 columns. Empty for other models."""
+    """What puts the main score into perspective, in 80 columns. Empty if nothing does."""
     quality = assess_model(snapshot)
     text = _make_clipped_text("", "")
     if quality:
@@ -181,6 +184,8 @@ def render_score_line(snapshot: Snapshot) -> Text:
             text.append(f"accuracy {format_interval(quality.scores.interval)} (95 %)", "dim")
         if quality.scores and quality.scores.confusion:
             text.append(f"  majority class {units.percent(quality.scores.confusion.baseline)}", "dim")
+    elif newest := next((view.metrics for view in reversed(snapshot.rounds) if view.metrics), snapshot.initial_metrics):
+        text.append(format_references(newest, headline(snapshot)), "dim")
     return text
 
 

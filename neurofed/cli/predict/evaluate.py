@@ -75,6 +75,8 @@ def _print_result(result: FolderEvaluation) -> None:
         say(f"unknown: {unknown}")
     if both := result.comparison:
         baseline = f"{both.baseline_title} {both.format(both.baseline)}"
+        if both.shipped is not None:
+            baseline += f", shipped model {both.format(both.shipped)}"
         say(f"{both.title} {both.format(both.score)}, {baseline}, measured", "bold")
         say(both.method, "dim")
     for warning in result.warnings:

@@ -13,7 +13,7 @@ import { offerInvitation } from "./invite.js";
 import { drawLog, redrawLog } from "./log.js";
 import { drawOwnData, inUse, until, waitsFor } from "./own.js";
 import { offerStart } from "./start.js";
-import { finished, rangeOf, RunState } from "./state.js";
+import { finished, rangeOf, referencesOf, RunState } from "./state.js";
 import { drawTiles } from "./tiles.js";
 
 const LOOK_MS = 5000;
@@ -32,10 +32,12 @@ function draw() {
   const name = run.headline, shown = quality(name), train = rounds.map((round) => round.train_loss);
   const by = run.data && rounds.some((round) => rangeOf(round.metrics, name)) ? done.at(-1)?.evaluated_by ?? "workers" : "";
   const balanced = rounds.some((round) => BALANCED in round.metrics);
-  if (!charts || charts.headline !== name || charts.by !== by || charts.balanced !== balanced) charts = makeCharts(name, shown, by, balanced);
+  const references = referencesOf(run.figures.metrics, name), layout = JSON.stringify([name, by, balanced, references]);
+  if (charts?.layout !== layout) charts = { ...makeCharts(name, shown, by, balanced, references), layout };
   const begin = run.initial.loss !== null || Object.keys(run.initial.metrics).length > 0;
   const numbers = [...(begin ? [0] : []), ...rounds.map((round) => round.round)], from = (value) => (begin ? [value ?? null] : []);
-  charts.quality.show(numbers, [(round) => round.metrics[name], ...(by ? [1, 0].map((end) => (round) => rangeOf(round.metrics, name)?.[end]) : []), ...(balanced ? [(round) => round.metrics[BALANCED]] : [])]
+  charts.quality.show(numbers, [(round) => round.metrics[name], ...(by ? [1, 0].map((end) => (round) => rangeOf(round.metrics, name)?.[end]) : []), ...(balanced ? [(round) => round.metrics[BALANCED]] : []),
+    ...references.map((one) => (round) => round.metrics[`${name}/${one}`])]
     .map((pick) => [...from(pick(run.initial)), ...rounds.map((round) => pick(round) ?? null)]));
   charts.loss.show(numbers, [[...from(run.initial.loss), ...rounds.map((round) => round.loss)], [...from(null), ...train]]);
   drawMap(state);
@@ -56,15 +58,16 @@ function soon() {
 }
 
 /** The charts of quality and loss. by: where the model is evaluated if the workers' scores are known, else "". */
-function makeCharts(name, shown, by, balanced) {
+function makeCharts(name, shown, by, balanced, references) {
   text(at("quality-title"), name[0].toUpperCase() + name.slice(1));
   const made = charts ?? costCharts();
   charts?.quality.close();
   charts?.loss.close();
   const where = by === "workers" ? "the workers’ held-out examples" : "the test set", label = { workers: "mean of the workers", aggregator: "test set" }[by] ?? "global model";
   const range = by ? [{ label: "highest worker", colour: "c0", kind: "edge" }, { label: "lowest", colour: "c0", kind: "edge" }] : [];
-  return { ...made, headline: name, by, balanced,
-    quality: new Chart(at("chart-quality"), { about: `${name} on ${where}`, shown, ticks: onAxis(name), ...scaleOf(name), band: by ? [1, 2] : null, series: [{ label, colour: "c6", kind: by ? "line" : "area" }, ...range, ...(balanced ? [{ label: "balanced", colour: "c3", dash: [5, 4] }] : [])] }),
+  return { ...made,
+    quality: new Chart(at("chart-quality"), { about: `${name} on ${where}`, shown, ticks: onAxis(name), ...scaleOf(name), band: by ? [1, 2] : null, series: [{ label, colour: "c6", kind: by ? "line" : "area" }, ...range, ...(balanced ? [{ label: "balanced", colour: "c3", dash: [5, 4] }] : []),
+      ...references.map((one, i) => ({ label: one, colour: ["c7", "c1"][i], dash: [5, 4] }))] }),
     loss: new Chart(at("chart-loss"), { about: "Loss", shown: number, ticks: onAxis("loss"), series: [{ label: by === "workers" ? "held out" : "test", colour: "c1" }, { label: "training", colour: "c4", dash: [5, 4] }] }) };
 }
 

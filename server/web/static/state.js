@@ -102,6 +102,9 @@ export function rangeOf(metrics, name) {
   return ends.includes(undefined) ? null : ends;
 }
 
+/** The methods that need no run, and whose score stands beside the model's. */
+export const referencesOf = (metrics, name) => ["bicubic", "shipped"].filter((one) => `${name}/${one}` in metrics);
+
 /** Sum parts by the first part of their name: {"fp/mac": 1, "fp/dram": 2} gives {"fp": 3}. */
 export function byFirst(parts) {
   const sums = {};

@@ -2,7 +2,7 @@
 
 import { at, h, redraw, spark } from "./dom.js";
 import { bytes, duration, joules, MISSING, number, percent, quality } from "./format.js";
-import { finished, rangeOf } from "./state.js";
+import { finished, rangeOf, referencesOf } from "./state.js";
 
 /** A round as text; round 0 is the initial model. */
 export const inRound = (round) => (round ? `round ${round}` : "initial model");
@@ -14,7 +14,7 @@ export function drawTiles(state) {
   const { run, list: rounds } = state, { figures } = run, done = finished(rounds), whole = wholeRun(state);
   const name = run.headline, shown = quality(name), traced = rounds.filter((round) => round.spike_rate !== null), curve = (pick) => done.map(pick);
   const tiles = [
-    [name, shown(figures.metrics[name] ?? null), [inRound(figures.round), margin(figures) || spread(figures, name) || gain(done, name)], "measured", curve((r) => r.metrics[name] ?? null)],
+    [name, shown(figures.metrics[name] ?? null), [inRound(figures.round), margin(figures) || references(figures, name) || spread(figures, name) || gain(done, name)], "measured", curve((r) => r.metrics[name] ?? null)],
     ["loss", number(figures.loss), [inRound(figures.round), figures.train_loss === null ? "" : `training ${number(figures.train_loss)}`], "measured", curve((r) => r.loss)],
     ["energy", joules(figures.energy_j), [whole, perPoint(run) || "chips and DRAM"], "modelled", curve((r) => r.energy_j)],
     ["chip time", duration(figures.emulated_s), [whole, "with links"], "modelled", curve((r) => r.emulated_s)],
@@ -31,6 +31,10 @@ function margin({ accuracy_interval: ends }) {
 }
 
 const span = (ends, shown) => ends.map((end) => shown(end)).join("–").replace(" %–", "–");
+
+function references({ metrics }, name) {
+  return referencesOf(metrics, name).map((one) => `${one}\u00a0${quality(name)(metrics[`${name}/${one}`])}`).join(" · ");
+}
 
 function spread({ metrics }, name) {
   const ends = rangeOf(metrics, name);

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
+from typing import Any
 
 import torch
 from torch import Tensor
@@ -30,9 +31,9 @@ def orthogonalize(matrix: Tensor) -> Tensor:
 
 
 class Muon(torch.optim.Optimizer):
-    """An optimizer for the weights of convolutions."""
+    """An optimizer for the weights of convolutions. For a vector, such as a bias, it normalises the momentum."""
 
-    def __init__(self, weights: Iterable[Tensor], lr: float, weight_decay: float) -> None:
+    def __init__(self, weights: Iterable[Tensor] | Iterable[dict[str, Any]], lr: float, weight_decay: float) -> None:
         super().__init__(weights, {"lr": lr, "weight_decay": weight_decay})
 
     @torch.no_grad()
@@ -42,6 +43,6 @@ class Muon(torch.optim.Optimizer):
             for weight in (weight for weight in group["params"] if weight.grad is not None):
                 mean = self.state[weight].setdefault("momentum", torch.zeros_like(weight))
                 mean.lerp_(weight.grad, 1 - _MOMENTUM)
-                change = orthogonalize(weight.grad.lerp(mean, _MOMENTUM).flatten(1))
+                change = orthogonalize(weight.grad.lerp(mean, _MOMENTUM).reshape(len(weight), -1))
                 length = group["lr"] * _STEP_RMS * math.sqrt(max(change.shape))
                 weight.mul_(1 - group["lr"] * group["weight_decay"]).sub_(change.reshape(weight.shape), alpha=length)
