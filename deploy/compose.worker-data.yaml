@@ -1,4 +1,5 @@
-# What compose.yaml adds to its workers: nothing, or the folders of NEUROFED_WORKER_DATA. Not a file for `--file`.
+# What compose.yaml adds to its workers and its aggregator: nothing, or the folders of NEUROFED_WORKER_DATA and
+# NEUROFED_TEST_DATA. Not a file for `--file`.
 services:
   worker: {}
   worker-with-data:
@@ -7,6 +8,16 @@ services:
     volumes:
       - type: bind
         source: ${NEUROFED_WORKER_DATA:-}
+        target: /data
+        read_only: true
+        bind: {create_host_path: false}
+  aggregator: {}
+  aggregator-with-data:
+    environment:
+      NEUROFED_DATA_FOLDERS: ${NEUROFED_WORKER_DATA_NAME:-own}=/data
+    volumes:
+      - type: bind
+        source: ${NEUROFED_TEST_DATA:-}
         target: /data
         read_only: true
         bind: {create_host_path: false}

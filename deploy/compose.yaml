@@ -41,6 +41,9 @@ services:
 
   aggregator:
     <<: [*process, *server-image]
+    extends:
+      file: compose.worker-data.yaml
+      service: aggregator${NEUROFED_TEST_DATA:+-with-data}
     command: [server]
     depends_on:
       provision: {condition: service_completed_successfully}

@@ -151,7 +151,7 @@ def _composed(*more: str, service: str = "worker", **environment: str) -> dict[s
         capture_output=True,
         text=True,
         check=True,
-        env={**os.environ, "NEUROFED_WORKER_DATA": "", **environment},
+        env={**os.environ, "NEUROFED_WORKER_DATA": "", "NEUROFED_TEST_DATA": "", **environment},
     )
     found: dict[str, Any] = json.loads(done.stdout)["services"][service]
     return found
@@ -163,6 +163,15 @@ def test_compose_mounts_the_workers_data_read_only(tmp_path: Path) -> None:
     (mount,) = (volume for volume in worker["volumes"] if volume["target"] == "/data")
     assert (mount["type"], mount["source"], mount["read_only"]) == ("bind", folder, True)
     assert worker["environment"]["NEUROFED_DATA_NAME"] == "camera"
+
+
+def test_the_aggregator_gets_the_test_data_and_no_private_data(tmp_path: Path) -> None:
+    private = {"NEUROFED_WORKER_DATA": str(tmp_path), "NEUROFED_WORKER_DATA_NAME": "camera"}
+    assert all(volume["type"] != "bind" for volume in _composed(service="aggregator", **private)["volumes"])
+    aggregator = _composed(service="aggregator", NEUROFED_TEST_DATA=str(tmp_path / "test"), **private)
+    (mount,) = (volume for volume in aggregator["volumes"] if volume["type"] == "bind")
+    assert (mount["source"], mount["target"], mount["read_only"]) == (str(tmp_path / "test"), "/data", True)
+    assert aggregator["environment"]["NEUROFED_DATA_FOLDERS"] == "camera=/data"
 
 
 def test_only_the_aggregator_learns_how_to_reach_the_hub() -> None:
