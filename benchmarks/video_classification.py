@@ -21,6 +21,7 @@ from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtrac
 from benchmarks.support.rounds import ROUND_ROW, LocalFederation, ignore_progress, measure_round_wall
 from neuro_engine.trace import Trace
 from neurofed import metrics
+from neurofed.metrics import HOST_MACS
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import Model
 from worker.trainer import LocalOptions
@@ -28,7 +29,7 @@ from workloads.parameters import load_state
 from workloads.tclsta import WORKLOAD
 from workloads.tclsta.model import TwoStreams
 from workloads.tclsta.stages import stage_in_round
-from workloads.tclsta.task import HOST_MACS, Tclsta, predict_parts
+from workloads.tclsta.task import Tclsta, predict_parts
 
 SEEDS = (10, 11, 12)
 """Seeds that were not used to choose the presets' settings. Those were chosen with seeds 0, 1 and 2."""

@@ -8,8 +8,10 @@ Features are rounded to integers first. So the totals are exact, and the same fo
 
 from __future__ import annotations
 
+import json
 import math
-from collections.abc import Iterable, Iterator
+import zlib
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 import numpy as np
@@ -34,6 +36,8 @@ _SCALE_FLOOR: Final = 0.1
 _RIDGES: Final = tuple(2 ** (exponent / 2) for exponent in range(-8, 13))
 """The ridge terms to choose from, in units of a feature's variance. Duplicates would favour ever smaller ones."""
 _DETECTOR_RIDGE: Final = 0.3
+_MIN_INFLUENCE_GAP: Final = 1e-4
+"""A group's influence on its own scores is below 1, but the whitening is rounded to float16."""
 _BINS_PER_OCTAVE, _OCTAVES = 32, 24
 """The histogram of distances. Its middle is a squared distance of one per feature."""
 
@@ -50,6 +54,11 @@ class RidgeHead(NamedTuple):
     weight: Tensor
     bias: Tensor
     ridge: float
+
+
+def checksum_classes(names: Sequence[str]) -> int:
+    """Identifies the classes of totals, because `--initial` may change a model's. It is exact in float32, and not 0."""
+    return 1 + zlib.crc32(json.dumps(sorted(names)).encode()) % (1 << 23)
 
 
 class FeatureStatistics(nn.Module):
@@ -101,12 +110,15 @@ class FeatureStatistics(nn.Module):
 
     def _compute_distances(self, features: Tensor) -> Tensor:
         """Squared Mahalanobis distances."""
+        return self._whiten(features).square().sum(dim=-1)
+
+    def _whiten(self, features: Tensor) -> Tensor:
         standardised, whitened = self(features.float()), []
         for end, part, lower in _divide_triangle(self.features):
             mask = lower.to(self.whitening.device)
             rows = torch.zeros_like(mask, dtype=torch.float32).masked_scatter(mask, self.whitening[part].float())
             whitened.append(standardised[..., :end] @ rows.T)
-        return torch.cat(whitened, dim=-1).square().sum(dim=-1)
+        return torch.cat(whitened, dim=-1)
 
     # -- on a worker
 
@@ -128,7 +140,7 @@ class FeatureStatistics(nn.Module):
                 raise DataError("the features of an example are not finite")
             levels = (features.double() / self._unit).round().clamp(-_LEVELS, _LEVELS)
             if step:
-                sums += self._count_distances((levels * self._unit).to(self.mean.device))
+                sums += self.count_distances(self._leave_each_out((levels * self._unit).to(self.mean.device)))
             else:
                 self._add_moments(sums, levels, labels)
         return sums.numpy()
@@ -145,28 +157,53 @@ class FeatureStatistics(nn.Module):
         class_sums.index_add_(0, labels, levels.long())
         counts += labels.bincount(minlength=self.classes)
 
-    def _count_distances(self, features: Tensor) -> Tensor:
-        """The histogram of the distances that the examples would have if they were not part of the totals.
+    def _leave_each_out(self, features: Tensor) -> Tensor:
+        """The squared distances that the examples would have if they were not part of the totals.
 
         Their own distances are far too small, unless there are many more examples than features. The formula of
         Sherman and Morrison takes one example out of the mean and the covariance.
         """
         others = max(float(self.examples) - 1, 1.0)
         own = self._compute_distances(features).double().cpu()
-        left_out = own * (others + 1) / (others - own).clamp_min(1e-9)
-        bins = ((left_out / self.features).log2() + _OCTAVES / 2) * _BINS_PER_OCTAVE
+        return own * (others + 1) / (others - own).clamp_min(1e-9)
+
+    def leave_groups_out(self, features: Sequence[Tensor], residuals: Sequence[Tensor]) -> tuple[Tensor, Tensor]:
+        """What groups of examples would get if each in turn were not part of the totals, by the formula of Woodbury.
+
+        Args:
+            features: (G, F) for each group.
+            residuals: (G, classes) the errors of the classifier of `apply_totals` without `tune_ridge`.
+
+        Returns:
+            The errors (N, classes) and the squared distances (N,) of all examples.
+        """
+        errors, distances, examples = [], [], float(self.examples)
+        groups = self._whiten(torch.cat(list(features))).double().split([len(group) for group in features])
+        for whitened, residual in zip(groups, residuals, strict=True):
+            values, axes = torch.linalg.eigh(torch.eye(len(whitened)) - (1 + whitened @ whitened.T) / examples)
+            inverse = axes / values.clamp_min(_MIN_INFLUENCE_GAP) @ axes.T
+            errors.append(inverse @ residual.double())
+            distances.append((examples * (inverse.diagonal() - 1) - 1).clamp_min(0))
+        return torch.cat(errors).float(), torch.cat(distances)
+
+    def count_distances(self, distances: Tensor) -> Tensor:
+        """The sums of step 1: a histogram of the squared distances of examples that are left out."""
+        bins = ((distances / self.features).log2() + _OCTAVES / 2) * _BINS_PER_OCTAVE
         return bins.clamp(0, self.sum_sizes[1] - 1).long().bincount(minlength=self.sum_sizes[1])
 
     # -- on the aggregator
 
     @torch.no_grad()
-    def apply_totals(self, step: int, totals: Sums, *, balanced: bool = False) -> RidgeHead | None:
+    def apply_totals(
+        self, step: int, totals: Sums, *, balanced: bool = False, tune_ridge: bool = True
+    ) -> RidgeHead | None:
         """Set the buffers from the totals of a step. Step 0 also returns the classifier.
 
         Args:
             step: 0, and then 1.
             totals: the sum of all workers' `compute_sums`.
             balanced: whether the classifier treats all classes as equally frequent.
+            tune_ridge: if false, the classifier has the detector's ridge term, and is not balanced.
 
         Raises:
             UpdateError: if no examples can have these totals.
@@ -187,18 +224,23 @@ class FeatureStatistics(nn.Module):
         self.examples.fill_(examples)
         scale = self.scale.double().cpu()
         covariance.div_(scale).div_(scale[:, None])
-        self._set_whitening(covariance)
+        whitening = self._set_whitening(covariance)
         shares = counts.double() / examples
         targets = (class_sums.double() * (self._unit / examples) - shares[:, None] * mean) / scale
+        if not tune_ridge:
+            weight = targets @ whitening.T @ whitening
+            _require_possible(float(weight.abs().max()) <= _LEVELS)
+            return RidgeHead(weight.float(), shares.float(), _DETECTOR_RIDGE)
         return _fit_ridge(covariance, targets, shares, examples, balanced=balanced)
 
-    def _set_whitening(self, covariance: Tensor) -> None:
+    def _set_whitening(self, covariance: Tensor) -> Tensor:
         identity = torch.eye(self.features, dtype=torch.float64)
         factor, failed = torch.linalg.cholesky_ex(covariance.add(identity, alpha=_DETECTOR_RIDGE))
         _require_possible(not failed)
-        inverse = torch.linalg.solve_triangular(factor, identity, upper=False, out=identity)
+        inverse: Tensor = torch.linalg.solve_triangular(factor, identity, upper=False, out=identity)
         self.whitening.copy_(inverse[_mask_triangle(0, self.features)])
         _require_possible(bool(self.whitening.isfinite().all()))
+        return inverse
 
     def _set_threshold(self, histogram: Sums) -> None:
         """The quantile of conformal prediction: the end of its bin."""

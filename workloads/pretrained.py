@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from neuro_engine.models import pretrained
+from neurofed.errors import ConfigError
 from workloads import frozen
 from workloads.backbones import blame_setting
 
@@ -13,6 +15,24 @@ if TYPE_CHECKING:
 
 FROZEN_FILES: Final = {"backbone": frozen.FrozenFile("workloads.pretrained:plan_backbone", depends_on=("spikes",))}
 """The attribute `frozen_files` of settings with a backbone."""
+
+
+def check_backbone_settings(settings: Any, with_backbone: Sequence[str], without_backbone: Sequence[str]) -> None:
+    """Check the name of the backbone, and that no setting was changed that only counts with it, or only without it.
+
+    Raises:
+        ConfigError: if one is wrong.
+    """
+    unused, has = (without_backbone, "with") if settings.backbone else (with_backbone, "without")
+    for name in (name for name in unused if getattr(settings, name) != getattr(type(settings), name)):
+        advice = "remove it, or use --preset " + ("small" if settings.backbone else "pretrained")
+        raise ConfigError(f"setting {name!r} has no effect {has} a backbone; {advice}")
+    source, digest = frozen.split_pin(settings.backbone)
+    if "backbone" in frozen.list_files(settings) and not (digest or pretrained.is_pretrained_name(source)):
+        raise ConfigError(
+            f"setting 'backbone': expected a name such as {pretrained.DEFAULT_BACKBONE} or a .safetensors file, "
+            f"got {source!r}"
+        )
 
 
 def plan_backbone(settings: Any) -> frozen.Recipe:

@@ -9,9 +9,9 @@ from typing import Any, Final, TypeAlias
 
 from neurofed import metrics
 from neurofed.events.summary import finite, is_finished, reduce_known, run_state_name, worker_state_name
-from neurofed.report.backbone import describe_backbone_cost
 from neurofed.report.baselines import summarize_baselines
 from neurofed.report.best import summarize_best_round
+from neurofed.report.cost_remark import describe_cost
 from neurofed.report.own_data import (
     count_trained_examples,
     find_evaluator,
@@ -208,7 +208,7 @@ def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject]) -> JsonO
         "accuracy_interval": newest.get("accuracy_interval"),
         "evaluated_by": find_evaluator(newest["metrics"]),
         **totals,
-        "cost_remark": describe_backbone_cost(totals["backbone_j"]),
+        "cost_remark": describe_cost(totals["backbone_j"], newest["metrics"]),
         "wall_s": reduce_known(sum, (row["wall_s"] for row in rounds)),
         "updates": sum(row["updates"] for row in rounds),
         "privacy": next((row["privacy"] for row in reversed(rounds) if row["privacy"]), {}),

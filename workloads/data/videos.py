@@ -105,7 +105,7 @@ class Video:
     @property
     def length_s(self) -> float:
         """Time from the first frame to the end of the last."""
-        return self.duration_s + self._frame_s
+        return self.duration_s + self.frame_s
 
     def as_window(self) -> VideoWindow:
         """The whole video as one window."""
@@ -137,7 +137,7 @@ class Video:
         first_s, last_s = times_s[0] + start_s, times_s[0] + min(end_s, self.length_s)
         stop = max(start + 1, end - following)  # as in a clip of its own, the following frames are in the window
         step_s = (last_s - first_s) / count
-        if max(times_s[start] - first_s, last_s - self.times_s[end - 1]) > max(step_s, 2 * self._frame_s):
+        if max(times_s[start] - first_s, last_s - self.times_s[end - 1]) > max(step_s, 2 * self.frame_s):
             # A variable frame rate: the window begins or ends with a frame that is shown for long.
             middles_s = first_s + (np.arange(count) + 0.5) * step_s
             shown: Indices = np.maximum(np.searchsorted(times_s, middles_s, side="right") - 1, 0)
@@ -169,7 +169,7 @@ class Video:
         return self._read_selected(lambda: np.arange(len(self.times_s)))
 
     @cached_property
-    def _frame_s(self) -> float:
+    def frame_s(self) -> float:
         """The usual time between two frames."""
         gaps_s = np.diff(self.times_s)
         return float(np.median(gaps_s[gaps_s > 0])) if gaps_s.any() else 1 / self._stream.frame_rate

@@ -8,9 +8,7 @@ The frozen part's output is one vector for each image, which is cached. Only the
 
 from __future__ import annotations
 
-import json
 import math
-import zlib
 from collections.abc import Iterator, Sequence
 from typing import cast
 
@@ -21,7 +19,7 @@ from neuro_engine.layers import Chain, EngineLayer, Readout, SpikingLinear, engi
 from neuro_engine.models.pretrained import ConvertedBackbone
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
-from workloads.feature_statistics import FeatureStatistics, RidgeHead
+from workloads.feature_statistics import FeatureStatistics, RidgeHead, checksum_classes
 from workloads.image_classification.settings import Settings
 
 _MIN_HIDDEN, _MIN_HIDDEN_PER_CLASS = 128, 12
@@ -124,7 +122,7 @@ class FeatureClassifier(SpikingNetwork):
         )
         self.register_buffer("summed_classes", torch.zeros(1))
         self._steps = settings.steps
-        self._checksum = 1 + zlib.crc32(json.dumps(sorted(class_names)).encode()) % (1 << 23)  # exact in float32
+        self._checksum = checksum_classes(class_names)
 
     @property
     def has_sums(self) -> bool:

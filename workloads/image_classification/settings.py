@@ -9,14 +9,14 @@ from types import MappingProxyType
 from typing import Annotated, ClassVar, Literal
 
 from neuro_engine.models import find_backbone
-from neuro_engine.models.pretrained import DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES, is_pretrained_name
+from neuro_engine.models.pretrained import DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
 from neurofed.errors import ConfigError
 from workloads.backbones import choose_width
 from workloads.data.fit import Fit
 from workloads.footprint import Footprint, estimate_feature_classifier, estimate_image_classifier
-from workloads.frozen import FrozenFile, split_pin
+from workloads.frozen import FrozenFile
 from workloads.own_data import Layout
-from workloads.pretrained import FROZEN_FILES
+from workloads.pretrained import FROZEN_FILES, check_backbone_settings
 from workloads.settings import ClassificationSettings, Count, Range, Rounds, require
 
 _MAX_STAGES = 4
@@ -79,10 +79,7 @@ class Settings(ClassificationSettings):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        unused = _SETTINGS_WITHOUT_BACKBONE if self.backbone else _BACKBONE_SETTINGS
-        for name in (name for name in unused if getattr(self, name) != getattr(Settings, name)):
-            advice = "remove it, or use --preset " + ("small" if self.backbone else "pretrained")
-            raise ConfigError(f"setting {name!r} has no effect with{'out' * (not self.backbone)} a backbone; {advice}")
+        check_backbone_settings(self, _BACKBONE_SETTINGS, _SETTINGS_WITHOUT_BACKBONE)
         require(  # a class that a worker lacks has the probability 0 there, and must not be a target
             not (self.label_smoothing and self.balance_classes),
             "setting 'balance_classes' does not work with smoothed labels; set workload.label_smoothing=0",
@@ -91,11 +88,6 @@ class Settings(ClassificationSettings):
             self._check_backbone()
 
     def _check_backbone(self) -> None:
-        source, digest = split_pin(self.backbone)
-        require(
-            bool(digest) or is_pretrained_name(source),
-            f"setting 'backbone': expected a name such as {DEFAULT_BACKBONE} or a .safetensors file, got {source!r}",
-        )
         for name in (name for name in ("augment", "distort") if getattr(self, name)):
             raise ConfigError(
                 f"setting {name!r}: a backbone sees each image only once, so it cannot be varied; set "

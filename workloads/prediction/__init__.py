@@ -104,6 +104,7 @@ class FileInput:
             `Prediction.unknown_score` or None. Without this function, no example is ever unknown.
         tensor: the input of an exported model. With None it is the network's input, with the batch first.
         windows: how the model reads a part of a video. Without it, a long video has no timeline.
+        export_obstacle: what the model does that ONNX and NIR cannot describe, if anything.
     """
 
     classes: tuple[str, ...]
@@ -115,6 +116,7 @@ class FileInput:
     classify: Callable[[Any, torch.Tensor], tuple[torch.Tensor, torch.Tensor | None]] | None = None
     tensor: TensorInput | None = None
     windows: WindowInput | None = None
+    export_obstacle: str = ""
 
     def apply(self, network: torch.nn.Module, inputs: torch.Tensor) -> tuple[torch.Tensor, list[float | None]]:
         """The output (B, classes) of the whole network, and the `Prediction.unknown_score` of each example."""

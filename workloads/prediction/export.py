@@ -56,12 +56,13 @@ def prepare_export(model: TrainedModel, file_format: str) -> ExportedModel:
         task = as_task(prepared)
         reading = task.file_input()
         answers = reading is None and task.file_answer(model.scores) is not None
-        described = (reading and reading.tensor) or _find_input(task, plain_only=answers)
+        obstacle = reading.export_obstacle if reading else ""
+        described = None if obstacle else (reading and reading.tensor) or _find_input(task, plain_only=answers)
         if described is None:
             upscaler = ", or see `neurofed upscale --onnx`" if model.workload == "super-resolution" else ""
             reason = "makes captions or images with code around its network" if answers else "has no example input"
             raise ConfigError(
-                f"{file_format} cannot describe this model, because {model.workload!r} {reason}; export "
+                f"{file_format} cannot describe this model, because {model.workload!r} {obstacle or reason}; export "
                 f"FILE.safetensors instead{upscaler}"
             )
         if reading:

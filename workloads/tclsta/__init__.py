@@ -16,6 +16,6 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
     "video classification by a static and a motion stream that collaborate; clips or event recordings",
     PRESETS,
     "workloads.tclsta.motion_alone:create_task",
-    file_reader="workloads.tclsta.datasets:FileDecoder.from_settings",
+    file_reader="workloads.tclsta.datasets:create_file_reader",
 )
 """The object that the entry point names."""

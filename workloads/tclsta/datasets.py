@@ -23,6 +23,7 @@ from workloads.data.events.frames import Floats, clips_to_inputs, events_to_inpu
 from workloads.data.events.recordings import FORMATS, Recording
 from workloads.data.fit import Fit
 from workloads.data.private.disk_cache import DiskCache
+from workloads.data.private.examples import Decode
 from workloads.data.synthetic import moving_actions
 from workloads.data.synthetic.actions import ALL_MOTIONS, MOTIONS, Actions
 from workloads.data.synthetic.moving_actions import MovingActions, Split
@@ -33,6 +34,7 @@ from workloads.settings import data_folder, require
 from workloads.tclsta import videos
 from workloads.tclsta.cameras import create_cameras
 from workloads.tclsta.decoding import DECODED_SIDE, Motion, pairs_to_input, read_input
+from workloads.tclsta.pretrained.clips import ViewReader
 from workloads.tclsta.settings import Settings
 from workloads.tclsta.spool import Spool
 
@@ -70,6 +72,11 @@ def load_splits(settings: Settings, seed: int, own: OwnData | None = None) -> Sp
         train = GeneratedClips(s, seed, "train")
         return Splits(train, GeneratedClips(s, seed, "test"), train.classes)
     return replace(splits, train=RandomShift(splits.train))
+
+
+def create_file_reader(settings: Settings) -> Decode:
+    """The function with which a task reads a private file."""
+    return ViewReader.from_settings(settings) if settings.backbone else FileDecoder.from_settings(settings)
 
 
 def needs_colour(settings: Settings) -> bool:

@@ -50,8 +50,8 @@ def read_pairs(
     return read_frames(path, frames, max(size, DECODED_SIDE), following=1, colour=colour, fit=fit)
 
 
-def compute_flow(before: Bytes, after: Bytes, method: Motion) -> Floats:
-    """Optical flow (2, H, W) in pixels: columns, then rows.
+def compute_flow(before: Bytes, after: Bytes, method: Motion, *, fine: bool = False) -> Floats:
+    """Optical flow (2, H, W) in pixels: columns, then rows. With `fine`, DIS goes down to half the size, not a quarter.
 
     Raises:
         ConfigError: if the method's package is not installed.
@@ -59,10 +59,13 @@ def compute_flow(before: Bytes, after: Bytes, method: Motion) -> Floats:
     if method == "tvl1":
         field = _import_extra("skimage.registration").optical_flow_tvl1(before / 255.0, after / 255.0)
         return np.asarray(field[::-1], dtype=np.float32)
-    cv2 = _import_extra("cv2")
+    cv2 = import_opencv()
     before, after = np.ascontiguousarray(before), np.ascontiguousarray(after)
     if method == "dis":
-        field = cv2.DISOpticalFlow_create(cv2.DISOPTICAL_FLOW_PRESET_FAST).calc(before, after, None)
+        search = cv2.DISOpticalFlow_create(cv2.DISOPTICAL_FLOW_PRESET_FAST)
+        if fine:
+            search.setFinestScale(1)
+        field = search.calc(before, after, None)
     else:
         field = cv2.calcOpticalFlowFarneback(before, after, None, 0.5, 3, 15, 3, 5, 1.2, 0)
     return np.ascontiguousarray(field.transpose(2, 0, 1), dtype=np.float32)
@@ -70,7 +73,7 @@ def compute_flow(before: Bytes, after: Bytes, method: Motion) -> Floats:
 
 def pairs_to_input(pairs: Bytes, size: int, motion: Motion, threshold: float) -> Floats:
     """The input (T, F + 2, S, S) of both streams: the grey or RGB frame, then ON and OFF events, or the flow."""
-    cv2 = _import_extra("cv2")
+    cv2 = import_opencv()
 
     def shrink(image: NDArray[Any]) -> Floats:
         resized: Floats = cv2.resize(image, (size, size), interpolation=cv2.INTER_AREA)
@@ -114,6 +117,11 @@ def read_input(
     with contextlib.suppress(StorageError):
         write_atomically(cache_file, stream.getvalue())
     return example.astype(np.float32)
+
+
+def import_opencv() -> Any:
+    """The package OpenCV. Raises `ConfigError` if it is not installed."""
+    return _import_extra("cv2")
 
 
 def _import_extra(name: str) -> Any:

@@ -6,12 +6,13 @@ Their last layers start at zero, so an untrained head gives all classes the same
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from workloads.tclsta.settings import Temporal
 from workloads.weighted import weighted_sum
 
 _CAM_GAIN = 4.0
@@ -67,16 +68,18 @@ class TemporalAttention(nn.Module):
         hidden: width of the LSTM and of the attention.
         classes: classes K.
         kind: with "lstm", h_t comes from an LSTM over the frames. With "attention", h_t = g_t, and the order of the
-            frames has no effect.
+            frames has no effect. With "mean", all frames also have the same weight.
     """
 
-    def __init__(self, features: int, hidden: int, classes: int, kind: Literal["lstm", "attention"]) -> None:
+    def __init__(self, features: int, hidden: int, classes: int, kind: Temporal) -> None:
         super().__init__()
         self.lstm = nn.LSTM(features, hidden) if kind == "lstm" else None
         width = hidden if kind == "lstm" else features
         self.key = nn.Linear(width, hidden)
         self.query = nn.Linear(hidden, 1, bias=False)
         self.out = create_output_layer(width, classes)
+        if kind == "mean":
+            self.query.weight.requires_grad_(False).zero_()
 
     def forward(self, features: Tensor) -> tuple[Tensor, Tensor]:
         """Map features (T, B, C) to logits (B, K) and attention (T, B), which sums to 1 over the frames."""
@@ -115,9 +118,7 @@ class StreamHeads(nn.Module):
         weighted: True to weight positions by the class-activation map, False to take their mean.
     """
 
-    def __init__(
-        self, channels: int, hidden: int, classes: int, *, temporal: Literal["lstm", "attention"], weighted: bool
-    ) -> None:
+    def __init__(self, channels: int, hidden: int, classes: int, *, temporal: Temporal, weighted: bool) -> None:
         super().__init__()
         self.weighted = weighted
         self.saliency = SpatialAttention(channels, hidden, classes)

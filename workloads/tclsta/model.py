@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
-from typing import Literal, cast
+from typing import cast
 
 import torch
 from torch import Tensor, nn
@@ -17,7 +18,7 @@ from neuro_engine.network import SpikingNetwork
 from workloads.backbones import DEFAULT_MODEL, choose_video_channels, choose_width
 from workloads.tclsta.collaboration import CollaborationHead, CollaborationOutput
 from workloads.tclsta.heads import StreamHeads, StreamOutput
-from workloads.tclsta.settings import Collaboration, Neuron
+from workloads.tclsta.settings import Collaboration, Neuron, Temporal
 from workloads.tclsta.stages import Stage, StageClock
 
 MOTION_CHANNELS = 2
@@ -87,12 +88,12 @@ class Heads(nn.Module):
         super().__init__()
         self.static, self.motion, self.collaboration = static, motion, collaboration
 
-    def forward(self, maps: Tensor, stage: Stage) -> ModelOutput:
-        """Compute all scores from spikes (2, T, B, C, H, W). Only the parts that the stage trains get gradients."""
+    def forward(self, maps: Iterable[Tensor], stage: Stage) -> ModelOutput:
+        """Compute all scores from both streams' spikes (T, B, C, H, W). Only what the stage trains gets gradients."""
         trains = stage.trains_backbones
         static, motion = (
-            heads(part, _identity if trains else Tensor.detach)
-            for heads, part in zip((self.static, self.motion), widen(maps), strict=True)
+            heads(widen(part), _identity if trains else Tensor.detach)
+            for heads, part in zip((self.static, self.motion), maps, strict=True)
         )
         link = _identity if stage is Stage.TOGETHER else Tensor.detach
         verdict = self.collaboration(
@@ -142,7 +143,7 @@ class TwoStreams(SpikingNetwork):
         clock: knows the current stage.
     """
 
-    def __init__(self, backbones: Backbones, heads: Heads, clock: StageClock) -> None:
+    def __init__(self, backbones: nn.Module, heads: Heads, clock: StageClock) -> None:
         super().__init__({"backbones": backbones})
         self.heads, self.clock = heads, clock
 
@@ -150,6 +151,18 @@ class TwoStreams(SpikingNetwork):
     def backbones(self) -> Backbones:
         """The part that runs on the core group."""
         return cast(Backbones, self.layers["backbones"])
+
+    @property
+    def static_weight(self) -> Tensor | None:
+        """The static stream's share in the fusion, (K,) or (1,). None if there is no fusion."""
+        fusion = self.heads.collaboration.fusion
+        return None if fusion is None else fusion.static_weight
+
+    def create_blank_maps(self, frames: int, size: int) -> list[Tensor]:
+        """Zeros in place of the spikes that the heads get from each stream, for one clip."""
+        backbone = self.backbones.static
+        side = backbone.spec.map_size(size)
+        return 2 * [torch.zeros(frames, 1, backbone.out_channels, side, side)]
 
     def forward(self, x: Tensor) -> Tensor:
         """Run the model on the input (T, B, F + 2, S, S): frames and their motion."""
@@ -172,7 +185,7 @@ def build(
     channels: int,
     hidden: int,
     leak: float,
-    temporal: Literal["lstm", "attention"],
+    temporal: Temporal,
     weighted_pool: bool,
     collaboration: Collaboration,
     clock: StageClock,
@@ -204,11 +217,32 @@ def build(
         norm: norm of the convolutions.
     """
     options = BuildOptions(width=choose_width(model, channels, width), norm=norm, leak=leak, neuron=neuron)
-    # The collaboration is built last, so that all its variants start with the same streams.
     backbones = Backbones(model, size, options, flow=flow, colour=colour)
-    features = backbones.static.out_channels
+    heads = build_heads(
+        backbones.static.out_channels,
+        hidden,
+        classes,
+        temporal=temporal,
+        weighted_pool=weighted_pool,
+        collaboration=collaboration,
+        clock=clock,
+    )
+    return TwoStreams(backbones, heads, clock)
+
+
+def build_heads(
+    features: int,
+    hidden: int,
+    classes: int,
+    *,
+    temporal: Temporal,
+    weighted_pool: bool,
+    collaboration: Collaboration,
+    clock: StageClock,
+) -> Heads:
+    """Build the heads for maps of so many features. The other arguments are those of `build`."""
+    # The collaboration is built last, so that all its variants start with the same streams.
     static, motion = (
         StreamHeads(features, hidden, classes, temporal=temporal, weighted=weighted_pool) for _ in ("static", "motion")
     )
-    heads = Heads(static, motion, CollaborationHead(collaboration, features, hidden, classes, clock))
-    return TwoStreams(backbones, heads, clock)
+    return Heads(static, motion, CollaborationHead(collaboration, features, hidden, classes, clock))

@@ -9,6 +9,7 @@ from neuro_engine.network import SpikingNetwork
 from workloads.backbones import DEFAULT_MODEL, blame_setting
 from workloads.settings import require
 from workloads.tclsta.model import MOTION_CHANNELS, split_streams
+from workloads.tclsta.pretrained.task import PretrainedTclsta
 from workloads.tclsta.settings import Settings
 from workloads.tclsta.task import ClipClassifier, Tclsta
 
@@ -49,8 +50,10 @@ class MotionAlone(ClipClassifier[MotionNetwork]):
             model.initialize(self.calibration_inputs())
 
 
-def create_task(settings: Settings, seed: int) -> Tclsta | MotionAlone:
-    """The task that the setting `streams` names."""
+def create_task(settings: Settings, seed: int) -> Tclsta | MotionAlone | PretrainedTclsta:
+    """The task that the settings `backbone` and `streams` name."""
+    if settings.backbone:
+        return PretrainedTclsta(settings, seed)
     with blame_setting("model"):
         name, spec = settings.model, find_backbone(settings.model)
     if settings.streams == "both":

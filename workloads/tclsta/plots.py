@@ -128,18 +128,32 @@ def plot_attention(model: TwoStreams, inputs: Tensor) -> bytes:
     return png(np.vstack([np.asarray(row) for row in rows]))
 
 
-def _draw_row(title: str, frames: Tensor, stream: StreamOutput) -> Image.Image:
+def draw_views(whole: Tensor, static: Tensor, motion: Tensor, view: ModelOutput) -> Pixels:
+    """The grey frames (T, S, S) of a clip, and below them the region that each stream sees, with its attention."""
+    side = _SIDE + _GAP
+    rows = [Image.new("RGB", (len(whole) * side, side), "white")]
+    for t, frame in enumerate(F.interpolate(255 * whole[:, None], (_SIDE, _SIDE), mode="area")[:, 0].byte()):
+        rows[0].paste(Image.fromarray(frame.numpy()), (t * side, 0))
+    rows.append(_draw_row("static stream, on the moving region", static, view.static, len(whole)))
+    rows.append(_draw_row("motion stream, on the moving region", motion, view.motion))
+    return np.vstack([np.asarray(row) for row in rows])
+
+
+def _draw_row(title: str, frames: Tensor, stream: StreamOutput, columns: int = 0) -> Image.Image:
+    """With more columns than frames, the frames are spread over them."""
+    columns = columns or len(frames)
     spatial, temporal = stream.spatial_attention[:, :1], stream.temporal_attention[:, 0]
     # Only attention above the even share is coloured, so a stream that looks everywhere shows no colour.
     above = ((spatial - spatial.mean()) / spatial.amax((2, 3), keepdim=True)).clamp_min(0)
     tint = 0.7 * F.interpolate(above, (_SIDE, _SIDE), mode="bilinear").movedim(1, 3)
     grey = 255 * F.interpolate(frames[:, None].clamp(0, 1), (_SIDE, _SIDE)).movedim(1, 3)
-    row = Image.new("RGB", (len(frames) * (_SIDE + _GAP), _SIDE + 3 * _LINE), "white")
+    row = Image.new("RGB", (columns * (_SIDE + _GAP), _SIDE + 3 * _LINE), "white")
     pen = ImageDraw.Draw(row)
     pen.text((2, 3), f"{title}. Orange: where it looked. Bars: when.", "black")
     for t, frame in enumerate((grey * (1 - tint) + tint * torch.tensor(_ORANGE)).byte()):
-        left, top = t * (_SIDE + _GAP), _LINE + _SIDE + 2
+        column = t * -(-columns // len(frames))
+        left, top = column * (_SIDE + _GAP), _LINE + _SIDE + 2
         row.paste(Image.fromarray(frame.numpy()), (left, _LINE))
         pen.rectangle((left, top, left + float(_SIDE * temporal[t] / temporal.max()), top + 10), _ORANGE)
-        pen.text((left + 2, top + 13), f"frame {t + 1}: {100 * float(temporal[t]):.0f} %", "black")
+        pen.text((left + 2, top + 13), f"frame {column + 1}: {100 * float(temporal[t]):.0f} %", "black")
     return row

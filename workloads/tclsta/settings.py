@@ -2,23 +2,38 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 from types import MappingProxyType
-from typing import Annotated, ClassVar, Literal, TypeAlias
+from typing import Annotated, ClassVar, Final, Literal, TypeAlias
 
+from neuro_engine.models.pretrained import DEFAULT_SPIKES, MAX_SPIKES
 from workloads.backbones import choose_width
 from workloads.data.fit import Fit
-from workloads.footprint import BYTES_PER_LABEL, Footprint, count_network
-from workloads.own_data import Layout
-from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, Range, Rounds
+from workloads.footprint import BYTES_PER_LABEL, Footprint, count_network, estimate_feature_classifier
+from workloads.frozen import FrozenFile
+from workloads.own_data import KINDS, Layout
+from workloads.pretrained import FROZEN_FILES, check_backbone_settings
+from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, Range, Rounds, require
 
 Collaboration: TypeAlias = Literal["fixed", "global", "per-class", "co-attention", "both"]
 """How the scores of the streams are combined: with equal weights, with one learned weight, with a learned weight per
 class, by co-attention, or by co-attention and a learned weight per class."""
 
+Temporal: TypeAlias = Literal["lstm", "attention", "mean"]
+"""How the frames are combined: by attention over the outputs of an LSTM, by attention alone, or with equal weights."""
+
 Neuron: TypeAlias = Literal["lif", "relu"]
 """What follows the convolutions of the backbones: spiking neurons, or a ReLU in the same network with values."""
+
+HOG: Final = "hog"
+"""The value of the setting `backbone` that needs no weights."""
+_BACKBONE_SETTINGS = ("spikes", "start")
+_SETTINGS_WITHOUT_BACKBONE = (
+    *("sensor", "cameras", "distractors", "shake", "noise", "drops", "cache", "train_clips", "test_clips", "colour"),
+    *("model", "streams", "width", "norm", "neuron", "event_threshold"),
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,6 +42,9 @@ class Settings(ClassificationSettings):
 
     takes: ClassVar[Layout] = Layout(("recordings", "clips"))
     """Workers may bring folders of event recordings and video clips, one folder per class."""
+    frozen_files: ClassVar[Mapping[str, FrozenFile]] = {
+        "backbone": replace(FROZEN_FILES["backbone"], applies=lambda value: value not in ("", HOG))
+    }
 
     rounds: Rounds = 18
     local_epochs: Epochs = 2
@@ -81,7 +99,8 @@ class Settings(ClassificationSettings):
     norm: Literal["weight", "batch"] = "weight"
     """For other models than `conv3`: normalisation of the weights, or of the currents in a batch."""
     channels: Count = 16
-    """For `conv3`: channels of the first convolution. The second has twice as many, the third three times."""
+    """For `conv3`: channels of the first convolution. The second has twice as many, the third three times. With a
+    `backbone`: those of each stream's spiking layer."""
     hidden: Count = 64
     """Width of the heads on the host: CAM filters, LSTM and attention."""
     neuron: Neuron = "lif"
@@ -94,8 +113,8 @@ class Settings(ClassificationSettings):
     """Change of log-intensity between frames that makes an ON or OFF event, in nats."""
     weighted_pool: bool = True
     """Whether positions are weighted by the class-activation map, as in the paper. `false` takes their mean."""
-    temporal: Literal["lstm", "attention"] = "lstm"
-    """Attention over the frames: over the outputs of an LSTM, or over the features, without regard to their order."""
+    temporal: Temporal = "lstm"
+    """Attention over the frames: over the outputs of an LSTM, or over the features in any order. `mean` has none."""
     collaboration: Collaboration = "both"
     """How the scores of the streams are combined."""
     schedule: Literal["staged", "together"] = "staged"
@@ -108,9 +127,42 @@ class Settings(ClassificationSettings):
     """Number of rounds in the third stage, which trains both streams. All later rounds train only the collaboration."""
     joint_lr_factor: Annotated[float, Range(0.0, 1e6)] = 0.5
     """Factor on the learning rate in the third stage."""
+    backbone: str = ""
+    """A pretrained ResNet for the static stream, in place of `model`: its name on the Hugging Face hub, or a
+    safetensors file on the aggregator. It is converted to spikes and frozen. `hog`: histograms of gradients instead."""
+    spikes: Annotated[int, Range(1, MAX_SPIKES)] = DEFAULT_SPIKES
+    """Most spikes of a neuron of the backbone for one frame. Fewer are less accurate."""
+    start: Literal["ridge", "random"] = "ridge"
+    """With a `backbone`. `ridge`: the workers' summed statistics set linear heads and fusion. `random`: no sums."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        check_backbone_settings(self, _BACKBONE_SETTINGS, _SETTINGS_WITHOUT_BACKBONE)
+        if self.backbone:
+            require(
+                self.data in ("own", "ucf101", "hmdb51", "ucf50", "olympic"),
+                f"setting 'backbone' needs video files, but the data are {self.data!r}: use --data with your own "
+                "folders, or set workload.data to a published set of videos",
+            )
+            require(self.motion != "events", "setting 'backbone' needs optical flow: set workload.motion=dis")
+            require(
+                self.backbone != HOG or self.spikes == DEFAULT_SPIKES,
+                f"setting 'spikes' has no effect with workload.backbone={HOG}; remove it",
+            )
+
+    def advise_on_files(self, paths: Sequence[Path]) -> str:
+        """See `workloads.registry.advise_on_files`."""
+        if self.backbone or not all(path.suffix.lower() in KINDS["clips"] for path in paths):
+            return ""
+        return (
+            f"the network sees these videos at {self.size}x{self.size} pixels, and starts from random weights: "
+            "--workload tclsta --preset pretrained usually learns much more from them"
+        )
 
     def estimate_footprint(self) -> Footprint:
         """See `Footprint`."""
+        if self.backbone:  # its layers are not known before its file is read
+            return estimate_feature_classifier(self.size, self.frames, digits=False)
         width, alone = choose_width(self.model, self.channels, self.width), self.streams == "motion"
         parameters, activations = count_network(self.model, width, self.size, head=alone)
         if not alone:
@@ -159,6 +211,18 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             temporal_rounds=1,
             joint_rounds=1,
         ),
+        "pretrained": Settings(
+            rounds=8,
+            data="own",
+            backbone="timm/resnet50.a1_in1k",
+            motion="dis",
+            size=160,
+            channels=64,
+            hidden=32,
+            schedule="together",
+            local_epochs=3,
+            lr=1e-2,
+        ),
         "actions24": Settings(data="actions24", train_clips=2400, test_clips=960),
         "actions42": Settings(
             data="actions42", train_clips=4200, test_clips=1260, distractors=1, shake=1, noise=0.02, drops=0.05
@@ -170,4 +234,5 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "fed-dvs-gesture": replace(_ABAD, data="dvs-gesture", model="dvs_gesture", size=128),
     }
 )
-"""`small` is the default. `tiny` is for tests: it takes seconds and learns little. The last five need `folder`."""
+"""`small` is the default. `tiny` is for tests: it takes seconds and learns little. `pretrained` is for real
+videos. The last five need `folder`."""

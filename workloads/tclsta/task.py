@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import math
+from abc import abstractmethod
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import replace
+from typing import Any, TypeVar
 
 import numpy as np
 import torch
@@ -23,12 +27,14 @@ from workloads.settings import require
 from workloads.task import M, RoundContext, evaluation_mode
 from workloads.tclsta import videos
 from workloads.tclsta.datasets import GeneratedClips, load_splits
+from workloads.tclsta.decoding import DECODED_SIDE
 from workloads.tclsta.inference import describe_clips, describe_file_input
 from workloads.tclsta.model import TwoStreams, build
 from workloads.tclsta.plots import plot_attention, plot_clips, plot_confusion, plot_fusion
 from workloads.tclsta.settings import Settings
 from workloads.tclsta.stages import Stage, StageClock, stage_in_round
 
+S = TypeVar("S", bound=TwoStreams)
 _DROPOUT_STREAM = 103
 _CALIBRATION_CLIPS = 48
 _CALIBRATION_CLIPS_PUBLISHED = 4
@@ -38,8 +44,6 @@ _CONFUSION_CLIPS = 240
 """Largest number of test clips in the plot of the confusion matrix."""
 _CLASSES_SHOWN = 200
 """With more classes than this, the names in the plots would be too small to read."""
-HOST_MACS = "host-macs"
-"""Name of a metric: `host-macs/PASS`, multiply-accumulates of the heads for one clip, counted by `host_macs`."""
 
 
 class ClipClassifier(ClassificationTask[Settings, M]):
@@ -89,38 +93,11 @@ class ClipClassifier(ClassificationTask[Settings, M]):
         return replace(describe_file_input(self.settings, self.classes), tensor=tensor)
 
 
-class Tclsta(ClipClassifier[TwoStreams]):
+class StreamsTask(ClipClassifier[S]):
     """Classifies clips with two streams. Training has stages, see `workloads.tclsta.stages`."""
 
-    _macs: dict[str, int] | None = None
+    _host_work: dict[str, float] | None = None
     """The same in every evaluation, and slow to count."""
-
-    def create_model(self) -> TwoStreams:
-        """Both backbones and all heads."""
-        s = self.settings
-        with blame_setting("size"):
-            return build(
-                classes=len(self.classes),
-                channels=s.channels,
-                hidden=s.hidden,
-                leak=self._leak,
-                temporal=s.temporal,
-                weighted_pool=s.weighted_pool,
-                collaboration=s.collaboration,
-                clock=StageClock(),
-                flow=self._flow,
-                colour=s.colour,
-                neuron=s.neuron,
-                model=s.model,
-                size=s.size,
-                width=s.width,
-                norm=s.norm if self._published else "weight",
-            )
-
-    def calibrate(self, model: TwoStreams) -> None:
-        """Load pretrained weights, and set the gains of all other spiking layers."""
-        with blame_setting("model"):
-            model.backbones.initialize(self.calibration_inputs())
 
     def head_names(self, model: TwoStreams) -> list[str]:
         """The last layer of each head, and the fusion weights if each class has its own."""
@@ -153,31 +130,80 @@ class Tclsta(ClipClassifier[TwoStreams]):
         if not total:
             return {}
         scores = {f"{metrics.ACCURACY}/{name}" if name else metrics.ACCURACY: n / total for name, n in correct.items()}
-        if self._macs is None:
-            with torch.no_grad():
-                self._macs = host_macs(model, self.settings.frames, self.settings.size)
-        macs = {f"{HOST_MACS}/{k}": float(v) for k, v in self._macs.items()}
-        return Evaluation({**scores, metrics.LOSS: loss_sum / total, **macs}, tally.compute_scores(self.classes))
+        self._host_work = self._host_work or self.count_host_work(model)
+        values = {**scores, metrics.LOSS: loss_sum / total, **self._host_work}
+        return Evaluation(values, tally.compute_scores(self.classes))
 
-    def samples(self, model: TwoStreams) -> list[Sample]:
+    def samples(self, model: S) -> list[Sample]:
         """A few test clips with each stream's input and attention, the confusion matrix and the fusion weights."""
         test = self.data.test
         _, first_of_class = np.unique(test.labels, return_index=True)
-        shown = test.read(first_of_class[:: max(1, len(first_of_class) // _SAMPLES)][:_SAMPLES].tolist())
-        if not shown:
-            return []
+        shown = first_of_class[:: max(1, len(first_of_class) // _SAMPLES)][:_SAMPLES].tolist()
         with evaluation_mode(model):
-            batch = self.collate(shown)
-            samples = plot_clips(batch.inputs, model.view(batch.inputs), self.classes, batch.targets.numpy())
-            if len(self.classes) > _CLASSES_SHOWN:
+            samples = self.plot_test_clips(model, shown)
+            if not samples or len(self.classes) > _CLASSES_SHOWN:
                 return samples
             if examples := test.read(np.random.default_rng(0).permutation(len(test))[:_CONFUSION_CLIPS].tolist()):
-                batch = self.collate(examples)
-                predicted = torch.cat([model(part) for part in batch.inputs.split(self.test_batch_size, 1)]).argmax(1)
-                samples.append(plot_confusion(batch.targets.numpy(), predicted.numpy(), self.classes))
-            if (fusion := model.heads.collaboration.fusion) is not None:
-                samples.append(plot_fusion(fusion.static_weight.numpy(), self.classes))
+                starts = range(0, len(examples), self.test_batch_size)
+                batches = (self.collate(examples[start : start + self.test_batch_size]) for start in starts)
+                predicted = torch.cat([model(batch.inputs) for batch in batches]).argmax(1)
+                targets = np.array([label for _, label in examples])
+                samples.append(plot_confusion(targets, predicted.numpy(), self.classes))
+            if (static_weight := model.static_weight) is not None:
+                samples.append(plot_fusion(static_weight.numpy(), self.classes))
         return samples
+
+    @abstractmethod
+    def plot_test_clips(self, model: S, indices: Sequence[int]) -> list[Sample]:
+        """Samples of some test clips, from a model in evaluation mode. Unreadable clips are left out."""
+
+    def count_host_work(self, model: TwoStreams) -> dict[str, float]:
+        """The metrics of the host's work for one clip."""
+        macs = host_macs(model, self.settings.frames, self.settings.size)
+        return {f"{metrics.HOST_MACS}/{name}": float(count) for name, count in macs.items()}
+
+
+class Tclsta(StreamsTask[TwoStreams]):
+    """Trains both streams from their pixels."""
+
+    def create_model(self) -> TwoStreams:
+        """Both backbones and all heads."""
+        s = self.settings
+        with blame_setting("size"):
+            return build(
+                classes=len(self.classes),
+                channels=s.channels,
+                hidden=s.hidden,
+                leak=self._leak,
+                temporal=s.temporal,
+                weighted_pool=s.weighted_pool,
+                collaboration=s.collaboration,
+                clock=StageClock(),
+                flow=self._flow,
+                colour=s.colour,
+                neuron=s.neuron,
+                model=s.model,
+                size=s.size,
+                width=s.width,
+                norm=s.norm if self._published else "weight",
+            )
+
+    def calibrate(self, model: TwoStreams) -> None:
+        """Load pretrained weights, and set the gains of all other spiking layers."""
+        with blame_setting("model"):
+            model.backbones.initialize(self.calibration_inputs())
+
+    def plot_test_clips(self, model: TwoStreams, indices: Sequence[int]) -> list[Sample]:
+        """See `StreamsTask`."""
+        if not (examples := self.data.test.read(indices)):
+            return []
+        batch = self.collate(examples)
+        return plot_clips(batch.inputs, model.view(batch.inputs), self.classes, batch.targets.numpy())
+
+    def count_host_work(self, model: TwoStreams) -> dict[str, float]:
+        """See `StreamsTask`."""
+        flow_pixels = self.settings.frames * max(self.settings.size, DECODED_SIDE) ** 2
+        return super().count_host_work(model) | ({metrics.HOST_FLOW_PIXELS: float(flow_pixels)} if self._flow else {})
 
     def file_input(self) -> FileInput:
         """See `BaseTask`. This model can draw its attention."""
@@ -196,7 +222,7 @@ def predict_parts(model: TwoStreams, inputs: Tensor) -> dict[str, Tensor]:
 
 
 def host_macs(model: TwoStreams, frames: int, size: int) -> dict[str, int]:
-    """Count the multiply-accumulates of the heads for one clip, in matrix products and convolutions.
+    """Count the multiply-accumulates of the heads for one clip, in matrix products, convolutions and LSTMs.
 
     The host computes the heads, so the core group's trace and cost do not have them. Element-wise
     operations (softmax, tanh, dropout) are not counted.
@@ -209,9 +235,7 @@ def host_macs(model: TwoStreams, frames: int, size: int) -> dict[str, int]:
     Returns:
         The count for `inference`, and for each stage that of its forward and backward pass in training.
     """
-    backbone = model.backbones.static
-    map_size = backbone.spec.map_size(size)
-    maps = torch.zeros(2, frames, 1, backbone.out_channels, map_size, map_size)
+    maps = model.create_blank_maps(frames, size)
     macs = {"inference": _count_macs(model, maps, Stage.TOGETHER, backward=False)}
     for stage in Stage:
         if stage is Stage.COLLABORATION and not model.heads(maps, stage).verdict.losses:
@@ -220,11 +244,18 @@ def host_macs(model: TwoStreams, frames: int, size: int) -> dict[str, int]:
     return macs
 
 
-def _count_macs(model: TwoStreams, maps: torch.Tensor, stage: Stage, *, backward: bool) -> int:
+def _count_macs(model: TwoStreams, maps: Sequence[Tensor], stage: Stage, *, backward: bool) -> int:
     from torch.utils.flop_counter import FlopCounterMode  # it loads Triton, which predictions do not need
 
-    with FlopCounterMode(display=False) as counter, torch.set_grad_enabled(backward):
-        view = model.heads(maps.clone().requires_grad_(backward and stage.trains_backbones), stage)
+    def count_lstm(inputs: torch.Size, weight: torch.Size, recurrent: torch.Size, *_: Any, **__: Any) -> int:
+        return 2 * math.prod(inputs[:-1]) * (math.prod(weight) + math.prod(recurrent))
+
+    fused_lstm = {  # torch has no formulas for these
+        torch.ops.aten.mkldnn_rnn_layer: count_lstm,
+        torch.ops.aten.mkldnn_rnn_layer_backward: lambda *shapes, **_: 2 * count_lstm(*shapes),
+    }
+    with FlopCounterMode(display=False, custom_mapping=fused_lstm) as counter, torch.set_grad_enabled(backward):
+        view = model.heads([part.clone().requires_grad_(backward and stage.trains_backbones) for part in maps], stage)
         if backward:
             losses = view.losses(stage)
             parameters = [p for p in model.heads.parameters() if p.requires_grad]

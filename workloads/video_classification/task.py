@@ -21,8 +21,8 @@ from workloads.own_data import Array, OwnData
 from workloads.prediction import FileInput, TensorInput, WindowInput, put_time_first
 from workloads.samples import Sample
 from workloads.task import AnyTask
+from workloads.tclsta.motion_alone import create_task as create_tclsta
 from workloads.tclsta.settings import Settings as TclstaSettings
-from workloads.tclsta.task import Tclsta
 from workloads.video_classification.settings import Settings
 
 _CALIBRATION_CLIPS = 4 * len(CLASSES)
@@ -31,7 +31,7 @@ _SAMPLES = 6
 
 def create_task(settings: Settings | TclstaSettings, seed: int) -> AnyTask:
     """The task of a preset: one network, or the two streams of `workloads.tclsta`."""
-    return VideoClassification(settings, seed) if isinstance(settings, Settings) else Tclsta(settings, seed)
+    return VideoClassification(settings, seed) if isinstance(settings, Settings) else create_tclsta(settings, seed)
 
 
 class MovingDigits(Dataset[Labelled]):

@@ -1,0 +1,116 @@
+"""Reads a video in two views, the whole frame and the moving region, each with its frames and its flow."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from neurofed.errors import DataError
+from workloads.data.fit import Fit
+from workloads.data.videos import Bytes, FrameFormat, VideoWindow
+from workloads.own_data import KINDS
+from workloads.tclsta.decoding import Motion, compute_flow, import_opencv
+from workloads.tclsta.pretrained import motion
+from workloads.tclsta.settings import Settings
+
+if TYPE_CHECKING:
+    from torch import Tensor
+
+LEVELS: Final = 255
+"""Values from 0 to 1 are stored as bytes."""
+_FLOW_INTERVAL_S, _MAX_FLOW_FRAMES = 0.08, 8
+"""The flow is the movement in this time, whatever the frame rate. It is measured over at most so many frames."""
+
+
+class ClipViews(NamedTuple):
+    """A clip, with values from 0 to 1."""
+
+    whole: Tensor
+    """(T, S, S, 3): the frames."""
+    region: Tensor
+    """(T, S, S, 3): their moving region, enlarged."""
+    histograms: Tensor
+    """(2, T, C, H, W): the motion in the frames, and in the region."""
+
+
+def split_vector(vector: Tensor, shapes: Sequence[Sequence[int]]) -> list[Tensor]:
+    """The tensors that lie one after the other in the last axis."""
+    parts = vector.split([math.prod(shape) for shape in shapes], -1)
+    return [part.unflatten(-1, shape) for part, shape in zip(parts, shapes, strict=True)]
+
+
+@dataclass(frozen=True, slots=True)
+class ViewReader:
+    """Reads the `ClipViews` of a video as one vector of bytes. The attributes are the settings of these names."""
+
+    frames: int
+    size: int
+    motion: Motion
+    fit: Fit
+
+    @classmethod
+    def from_settings(cls, settings: Settings) -> ViewReader:
+        """The reader of a task."""
+        return cls(settings.frames, settings.size, settings.motion, settings.fit)
+
+    @property
+    def cache_key(self) -> str:
+        """See `Decode`."""
+        return repr(self)
+
+    @property
+    def frame_format(self) -> FrameFormat:
+        """Frames are decoded at twice the size, so that a small region keeps detail."""
+        return FrameFormat(2 * self.size, colour=True, fit=self.fit)
+
+    @property
+    def flow_pixels(self) -> int:
+        """The number of pixels of a clip whose optical flow is computed."""
+        return 2 * self.frames * motion.FLOW_SIDE**2
+
+    def __call__(self, path: Path) -> Bytes:
+        """Read a whole file. Errors are those of `Video`."""
+        if path.suffix.lower() in KINDS["recordings"]:
+            raise DataError(f"{path}: workload.backbone needs videos, but this is an event recording")
+        with self.frame_format.open(path) as video:
+            return self.read_window(video.as_window())
+
+    def read_window(self, window: VideoWindow) -> Bytes:
+        """Read a part of a video that is open in `frame_format`."""
+        cv2, (pairs, intervals_s) = import_opencv(), self._sample_pairs(window)
+        before, after = (np.stack([cv2.cvtColor(rgb, cv2.COLOR_RGB2GRAY) for rgb in part]) for part in pairs)
+        after = np.stack([motion.remove_camera_motion(*pair) for pair in zip(before, after, strict=True)])
+        whole = [motion.SquareRegion(0, 0, before.shape[-1])] * self.frames
+        images, histograms = [], []
+        for regions in (whole, motion.find_moving_regions(before, after)):
+            for t, region in enumerate(regions):
+                images.append(_resize(region.crop(pairs[0, t]), self.size))
+                first, second = (_resize(region.crop(grey[t]), motion.FLOW_SIDE) for grey in (before, after))
+                flow = compute_flow(first, second, self.motion, fine=True)
+                histograms.append(motion.compute_histograms(flow * np.float32(_FLOW_INTERVAL_S / intervals_s[t])))
+        return np.concatenate((np.ravel(images), np.rint(np.ravel(histograms) * LEVELS).astype(np.uint8)))
+
+    def unpack(self, vector: Tensor) -> ClipViews:
+        """The views in a vector of this reader."""
+        images = (self.frames, self.size, self.size, 3)
+        return ClipViews(*split_vector(vector / LEVELS, (images, images, (2, self.frames, *motion.HISTOGRAM_SHAPE))))
+
+    def _sample_pairs(self, window: VideoWindow) -> tuple[Bytes, list[float]]:
+        """Frames and later ones (2, T, S, S, 3), and the time between them."""
+        video = window.video
+        gap = min(round(_FLOW_INTERVAL_S / video.frame_s), _MAX_FLOW_FRAMES, (len(video.times_s) - 1) // 2) or 1
+        pairs = window.sample_frames(self.frames, gap)[:, [0, -1]].swapaxes(0, 1)
+        indices = window.select_indices(self.frames, gap)
+        return pairs, np.maximum(video.times_s[indices + gap] - video.times_s[indices], video.frame_s / 2).tolist()
+
+
+def _resize(image: Bytes, side: int) -> Bytes:
+    cv2 = import_opencv()
+    method = cv2.INTER_AREA if len(image) > side else cv2.INTER_LINEAR
+    resized: Bytes = cv2.resize(image, (side, side), interpolation=method)
+    return resized

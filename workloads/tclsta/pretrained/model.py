@@ -1,0 +1,181 @@
+"""TCLSTA's network on the fixed features of a clip.
+
+chip    maps of each stream -> a spiking convolution, one time step for each frame
+host    spikes -> the paper's heads and co-attention;  summaries -> linear heads;  fusion of all scores
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from contextlib import nullcontext
+
+import torch
+from torch import Tensor, nn
+
+from neuro_engine.layers import SpikingConv2d, follow
+from neuro_engine.models.pretrained import ConvertedBackbone
+from neuro_engine.network import SpikingNetwork
+from neuro_engine.neuron import LIF
+from workloads.frame_features import compute_maps
+from workloads.tclsta.collaboration import CollaborationOutput
+from workloads.tclsta.model import ModelOutput, TwoStreams, build_heads
+from workloads.tclsta.pretrained.clips import LEVELS, ViewReader, split_vector
+from workloads.tclsta.pretrained.features import SUMMARIES, FeatureLayout, compute_hog, scale_spikes
+from workloads.tclsta.pretrained.fusion import EQUAL_WEIGHT, LinearHeads
+from workloads.tclsta.settings import Settings
+from workloads.tclsta.stages import Stage, StageClock
+
+_MOTION_MEAN, _MOTION_STD = 0.08, 0.1
+"""About those of the histograms of real videos."""
+_LOGITS_PER_SCORE = 10.0
+_SMOOTHING = 0.1
+"""This share of a trained head's probability is spread over all classes, so that no head can veto a class."""
+_REGION_HEADS = [SUMMARIES.index("static/region"), SUMMARIES.index("motion/region")]
+_IS_STATIC = torch.tensor([name.startswith("static") for name in SUMMARIES])
+_MIN_WEIGHT = 1e-3
+
+
+class StreamLayers(nn.Module):
+    """The spiking layers of both streams: from feature vectors (1, B, ...) to a vector with the spikes of each."""
+
+    def __init__(self, layout: FeatureLayout, channels: int, leak: float) -> None:
+        super().__init__()
+        self._layout = layout
+        self.shapes = [(shape[0], channels, *shape[2:]) for shape in (layout.static, layout.motion)]
+        self.static = _create_layer(layout.static[1], channels, 1 if layout.pools_places else 3, leak)
+        self.motion = _create_layer(layout.motion[1], channels, 3, leak)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """See the class."""
+        _, static, motion = self._layout.unpack(x[0])
+        # The maps are not centred, so that the engines can skip their zeros.
+        size = torch.linalg.vector_norm(static, dim=(1, 2, 3, 4), keepdim=True) / math.sqrt(static[0].numel())
+        inputs = static / size.clamp_min(1 / LEVELS), (motion - _MOTION_MEAN) / _MOTION_STD
+        spikes = (
+            layer(maps.transpose(0, 1).contiguous())
+            for layer, maps in zip((self.static, self.motion), inputs, strict=True)
+        )
+        return torch.cat([maps.transpose(0, 1).flatten(1) for maps in spikes], 1)[None]
+
+    def follow(self, values: bool) -> bool:
+        """See `PropagatesInputKind`. The features are values."""
+        follow(self.static, True)
+        follow(self.motion, True)
+        return False
+
+
+def _create_layer(inputs: int, channels: int, kernel: int, leak: float) -> SpikingConv2d:
+    layer = SpikingConv2d(inputs, channels, kernel, padding=kernel // 2, norm="none", neuron=LIF(leak))
+    nn.init.normal_(layer.weight, std=1 / math.sqrt(inputs * kernel**2))
+    return layer
+
+
+class FeatureStreams(TwoStreams):
+    """The trained part. Its input is the vectors of `FeatureLayout` (1, B, ...), from 0 to 1.
+
+    Attributes:
+        linear: the linear heads of the summaries.
+        fusion: (K, E) the weight of each linear head for each class, if the weights are learned. A stream's trained
+            heads get the weight of the linear head that sees the same view.
+    """
+
+    def __init__(self, layout: FeatureLayout, settings: Settings, class_names: Sequence[str]) -> None:
+        s, clock, classes = settings, StageClock(), len(class_names)
+        layers = StreamLayers(layout, s.channels, s.leak if s.carry_state else 0.0)
+        heads = build_heads(
+            s.channels,
+            s.hidden,
+            classes,
+            temporal=s.temporal,
+            weighted_pool=s.weighted_pool,
+            collaboration="co-attention" if s.collaboration in ("co-attention", "both") else "fixed",
+            clock=clock,
+        )
+        super().__init__(layers, heads, clock)
+        self.layout, self._shapes, self._classes = layout, layers.shapes, classes
+        self.linear = LinearHeads(layout.summary_sizes, class_names, balanced=s.balance_classes)
+        rows = {"fixed": 0, "co-attention": 0, "global": 1}.get(s.collaboration, classes)
+        # The difference from equal weights, which is 0 for a class that `--initial` adds
+        self.fusion = nn.Parameter(torch.zeros(rows, len(SUMMARIES))) if rows else None
+
+    @property
+    def fusion_weights(self) -> Tensor:
+        """(K, E). Those that sums have set get no gradient, because training clips would mislead them."""
+        if self.fusion is None:
+            return torch.full((self._classes, len(SUMMARIES)), EQUAL_WEIGHT)
+        offsets = torch.where(torch.tensor(self.linear.has_sums), self.fusion.detach(), self.fusion)
+        return (EQUAL_WEIGHT + offsets).clamp_min(_MIN_WEIGHT).expand(self._classes, -1)
+
+    @property
+    def static_weight(self) -> Tensor | None:
+        """See `TwoStreams`."""
+        weights = self.fusion_weights
+        return None if self.fusion is None else weights[:, _IS_STATIC].sum(1) / weights.sum(1)
+
+    def create_blank_maps(self, frames: int, size: int) -> list[Tensor]:
+        """See `TwoStreams`."""
+        return [torch.zeros(shape[0], 1, *shape[1:]) for shape in self._shapes]
+
+    def view(self, x: Tensor, stage: Stage = Stage.TOGETHER) -> ModelOutput:
+        """See `TwoStreams`. The score of a stream is what the fusion gives without the other stream."""
+        with nullcontext() if stage.trains_backbones else torch.no_grad():
+            spikes = self.layers(x)
+        trained = self.heads([maps.transpose(0, 1) for maps in split_vector(spikes[0], self._shapes)], stage)
+        scores, weights = self.linear(self.layout.unpack(x[0]).summaries), self.fusion_weights
+        streams = [self._smooth(stream.probability) for stream in (trained.static, trained.motion)]
+        if not stage.trains_backbones:
+            streams = [stream.detach() for stream in streams]
+
+        def fuse(weights: Tensor) -> Tensor:
+            trusts = weights[:, _REGION_HEADS].mean(0)
+            linear = _LOGITS_PER_SCORE * self.linear.fuse(scores, weights)
+            return linear + trusts[0] * streams[0] + trusts[1] * streams[1]
+
+        logits = fuse(weights)
+        if self.heads.collaboration.coattention is not None:
+            logits = logits + weights[:, _REGION_HEADS].mean() * self._smooth(trained.verdict.probability)
+        alone = weights.detach() * _IS_STATIC, weights.detach() * ~_IS_STATIC
+        static, motion = (fuse(part / part.sum(1, keepdim=True)).softmax(1) for part in alone)
+        return ModelOutput(
+            trained.static._replace(probability=static),
+            trained.motion._replace(probability=motion),
+            CollaborationOutput(logits.softmax(1), [*trained.verdict.losses, logits.log_softmax(1)]),
+        )
+
+    def _smooth(self, probability: Tensor) -> Tensor:
+        return ((1 - _SMOOTHING) * probability + _SMOOTHING / self._classes).log()
+
+
+class VideoClassifier(SpikingNetwork):
+    """The whole network, from the vector of a `ViewReader` (1, 1, ...) to log-probabilities. It shares `trained`."""
+
+    def __init__(self, backbone: ConvertedBackbone | None, reader: ViewReader, trained: FeatureStreams) -> None:
+        stages = backbone.network() if backbone else None
+        super().__init__({**({"backbone": stages.layers} if stages else {}), **dict(trained.layers)})
+        self._reader, self._backbone = reader, backbone
+        self._parts = (stages, trained.eval())  # in a tuple, so that their parameters are not in `state_dict` twice
+
+    def forward(self, x: Tensor) -> Tensor:
+        """See the class."""
+        return self.classify(x)[0]
+
+    def classify(self, x: Tensor) -> tuple[Tensor, Tensor | None]:
+        """The log-probabilities, and the scores of `LinearHeads.compute_unknown_scores`."""
+        trained, features = self._parts[1], self._extract_features(x)
+        summaries = trained.layout.unpack(features[0]).summaries
+        return trained(features), trained.linear.compute_unknown_scores(summaries, trained.fusion_weights)
+
+    def view(self, x: Tensor) -> ModelOutput:
+        """See `TwoStreams`."""
+        return self._parts[1].view(self._extract_features(x))
+
+    def _extract_features(self, x: Tensor) -> Tensor:
+        clips = map(self._reader.unpack, x[0])
+        return torch.stack([self._parts[1].layout.extract(clip, self._compute_static) for clip in clips])[None] / LEVELS
+
+    def _compute_static(self, frames: Tensor) -> Tensor:
+        stages, backbone = self._parts[0], self._backbone
+        if not (stages and backbone):
+            return compute_hog(frames)
+        return scale_spikes(compute_maps(stages, backbone, frames), backbone.info)

@@ -1,0 +1,107 @@
+"""Finds what moves in a video: it removes the camera's motion, follows the moving region, and describes its flow.
+
+The descriptors are those of Wang and Schmid (ICCV 2013): histograms of the flow, and of its boundaries.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from workloads.data.events.frames import Floats
+from workloads.data.videos import Bytes
+from workloads.tclsta.decoding import import_opencv
+
+FLOW_SIDE: Final = 96
+"""Rows and columns of the images between which the flow is computed."""
+_CELLS, _DIRECTIONS = 4, 8
+HISTOGRAM_SHAPE: Final = (3 * _DIRECTIONS, _CELLS, _CELLS)
+_MAX_FLOW_PIXELS, _MAX_BOUNDARY_PIXELS = 16.0, 4.0
+_TRACKED_POINTS_A_SIDE, _MIN_TRACKED_POINTS = 12, 36
+_BLUR_SHARE = 0.006
+"""Differences are blurred by this share of the side, which removes the noise of single pixels."""
+_NOISE_FACTOR, _MIN_CHANGE_LEVELS, _MIN_CHANGE_SHARE = 4.0, 3.0, 0.15
+"""A change counts above this multiple of a frame's median, these grey levels, and this share of the clip's largest."""
+_CLIP_SHARE = 0.2
+"""Weight of the whole clip's changes in each frame's. The region then stays with someone who pauses."""
+_SPREAD_QUANTILE, _SIDE_PER_SPREAD, _MIN_SIDE_SHARE = 0.75, 5.0, 1 / 6
+
+
+class SquareRegion(NamedTuple):
+    """A part of a frame, in pixels."""
+
+    top: int
+    left: int
+    side: int
+
+    def crop(self, frame: Bytes) -> Bytes:
+        """This part of a frame (S, S, ...)."""
+        return frame[self.top : self.top + self.side, self.left : self.left + self.side]
+
+
+def remove_camera_motion(before: Bytes, after: Bytes) -> Bytes:
+    """The grey frame `after`, as the camera of `before` would have seen it. It undoes shifts, rotation and zoom."""
+    cv2, side = import_opencv(), len(before)
+    axis = np.linspace(side / 16, side * 15 / 16, _TRACKED_POINTS_A_SIDE, dtype=np.float32)
+    points = np.stack(np.meshgrid(axis, axis), -1).reshape(-1, 2)
+    moved, status, _ = cv2.calcOpticalFlowPyrLK(before, after, points, None, winSize=(15, 15), maxLevel=3)
+    found = status[:, 0] > 0
+    if found.sum() < _MIN_TRACKED_POINTS:  # a plain background: the points would follow what moves before it
+        return after
+    transform, _ = cv2.estimateAffinePartial2D(points[found], moved[found], ransacReprojThreshold=1.0)
+    if transform is None:
+        return after
+    steady = before.copy()  # what has left the image does not move
+    flags = cv2.INTER_LINEAR | cv2.WARP_INVERSE_MAP
+    cv2.warpAffine(after, transform, (side, side), steady, flags=flags, borderMode=cv2.BORDER_TRANSPARENT)
+    return steady
+
+
+def find_moving_regions(before: Bytes, after: Bytes) -> list[SquareRegion]:
+    """For pairs of grey frames (T, S, S): squares of one size that follow the changes. Without any, the whole frame."""
+    cv2, side = import_opencv(), before.shape[-1]
+    differences = after.astype(np.float32) - before
+    changes = np.abs([cv2.GaussianBlur(difference, (0, 0), _BLUR_SHARE * side) for difference in differences])
+    noise = _NOISE_FACTOR * np.median(changes[:, ::4, ::4], (1, 2), keepdims=True)
+    changes = np.maximum(changes - np.maximum(noise, max(_MIN_CHANGE_LEVELS, _MIN_CHANGE_SHARE * changes.max())), 0)
+    if not changes.any():
+        return [SquareRegion(0, 0, side)] * len(before)
+    changes += _CLIP_SHARE * changes.mean(0)
+    # Quantiles, so that a clock in a corner does not pull the region away.
+    places, profiles = np.arange(side), (changes.sum(2), changes.sum(1))
+    centres = np.array([[_find_quantile(places, frame, 0.5) for frame in profile] for profile in profiles])
+    spread = max(
+        _find_quantile(np.abs(places - centre[:, None]).ravel(), profile.ravel(), _SPREAD_QUANTILE)
+        for centre, profile in zip(centres, profiles, strict=True)
+    )
+    length = int(np.clip(_SIDE_PER_SPREAD * spread, _MIN_SIDE_SHARE * side, side))
+    corners = np.clip(centres.T - length // 2, 0, side - length)
+    return [SquareRegion(top, left, length) for top, left in corners.tolist()]
+
+
+def _find_quantile(values: np.ndarray, weights: Floats, quantile: float) -> int:
+    order = values.argsort(kind="stable")
+    totals = weights[order].cumsum(dtype=np.float64)
+    return int(values[order[np.searchsorted(totals, quantile * totals[-1])]])
+
+
+def compute_histograms(flow: Floats) -> Floats:
+    """Describe a flow (2, FLOW_SIDE, FLOW_SIDE) by maps of `HISTOGRAM_SHAPE`, from 0 to 1.
+
+    The channels are the directions of the flow, of the gradient of its first part, and of that of its second part. A
+    value is the square root of the mean length along a direction, so that slow movements count too.
+    """
+    smooth = _pool(flow, FLOW_SIDE // 2)
+    boundaries = (np.stack(np.gradient(part)[::-1]) / _MAX_BOUNDARY_PIXELS for part in smooth)
+    fields = np.stack([smooth / _MAX_FLOW_PIXELS, *boundaries])
+    angles = np.arange(_DIRECTIONS, dtype=np.float32)[:, None, None] * np.float32(2 * np.pi / _DIRECTIONS)
+    lengths = np.maximum(fields[:, :1] * np.cos(angles) + fields[:, 1:] * np.sin(angles), 0)
+    histograms: Floats = np.sqrt(np.minimum(_pool(lengths, _CELLS), 1)).reshape(HISTOGRAM_SHAPE)
+    return histograms
+
+
+def _pool(maps: Floats, cells: int) -> Floats:
+    side = maps.shape[-1] // cells
+    means: Floats = maps.reshape(*maps.shape[:-2], cells, side, cells, side).mean(-3).mean(-1)
+    return means

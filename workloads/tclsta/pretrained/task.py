@@ -1,0 +1,188 @@
+"""The task of TCLSTA with the setting `backbone`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import cached_property, partial
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from neuro_engine.trace import Trace
+from neurofed import metrics
+from workloads.data.dataset import Labelled, Splits, file_splits
+from workloads.data.features import FeatureDataset
+from workloads.data.private.duplicates import group_by
+from workloads.data.private.listing import Example
+from workloads.dataset_task import parse_classes
+from workloads.feature_statistics import Sums
+from workloads.frame_features import FrameBackbone
+from workloads.own_data import KINDS, Array, OwnData, format_class_names
+from workloads.prediction import FileInput, WindowInput
+from workloads.samples import Sample, png
+from workloads.settings import data_folder
+from workloads.tclsta import videos
+from workloads.tclsta.model import ModelOutput, TwoStreams
+from workloads.tclsta.plots import draw_views
+from workloads.tclsta.pretrained import features
+from workloads.tclsta.pretrained.clips import LEVELS, ClipViews, ViewReader
+from workloads.tclsta.pretrained.fusion import EQUAL_WEIGHT, Session, fit_fusion
+from workloads.tclsta.pretrained.model import FeatureStreams, VideoClassifier
+from workloads.tclsta.settings import HOG, Settings
+from workloads.tclsta.task import StreamsTask
+
+_CHANNEL_DROPOUT = 0.3
+_MAX_SESSION_CLIPS = 256
+"""A longer session is left out in parts, because the work grows with the cube of their length."""
+
+
+class PretrainedTclsta(StreamsTask[FeatureStreams]):
+    """Decodes each video and runs it through the backbone once. The examples of `data` are the features."""
+
+    test_batch_size = 20
+
+    def __init__(self, settings: Settings, seed: int) -> None:
+        self._reader = ViewReader.from_settings(settings)
+        self._backbone = None if settings.backbone == HOG else FrameBackbone(settings)
+        super().__init__(settings, seed)
+
+    @cached_property
+    def _layout(self) -> features.FeatureLayout:
+        info = self._backbone.converted.info if self._backbone else None
+        return features.FeatureLayout.create(self.settings.frames, self.settings.size, info)
+
+    def datasets(self, own: OwnData | None) -> Splits[Labelled]:
+        """The features of a worker's private videos, or of a published data set."""
+        s, private = self.settings, own is not None or self.settings.data == "own"
+        folder = data_folder(s.folder, s.data, used=not private)
+        if private:
+            clips = file_splits(own, parse_classes(s.classes), self._reader)
+        else:
+            examples = []
+            for split in ("test", "train"):
+                classes, listed = videos.list_clips(s.data, folder, split, s.split)
+                examples += [
+                    Example(str(clip.path.relative_to(folder)), classes[clip.label], split == "test", clip.group)
+                    for clip in listed
+                ]
+            clips = file_splits(OwnData(folder, examples), classes, self._reader, partitioned=True)
+        key = f"video features {features.VERSION} {self._backbone.digest if self._backbone else HOG}"
+        self._train, self._test = (
+            FeatureDataset(part, self.extract_features, key, batch_size=1) for part in (clips.train, clips.test)
+        )
+        self._shown_clips: dict[int, list[Array]] = {}
+        return replace(clips, train=self._train, test=self._test)
+
+    @torch.no_grad()
+    def extract_features(self, clips: Array) -> Array:
+        """The vectors of `FeatureLayout` for those of `ViewReader`."""
+        views = map(self._reader.unpack, torch.tensor(clips))
+        return torch.stack([self._layout.extract(clip, self._compute_static) for clip in views]).numpy()
+
+    def _compute_static(self, frames: Tensor) -> Tensor:
+        if not self._backbone:
+            return features.compute_hog(frames)
+        pixels = (frames.movedim(1, 3) * LEVELS).round().byte().numpy()
+        return features.scale_spikes(self._backbone.compute_maps(pixels), self._backbone.converted.info)
+
+    def encode(self, arrays: Array | Tensor, rng: np.random.Generator | None = None) -> Tensor:
+        """Features (B, ...) as one time step. Augmentation drops channels of the backbone's maps."""
+        vectors = torch.tensor(np.asarray(arrays))
+        if rng is not None and self.settings.augment and self._backbone:
+            static = self._layout.unpack(vectors).static
+            static *= torch.from_numpy(rng.random((len(static), 1, static.shape[2], 1, 1)) >= _CHANNEL_DROPOUT)
+        return vectors[None] / LEVELS
+
+    def create_model(self) -> FeatureStreams:
+        """The part that trains."""
+        return FeatureStreams(self._layout, self.settings, self.classes)
+
+    def calibrate(self, model: FeatureStreams) -> None:
+        """Nothing: the layers scale their input, and their initial weights suit it."""
+
+    def head_names(self, model: FeatureStreams) -> list[str]:
+        """See `BaseTask`."""
+        fusion = ["fusion"] if self.settings.collaboration in ("per-class", "both") else []
+        return [*super().head_names(model), "linear.weight", "linear.shares", *fusion]
+
+    def constant_names(self, model: FeatureStreams) -> list[str]:
+        """The linear heads."""
+        return list(model.linear.state_dict(prefix="linear."))
+
+    def count_host_work(self, model: TwoStreams) -> dict[str, float]:
+        """See `StreamsTask`. Each pass also has the linear heads."""
+        linear = len(self.classes) * sum(self._layout.summary_sizes)
+        work = {name: count + linear for name, count in super().count_host_work(model).items()}
+        return work | {metrics.HOST_FLOW_PIXELS: float(self._reader.flow_pixels)}
+
+    def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
+        """See `BaseTask`."""
+        if not self._backbone:
+            return None
+        clips = self._train.read_source_batch(self.partition_indices(partitions)[partition].tolist())
+        return self._backbone.trace(partial(self.extract_features, np.stack(clips)), len(clips)) if clips else None
+
+    def sum_sizes(self, model: FeatureStreams) -> Sequence[int]:
+        """See `BaseTask`."""
+        return model.linear.sum_sizes if self.settings.start == "ridge" else ()
+
+    def compute_sums(
+        self, model: FeatureStreams, step: int, partition: int, partitions: int, report: Callable[[int, int], None]
+    ) -> Sums:
+        """See `BaseTask`."""
+        indices, groups = self.partition_indices(partitions)[partition].tolist(), self._train.groups or ()
+        sessions, done = list[Session](), 0
+        for members in group_by(indices, lambda index: groups[index]).values():
+            summaries = []
+            for index in members:
+                examples = self._train.read([index])
+                summaries += [torch.cat(self._layout.unpack(torch.tensor(x)).summaries) for x, _ in examples]
+                report(done := done + 1, len(indices))
+            for part in torch.stack(summaries).split(_MAX_SESSION_CLIPS) if summaries else ():
+                labels = torch.full((len(part),), int(self._train.labels[members[0]]))
+                sessions.append(((part / LEVELS).split(self._layout.summary_sizes, 1), labels))
+        return model.linear.compute_sums(step, sessions)
+
+    def apply_totals(self, model: FeatureStreams, step: int, totals: Sums) -> None:
+        """See `BaseTask`."""
+        products = model.linear.apply_totals(step, totals)
+        if products is not None and model.fusion is not None:
+            weights = fit_fusion(products, "global" if self.settings.collaboration == "global" else "per-class")
+            model.fusion.detach().copy_(weights[: len(model.fusion)] - EQUAL_WEIGHT)
+
+    def plot_test_clips(self, model: FeatureStreams, indices: Sequence[int]) -> list[Sample]:
+        """See `StreamsTask`."""
+        samples = []
+        for index in indices:
+            if index not in self._shown_clips:  # decoding them again would take longer than a round
+                self._shown_clips[index] = self._test.read_source_batch([index])
+            for example, clip in zip(self._test.read([index]), self._shown_clips[index], strict=False):
+                image = _draw(self._reader.unpack(torch.tensor(clip)), model.view(self.collate([example]).inputs))
+                samples.append(Sample(self.describe_predictions(model, [example])[0], image))
+        return samples
+
+    def file_input(self) -> FileInput:
+        """See `BaseTask`."""
+        reader, backbone = self._reader, self._backbone
+        return FileInput(
+            self.classes,
+            KINDS["clips"],
+            lambda path: _to_input(reader(path)),
+            replace(self.settings, data="own", folder="", classes=format_class_names(self.classes)),
+            attention=lambda network, x: png(_draw(reader.unpack(x[0, 0]), network.view(x))),
+            complete=lambda trained: VideoClassifier(backbone.converted if backbone else None, reader, trained),
+            classify=VideoClassifier.classify,
+            windows=WindowInput(reader.frame_format, lambda window: _to_input(reader.read_window(window))),
+            export_obstacle="finds the moving region and its optical flow with OpenCV",
+        )
+
+
+def _to_input(clip: Array) -> Tensor:
+    return torch.from_numpy(clip)[None, None]
+
+
+def _draw(clip: ClipViews, view: ModelOutput) -> Array:
+    whole, region = clip.whole.mean(3), clip.region.mean(3)
+    return draw_views(whole, region[:: features.STATIC_FRAME_STEP], region, view)
