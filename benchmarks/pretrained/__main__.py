@@ -17,18 +17,15 @@ from functools import partial
 from pathlib import Path
 
 import torch
-from safetensors.torch import save_file
 
 from benchmarks.pretrained import features
-from benchmarks.pretrained.federation import describe_run, run_in_processes, share_caches, simulate
+from benchmarks.pretrained.federation import describe_run, run_in_processes, share_caches, simulate, write_tiny_backbone
 from benchmarks.pretrained.flower_peer import FlowerPeer
 from benchmarks.pretrained.photos import PARTITIONS, PhotoSet
 from benchmarks.pretrained.relu import measure_frozen_relu
 from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser
 from neuro_engine.models.pretrained import DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
-from neuro_engine.models.pretrained.layout import ResNetLayout
-from neuro_engine.models.pretrained.relu_resnet import ReluResNet
 from neurofed.scores import GroupSums
 from workloads.data.transforms import SquareReader
 from workloads.image_classification import WORKLOAD
@@ -56,10 +53,8 @@ class Plan:
 
 
 def plan_quickly(work: Path) -> Plan:
-    """Write a tiny ResNet with random weights, and plan one seed with it."""
-    channels, file = (8, 8, 16, 16), str(work / "tiny.safetensors")
-    tensors = ReluResNet(ResNetLayout(8, (1, 1, 1, 1), channels, channels, False), {}).state_dict()
-    save_file({name: tensor.contiguous() for name, tensor in tensors.items()}, file)
+    """One seed with a tiny backbone."""
+    file = write_tiny_backbone(work)
     return Plan(("digits",), (0,), file, file, (), {"size": "32", "rounds": "1"}, 0.0, "1")
 
 

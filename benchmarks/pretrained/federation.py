@@ -10,10 +10,14 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from safetensors.torch import save_file
+
 import neurofed
 from benchmarks.pretrained.photos import WORKERS
 from benchmarks.support.fleet.processes import ChildProcess
 from benchmarks.support.ledger import Row
+from neuro_engine.models.pretrained.layout import ResNetLayout
+from neuro_engine.models.pretrained.relu_resnet import ReluResNet
 from neurofed.client import AggregatorClient
 from neurofed.events.summary import is_over
 from neurofed.local_fleet import TEST_FOLDER, LocalData
@@ -21,7 +25,7 @@ from neurofed.simulation import run as simulation
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.data.private.disk_cache import FOLDER_VARIABLE
 
-WORKLOAD, _DATA = "image-classification", "photos"
+WORKLOAD, _DATA = "image-classification", "files"
 _FROZEN_VARIABLE = "NEUROFED_FROZEN_CACHE"
 
 
@@ -30,10 +34,18 @@ def share_caches(folder: Path) -> None:
     os.environ[FOLDER_VARIABLE] = os.environ[_FROZEN_VARIABLE] = str(folder)
 
 
-def describe_run(preset: str, seed: int, settings: Mapping[str, str]) -> RunSpec:
-    """A run on the workers' own photos."""
+def write_tiny_backbone(work: Path) -> str:
+    """Write a tiny ResNet with random weights, for `--quick`. Returns its path."""
+    channels, file = (8, 8, 16, 16), str(work / "tiny.safetensors")
+    tensors = ReluResNet(ResNetLayout(8, (1, 1, 1, 1), channels, channels, False), {}).state_dict()
+    save_file({name: tensor.contiguous() for name, tensor in tensors.items()}, file)
+    return file
+
+
+def describe_run(preset: str, seed: int, settings: Mapping[str, str], workload: str = WORKLOAD) -> RunSpec:
+    """A run on the workers' own files."""
     changed = {f"workload.{name}": value for name, value in settings.items()}
-    return neurofed.run_spec(WORKLOAD, preset=preset, workers=WORKERS, seed=seed, data=_DATA, settings=changed)
+    return neurofed.run_spec(workload, preset=preset, workers=WORKERS, seed=seed, data=_DATA, settings=changed)
 
 
 def run_in_processes(run: RunSpec, parts: Path) -> Row:

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from benchmarks.support.common import data_folder
-from benchmarks.support.datasets import split_folder, write_digits
+from benchmarks.support.datasets import split_with_links, write_digits
 from workloads.data.transforms import SquareReader
 from workloads.own_data import Layout, list_examples
 
@@ -78,16 +78,8 @@ class PhotoSet:
 
     def split(self, seed: int, partition: str = "IID") -> Path:
         """The workers' folders, as `neurofed data split` makes them."""
-        parts, partial = (self.folder.with_name(name) for name in (f"{self.name}, {partition}, {seed}", "partial"))
-        if not parts.exists():
-            shutil.rmtree(partial, ignore_errors=True)
-            options = ("--workers", str(WORKERS), "--seed", str(seed), *PARTITIONS[partition])
-            for file in list(split_folder(self.folder, partial, *options).glob("*/*/*")):
-                file.unlink()  # the cache of features follows symbolic links, so all splits can share it
-                part = "test" if file.parts[-3] == "test" else "train"
-                file.symlink_to(self.folder / part / file.parent.name / file.name)
-            partial.rename(parts)
-        return parts
+        parts = self.folder.with_name(f"{self.name}, {partition}, {seed}")
+        return split_with_links(self.folder, parts, f"--workers={WORKERS}", f"--seed={seed}", *PARTITIONS[partition])
 
     def list_shares(self, seed: int, *, held_out: bool = False) -> list[Photos]:
         """The images that each worker trains on, or those that it holds out."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -121,4 +122,17 @@ def split_folder(folder: Path, target: Path, *options: str) -> Path:
     """Run `neurofed data split`. Returns the target."""
     command = [sys.executable, "-m", "neurofed", "data", "split", str(folder), str(target), *options]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    return target
+
+
+def split_with_links(folder: Path, target: Path, *options: str) -> Path:
+    """`split_folder` of `{train,test}/...`, unless it is done. Symbolic links let splits share the caches."""
+    if not target.exists():
+        partial = target.with_name("partial")
+        shutil.rmtree(partial, ignore_errors=True)
+        for file in [path for path in split_folder(folder, partial, *options).rglob("*") if path.is_file()]:
+            part, *path = file.relative_to(partial).parts
+            file.unlink()
+            file.symlink_to(folder.joinpath("test" if part == "test" else "train", *path))
+        partial.rename(target)
     return target

@@ -1,0 +1,75 @@
+"""The sets of labelled clips. Each is a folder `{train,test}/CLASS/[PERSON/]FILE`."""
+
+from __future__ import annotations
+
+import shutil
+import tarfile
+import zlib
+from collections.abc import Iterable
+from pathlib import Path
+
+import av
+import cv2
+import numpy as np
+
+from benchmarks.support.common import data_folder
+from workloads.data.synthetic.moving_actions import CLASSES, MovingActions, labels
+from workloads.data.videos import Bytes, read_frames, read_video
+
+ACTIONS, TOPICS, DISTANT, DIGITS = "weizmann9", "topics8", "weizmann9 from afar", "digits"
+_ARCHIVES = {ACTIONS: "weizmann9.tar", TOPICS: "msvd514.tar.gz"}
+_SCENE_ROWS, _SCENE_COLUMNS, _SCENES_A_PERSON = 240, 320, 3
+
+
+def unpack(name: str, work: Path) -> Path:
+    """Make a set in `work`, unless it is there."""
+    folder, partial = work / name, work / "partial"
+    if not folder.exists():
+        sources = [unpack(source, work) for source in (ACTIONS, TOPICS)] if name == DISTANT else []
+        shutil.rmtree(partial, ignore_errors=True)
+        if sources:
+            _place_in_scenes(*sources, partial / name)
+        elif name == DIGITS:
+            _write_digits(partial / name)
+        elif (archive := data_folder() / "video" / _ARCHIVES[name]).is_file():
+            with tarfile.open(archive) as tar:
+                tar.extractall(partial, filter="data")
+        else:
+            raise SystemExit(f"there is no {archive}: set NEUROFED_DATA, or use --quick")
+        (partial / name).rename(folder)
+    return folder
+
+
+def _place_in_scenes(actions: Path, topics: Path, target: Path) -> None:
+    """A fixed camera far away: each clip is 48 to 80 pixels wide, anywhere in one of its person's still scenes."""
+    scenes = sorted((topics / "train").rglob("*.mp4"))[::4]
+    for file in sorted(actions.rglob("*.mp4")):
+        path = file.relative_to(actions)
+        rng = np.random.default_rng(zlib.crc32(path.as_posix().encode()))
+        still = scenes[int(file.parent.name[1:]) * _SCENES_A_PERSON + rng.integers(_SCENES_A_PERSON)]
+        scene = cv2.resize(read_frames(still, 1, _SCENE_ROWS, colour=True)[0], (_SCENE_COLUMNS, _SCENE_ROWS))
+        side = int(rng.integers(48, 81))
+        top, left = rng.integers((_SCENE_ROWS - side, _SCENE_COLUMNS - side))
+        clip = read_video(file, side, colour=True).frames
+        frames = np.repeat(scene[None], len(clip), 0)
+        frames[:, top : top + side, left : left + side] = clip
+        _write_video(target / path, frames)
+
+
+def _write_digits(target: Path) -> None:
+    generator = MovingActions(0, 8, 32)
+    for part, count in (("train", 120), ("test", 36)):
+        for index, label in enumerate(labels(range(count))):
+            if label < 4:
+                clip = (255 * generator.clips(part, [index], 0)[0]).astype(np.uint8)  # type: ignore[arg-type]
+                _write_video(target / part / CLASSES[label] / f"{index}.mp4", clip[..., None].repeat(3, 3))
+
+
+def _write_video(path: Path, frames: Iterable[Bytes]) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    images = [av.VideoFrame.from_ndarray(frame, format="rgb24") for frame in frames]
+    with av.open(str(path), "w") as container:
+        stream = container.add_stream("libx264", 25, options={"preset": "ultrafast", "crf": "21", "threads": "1"})
+        stream.width, stream.height = images[0].width, images[0].height
+        for image in (*images, None):
+            container.mux(stream.encode(image))
