@@ -28,6 +28,8 @@ _BAR = 120
 _GREY, _FULL = 96, 255
 _WHITE, _BLUE = (235, 235, 235), (60, 130, 255)
 _SIDE, _GAP, _LINE = 128, 4, 18
+_KEY_SIDE = 84
+"""Three such squares are within the limit of a sample, even if they cannot be compressed."""
 _ORANGE = (255, 140, 0)
 
 
@@ -139,18 +141,34 @@ def draw_views(whole: Tensor, static: Tensor, motion: Tensor, view: ModelOutput)
     return np.vstack([np.asarray(row) for row in rows])
 
 
+def draw_key_frames(whole: Tensor, static: Tensor, motion: Tensor, view: ModelOutput) -> Pixels:
+    """A small `draw_views`: a frame, then for each stream the region to which it attends most, with its attention."""
+    frame = F.interpolate(255 * whole[len(whole) // 2][None, None], (_KEY_SIDE, _KEY_SIDE), mode="area")[0, 0]
+    regions = [
+        _tint_frames(frames, stream, _KEY_SIDE)[int(stream.temporal_attention[:, 0].argmax())]
+        for frames, stream in ((static, view.static), (motion, view.motion))
+    ]
+    return torch.cat([frame.byte()[..., None].expand(-1, -1, 3), *regions], 1).numpy()
+
+
+def _tint_frames(frames: Tensor, stream: StreamOutput, side: int) -> Tensor:
+    """Grey frames (T, S, S) as RGB bytes (T, side, side, 3), orange where the stream looks."""
+    spatial = stream.spatial_attention[:, :1]
+    # Only attention above the even share is coloured, so a stream that looks everywhere shows no colour.
+    above = ((spatial - spatial.mean()) / spatial.amax((2, 3), keepdim=True)).clamp_min(0)
+    tint = 0.7 * F.interpolate(above, (side, side), mode="bilinear").movedim(1, 3)
+    grey = 255 * F.interpolate(frames[:, None].clamp(0, 1), (side, side)).movedim(1, 3)
+    return (grey * (1 - tint) + tint * torch.tensor(_ORANGE)).byte()
+
+
 def _draw_row(title: str, frames: Tensor, stream: StreamOutput, columns: int = 0) -> Image.Image:
     """With more columns than frames, the frames are spread over them."""
     columns = columns or len(frames)
-    spatial, temporal = stream.spatial_attention[:, :1], stream.temporal_attention[:, 0]
-    # Only attention above the even share is coloured, so a stream that looks everywhere shows no colour.
-    above = ((spatial - spatial.mean()) / spatial.amax((2, 3), keepdim=True)).clamp_min(0)
-    tint = 0.7 * F.interpolate(above, (_SIDE, _SIDE), mode="bilinear").movedim(1, 3)
-    grey = 255 * F.interpolate(frames[:, None].clamp(0, 1), (_SIDE, _SIDE)).movedim(1, 3)
+    temporal = stream.temporal_attention[:, 0]
     row = Image.new("RGB", (columns * (_SIDE + _GAP), _SIDE + 3 * _LINE), "white")
     pen = ImageDraw.Draw(row)
     pen.text((2, 3), f"{title}. Orange: where it looked. Bars: when.", "black")
-    for t, frame in enumerate((grey * (1 - tint) + tint * torch.tensor(_ORANGE)).byte()):
+    for t, frame in enumerate(_tint_frames(frames, stream, _SIDE)):
         column = t * -(-columns // len(frames))
         left, top = column * (_SIDE + _GAP), _LINE + _SIDE + 2
         row.paste(Image.fromarray(frame.numpy()), (left, _LINE))

@@ -24,8 +24,8 @@ from workloads.prediction import FileInput, WindowInput
 from workloads.samples import Sample, png
 from workloads.settings import data_folder
 from workloads.tclsta import videos
-from workloads.tclsta.model import ModelOutput, TwoStreams
-from workloads.tclsta.plots import draw_views
+from workloads.tclsta.model import TwoStreams
+from workloads.tclsta.plots import draw_key_frames, draw_views
 from workloads.tclsta.pretrained import features
 from workloads.tclsta.pretrained.clips import LEVELS, ClipViews, ViewReader
 from workloads.tclsta.pretrained.fusion import EQUAL_WEIGHT, Session, fit_fusion
@@ -159,8 +159,10 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
             if index not in self._shown_clips:  # decoding them again would take longer than a round
                 self._shown_clips[index] = self._test.read_source_batch([index])
             for example, clip in zip(self._test.read([index]), self._shown_clips[index], strict=False):
-                image = _draw(self._reader.unpack(torch.tensor(clip)), model.view(self.collate([example]).inputs))
-                samples.append(Sample(self.describe_predictions(model, [example])[0], image))
+                views = _select_views(self._reader.unpack(torch.tensor(clip)))
+                image = draw_key_frames(*views, model.view(self.collate([example]).inputs))
+                caption = self.describe_predictions(model, [example])[0]
+                samples.append(Sample(f"{caption} (frame, static attention, motion attention)", image))
         return samples
 
     def file_input(self) -> FileInput:
@@ -171,7 +173,7 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
             KINDS["clips"],
             lambda path: _to_input(reader(path)),
             replace(self.settings, data="own", folder="", classes=format_class_names(self.classes)),
-            attention=lambda network, x: png(_draw(reader.unpack(x[0, 0]), network.view(x))),
+            attention=lambda network, x: png(draw_views(*_select_views(reader.unpack(x[0, 0])), network.view(x))),
             complete=lambda trained: VideoClassifier(backbone.converted if backbone else None, reader, trained),
             classify=VideoClassifier.classify,
             windows=WindowInput(reader.frame_format, lambda window: _to_input(reader.read_window(window))),
@@ -183,6 +185,7 @@ def _to_input(clip: Array) -> Tensor:
     return torch.from_numpy(clip)[None, None]
 
 
-def _draw(clip: ClipViews, view: ModelOutput) -> Array:
+def _select_views(clip: ClipViews) -> tuple[Tensor, Tensor, Tensor]:
+    """In grey: the frames, and the regions that each stream sees."""
     whole, region = clip.whole.mean(3), clip.region.mean(3)
-    return draw_views(whole, region[:: features.STATIC_FRAME_STEP], region, view)
+    return whole, region[:: features.STATIC_FRAME_STEP], region
