@@ -124,7 +124,7 @@ class PatchSource(ABC):
 
 
 class SharedPatches(PatchSource):
-    """Patches of images that all machines have. They are the same in every epoch, so the teacher runs only once."""
+    """Patches of images that all machines have. If the teacher enlarges them, they are the same in every epoch."""
 
     def __init__(self, settings: Settings, seed: int) -> None:
         super().__init__(settings, seed)
@@ -136,7 +136,12 @@ class SharedPatches(PatchSource):
 
     def iter_batches(self, context: RoundContext, epoch: int, teacher: Teacher) -> Iterator[TrainingPairs]:
         """See `PatchSource`."""
-        targets, y = self.load_partition(context.partition, context.partitions, teacher)
+        if self._settings.needs_teacher_result:
+            targets, y = self.load_partition(context.partition, context.partitions, teacher)
+        else:
+            targets, y = self._make_partition(
+                context.partition, context.partitions, teacher, context.round_number, epoch
+            )
         order = context.rng(_ORDER_STREAM, epoch).permutation(len(y))
         for indices in torch.from_numpy(order).split(self._settings.batch_size):
             yield targets.select(indices), y[indices]
@@ -187,20 +192,22 @@ class SharedPatches(PatchSource):
         parts = [np.sort(part) for part in np.array_split(order, partitions)]
         return parts if iid else [(part[:, None] * per_image + np.arange(per_image)).ravel() for part in parts]
 
-    def _make_partition(self, partition: int, partitions: int, teacher: Teacher) -> TrainingPairs:
+    def _make_partition(self, partition: int, partitions: int, teacher: Teacher, *draw: int) -> TrainingPairs:
+        """The numbers `draw` choose other patches."""
         per_image, size = self._settings.patches, self._patch_side
         image_indices, crop_indices = np.divmod(self._partition_indices(partitions)[partition], per_image)
         patches = []
         for image in np.unique(image_indices):
-            rng = np.random.default_rng([self._seed, _CROP_STREAM, int(image)])
+            rng = np.random.default_rng([self._seed, _CROP_STREAM, int(image), *draw])
             pixels = self._train_images[image]
             if self._settings.augment:
                 crops = random_crops(build_pyramid(pixels, rng, _PYRAMID_LEVELS, size), per_image, size, rng)
             else:
                 crops = np.stack([self._cut_plain_patch(pixels, rng) for _ in range(per_image)])
             patches.append(crops[crop_indices[image_indices == image]])
-        rng = np.random.default_rng([self._seed, _DEGRADATION_STREAM, partition, partitions])
-        noise_seed = np.random.SeedSequence([self._seed, _NOISE_STREAM, partition, partitions]).generate_state(1)[0]
+        rng = np.random.default_rng([self._seed, _DEGRADATION_STREAM, partition, partitions, *draw])
+        noise_key = [self._seed, _NOISE_STREAM, partition, partitions, *draw]
+        noise_seed = np.random.SeedSequence(noise_key).generate_state(1)[0]
         return self._make_training_pairs(np.concatenate(patches), partition, rng, int(noise_seed), teacher)
 
 

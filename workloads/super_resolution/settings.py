@@ -109,7 +109,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "photos": Settings(
             teacher=PHOTOS, student=PHOTOS, width=48, blocks=4, regression=0.0, truth=1.0, hints=0.0, rate_weight=0.0,
             optimizer="muon", lr=1e-2, degradation="some-jpeg", augment=False, size=96, batch_size=1, patches=8,
-            own_patches=2, local_epochs=1,
+            own_patches=1, rounds=12, local_epochs=1,
         ),
         "leaves": Settings(data="leaves"),
         "tiny": Settings(

@@ -65,6 +65,13 @@ def test_patches_are_upright_and_a_small_image_is_mirrored(tmp_path):
         assert np.array_equal(patch[64:, :64], page[:31:-1])
 
 
+def test_without_the_teacher_each_round_cuts_other_patches_of_shared_images():
+    task = SuperResolution(WORKLOAD.settings("photos", {"data": "leaves", "images": "1", "patches": "1"}), 0)
+    first, again, second = (next(task.train_batches(0, 1, number, 0)).targets[:, 1] for number in (1, 1, 2))
+    assert torch.equal(first, again)
+    assert not torch.equal(first, second)
+
+
 def test_some_training_patches_are_noisy_jpegs_and_no_test_image_is(tmp_path):
     for split in ("train", "test"):
         page = write_page(tmp_path / split / "page.png")
