@@ -1,0 +1,92 @@
+"""Images of two special domains, divided among five workers: rendered text, and rolled steel.
+
+A domain is a folder with `parts/worker-N/{train,test}`, `validation` and `test`. Settings are chosen on `validation`.
+"""
+
+from __future__ import annotations
+
+import shutil
+import tarfile
+from collections.abc import Sequence
+from pathlib import Path
+
+import matplotlib
+import numpy as np
+from PIL import Image, ImageDraw, ImageFont
+
+from benchmarks.support.common import data_folder
+
+WORKERS = 5
+_WORKER_FONTS = (
+    ("DejaVuSans", "DejaVuSans-Bold"),
+    ("DejaVuSerif", "DejaVuSerif-Italic"),
+    ("DejaVuSansMono", "DejaVuSansMono-Oblique"),
+    ("STIXGeneral", "STIXGeneralBolIta"),
+    ("cmr10", "cmss10"),
+)
+_VALIDATION_FONTS = ("DejaVuSans-BoldOblique", "DejaVuSerif-BoldItalic", "DejaVuSansMono-Bold", "cmti10", "cmb10")
+_TEST_FONTS = (
+    *("DejaVuSans-Oblique", "DejaVuSerif-Bold", "DejaVuSansMono-BoldOblique"),
+    *("STIXGeneralItalic", "STIXGeneralBol", "cmtt10"),
+)
+_LETTERS = list("eeeeeeeetttttaaaaaoooooiiiinnnnsssshhhrrrrdddlllccuummwwffggyyppbvkjxqz")
+"""About as frequent as in English."""
+_PAGE_SIDE, _FONT_PIXELS = 256, (20, 36)
+_TRAIN_IMAGES, _HELD_OUT_IMAGES = 20, 1
+"""Of each worker."""
+
+
+def write_text(folder: Path) -> None:
+    """Pages of random words. Each worker has two font styles of its own; validation and test have others."""
+    rng = np.random.default_rng(0)
+
+    def write_pages(name: str, fonts: Sequence[str], count: int) -> None:
+        (folder / name).mkdir(parents=True)
+        for index in range(count):
+            font = fonts[index % len(fonts)]
+            _render_page(font, rng).save(folder / name / f"{font}-{index}.png")
+
+    for worker, fonts in enumerate(_WORKER_FONTS):
+        write_pages(f"parts/worker-{worker}/train", fonts, _TRAIN_IMAGES)
+        write_pages(f"parts/worker-{worker}/test", fonts, _HELD_OUT_IMAGES)
+    write_pages("validation", _VALIDATION_FONTS, 2 * len(_VALIDATION_FONTS))
+    write_pages("test", _TEST_FONTS, 3 * len(_TEST_FONTS))
+
+
+def _render_page(font_name: str, rng: np.random.Generator) -> Image.Image:
+    pixels = int(rng.integers(*_FONT_PIXELS, endpoint=True))
+    font = ImageFont.truetype(Path(matplotlib.get_data_path(), "fonts", "ttf", f"{font_name}.ttf"), pixels)
+    paper, ink = (tuple(rng.integers(low, high, 3).tolist()) for low, high in ((225, 256), (0, 60)))
+    page = Image.new("RGB", (_PAGE_SIDE, _PAGE_SIDE), paper)
+    for top in range(0, _PAGE_SIDE, round(1.3 * pixels)):
+        ImageDraw.Draw(page).text((2, top), " ".join(_draw_word(rng) for _ in range(12)), ink, font)
+    return page
+
+
+def _draw_word(rng: np.random.Generator) -> str:
+    word = "".join(rng.choice(_LETTERS, rng.integers(2, 9)))
+    forms = word, word.capitalize(), f"{word},", f"{word}.", str(rng.integers(10_000))
+    return forms[rng.choice(len(forms), p=(0.65, 0.15, 0.07, 0.07, 0.06))]
+
+
+def write_steel(folder: Path) -> None:
+    """The NEU surface defects. All parts have the six kinds of defect in equal shares."""
+    with tarfile.open(data_folder() / "images" / "steel.tar.gz") as archive:
+        archive.extractall(folder / "all", filter="data")
+
+    def list_in_turn(split: str) -> list[Path]:
+        kinds = [sorted(kind.iterdir()) for kind in sorted((folder / "all" / split).iterdir())]
+        return [file for files in zip(*kinds, strict=False) for file in files]
+
+    def move(files: list[Path], name: str, count: int) -> None:
+        (folder / name).mkdir(parents=True)
+        for file in (files.pop() for _ in range(count)):
+            file.rename(folder / name / f"{file.parent.name}-{file.name}")
+
+    train = list_in_turn("train")
+    move(train, "validation", 24)
+    for worker in range(WORKERS):
+        move(train, f"parts/worker-{worker}/train", _TRAIN_IMAGES)
+        move(train, f"parts/worker-{worker}/test", _HELD_OUT_IMAGES)
+    move(list_in_turn("test"), "test", 60)
+    shutil.rmtree(folder / "all")
