@@ -29,6 +29,7 @@ WORKLOADS = {
 _NOISE = {"noise": "0.001", "clip": str(CLIP)}
 BACKBONE_FILE = "tiny-resnet.safetensors"
 _BACKBONE = {"backbone": BACKBONE_FILE, "augment": "false", "channels": "32", "fit": "stretch", "size": "16"}
+_VIDEO_BACKBONE = {"backbone": BACKBONE_FILE, "size": "32", "rounds": str(ROUNDS), "channels": "4", "hidden": "8"}
 FACTORS = {
     "workload": {name: {"workload": name} for name in WORKLOADS},
     "strategy": {name: {"strategy": name} for name in spec.STRATEGIES},
@@ -86,6 +87,11 @@ def to_run(row):
         run.buffer, run.workers = run.workers, run.workers + 1
     if run.workload == "tclsta" and row["norm"] == "batch":  # its own small network has no batch norm
         run.settings.update({"model": "vgg9", "width": "0.02"})
+    if run.workload == "tclsta" and row["image network"] != "conv3":
+        run.preset = "pretrained"
+        for name in ("train_clips", "test_clips", "stages", "train_stages", "fit", "augment"):
+            run.settings.pop(name, None)
+        run.settings.update(_VIDEO_BACKBONE)
     if run.workload == "image-classification" and not run.data:  # it has 1400 digits
         run.settings["batch_size"] = "150"
     return run
@@ -102,6 +108,10 @@ def _is_valid(levels):
         return False
     if row["image network"] != "conv3" and row["workload"] != "image-classification":
         return False
+    return _is_accepted(row)
+
+
+def _is_accepted(row):
     try:
         validation.check(to_run(row), setup=_setup(row))
     except ConfigError:
@@ -154,6 +164,24 @@ def covering_array(seed=0):
         rows.append(row)
         uncovered -= pairs_of(row)
     return SimpleNamespace(rows=rows, allowed=allowed, refused=[pair for pair in pairs if not _complete(pair)])
+
+
+@functools.cache
+@mock.patch.object(plugins, "installed", functools.cache(plugins.installed))
+def list_video_backbone_rows():
+    """Rows in which TCLSTA's preset `pretrained` meets each value of each option that it accepts."""
+    fixed = {"workload": "tclsta", "private data": "yes", "image network": "backbone"}
+    rng, rows = random.Random(0), []
+    values = [(factor, level) for factor in FACTORS if factor not in fixed for level in FACTORS[factor]]
+    uncovered = [value for value in values if _is_accepted({**_DEFAULTS, **fixed, **dict([value])})]
+    while uncovered:
+        chosen = dict(fixed)
+        for factor, level in rng.sample(uncovered, len(uncovered)):
+            if factor not in chosen and _is_accepted({**_DEFAULTS, **chosen, factor: level}):
+                chosen[factor] = level
+        rows.append({**_DEFAULTS, **chosen})
+        uncovered = [value for value in uncovered if value not in rows[-1].items()]
+    return [*rows, {**_DEFAULTS, **fixed, "image network": "last stage, random head"}]
 
 
 if __name__ == "__main__":

@@ -20,8 +20,18 @@ import torch
 from flwr.app import Context, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
 from support_backbones import write_tiny_resnet
-from support_folders import WRITERS, write_folder, write_parts
-from support_pairs import BACKBONE_FILE, CLIP, FACTORS, LOCAL_STEPS, REPLAY, ROUNDS, covering_array, to_run
+from support_folders import WRITERS, write_folder, write_parts, write_video
+from support_pairs import (
+    BACKBONE_FILE,
+    CLIP,
+    FACTORS,
+    LOCAL_STEPS,
+    REPLAY,
+    ROUNDS,
+    covering_array,
+    list_video_backbone_rows,
+    to_run,
+)
 
 from neuro_engine.core_group import CoreGroup
 from neurofed import flower, metrics, plugins, spec
@@ -49,7 +59,7 @@ from workloads.parameters import load_state
 from workloads.super_resolution.photos import images
 from workloads.task import as_task
 
-QUICK_ROWS, SLOW_GROUPS = 12, 20
+QUICK_ROWS, SLOW_GROUPS, VIDEO_GROUPS = 12, 20, 4
 REFUSED_ROUND = 2
 """With --max-drop, this round's model counts as worse whatever its scores are."""
 _BY_EXAMPLES = (*MEAN_RULES, "scaffold", "tree")
@@ -199,13 +209,14 @@ def prepare(row, folder):
     if "backbone" in run.settings:
         folder.mkdir(parents=True, exist_ok=True)
         run.settings["backbone"] = str(write_tiny_resnet(folder / BACKBONE_FILE))
+    write = write_video if (run.workload, run.preset) == ("tclsta", "pretrained") else WRITERS[run.workload]
     if run.data:
-        write_parts(folder / "parts", WRITERS[run.workload], _list_sizes(run))
+        write_parts(folder / "parts", write, _list_sizes(run))
         if registry.resolve_settings(run).takes.by_class:
             run.settings["classes"] = "left,right"
     if row["test data"] == "no":
         return run, {}
-    write_folder(folder / "test", WRITERS[run.workload], 2, 2, seed=99)
+    write_folder(folder / "test", write, 2, 2, seed=99)
     return run, {run.data: folder / "test"}
 
 
@@ -429,14 +440,17 @@ def assert_baselines_match_the_run(run, tests, folder, spy):
         assert loss == pytest.approx(report["final"]["loss"], rel=digits), "they are scored as the run is"
 
 
+def check_noted_row(row, index, tmp_path, spy, sources):
+    try:
+        check_row(row, tmp_path / str(index), spy, sources, index)
+    except Exception as error:
+        error.add_note(f"row {index}: {row}")
+        raise
+
+
 def check_rows(indices, tmp_path, spy, sources):
     for index in indices:
-        row = covering_array().rows[index]
-        try:
-            check_row(row, tmp_path / str(index), spy, sources, index)
-        except Exception as error:
-            error.add_note(f"row {index}: {row}")
-            raise
+        check_noted_row(covering_array().rows[index], index, tmp_path, spy, sources)
 
 
 @pytest.mark.parametrize("index", range(QUICK_ROWS))
@@ -449,6 +463,14 @@ def test_the_rows_with_the_most_pairs(index, tmp_path, spy, sources):
 @pytest.mark.parametrize("group", range(SLOW_GROUPS))
 def test_all_other_rows(group, tmp_path, spy, sources):
     check_rows(range(QUICK_ROWS + group, len(covering_array().rows), SLOW_GROUPS), tmp_path, spy, sources)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("group", range(VIDEO_GROUPS))
+def test_the_video_backbone_meets_each_option(group, tmp_path, spy, sources):
+    for index, row in list(enumerate(list_video_backbone_rows()))[group::VIDEO_GROUPS]:
+        check_noted_row(row, index, tmp_path, spy, sources)
 
 
 @pytest.mark.parametrize(

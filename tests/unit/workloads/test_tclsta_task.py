@@ -181,6 +181,17 @@ def test_the_hosts_work_by_hand():
     assert "collaboration" not in host_macs(prepare(collaboration="fixed").build_model(), frames, 16)
 
 
+def test_the_hosts_work_includes_the_lstms():
+    frames, features, hidden = 4, 3, 3  # the heads after an LSTM then have the same size as without one
+    with_lstm, without = (
+        host_macs(prepare(channels=1, hidden=hidden, temporal=kind).build_model(), frames, 16)
+        for kind in ("lstm", "attention")
+    )
+    lstms = 2 * frames * 4 * hidden * (features + hidden)
+    assert with_lstm["inference"] - without["inference"] == lstms
+    assert with_lstm["joint"] - without["joint"] == 3 * lstms
+
+
 def test_ablations_share_all_parameters_but_their_own():
     states = {
         kind: prepare(collaboration=kind).build_model().state_dict()

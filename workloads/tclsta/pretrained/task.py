@@ -72,6 +72,8 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
         self._train, self._test = (
             FeatureDataset(part, self.extract_features, key, batch_size=1) for part in (clips.train, clips.test)
         )
+        if not private:
+            self._test.video_files = [folder / example.path for example in examples if example.held_out]
         self._shown_clips: dict[int, list[Array]] = {}
         return replace(clips, train=self._train, test=self._test)
 
