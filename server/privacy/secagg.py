@@ -25,7 +25,7 @@ from neurofed.secagg.shamir import ShareCombiner, parse_share
 from neurofed.transport.tensors import select_float_tensors, value_limit
 from server.aggregation.base import MAX_EXAMPLES, Array, Model
 from server.aggregation.exact import FRACTION_BITS
-from server.rounds.collection import create_quorum_error
+from server.rounds.quorum import create_quorum_error
 
 
 def compute_threshold(workers: int, wanted: int = 0) -> int:

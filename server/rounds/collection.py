@@ -8,7 +8,7 @@ rule can use it. An update that is not late stays the same, bit for bit.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
@@ -17,7 +17,7 @@ from flwr.app import Message
 from google.protobuf.message import Message as Payload
 
 from neurofed import flower, metrics
-from neurofed.errors import NotEnoughWorkersError, UpdateError
+from neurofed.errors import UpdateError
 from neurofed.events.summary import one_line
 from neurofed.transport.tensors import is_floating
 from neurofed.v1 import monitor_pb2
@@ -28,6 +28,7 @@ from server.own_data import ImbalanceMonitor
 from server.rounds.admission import NormScreen
 from server.rounds.assignments import TaskAssigner
 from server.rounds.model_exchange import ModelExchange, read_update
+from server.rounds.quorum import create_quorum_error
 
 _AVERAGED_METRICS = (metrics.LOSS, metrics.ACCURACY, metrics.SPIKE_RATE, metrics.GRADIENT_DENSITY)
 
@@ -209,19 +210,6 @@ class _RoundTotal:
         """Record why a worker sent no acceptable update. The reason is empty for a worker that is lost."""
         if reason:
             self.failures.append(one_line(f"{worker}: {reason}"))
-
-
-def create_quorum_error(problem: str, failures: Sequence[str], option: str = "--min-workers") -> NotEnoughWorkersError:
-    """The error for a round with too few updates. It gives the first failure, or advice if the workers are away.
-
-    Args:
-        problem: the expected and the actual number of updates.
-        failures: why workers sent no acceptable update, one line each.
-        option: the option that the user can lower.
-    """
-    if failures:
-        return NotEnoughWorkersError(f"{problem}, {len(failures)} failed: {failures[0]}")
-    return NotEnoughWorkersError(f"{problem}: bring the workers back and resume, or lower {option}")
 
 
 def average_metrics(reported: list[Mapping[str, Any]]) -> dict[str, float]:

@@ -14,7 +14,8 @@ from neurofed.transport.record_names import CONFIG
 from server.aggregation.base import Model, Update
 from server.privacy.secagg import compute_mean
 from server.rounds.assignments import compute_ttl_s
-from server.rounds.collection import RoundResult, average_metrics, create_quorum_error
+from server.rounds.collection import RoundResult, average_metrics
+from server.rounds.quorum import create_quorum_error
 from server.rounds.secagg_session import SecAggSession
 from server.rounds.strategy import RuleStrategy
 

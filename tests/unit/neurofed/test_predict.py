@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import numpy as np
@@ -90,6 +92,11 @@ def test_files_that_arrive_later_get_the_newest_model() -> None:
     assert [second] == neurofed.predict(file, run="birds")
     shutil.rmtree(folder)
     assert predictor.predict(next(files)) == second
+
+
+def test_a_run_is_loaded_without_flower() -> None:
+    code = "import sys, server.rounds.lineage, server.rounds.versions; assert 'flwr' not in sys.modules"
+    subprocess.run([sys.executable, "-c", code], check=True)
 
 
 def export(run_id: str, file: str) -> None:

@@ -1,0 +1,20 @@
+"""The error of a round with too few updates. It needs no Flower, so `server.privacy` and predictions load none."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from neurofed.errors import NotEnoughWorkersError
+
+
+def create_quorum_error(problem: str, failures: Sequence[str], option: str = "--min-workers") -> NotEnoughWorkersError:
+    """The error for a round with too few updates. It gives the first failure, or advice if the workers are away.
+
+    Args:
+        problem: the expected and the actual number of updates.
+        failures: why workers sent no acceptable update, one line each.
+        option: the option that the user can lower.
+    """
+    if failures:
+        return NotEnoughWorkersError(f"{problem}, {len(failures)} failed: {failures[0]}")
+    return NotEnoughWorkersError(f"{problem}: bring the workers back and resume, or lower {option}")
