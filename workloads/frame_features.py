@@ -17,7 +17,7 @@ from workloads import device, frozen
 from workloads.data.transforms import Pixels
 from workloads.pretrained import open_backbone
 
-_BATCH_PIXELS = 10 * 128**2
+_BATCH_PIXELS = 4 * 160**2
 """The size of a batch in the backbone. It limits the memory."""
 
 
