@@ -85,5 +85,9 @@ def run_residual(
         outputs: tuple[Tensor, Tensor] = _ResidualLayer.apply(x, weight, bias, skip, spec)  # type: ignore[no-untyped-call]
         return outputs
     current = run_synapse(x, weight, bias, spec)
-    current = current if skip is None else current + skip
+    if skip is not None:
+        # A new tensor costs more than the addition: its pages must be cleared, and it may get the skip's layout.
+        is_own = isinstance(weight, PreparedWeights) and current.stride(0) > 0 and not skip.requires_grad
+        fits = (skip.shape, skip.dtype) == (current.shape, current.dtype)
+        current = current.add_(skip) if is_own and fits else current + skip
     return run_neuron(current, spec), current
