@@ -5,8 +5,8 @@
 
 `run` trains on this machine. `federate` trains your own torch module, `define_workload` makes a workload of it, and
 `profile` models its cost. `open_run` opens a run that is on the disk, `predict` classifies files with its model,
-`predict_timeline` long videos, `evaluate` scores that model on a folder, `connect` talks to an aggregator. Every error
-is one of `neurofed.errors`.
+`predict_timeline` long videos, `evaluate` scores that model on a folder, `connect` talks to an aggregator. `upscale`
+enlarges images. Every error is one of `neurofed.errors`.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ __all__ = [
     "profile",
     "run",
     "run_spec",
+    "upscale",
 ]
 
 _LAZY_NAMES = {
@@ -47,6 +48,7 @@ _LAZY_NAMES = {
     "profile": "neurofed.api.profiling",
     "run": "neurofed.api.training",
     "run_spec": "neurofed.api.options",
+    "upscale": "neurofed.api.upscaling",
 }
 """Where each name comes from. It is imported at its first use: gRPC alone takes a third of a second."""
 
@@ -59,6 +61,7 @@ if TYPE_CHECKING:
     from neurofed.api.profiling import Profile, profile
     from neurofed.api.stored import Run, open_run
     from neurofed.api.training import run
+    from neurofed.api.upscaling import upscale
     from neurofed.client import connect
 else:  # type checkers would take any name from a module that has `__getattr__`
 

@@ -10,6 +10,8 @@ from neurofed.settings import key_to_field
 
 _EARLIER_VALUES: Final[Mapping[tuple[str, str, tuple[int, int]], Mapping[str, str]]] = {
     ("super-resolution", "photos", (0, 2)): {
+        "student": "shipped:photos",
+        "bands": "false",
         "optimizer": "adam",
         "lr": "1e-4",
         "regression": "1",

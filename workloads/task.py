@@ -39,6 +39,8 @@ S = TypeVar("S")
 M = TypeVar("M", bound="SpikingNetwork")
 Loss: TypeAlias = "Callable[[Tensor, Tensor], Tensor]"
 """The mean loss of a batch, from the model's outputs and the targets."""
+EnlargeFile: TypeAlias = "Callable[[Path, Path, Callable[[int, int], None]], tuple[int, int]]"
+"""See `FileUpscaler.enlarge`."""
 Upscaler: TypeAlias = "Callable[[Mapping[str, Any]], FileUpscaler]"
 """Loads trained weights for `neurofed upscale`."""
 
@@ -46,10 +48,12 @@ Upscaler: TypeAlias = "Callable[[Mapping[str, Any]], FileUpscaler]"
 class FileUpscaler(NamedTuple):
     """A trained model that enlarges image files."""
 
-    enlarge: Callable[[Path, Path, Callable[[int, int], None]], tuple[int, int]]
+    enlarge: EnlargeFile
     """Takes the source, the target, and a function for (work done, total). Returns the result's rows and columns."""
     student: Any = None
     """The student of `super-resolution`, if an ONNX file can hold all that `enlarge` does."""
+    enlarge_and_halve: EnlargeFile | None = None
+    """As `enlarge`, but a factor of 4 is reduced to 2; None if the model cannot do that."""
 
 
 def adapt_upscale(upscale: Callable[[Mapping[str, Any], Path, Path], tuple[int, int]]) -> Upscaler:
@@ -168,6 +172,10 @@ class BaseTask(ABC, Generic[S, M]):
     def classes(self) -> tuple[str, ...]:
         """Names of the classes, in the order of the model's outputs. Empty if the model is not a classifier."""
         return ()
+
+    def upgrade_weights(self, weights: Mapping[str, Any]) -> Mapping[str, Any]:
+        """The arrays of a model that `--initial` names, in the shapes of this task's. By default they are unchanged."""
+        return weights
 
     def head_names(self, model: M) -> list[str]:
         """The `state_dict` names of the tensors whose axis 0 is the classes. By default, those of a final `Readout`."""
@@ -376,6 +384,7 @@ class _ManualLoop:
 _FORWARDED = (
     *("build_model", "train_batches", "optimizer", "loss"),
     *("batches_in_pass", "use_own_data", "head_names", "personal", "samples", "file_input", "file_answer"),
+    "upgrade_weights",
     *("constant_names", "sum_sizes", "compute_sums", "apply_totals", "measure_clip_s"),
 )
 """Methods of a plug-in that replace those of `BaseTask`, if it has them."""

@@ -196,6 +196,7 @@ def _create_first_checkpoint(
     lineage, state = Lineage(task.classes), {}
     if run.initial:
         initial = load_initial(services.checkpoints.folder.parents[1], run.initial)
+        initial = replace(initial, weights=task.upgrade_weights(initial.weights))
         model, note, random_head = transfer_weights(model, task.classes, task.head_names(network), initial)
         lineage = Lineage(task.classes, random_head, initial.privacy_spent)
         state = {"inherited": initial.typical_distance}

@@ -41,13 +41,23 @@ _REQUIREMENTS: Final[tuple[tuple[str, Callable[[RunSpec], object], str], ...]] =
 
 def is_refused(run: RunSpec, worker: Worker) -> bool:
     """Whether a worker is too old to take part at all."""
-    return FROZEN_FILES not in worker.capabilities and bool(frozen.list_files(registry.resolve_settings(run)))
+    return bool(_find_lack(run, worker))
+
+
+def _find_lack(run: RunSpec, worker: Worker) -> str:
+    """What a worker cannot do, although the run needs it; empty if it can take part."""
+    if FROZEN_FILES in worker.capabilities:
+        return ""
+    settings = registry.resolve_settings(run)
+    if run.workload == "super-resolution" and settings.blocks and settings.bands:
+        return "build a student with `bands`"
+    return "get a backbone" if frozen.list_files(settings) else ""
 
 
 def describe_outdated(run: RunSpec, worker: Worker) -> str:
     """A line for the user that names the worker and what it does wrong in this run; empty if it is new enough."""
-    if is_refused(run, worker):
-        return f"{worker.name} has neurofed {worker.version}, which cannot get a backbone: update it to take part"
+    if lack := _find_lack(run, worker):
+        return f"{worker.name} has neurofed {worker.version}, which cannot {lack}: update it to take part"
     faults = [
         fault for capability, needed, fault in _REQUIREMENTS if capability not in worker.capabilities and needed(run)
     ]

@@ -1,9 +1,11 @@
-"""Enlarges image files. Grey and alpha are kept, and the original file is not changed."""
+"""Enlarges image files. Grey, alpha and metadata are kept, and the original file is not changed."""
 
 from __future__ import annotations
 
 import io
 from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -13,102 +15,137 @@ from PIL import Image as Pillow
 
 from neurofed.errors import ConfigError
 from neurofed.storage.files import write_atomically
-from workloads.data.images import DecodedImage, decode_image, open_image
+from workloads.data.image_metadata import read_metadata
+from workloads.data.images import PILLOW_ERRORS, DecodedImage, decode_image, open_image
+from workloads.notices import warn_once
 
 Image = npt.NDArray[Any]
 Enlarge = Callable[[Image], Image]
 MIN_SIDE = 4
 """Least number of rows and columns of an image."""
 MAX_PIXELS = 2**24
-"""Most pixels of an image. The result has up to sixteen times as many and must fit into memory."""
+"""Most pixels of an image that is enlarged as a whole, or by a factor of 4. The result must fit into memory."""
 _LOSSLESS = ("PNG", "TIFF", "BMP", "PPM", "TGA")
 _OPAQUE = ("BMP", "DIB", "JPEG", "PPM")
 """Formats without transparency."""
-_SAVE_OPTIONS: dict[str, dict[str, int]] = {"JPEG": {"quality": 95}, "WEBP": {"quality": 95}}
-"""Pillow's default quality would lose the detail that enlarging has won."""
-_NON_RGB_MODES = ("CMYK", "LAB")
-"""Colour modes whose colour profile does not fit the RGB image that they are converted to."""
+_MAX_SIDES = {"GIF": 65535, "JPEG": 65500, "TGA": 65535, "WEBP": 16383}
+_SAVE_OPTIONS = {"JPEG": {"quality": 95}, "WEBP": {"quality": 95}, "PNG": {"compress_level": 3}}
+"""Pillow's default quality would lose the detail that enlarging has won. Its default for PNG takes three times as
+long, for a file that is a tenth smaller."""
 
 
-def enlarge_file(
-    source: Path, target: Path, enlarge: Enlarge, enlarge_alpha: Enlarge, *, deep: bool = False, exact: bool = False
-) -> Image:
-    """Enlarge an image file.
+@dataclass(frozen=True, slots=True)
+class ImageWriter:
+    """Writes an image to `target`, with Pillow's name of the format and its options."""
+
+    target: Path
+    file_format: str
+    options: dict[str, Any]
+
+    def write(self, image: Pillow.Image) -> None:
+        """Write the file, completely or not at all. Raises `StorageError`, and the error of `encode`."""
+        write_atomically(self.target, [self.encode(image).getbuffer()])
+
+    def encode(self, image: Pillow.Image) -> io.BytesIO:
+        """The content of the file. Raises `ConfigError` if the format cannot store the image."""
+        stream = io.BytesIO()
+        try:
+            image.save(stream, self.file_format, **self.options)
+        except PILLOW_ERRORS as error:
+            raise ConfigError(f"{self.target}: this format cannot store the image ({error}): use .png") from None
+        return stream
+
+
+def enlarge_file(source: Path, target: Path, factor: int, enlarge: Enlarge, enlarge_alpha: Enlarge) -> Image:
+    """Enlarge an image file as a whole. Its pixels are copied into the result, at the upper left of each cell.
 
     Args:
-        source: the image file. It is not changed.
-        target: the file for the result. Its ending selects the format. It is written completely or not at all.
+        source: the image file. It is not changed. It may be grey of 16 bits.
+        target: the file for the result, in a lossless format.
+        factor: factor on height and width.
         enlarge: enlarges grey (H, W) or colour (H, W, 3) and keeps the type.
         enlarge_alpha: enlarges alpha (H, W).
-        deep: True to accept grey of 16 bits.
-        exact: True to copy the original pixels into the result, at the upper left of each cell, in a lossless format.
 
     Returns:
         The result, (H, W), or (H, W, C) with C of 2 (grey and alpha), 3 or 4.
 
     Raises:
-        ConfigError: if the kind of image is not supported, `target` is `source`, or the format of `target` is unknown.
-        DataError: if `source` is not an image.
-        StorageError: if the result cannot be written.
+        NeuroFedError: as in `prepare_enlarging` and `ImageWriter.write`.
     """
-    if target.exists() and target.samefile(source):
-        raise ConfigError(f"{target} is the original image, which is not overwritten: choose another name")
-    image, profile = read_with_profile(source, deep=deep)
-    file_format = _choose_format(target, exact=exact)
-    transparent = image.ndim == 3 and image.shape[2] in (2, 4)
-    if transparent and file_format in _OPAQUE:
-        if image[..., -1].min() < 255:
-            raise ConfigError(f"{target}: {file_format} cannot store transparency: use .png")
-        image, transparent = _drop_alpha(image), False
-    if transparent:
-        alpha = np.ascontiguousarray(image[..., -1])
-        colour = _fill_invisible(image[..., :-1], alpha)
-        large = enlarge(colour[..., 0] if colour.shape[2] == 1 else colour)
-        result = np.concatenate([np.atleast_3d(large), enlarge_alpha(alpha)[..., None]], axis=2)
-        if exact:
-            factor = len(result) // len(image)
-            result[::factor, ::factor] = image
+    colour, alpha, writer = prepare_enlarging(source, target, factor, MAX_PIXELS, deep=True, exact=True)
+    if alpha is None:
+        result = enlarge(colour)
     else:
-        result = enlarge(image)
-    stream = io.BytesIO()
-    try:
-        Pillow.fromarray(result).save(stream, file_format, icc_profile=profile, **_SAVE_OPTIONS.get(file_format, {}))
-    except (OSError, ValueError) as error:
-        raise ConfigError(f"{target}: this format cannot store the image ({error}): use .png") from None
-    write_atomically(target, stream.getvalue())
+        result = np.dstack([enlarge(fill_invisible(colour, alpha)), enlarge_alpha(alpha)])
+        result[::factor, ::factor] = np.dstack([colour, alpha])
+    writer.write(Pillow.fromarray(result))
     return result
 
 
-def read_with_profile(path: Path, *, deep: bool = False) -> tuple[Image, bytes]:
-    """Read an image, upright, and its colour profile. Arguments, shape and errors are as in `enlarge_file`."""
-    with open_image(path) as image:
-        if min(image.size) < MIN_SIDE:
-            size = f"{image.height}x{image.width}"
-            raise ConfigError(f"{path}: expected at least {MIN_SIDE}x{MIN_SIDE} pixels, got {size}")
-        if image.width * image.height > MAX_PIXELS:
-            size = str(image.width * image.height)
-            raise ConfigError(f"{path}: expected at most {MAX_PIXELS} pixels, got {size}: cut the image into parts")
+def prepare_enlarging(
+    source: Path, target: Path, factor: int, max_pixels: int, *, deep: bool = False, exact: bool = False
+) -> tuple[Image, Image | None, ImageWriter]:
+    """Read an image, and check before the work that its result can be stored.
+
+    Args:
+        source: the image file. If it has several pages or frames, the log says that only the first is used.
+        target: the file for the result. Its ending selects the format.
+        factor: factor on height and width.
+        max_pixels: most pixels of the image.
+        deep: True to accept grey of 16 bits.
+        exact: True to accept only lossless formats.
+
+    Returns:
+        The upright image, grey (H, W) or colour (H, W, 3); its alpha (H, W) or None; and the writer for the result.
+
+    Raises:
+        ConfigError: if the kind of image is not supported, `target` is `source`, or the format of `target` is unknown
+            or cannot store the result.
+        DataError: if `source` is not an image.
+    """
+    with open_image(source) as image:
+        if target.exists() and target.samefile(source):
+            raise ConfigError(f"{target} is the original image, which is not overwritten: choose another name")
+        _check_size(source, image, max_pixels)
         pixels = decode_image(image)
-        _check_depth(path, pixels, image.mode, deep=deep)
-        profile = b"" if image.mode in _NON_RGB_MODES else image.info.get("icc_profile") or b""
+        _check_depth(source, pixels, image.mode, deep=deep)
         colour, alpha, _ = pixels
         if image.mode == "P" and alpha is None:  # a palette may have transparent colours, so the result needs alpha
             alpha = np.full(colour.shape[:2], 255, np.uint8)
-    return colour if alpha is None else np.dstack([colour, alpha]), profile
+        metadata = read_metadata(source, image)
+        with suppress(*PILLOW_ERRORS):  # later frames may be damaged
+            if image.format != "PSD" and getattr(image, "is_animated", False):  # the frames of PSD are its layers
+                warn_once(f"{source} has several pages or frames: only the first is enlarged")
+        image.close()  # frees the pixels
+    size = (factor * colour.shape[1], factor * colour.shape[0])
+    file_format = _choose_format(target, size, exact=exact)
+    if alpha is not None and file_format in _OPAQUE:
+        if alpha.min() < 255:
+            raise ConfigError(f"{target}: {file_format} cannot store transparency: use .png")
+        alpha = None
+    options = metadata.build_save_options(target, file_format, size) | _SAVE_OPTIONS.get(file_format, {})
+    writer, corner = ImageWriter(target, file_format, options), np.s_[:MIN_SIDE, :MIN_SIDE]
+    writer.encode(Pillow.fromarray(colour[corner] if alpha is None else np.dstack([colour[corner], alpha[corner]])))
+    return np.ascontiguousarray(colour), None if alpha is None else np.ascontiguousarray(alpha), writer
 
 
-def _drop_alpha(image: Image) -> Image:
-    return np.ascontiguousarray(image[..., 0] if image.shape[2] == 2 else image[..., :3])
-
-
-def _fill_invisible(colour: Image, alpha: Image) -> Image:
+def fill_invisible(colour: Image, alpha: Image) -> Image:
     """Give invisible pixels the colour of the nearest visible one, so that they do not tint the outline."""
     from scipy.ndimage import distance_transform_edt  # type: ignore[import-untyped]
 
-    if not alpha.any():
-        return np.ascontiguousarray(colour)
+    if alpha.all() or not alpha.any():
+        return colour
     rows, columns = distance_transform_edt(alpha == 0, return_distances=False, return_indices=True)
     return np.ascontiguousarray(colour[rows, columns])
+
+
+def _check_size(path: Path, image: Pillow.Image, max_pixels: int) -> None:
+    if min(image.size) < MIN_SIDE:
+        raise ConfigError(f"{path}: expected at least {MIN_SIDE}x{MIN_SIDE} pixels, got {image.height}x{image.width}")
+    if (count := image.width * image.height) > max_pixels:
+        raise ConfigError(
+            f"{path}: expected at most {max_pixels} pixels, got {count}: cut the image into parts, or scale it down"
+        )
 
 
 def _check_depth(path: Path, pixels: DecodedImage, mode: str, *, deep: bool) -> None:
@@ -121,10 +158,12 @@ def _check_depth(path: Path, pixels: DecodedImage, mode: str, *, deep: bool) -> 
     raise ConfigError(f"{path}: expected {known}, got mode {got}{hint}: convert the image")
 
 
-def _choose_format(target: Path, *, exact: bool) -> str:
+def _choose_format(target: Path, size: tuple[int, int], *, exact: bool) -> str:
     file_format: str | None = Pillow.registered_extensions().get(target.suffix.lower())
     if file_format is None or file_format not in Pillow.SAVE:
         raise ConfigError(f"{target}: unknown image format; end the name with .png, .tif or another image format")
     if exact and file_format not in _LOSSLESS:
         raise ConfigError(f"{target}: {file_format} is lossy; use a lossless format: {', '.join(_LOSSLESS)}")
+    if max(size) > (limit := _MAX_SIDES.get(file_format, max(size))):
+        raise ConfigError(f"{target}: {file_format} stores at most {limit} pixels on a side, got {max(size)}: use .png")
     return file_format

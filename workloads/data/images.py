@@ -35,7 +35,7 @@ ENDINGS = (
 MAX_PIXELS, MAX_SIDE = 2**28, 2**16
 """Most pixels of an image, and most rows or columns. Below these, the available memory is the limit."""
 _log = logging.getLogger(__name__)
-_ERRORS = (
+PILLOW_ERRORS = (
     *(OSError, SyntaxError, ValueError, TypeError, LookupError, EOFError, OverflowError, RuntimeError),
     *(struct.error, zlib.error),
 )
@@ -142,7 +142,7 @@ def open_image(path: Path) -> Iterator[Pillow.Image]:
         raise DataError(f"{too_large}: scale the image down") from None
     except UnidentifiedImageError:
         raise DataError(f"{path}: cannot be read as an image: unknown format; save it as PNG") from None
-    except _ERRORS as error:
+    except PILLOW_ERRORS as error:
         reason = "the file is truncated: copy it again" if "truncated" in str(error).lower() else error
         raise DataError(f"{path}: cannot be read as an image: {reason}") from None
 
@@ -173,7 +173,7 @@ def _identify(path: Path, file: BinaryIO) -> Pillow.Image:
         register_heif_opener()
     try:
         image = Pillow.open(file)
-    except _ERRORS:
+    except PILLOW_ERRORS:
         if (stripped := strip_png_metadata(file)) is None:
             raise
         return Pillow.open(stripped)
@@ -241,7 +241,7 @@ def _read_orientation(image: Pillow.Image) -> int:
     try:
         orientation = image.getexif().get(ExifTags.Base.Orientation, 1)
         return int(orientation) if orientation in _EXIF_TRANSPOSES else 1
-    except _ERRORS:
+    except PILLOW_ERRORS:
         return 1
 
 

@@ -45,10 +45,9 @@ def interpolate_file(
     result = enlarge_file(
         source,
         target,
+        factor,
         lambda image: interpolate(image, factor, options, prior=prior, progress=progress),
         lambda alpha: interpolate_with_kernel(alpha, factor),
-        deep=True,
-        exact=True,
     )
     channels = 1 if result.ndim == 2 else result.shape[2]
     return ImageShape(result.shape[0], result.shape[1], channels, 8 * result.dtype.itemsize)

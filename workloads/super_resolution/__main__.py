@@ -1,7 +1,8 @@
-"""python -m workloads.super_resolution: train a teacher, or measure one.
+"""python -m workloads.super_resolution: train a teacher or a student, or measure them.
 
 train DIR       train a teacher, or continue its training; DIR/teacher.safetensors is its checkpoint
                 with --images also a spiking student, DIR/student.safetensors
+fine-tune DIR   fine-tune a student on clean and degraded images, for a factor of 2 or 4: DIR/student.safetensors
 measure FOLDER  scores on the images of a folder: bicubic, the teacher, and one naive step of the teacher
 """
 
@@ -29,22 +30,21 @@ from workloads.super_resolution.networks.upsampling import Upsampler, upsample_b
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
 from workloads.super_resolution.photos.patches import downsample_bicubic
-from workloads.super_resolution.pretrained import PHOTOS, resolve_path
+from workloads.super_resolution.pretrained import PHOTOS, STUDENTS, resolve_path
 from workloads.super_resolution.quality import check_test_image, mean_scores, score_image
 from workloads.super_resolution.teacher import load_teacher, save_teacher
 from workloads.super_resolution.training import free_photos
 from workloads.super_resolution.training.distillation import multi_step_enlarger, one_step_enlarger
+from workloads.super_resolution.training.fine_tuning import STATE_FILE, fine_tune_student
 from workloads.super_resolution.training.objectives import train_student, train_teacher
 from workloads.super_resolution.training.patch_dataset import PatchDataset
-from workloads.super_resolution.training.recipe import PhotoRecipe
+from workloads.super_resolution.training.recipe import FineTuningRecipe, PhotoRecipe
 from workloads.super_resolution.training.small_teacher import SmallTeacherRecipe, SmallTeacherTrainer, make_patch_pool
 
 
 def train(args: argparse.Namespace) -> None:
     """Train by the recipe for photos if there are `--images`, unless folder or settings belong to the small recipe."""
-    for pair in args.set:
-        require("=" in pair, f"--set: {pair!r} has no value; write KEY=VALUE")
-    changes = dict(pair.split("=", 1) for pair in args.set)
+    changes = _parse_changes(args.set)
     only_small = changes.keys() & (asdict(SmallTeacherRecipe()).keys() - asdict(PhotoRecipe()).keys())
     if args.images and not only_small and not (args.folder / "training.safetensors").exists():
         _train_on_photos(args, override(PhotoRecipe(), changes))
@@ -54,24 +54,49 @@ def train(args: argparse.Namespace) -> None:
 
 
 def _train_on_photos(args: argparse.Namespace, recipe: PhotoRecipe) -> None:
-    for key, value in (("size", recipe.size), ("width", recipe.width)):
-        require(value % 8 == 0, f"{key}: expected a multiple of 8, got {value}")
-    device_name = device.use(args.device)
-    dataset = PatchDataset(images.iter_folder_recursively(args.images), recipe.size, args.folder)
-    sys.stderr.write(f"training on {dataset.count} photos, on {device_name}\n")
-
-    def progress(name: str, steps: int, done: int, loss: float) -> None:
-        sys.stderr.write(f"{name}: {done} of {steps} steps, loss {loss:.4f}\n")
-
-    training_device = choose_device(args.device)
-    teacher = train_teacher(recipe, dataset, args.folder, training_device, partial(progress, "teacher", recipe.steps))
+    require(recipe.width % 8 == 0, f"width: expected a multiple of 8, got {recipe.width}")
+    dataset, training_device = _open_dataset(args, recipe.size), choose_device(args.device)
+    teacher = train_teacher(recipe, dataset, args.folder, training_device, partial(_report, "teacher", recipe.steps))
     if recipe.student_steps:
-        train_student(recipe, dataset, args.folder, teacher, partial(progress, "student", recipe.student_steps))
+        train_student(recipe, dataset, args.folder, teacher, partial(_report, "student", recipe.student_steps))
+
+
+def fine_tune(args: argparse.Namespace) -> None:
+    """Fine-tune a student on clean and degraded images."""
+    recipe = override(FineTuningRecipe(), _parse_changes(args.set))
+    require(recipe.scale in STUDENTS, f"scale: expected 2 or 4, got {recipe.scale}")
+    source, target = resolve_path(args.student, "student"), args.folder / "student.safetensors"
+    require(
+        not target.exists() or (args.folder / STATE_FILE).exists(),
+        f"{target} is from another training and would be replaced: use another folder",
+    )
+    student, teacher = load_student(source), load_teacher(resolve_path(args.teacher, "teacher"))
+    dataset = _open_dataset(args, recipe.size)
+    teacher.to(choose_device(args.device))
+    fine_tune_student(recipe, student, teacher, dataset, args.folder, partial(_report, "student", recipe.steps))
+
+
+def _parse_changes(pairs: list[str]) -> dict[str, str]:
+    for pair in pairs:
+        require("=" in pair, f"--set: {pair!r} has no value; write KEY=VALUE")
+    return dict(pair.split("=", 1) for pair in pairs)
+
+
+def _open_dataset(args: argparse.Namespace, size: int) -> PatchDataset:
+    require(size % 8 == 0, f"size: expected a multiple of 8, got {size}")
+    device_name = device.use(args.device)
+    dataset = PatchDataset(images.iter_folder_recursively(args.images), size, args.folder)
+    sys.stderr.write(f"training on {dataset.count} photos, on {device_name}\n")
+    return dataset
+
+
+def _report(name: str, steps: int, done: int, loss: float) -> None:
+    sys.stderr.write(f"{name}: {done} of {steps} steps, loss {loss:.4f}\n")
 
 
 def collect(args: argparse.Namespace) -> None:
     """Copy the images of the shipped models to a folder."""
-    sys.stderr.write(f"{args.folder}: {free_photos.collect(args.root, args.folder)} images\n")
+    sys.stderr.write(f"{args.folder}: {free_photos.collect(args.root, args.folder, args.fewer_drawings)} images\n")
 
 
 def _train_small_teacher(args: argparse.Namespace, recipe: SmallTeacherRecipe) -> None:
@@ -102,7 +127,12 @@ def measure(args: argparse.Namespace) -> None:
         "teacher, one naive step": one_step_enlarger(teacher),
     }
     if args.student:
-        methods["spiking student"] = load_student(resolve_path(args.student, "student")).enlarge
+        student = load_student(resolve_path(args.student, "student"))
+        scale = student.shape["scale"]
+        require(
+            scale == BLOCK, f"--student: only one that enlarges by {BLOCK} can be measured here, got one for {scale}"
+        )
+        methods["spiking student"] = student.enlarge
     for name, network in methods.items():
         print(json.dumps({"method": name, **score_method(network, originals, extra_scorer=extra_scorer)}), flush=True)  # noqa: T201
 
@@ -137,14 +167,24 @@ def main(arguments: list[str] | None = None) -> int:
     names = f"{photo_keys} (without --images: {small_keys})"
     training.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help=f"one of {names}; repeatable")
     training.set_defaults(command=train)
+    tuning = commands.add_parser("fine-tune", help="fine-tune a student on clean and degraded images")
+    tuning.add_argument("folder", type=Path, metavar="DIR")
+    tuning.add_argument("--images", type=Path, required=True, help="folder of sharp images to train on")
+    tuning.add_argument("--student", default=PHOTOS, help="the student to start from; default: %(default)s")
+    tuning.add_argument("--teacher", default=PHOTOS, help="the teacher, for a factor of 4; default: %(default)s")
+    tuning.add_argument("--device", default="auto", help="auto, cpu, cuda or cuda:N")
+    names = ", ".join(asdict(FineTuningRecipe()))
+    tuning.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help=f"one of {names}; repeatable")
+    tuning.set_defaults(command=fine_tune)
     collecting = commands.add_parser("collect", help="collect the images that the shipped models were trained on")
     collecting.add_argument("root", type=Path, metavar="ROOT", help="where the packages of Debian are unpacked")
     collecting.add_argument("folder", type=Path, metavar="FOLDER")
+    collecting.add_argument("--fewer-drawings", action="store_true", help="a third of the drawings, for fine-tuning")
     collecting.set_defaults(command=collect)
     measuring = commands.add_parser("measure", help="measure a teacher")
     measuring.add_argument("folder", type=Path, metavar="FOLDER")
     measuring.add_argument("--teacher", help=f"its checkpoint, or {PHOTOS}; the default is the small teacher")
-    measuring.add_argument("--student", help=f"also measure this student: its file, or {PHOTOS}")
+    measuring.add_argument("--student", help=f"also measure this student: its file, or {STUDENTS[BLOCK]}")
     measuring.add_argument(
         "--pyiqa",
         action="append",

@@ -1,4 +1,4 @@
-"""Enlarges images and their files, tile by tile, so that the memory does not grow with the image.
+"""Enlarges images and their files, tile by tile, so that the network's memory does not grow with the image.
 
 Tiles overlap by as much as the network can see. The noise of x_T is a pattern that repeats over the image. Without
 norms over positions there are therefore no seams: each pixel is the same as if the image were one tile.
@@ -6,29 +6,39 @@ norms over positions there are therefore no seams: each pixel is the same as if 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import itertools
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 import torch
+from PIL import Image as Pillow
 from torch import Tensor
 
-from workloads.data.image_files import enlarge_file
+from neurofed.memory import reserve_memory
+from workloads.data import image_files
 from workloads.interpolation.solver import Progress, ignore_progress
 from workloads.super_resolution.networks.latent import BLOCK, CHANNELS, extract_detail, local_contrast, to_image
 from workloads.super_resolution.networks.upsampling import Upsampler, upsample_bicubic, upsample_to_latent
 from workloads.super_resolution.photos.images import Image
-from workloads.super_resolution.photos.resize import enlarge, to_bytes
+from workloads.super_resolution.photos.resize import resize, to_bytes
+from workloads.task import FileUpscaler
 
 Enlarge = Callable[[Tensor, Tensor], Tensor]
 """A function from the noise of x_T and from y, both (1, 48, h, w) with even h and w, to the result in the latent."""
+Tile = tuple[int, int, npt.NDArray[Any]]
+"""The first row and column of a part of the result, and its pixels (H, W, 3), where white is 255."""
 TILE, MARGIN = 128, 24
-"""Size of a tile, and of the margin around it, in pixels of the low-resolution image. Both are even."""
+"""Size of a tile, and of the margin around it, in blocks of the latent. Both are even."""
 _NOISE_PERIOD = 64
 _SMOOTH_CONTRAST = 0.03
 """Local contrast in the latent below which an area counts as smooth: four grey levels."""
+_BYTES_PER_PIXEL = 7
+"""Memory for each pixel of a result, with its file and the original."""
 
 
 def suppress_grain(network: Enlarge) -> Enlarge:
@@ -38,66 +48,83 @@ def suppress_grain(network: Enlarge) -> Enlarge:
     )
 
 
-@torch.no_grad()
-def enlarge_image(
-    network: Enlarge,
-    low: Image,
-    *,
-    seed: int = 0,
-    tile: int = TILE,
-    margin: int = MARGIN,
-    upsampler: Upsampler = upsample_bicubic,
-    progress: Progress = ignore_progress,
-) -> npt.NDArray[np.float32]:
-    """Enlarge an image to four times its height and width.
+@dataclass(frozen=True, slots=True)
+class TiledEnlarger:
+    """A network as a function that enlarges images of any size.
 
-    Args:
+    Attributes:
         network: one or more calls of a network.
-        low: (h, w, 3), 8 bits.
+        scale: the factor of `network` and `upsampler`, 2 or 4.
+        upsampler: computes y for a tile.
         seed: seed of the noise.
         tile: see `TILE`.
         margin: see `MARGIN`.
-        upsampler: computes y for a tile.
-        progress: called with (finished rows, all rows) after each row of tiles.
-
-    Returns:
-        (4 h, 4 w, 3), where white is 255. The result is neither rounded nor clipped.
+        halve: whether the result is reduced to half its height and width.
+        progress: called with (finished tiles, all tiles).
     """
-    height, width = low.shape[:2]
-    padded = np.pad(low, ((0, height % 2), (0, width % 2), (0, 0)), mode="edge")
-    noise = torch.randn(1, CHANNELS, _NOISE_PERIOD, _NOISE_PERIOD, generator=torch.Generator().manual_seed(seed))
-    result = np.empty((BLOCK * padded.shape[0], BLOCK * padded.shape[1], 3), np.float32)
-    for top in range(0, height, tile):
-        for left in range(0, width, tile):
+
+    network: Enlarge
+    scale: int = BLOCK
+    upsampler: Upsampler = upsample_bicubic
+    seed: int = 0
+    tile: int = TILE
+    margin: int = MARGIN
+    halve: bool = False
+    progress: Progress = ignore_progress
+
+    @property
+    def factor(self) -> int:
+        """The factor on height and width of an image."""
+        return self.scale // (1 + self.halve)
+
+    def __call__(self, low: Image) -> npt.NDArray[np.float32]:
+        """Enlarge an image (h, w, 3) of 8 bits. In the result white is 255; it is neither rounded nor clipped."""
+        result = np.empty((self.factor * low.shape[0], self.factor * low.shape[1], 3), np.float32)
+        for top, left, pixels in self.iter_tiles(low):
+            result[top : top + pixels.shape[0], left : left + pixels.shape[1]] = pixels
+        return result
+
+    def iter_tiles(self, low: Image) -> Iterator[Tile]:
+        """The result in parts that do not overlap."""
+        (height, width), stride, factor = low.shape[:2], BLOCK // self.scale, self.factor
+        tile, margin = stride * self.tile, stride * self.margin
+        padded = np.pad(low, ((0, -height % (2 * stride)), (0, -width % (2 * stride)), (0, 0)), mode="edge")
+        generator = torch.Generator().manual_seed(self.seed)
+        noise = torch.randn(1, CHANNELS, _NOISE_PERIOD, _NOISE_PERIOD, generator=generator)
+        corners = list(itertools.product(range(0, height, tile), range(0, width, tile)))
+        for done, (top, left) in enumerate(corners, start=1):
             rows, columns = (
-                _span_with_margin(start, side, tile, margin)
+                slice(max(0, start - margin), min(side, start + tile + margin))
                 for start, side in zip((top, left), padded.shape[:2], strict=True)
             )
-            z = network(_tile_noise(noise, rows, columns), upsample_to_latent([padded[rows, columns]], upsampler))
-            inner = to_image(z)[BLOCK * (top - rows.start) :, BLOCK * (left - columns.start) :]
-            inner = inner[: BLOCK * tile, : BLOCK * tile]
-            bottom, right = BLOCK * top + inner.shape[0], BLOCK * left + inner.shape[1]
-            result[BLOCK * top : bottom, BLOCK * left : right] = inner
-        progress(min(height, top + tile), height)
-    return result[: BLOCK * height, : BLOCK * width]
+            y = upsample_to_latent([padded[rows, columns]], self.upsampler)
+            with torch.no_grad():
+                large = to_image(self.network(_tile_noise(noise, rows, columns, stride), y))
+            pixels = resize(large, large.shape[0] // 2, large.shape[1] // 2) if self.halve else large
+            inner = pixels[factor * (top - rows.start) :, factor * (left - columns.start) :]
+            yield (
+                factor * top,
+                factor * left,
+                inner[: factor * min(tile, height - top), : factor * min(tile, width - left)],
+            )
+            self.progress(done, len(corners))
 
 
-def _span_with_margin(start: int, side: int, tile: int, margin: int) -> slice:
-    return slice(max(0, start - margin), min(side, start + tile + margin))
+def enlarge_image(network: Enlarge, low: Image, **options: Any) -> npt.NDArray[np.float32]:
+    """Enlarge an image (h, w, 3) of 8 bits to (4 h, 4 w, 3). For `options` and the result, see `TiledEnlarger`."""
+    return TiledEnlarger(network, **options)(low)
 
 
-def _tile_noise(noise: Tensor, rows: slice, columns: slice) -> Tensor:
-    y, x = (torch.arange(s.start, s.stop) % _NOISE_PERIOD for s in (rows, columns))
+def _tile_noise(noise: Tensor, rows: slice, columns: slice, stride: int) -> Tensor:
+    y, x = (torch.arange(s.start // stride, s.stop // stride) % _NOISE_PERIOD for s in (rows, columns))
     return noise[:, :, y[:, None], x]
 
 
-def upscale_file(enlarge_colour: Callable[[Image], npt.NDArray[Any]], source: Path, target: Path) -> tuple[int, int]:
-    """Enlarge an image file to four times its height and width.
-
-    The network computes the colours. A grey image stays grey. Alpha is enlarged bicubically.
+def upscale_file(enlarger: TiledEnlarger | Upsampler, source: Path, target: Path) -> tuple[int, int]:
+    """Enlarge an image file. The network computes the colours. A grey image stays grey. Alpha is enlarged bicubically.
 
     Args:
-        enlarge_colour: maps (h, w, 3) of 8 bits to (4 h, 4 w, 3), where white is 255.
+        enlarger: enlarges the colours. A plain function gets the whole image, and has a factor of 4.
         source: the image file. It is not changed.
         target: the file for the result.
 
@@ -105,13 +132,30 @@ def upscale_file(enlarge_colour: Callable[[Image], npt.NDArray[Any]], source: Pa
         Rows and columns of the result.
 
     Raises:
-        NeuroFedError: as in `image_files.enlarge_file`.
+        NeuroFedError: as in `image_files.prepare_enlarging`, or if the result does not fit into memory.
     """
+    if isinstance(enlarger, TiledEnlarger):
+        factor, iter_tiles = enlarger.factor, enlarger.iter_tiles
+    else:
+        factor, iter_tiles = BLOCK, lambda low: iter([(0, 0, enlarger(low))])
+    max_pixels = image_files.MAX_PIXELS * BLOCK**2 // factor**2
+    colour, alpha, writer = image_files.prepare_enlarging(source, target, factor, max_pixels)
+    height, width, is_grey = factor * colour.shape[0], factor * colour.shape[1], colour.ndim == 2
+    with reserve_memory(height * width * _BYTES_PER_PIXEL, f"{source}: a result of {width}x{height} pixels"):
+        low = colour if alpha is None else image_files.fill_invisible(colour, alpha)
+        result = Pillow.new("L" if is_grey else "RGB", (width, height))
+        for top, left, pixels in iter_tiles(low[..., None].repeat(3, axis=2) if is_grey else low):
+            result.paste(Pillow.fromarray(to_bytes(pixels.mean(axis=2) if is_grey else pixels)), (left, top))
+        if alpha is not None:
+            result.putalpha(Pillow.fromarray(alpha).resize(result.size, Pillow.Resampling.BICUBIC))
+        writer.write(result)
+    return height, width
 
-    def enlarge_grey_or_colour(image: Image) -> Image:
-        if image.ndim == 3:
-            return to_bytes(enlarge_colour(image))
-        return to_bytes(enlarge_colour(np.repeat(image[..., None], 3, axis=2)).mean(axis=2))
 
-    result = enlarge_file(source, target, enlarge_grey_or_colour, lambda alpha: to_bytes(enlarge(alpha, BLOCK)))
-    return result.shape[0], result.shape[1]
+def build_file_upscaler(enlarger: TiledEnlarger, student: Any) -> FileUpscaler:
+    """What `neurofed upscale` needs of a model. `student` is as in `FileUpscaler`."""
+
+    def enlarge(source: Path, target: Path, progress: Progress, halve: bool = False) -> tuple[int, int]:
+        return upscale_file(replace(enlarger, progress=progress, halve=halve), source, target)
+
+    return FileUpscaler(enlarge, student, partial(enlarge, halve=True) if enlarger.scale == BLOCK else None)

@@ -8,6 +8,7 @@ t, because t is always T.
 
 from __future__ import annotations
 
+import functools
 import math
 
 import torch
@@ -32,6 +33,13 @@ _TRUNK_STD, _BRANCH_STD = 0.6, 0.2
 def student_input(noise: Tensor, y: Tensor, steps: int) -> Tensor:
     """The student's input: the noise of x_T and y, (T, B, 96, h, w). All time steps share the same memory."""
     return torch.cat([noise, y], dim=1).expand(steps, -1, -1, -1, -1)
+
+
+def average_steps(x: Tensor) -> Tensor:
+    """The mean of (T, B, ...) over time."""
+    if x.requires_grad:  # with `mean`, torch would store the gradient for each time step, although it is the same
+        return x.sum(0) / len(x)
+    return functools.reduce(torch.add, x.unbind()) / len(x)  # `sum` is slow on the engines' channels-last maps
 
 
 class CurrentReadout(EngineLayer):
@@ -59,15 +67,14 @@ class CurrentReadout(EngineLayer):
             ValueError: if the input has the wrong shape.
         """
         check_input(self.name, x, self.weight.shape[1], "H", "W")
-        # With `mean`, torch would store the gradient for each time step, although it is the same.
-        return run_layer(x, self.weight, self.bias, self.spec).sum(0) / x.shape[0]
+        return average_steps(run_layer(x, self.weight, self.bias, self.spec))
 
 
 class SpikingBody(nn.Module):
     """The part of a student that runs on the core group.
 
     Attributes:
-        spikes: spikes of all layers in the last call.
+        spikes: spikes of all layers in the last call, if it was with gradients.
         currents: currents of the first and the third level in the last call, (T, B, C or 2 C, ...).
     """
 
@@ -100,7 +107,8 @@ class SpikingBody(nn.Module):
             target_std = _TRUNK_STD if skip is None else _BRANCH_STD
             layer.gain.mul_(target_std / layer.current(x).float().std().clamp_min(1e-6))
         spikes, current = layer.residual(x, skip)
-        self.spikes.append(spikes)
+        if torch.is_grad_enabled():  # only a loss reads them, and they would be most of the memory of a tile
+            self.spikes.append(spikes)
         return spikes, current
 
 

@@ -1,6 +1,7 @@
 """Writes a student for photos as an ONNX graph, with its time steps unrolled.
 
-The input `image` is float32 (N, 3, H, W), RGB from 0 to 1. The output `enlarged` is (N, 3, 4 H, 4 W).
+The input `image` is float32 (N, 3, H, W), RGB from 0 to 1. The output `enlarged` is (N, 3, S H, S W) for a
+student of the scale S.
 """
 
 from __future__ import annotations
@@ -10,13 +11,13 @@ from typing import Any
 
 import numpy as np
 import torch
-from torch import Tensor
 
 from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError
 from neurofed.plugins import import_extra
 from neurofed.storage.files import write_atomically
 from workloads.super_resolution.model import Student
+from workloads.super_resolution.networks import bands
 from workloads.super_resolution.networks.latent import BLOCK
 from workloads.super_resolution.photo_student import CONTRAST_FLOOR, LOG_SHIFT, PhotoStudent, SpikingResNet
 from workloads.super_resolution.photos.resize import enlarge
@@ -47,14 +48,15 @@ class _GraphBuilder:
     def mean(self, values: list[str]) -> str:
         return self("Div", self("Sum", *values), float(len(values)))
 
-    def local_mean(self, x: str) -> str:
-        return self("AveragePool", x, kernel_shape=[3, 3], pads=[1] * 4, count_include_pad=0)
+    def local_mean(self, x: str, rows: int = 3, columns: int = 3) -> str:
+        pads = [rows // 2, columns // 2] * 2
+        return self("AveragePool", x, kernel_shape=[rows, columns], pads=pads, count_include_pad=0)
 
-    def serialize(self) -> bytes:
+    def serialize(self, scale: int) -> bytes:
         helper = self._onnx.helper
         ends = (
             [helper.make_tensor_value_info(name, self._onnx.TensorProto.FLOAT, ["N", 3, f"{times}H", f"{times}W"])]
-            for name, times in (("image", ""), ("enlarged", "4"))
+            for name, times in (("image", ""), ("enlarged", scale))
         )
         graph = helper.make_graph(self._nodes, "spiking student", *ends, self._constants)
         model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", _OPSET)], ir_version=_IR_VERSION)
@@ -72,26 +74,45 @@ def write_onnx(path: Path, student: Student) -> None:
         raise ConfigError(
             "a U-Net student cannot be exported to ONNX; train one of residual blocks with --preset photos"
         )
-    g = _GraphBuilder()
-    y = _add_bicubic(g, g("Sub", g("Mul", "image", 2.0), 1.0))
-    colours = g.local_mean(g("Conv", y, torch.full((3, BLOCK**2, 1, 1), 1 / BLOCK**2), group=3))
-    details = g("Sub", y, g("Gather", colours, torch.arange(3).repeat_interleave(BLOCK**2), axis=1))
+    g, scale = _GraphBuilder(), student.shape["scale"]
+    y = _add_bicubic(g, g("Sub", g("Mul", "image", 2.0), 1.0), scale)
+    colours = g("Conv", y, torch.full((3, BLOCK**2, 1, 1), 1 / BLOCK**2), group=3)
+    details = g("Sub", y, g("Gather", g.local_mean(colours), torch.arange(3).repeat_interleave(BLOCK**2), axis=1))
     unit = g("Sqrt", g.local_mean(g.local_mean(g("ReduceMean", g("Mul", details, details), axes=[1]))))
     floored = g("Add", unit, CONTRAST_FLOOR)
-    x = g("Concat", g("Div", details, floored), g("Add", g("Log", floored), LOG_SHIFT), axis=1)
+    inputs = [g("Div", details, floored), g("Add", g("Log", floored), LOG_SHIFT)]
+    if student.shape["bands"]:
+        inputs.append(_add_bands(g, colours))
+    x = g("Concat", *inputs, axis=1)
     z = g("Add", y, g("Mul", unit, _add_residual(g, body, x, student.shape["steps"])))
     pixels = g("DepthToSpace", z, blocksize=BLOCK, mode="CRD")
+    pixels = g("Slice", pixels, [0, 0], g("Mul", g("Shape", "image", start=2), scale), [2, 3])  # whole blocks are more
     g("Clip", g("Div", g("Add", pixels, 1.0), 2.0), 0.0, 1.0, name="enlarged")
-    write_atomically(path, g.serialize())
+    write_atomically(path, g.serialize(scale))
 
 
-def _add_bicubic(g: _GraphBuilder, x: str) -> str:
+def _add_bicubic(g: _GraphBuilder, x: str, scale: int) -> str:
     """The enlarged image in the latent. ONNX's own Resize treats the border in another way than training did."""
+    stride = BLOCK // scale
+    side, mirrored_end, block = stride + 4, [-1, -2, -3][: stride + 1], slice(2 * scale, 2 * scale + BLOCK)
     for axis in (2, 3):
-        x = g("Concat", g("Gather", x, [1, 0], axis=axis), x, g("Gather", x, [-1, -2], axis=axis), axis=axis)
-    impulses = enlarge(np.eye(25).reshape(5, 5, 25), BLOCK)[2 * BLOCK : 3 * BLOCK, 2 * BLOCK : 3 * BLOCK]
-    kernels: Tensor = torch.from_numpy(impulses).float().reshape(BLOCK**2, 1, 5, 5)
-    return g("Conv", x, kernels.repeat(3, 1, 1, 1), group=3)
+        x = g("Concat", g("Gather", x, [1, 0], axis=axis), x, g("Gather", x, mirrored_end, axis=axis), axis=axis)
+    impulses = enlarge(np.eye(side**2).reshape(side, side, -1), scale)[block, block]
+    kernels = torch.from_numpy(impulses).float().reshape(BLOCK**2, 1, side, side)
+    return g("Conv", x, kernels.repeat(3, 1, 1, 1), group=3, strides=[stride] * 2)
+
+
+def _add_bands(g: _GraphBuilder, colours: str) -> str:
+    """`bands.measure_bands`, from the mean colours of the blocks."""
+    filters = bands.build_band_filters()
+    results, per_band = (
+        g("Conv", g("Pad", colours, [0, 0, 2, 2] * 2, mode="edge"), filters),
+        len(filters) // bands.BANDS,
+    )
+    means = torch.full((bands.BANDS, per_band, 1, 1), 1 / per_band)
+    energy = g.local_mean(g("Conv", g("Mul", results, results), means, group=bands.BANDS))
+    levels = g.local_mean(g("Log", g("Add", energy, bands.ENERGY_FLOOR)), bands.WINDOW, bands.WINDOW)
+    return g("Conv", levels, *bands.build_level_mixing())
 
 
 def _add_residual(g: _GraphBuilder, body: SpikingResNet, x: str, steps: int) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,25 +20,33 @@ from torch import Tensor, nn
 from neuro_engine.layers import SpikingConv2d
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import write_atomically
-from workloads.super_resolution.model import CurrentReadout, SpikingBody, Student, student_input
-from workloads.super_resolution.networks.latent import CHANNELS, extract_detail, local_contrast
+from workloads.super_resolution.inference import TiledEnlarger
+from workloads.super_resolution.model import CurrentReadout, SpikingBody, Student, average_steps, student_input
+from workloads.super_resolution.networks.bands import BANDS, measure_bands
+from workloads.super_resolution.networks.latent import BLOCK, CHANNELS, extract_detail, local_contrast
+from workloads.super_resolution.photos.resize import enlarge
+from workloads.super_resolution.pretrained import STUDENTS
 
 CONTRAST_FLOOR = 0.01
 """Added to the contrast before dividing by it: about one grey level."""
 LOG_SHIFT = 2.5
 """Added to the logarithm of the contrast, which is one more input, so that its mean is near 0."""
+_TILE = 160
+"""Side of a tile, in blocks. A larger one wastes less on margins, but needs more memory."""
+_HOST_REACH = 6
+"""How many blocks far the host's filters see. The three more of `measure_bands` seldom change a spike."""
 
 
 class SpikingResNet(SpikingBody):
-    """Residual blocks: (T, B, 49, H, W) to (B, 48, H, W).
+    """Residual blocks: (T, B, 49, H, W), or 53 channels with `bands`, to (B, 48, H, W).
 
     Attributes:
         pairs: the two layers of each block.
     """
 
-    def __init__(self, width: int, blocks: int) -> None:
+    def __init__(self, width: int, blocks: int, bands: bool = False) -> None:
         super().__init__()
-        self.entry = SpikingConv2d(CHANNELS + 1, width, 3, 1, 1, analog_input=True)
+        self.entry = SpikingConv2d(CHANNELS + 1 + bands * BANDS, width, 3, 1, 1, analog_input=True)
         layers = [SpikingConv2d(width, width, 3, 1, 1) for _ in range(2 * blocks)]
         self.convs = nn.ModuleList(layers)
         self.pairs = list(zip(layers[::2], layers[1::2], strict=True))
@@ -53,7 +62,7 @@ class SpikingResNet(SpikingBody):
         spikes, current = self._run(self.entry, x)
         for a, b in self.pairs:
             spikes, current = self._block(a, b, spikes, current)
-        residual: Tensor = self.exit(spikes) + self.fine(current.sum(0, keepdim=True) / len(x))
+        residual: Tensor = self.exit(spikes) + self.fine(average_steps(current)[None])
         return residual
 
 
@@ -64,23 +73,49 @@ class PhotoStudent(Student):
         width: channels of all blocks.
         blocks: number of residual blocks.
         steps: time steps of `enlarge`.
+        bands: whether the student also gets `measure_bands`, to tell clean images from degraded ones.
+        scale: the factor that it is trained for, 2 or 4. It works on blocks of 4 x 4 pixels of the result with both,
+            so its work depends only on the size of the result.
     """
 
-    def __init__(self, width: int, blocks: int, steps: int) -> None:
-        super().__init__(width, None, None, SpikingResNet(width, blocks))
-        self.shape = {"width": width, "blocks": blocks, "steps": steps}
+    def __init__(self, width: int, blocks: int, steps: int, bands: bool = False, scale: int = BLOCK) -> None:
+        super().__init__(width, None, None, SpikingResNet(width, blocks, bands))
+        self.shape: dict[str, Any] = {"width": width, "blocks": blocks, "steps": steps, "bands": bands, "scale": scale}
 
     def encode_input(self, x: Tensor) -> tuple[Tensor, Tensor | float]:
         """See `Student`."""
-        details = extract_detail(x[0, :, CHANNELS:])
+        y = x[0, :, CHANNELS:]
+        details = extract_detail(y)
         unit = local_contrast(details)
-        inputs = torch.cat([details / (unit + CONTRAST_FLOOR), (unit + CONTRAST_FLOOR).log() + LOG_SHIFT], dim=1)
-        return inputs.expand(len(x), -1, -1, -1, -1), unit
+        inputs = [details / (unit + CONTRAST_FLOOR), (unit + CONTRAST_FLOOR).log() + LOG_SHIFT]
+        if self.shape["bands"]:
+            inputs.append(measure_bands(y))
+        return torch.cat(inputs, dim=1).expand(len(x), -1, -1, -1, -1), unit
 
     def enlarge(self, noise: Tensor, y: Tensor) -> Tensor:
         """The student as a function for `inference.enlarge_image`."""
         result: Tensor = self(student_input(noise, y, self.shape["steps"]))
         return result
+
+    def build_enlarger(self) -> TiledEnlarger:
+        """The student as a function that enlarges images by its `scale`. The margin is as wide as it can see."""
+        scale, margin = self.shape["scale"], _HOST_REACH + 2 * self.shape["blocks"] + 2
+        return TiledEnlarger(self.enlarge, scale, partial(enlarge, factor=scale), tile=_TILE, margin=margin)
+
+    def copy_weights(self, other: PhotoStudent) -> None:
+        """Take the weights of a student of the same width. It may lack `bands`, and have more blocks at its end."""
+        weights = {name: other.unet.get_parameter(name).detach() for name in self.unet.state_dict()}
+        if self.shape["bands"]:
+            weights["entry.weight"] = add_band_weights(weights["entry.weight"])
+        self.unet.load_state_dict(weights)
+
+
+def add_band_weights(entry: Tensor) -> Tensor:
+    """The weights of a first layer, with inputs for `bands` if they lack them. The layer computes the same."""
+    if entry.shape[1] != CHANNELS + 1:
+        return entry
+    neutral = entry.mean((1, 2, 3), keepdim=True)  # standardisation subtracts the mean
+    return torch.cat([entry, neutral.expand(-1, BANDS, *entry.shape[2:])], dim=1)
 
 
 def save_student(path: Path, student: PhotoStudent, metadata: Mapping[str, Any]) -> None:
@@ -102,6 +137,8 @@ def load_student(path: Path) -> PhotoStudent:
         with safe_open(path, framework="pt") as file, torch.random.fork_rng(devices=[]):
             student = PhotoStudent(**json.loads((file.metadata() or {})["student"]))
             student.unet.load_state_dict({name: file.get_tensor(name) for name in file.keys()})  # noqa: SIM118
+            if student.shape["scale"] not in STUDENTS:
+                raise ValueError
     except (SafetensorError, RuntimeError, KeyError, TypeError, ValueError):
         raise DataError(f"{path} is not a student's file; use the student.safetensors of a training") from None
     return student.eval()

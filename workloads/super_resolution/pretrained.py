@@ -1,16 +1,31 @@
-"""Finds the teacher and the student for photos that come with this package."""
+"""Finds the teacher and the students for photos that come with this package.
+
+Stored runs contain these names, so a name keeps its weights for ever. New weights get a new name.
+"""
 
 from __future__ import annotations
 
 from pathlib import Path
 from typing import Literal
 
+from neurofed.errors import ConfigError
 from neurofed.storage.folders import expand_home
 
 PHOTOS = "shipped:photos"
-"""Stands for the shipped file wherever the path of a teacher or student is expected."""
+"""The teacher, and the student that learned from it on clean images. They stand wherever a path is expected."""
+STUDENTS = {2: "shipped:x2", 4: "shipped:x4"}
+"""The students for clean and degraded images, by factor."""
+_PREFIX = "shipped:"
+_FILES = {
+    "teacher": {PHOTOS: "photo_teacher"},
+    "student": {PHOTOS: "photo_student", STUDENTS[2]: "photo_student_x2", STUDENTS[4]: "photo_student_x4"},
+}
 
 
 def resolve_path(name: str, kind: Literal["teacher", "student"]) -> Path:
-    """The file that a setting or option names."""
-    return Path(__file__).with_name(f"photo_{kind}.safetensors") if name == PHOTOS else expand_home(name)
+    """The file that a setting or option names. Raises `ConfigError` if no shipped file has such a name."""
+    if not name.startswith(_PREFIX):
+        return expand_home(name)
+    if name not in _FILES[kind]:
+        raise ConfigError(f"there is no {kind} {name!r}: use a file, or one of {', '.join(_FILES[kind])}")
+    return Path(__file__).with_name(f"{_FILES[kind][name]}.safetensors")

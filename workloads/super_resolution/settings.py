@@ -11,7 +11,7 @@ from workloads.footprint import Footprint
 from workloads.own_data import Layout
 from workloads.settings import Count, Epochs, NonNegative, Range, Rounds, TrainSettings
 from workloads.super_resolution.networks.upsampling import UpsamplerName
-from workloads.super_resolution.pretrained import PHOTOS
+from workloads.super_resolution.pretrained import PHOTOS, STUDENTS
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,9 +50,11 @@ class Settings(TrainSettings):
     teacher: str = ""
     """Checkpoint of a teacher, or `shipped:photos`. Empty means the small one that comes with this package."""
     student: str = ""
-    """File of a trained student to start from, or `shipped:photos`. It must have this `width` and these `blocks`."""
+    """File of a trained student to start from, or `shipped:x4`. It must have this `width` and these `blocks`."""
     blocks: Annotated[int, Range(0)] = 0
     """Residual blocks of the student for photos, which takes no `hints`. 0 is the U-Net."""
+    bands: bool = False
+    """Whether the student for photos also gets the energy of the finest detail, which shows noise and JPEG."""
     width: Annotated[int, Range(8)] = 32
     """Channels of the student's first level. The second level has twice as many."""
     steps: Annotated[int, Range(1, 16)] = 4
@@ -107,7 +109,8 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "small": Settings(),
         "full": Settings(distillation=1.0, adversarial=0.1),
         "photos": Settings(
-            teacher=PHOTOS, student=PHOTOS, width=48, blocks=4, regression=0.0, truth=1.0, hints=0.0, rate_weight=0.0,
+            teacher=PHOTOS, student=STUDENTS[4], width=48, blocks=4, bands=True,
+            regression=0.0, truth=1.0, hints=0.0, rate_weight=0.0,
             optimizer="muon", lr=1e-2, degradation="some-jpeg", augment=False, size=96, batch_size=1, patches=8,
             own_patches=1, rounds=12, local_epochs=1,
         ),

@@ -6,7 +6,7 @@ import hashlib
 import math
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -32,18 +32,25 @@ from workloads.prediction.scan import FileScan
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
 from workloads.super_resolution.datasets import EvaluationPair, PatchSource, PrivatePatches, SharedPatches
-from workloads.super_resolution.inference import Enlarge, enlarge_image, suppress_grain, upscale_file
+from workloads.super_resolution.inference import (
+    Enlarge,
+    TiledEnlarger,
+    build_file_upscaler,
+    enlarge_image,
+    suppress_grain,
+    upscale_file,
+)
 from workloads.super_resolution.losses import DistillationTargets, LossWeights, total_loss
 from workloads.super_resolution.model import Student, student_input
 from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.discriminator import ADAM_BETAS, Discriminator
 from workloads.super_resolution.networks.latent import BLOCK
-from workloads.super_resolution.networks.upsampling import UPSAMPLERS, Upsampler, upsample_bicubic
-from workloads.super_resolution.photo_student import PhotoStudent, load_student
+from workloads.super_resolution.networks.upsampling import UPSAMPLERS, upsample_bicubic
+from workloads.super_resolution.photo_student import PhotoStudent, add_band_weights, load_student
 from workloads.super_resolution.photos.images import Image, generate_leaves
 from workloads.super_resolution.photos.patches import downsample_bicubic, make_latent_pairs, random_crops
 from workloads.super_resolution.plots import plot_comparison
-from workloads.super_resolution.pretrained import PHOTOS, resolve_path
+from workloads.super_resolution.pretrained import STUDENTS, resolve_path
 from workloads.super_resolution.quality import MIN_TEST_SIDE, mean_scores, measure_psnr, score_image
 from workloads.super_resolution.settings import Settings
 from workloads.super_resolution.teacher import load_teacher
@@ -61,6 +68,7 @@ GAIN = "psnr-db/gain"
 _CALIBRATION_STREAM, _LOSS_STREAM = 421, 423
 _CALIBRATION_LEAF, _CALIBRATION_PATCHES, _CALIBRATION_SIZE = 20_000, 16, 64
 _MAX_SAMPLES = 6
+_ENTRY = "layers.unet.entry.weight"
 
 
 class SuperResolution(BaseTask[Settings, Student]):
@@ -91,7 +99,7 @@ class SuperResolution(BaseTask[Settings, Student]):
         """The student, with the layers for hints and the discriminator if their losses have a weight."""
         s, channels = self.settings, self.teacher.feature_channels
         hints = (channels[0], channels[2]) if s.hints else None
-        student = PhotoStudent(s.width, s.blocks, s.steps) if s.blocks else Student(s.width, None, hints)
+        student = PhotoStudent(s.width, s.blocks, s.steps, s.bands) if s.blocks else Student(s.width, None, hints)
         if s.adversarial:
             student.discriminator = Discriminator(channels, s.time_aware)
         return student
@@ -100,19 +108,28 @@ class SuperResolution(BaseTask[Settings, Student]):
         """Load the setting `student`, or set the gains on generated images that belong to no partition."""
         if self.settings.student:
             pretrained = load_student(resolve_path(self.settings.student, "student"))
-            for key in ("width", "blocks"):
+            scale = pretrained.shape["scale"]
+            require(scale == BLOCK, f"setting 'student': a run needs one that enlarges by {BLOCK}, got one for {scale}")
+            for key in ("width", "blocks", *["bands"] * pretrained.shape["bands"]):
                 stored, value = pretrained.shape[key], getattr(self.settings, key)
                 require(
                     stored == value,
                     f"setting {key!r} is {value}, but the student's file has {stored}; set workload.{key}={stored}",
                 )
-            model.unet.load_state_dict(pretrained.unet.state_dict())
+            assert isinstance(model, PhotoStudent)
+            model.copy_weights(pretrained)
             return
         rng = np.random.default_rng([self.seed, _CALIBRATION_STREAM])
         levels = [generate_leaves(self.seed, _CALIBRATION_LEAF, 2 * _CALIBRATION_SIZE)]
         _, y = make_latent_pairs(random_crops(levels, _CALIBRATION_PATCHES, _CALIBRATION_SIZE, rng))
         noise = torch.randn(y.shape, generator=torch.Generator().manual_seed(self.seed))
         model.unet.calibrate(model.encode_input(student_input(noise, y, self.settings.steps))[0])
+
+    def upgrade_weights(self, weights: Mapping[str, Any]) -> Mapping[str, Any]:
+        """See `BaseTask`. A student without `bands` gets inputs for them."""
+        if not self.settings.bands or _ENTRY not in weights:
+            return weights
+        return {**weights, _ENTRY: add_band_weights(torch.tensor(weights[_ENTRY])).numpy()}
 
     def partition_sizes(self, partitions: int) -> list[int]:
         """Number of patches in each partition."""
@@ -193,10 +210,7 @@ class SuperResolution(BaseTask[Settings, Student]):
 
     def _load_upscaler(self, arrays: Mapping[str, npt.NDArray[Any]]) -> FileUpscaler:
         student = self.load_model(arrays)
-        return FileUpscaler(
-            lambda source, target, progress: upscale_file(self.enlarger(student, progress), source, target),
-            student if self.settings.upsampler == "bicubic" else None,
-        )
+        return build_file_upscaler(self.enlarger(student), student if self.settings.upsampler == "bicubic" else None)
 
     def upscale(self, arrays: Mapping[str, npt.NDArray[Any]], source: Path, target: Path) -> tuple[int, int]:
         """Enlarge an image file with trained weights. Result and errors are as in `upscale_file` and `load_model`."""
@@ -212,10 +226,13 @@ class SuperResolution(BaseTask[Settings, Student]):
             raise ConfigError(f"this model does not belong to this workload and its settings: {reason}") from None
         return model.eval()
 
-    def enlarger(self, model: Student, progress: Progress = ignore_progress) -> Upsampler:
+    def enlarger(self, model: Student, progress: Progress = ignore_progress) -> TiledEnlarger:
         """The function that enlarges a user's images."""
-        network = self._wrap_student(model)
-        return partial(self._enlarge, network if self.settings.blocks else suppress_grain(network), progress=progress)
+        s, network = self.settings, self._wrap_student(model)
+        if isinstance(model, PhotoStudent) and s.upsampler == "bicubic":
+            return replace(model.build_enlarger(), progress=progress)
+        network = network if s.blocks else suppress_grain(network)
+        return TiledEnlarger(network, upsampler=UPSAMPLERS[s.upsampler], seed=self.seed, progress=progress)
 
     def file_answer(self, scores: Mapping[str, float]) -> FileAnswer:
         """See `BaseTask`. The teacher decides the shape of some parts of the model."""
@@ -265,19 +282,19 @@ class SuperResolution(BaseTask[Settings, Student]):
         return self._baselines[key]
 
     def _enlarge_by_shipped(self, low: Image) -> npt.NDArray[np.float32]:
-        return enlarge_image(self._shipped_student.enlarge, low, seed=self.seed)
+        return self._shipped_student.build_enlarger()(low)
 
     @cached_property
     def _shipped_student(self) -> PhotoStudent:
         """What `neurofed upscale` uses without a run. A student for photos is only worth training if it beats this."""
-        return load_student(resolve_path(PHOTOS, "student"))
+        return load_student(resolve_path(STUDENTS[BLOCK], "student"))
 
     def _wrap_student(self, model: Student) -> Enlarge:
         return lambda noise, y: model(student_input(noise, y, self.settings.steps))
 
-    def _enlarge(self, network: Enlarge, low: Image, progress: Progress = ignore_progress) -> npt.NDArray[np.float32]:
+    def _enlarge(self, network: Enlarge, low: Image) -> npt.NDArray[np.float32]:
         upsampler = UPSAMPLERS[self.settings.upsampler]
-        return enlarge_image(network, low, seed=self.seed, upsampler=upsampler, progress=progress)
+        return enlarge_image(network, low, seed=self.seed, upsampler=upsampler)
 
     def _recover_noise(self, targets: DistillationTargets) -> Tensor:
         """The noise in x_T, with a variance of 1."""

@@ -4,29 +4,48 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from neurofed.api.run_folder import EVENTS_FILE, find_model, load_latest_checkpoint
+from neurofed.api.upscaling import (
+    FORMATS,
+    SCALES,
+    ScaledModel,
+    UpscaledImage,
+    list_jobs,
+    load_scaled_model,
+    upscale_one,
+)
 from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, out_option
 from neurofed.errors import ConfigError, DataError
 
 if TYPE_CHECKING:
     from workloads.interpolation.solver import Progress
-    from workloads.task import FileUpscaler
 
-_OUTPUT_SUFFIX = "-x4"
+_PROGRESS_LINE_S = 10.0
 _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
 
 
 @click.command()
 @click.argument("images", nargs=-1, metavar="[IMAGE_OR_FOLDER]...", type=click.Path(exists=True, path_type=Path))
+@click.option(
+    "--scale",
+    type=click.Choice([str(scale) for scale in SCALES]),
+    help="Factor for width and height. Default: 4, or that of --student. A run's model enlarges by 4; for 2 its "
+    "result is halved.",
+)
+@click.option(
+    "--format",
+    "file_format",
+    type=click.Choice(list(FORMATS)),
+    help="Format of the results. Default: that of the file of -o, or png.",
+)
 @click.option(
     "--run",
     "run_id",
@@ -40,37 +59,44 @@ _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
     "-o",
     "--output",
     type=click.Path(path_type=Path),
-    help=f"File for the result, or folder for several. Default: NAME{_OUTPUT_SUFFIX}.png beside each image.",
+    help="File for the result, or folder for several. Default: NAME-x4.png beside each image.",
 )
 @click.option("--onnx", type=_FILE_TYPE, help="Write the model to this ONNX file (extra `onnx`).")
 def upscale(
-    images: tuple[Path, ...], run_id: str, student: Path | None, out: Path, output: Path | None, onnx: Path | None
+    images: tuple[Path, ...],
+    scale: str | None,
+    file_format: str | None,
+    run_id: str,
+    student: Path | None,
+    out: Path,
+    output: Path | None,
+    onnx: Path | None,
 ) -> None:
-    """Upscale images to 4 times their width and height. Keeps grey and alpha channels.
+    """Upscale images to 2 or 4 times their width and height, and reduce noise and the artefacts of JPEG.
 
-    Uses the spiking network that comes with NeuroFed, unless you name another. A file that exists is only replaced if
-    -o names it.
+    Uses a spiking network that comes with NeuroFed, unless you name another. Keeps grey, alpha, colour profile, EXIF
+    data and DPI. A file that exists is only replaced if -o names it.
     """
     if not images and not onnx:
         raise click.UsageError("no input: give an image or a folder")
     if run_id and student:
         raise click.UsageError("--run and --student cannot be used together: remove one")
     with pause_garbage_collection():
-        model = _load_from_run(run_id, out) if run_id else _load_from_file(student)
+        model = load_scaled_model(int(scale) if scale else None, run_id, str(student or ""), out)
+    jobs = list_jobs(images, output, model.scale, file_format or "")
     if onnx:
-        from workloads.super_resolution.onnx_file import write_onnx
+        _export(model, onnx, run_id or str(student))
+    _print_results((upscale_one(model, job, _show_progress) for job in jobs), len(jobs))
 
-        if model.student is None:
-            raise ConfigError(
-                f"--onnx: cannot export the model of {run_id!r}: choose a run of super-resolution with "
-                "upsampler=bicubic"
-            )
-        write_onnx(onnx, model.student)
-        click.echo(onnx)
-    if output and output.suffix and not output.is_dir() and len(images) == 1 and images[0].is_file():
-        _upscale_one(model, images[0], output)
-    else:
-        _upscale_all(model, list(_pair_with_output_paths(images, output)))
+
+def _export(model: ScaledModel, path: Path, name: str) -> None:
+    from workloads.super_resolution.onnx_file import write_onnx
+
+    if model.student is None:
+        advice = "leave out --scale" if model.scale == 2 else "choose a run of super-resolution with upsampler=bicubic"
+        raise ConfigError(f"--onnx: cannot export the model of {name!r} at a scale of {model.scale}: {advice}")
+    write_onnx(path, model.student)
+    click.echo(path)
 
 
 @click.command()
@@ -98,82 +124,34 @@ def interpolate(image: Path, scale: str, passes: int, output: Path, as_json: boo
 
 @contextmanager
 def _show_progress(image: Path) -> Iterator[Progress]:
-    """Yield a function that takes the work done and the total. On a terminal it moves a progress bar."""
-    if not sys.stderr.isatty():
-        yield lambda _done, _total: None
+    """Yield a function that takes the work done and the total. It moves a bar on a terminal, or else writes lines."""
+    if sys.stderr.isatty():
+        with click.progressbar(length=100, label=image.name, file=sys.stderr) as bar:
+            yield lambda done, total: bar.update(100 * done // total - bar.pos)
         return
-    with click.progressbar(length=100, label=image.name, file=sys.stderr) as bar:
-        yield lambda done, total: bar.update(100 * done // total - bar.pos)
+    last_s = time.monotonic()
+
+    def write_line(done: int, total: int) -> None:
+        nonlocal last_s
+        if done < total and time.monotonic() - last_s >= _PROGRESS_LINE_S:
+            last_s = time.monotonic()
+            click.echo(f"{image}: {100 * done // total} %", err=True)
+
+    yield write_line
 
 
-def _pair_with_output_paths(images: Sequence[Path], output: Path | None) -> Iterator[tuple[Path, Path]]:
-    """Each image with the file for its result. Results in a folder are not enlarged again."""
-    from workloads.data.images import ENDINGS
-    from workloads.data.private.folders import list_files_recursively
-
-    taken: set[Path] = set()
-    for given in images:
-        root, sources = given.parent, [given]
-        if given.is_dir():
-            root, sources = (
-                given,
-                [file for file in list_files_recursively(given, ENDINGS) if not file.stem.endswith(_OUTPUT_SUFFIX)],
-            )
-        for source in sources:
-            folder = (output or root) / source.parent.relative_to(root)
-            target, copy_number = folder / f"{source.stem}{_OUTPUT_SUFFIX}.png", 1
-            while target in taken:
-                copy_number += 1
-                target = folder / f"{source.stem}-{copy_number}{_OUTPUT_SUFFIX}.png"
-            taken.add(target)
-            yield source, target
-
-
-def _upscale_all(model: FileUpscaler, pairs: Sequence[tuple[Path, Path]]) -> None:
+def _print_results(images: Iterable[UpscaledImage], count: int) -> None:
+    """Print a line for each of `count` images, and raise an error at the end if one has failed."""
     failed = 0
-    for source, target in pairs:
-        if target.exists():
-            click.echo(f"{target}: exists already, left as it is", err=True)
-            continue
-        try:
-            _upscale_one(model, source, target)
-        except (ConfigError, DataError) as error:
-            if len(pairs) == 1:
-                raise
+    for image in images:
+        if image.size:
+            click.echo(f"{image.target}: {image.size[0]}x{image.size[1]}")
+        elif image.error is None:
+            click.echo(f"{image.target}: exists already, left as it is", err=True)
+        elif count == 1:
+            raise image.error
+        else:
             failed += 1
-            click.echo(f"left out {error}", err=True)
+            click.echo(f"left out {image.error}", err=True)
     if failed:
-        raise DataError(f"{failed} of {len(pairs)} images could not be enlarged")
-
-
-def _upscale_one(model: FileUpscaler, source: Path, target: Path) -> None:
-    with _show_progress(source) as progress:
-        rows, columns = model.enlarge(source, target, progress)
-    click.echo(f"{target}: {columns}x{rows}")
-
-
-def _load_from_file(path: Path | None) -> FileUpscaler:
-    from workloads.super_resolution.inference import enlarge_image, upscale_file
-    from workloads.super_resolution.photo_student import load_student
-    from workloads.super_resolution.pretrained import PHOTOS, resolve_path
-    from workloads.task import FileUpscaler
-
-    student = load_student(path or resolve_path(PHOTOS, "student"))
-
-    def enlarge(source: Path, target: Path, progress: Progress) -> tuple[int, int]:
-        return upscale_file(partial(enlarge_image, student.enlarge, progress=progress), source, target)
-
-    return FileUpscaler(enlarge, student)
-
-
-def _load_from_run(run_id: str, out: Path) -> FileUpscaler:
-    from neurofed.events.log import fold_log
-    from workloads import registry
-    from workloads.task import as_task
-
-    folder, choice = find_model(out, run_id)
-    run = fold_log(folder / EVENTS_FILE).spec
-    task = as_task(registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed))
-    if (load := task.upscaler()) is None:
-        raise ConfigError(f"--run: the workload {run.workload!r} does not upscale images: choose another run")
-    return load(load_latest_checkpoint(folder, choice).model)
+        raise DataError(f"{failed} of {count} images could not be enlarged")

@@ -7,7 +7,7 @@ import logging
 import math
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -172,6 +172,7 @@ class BaselineTrainer:
         model = state_arrays(network)
         if self._run.initial:
             initial = load_initial(self._folder.parent, self._run.initial)
+            initial = replace(initial, weights=task.upgrade_weights(initial.weights))
             transferred = transfer_weights(model, task.classes, task.head_names(network), initial)
             if one_line(transferred.note) not in self._beginning.notes:  # it names the round
                 raise ConfigError(

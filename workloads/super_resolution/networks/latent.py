@@ -50,13 +50,14 @@ def extract_detail(y: Tensor) -> Tensor:
     Networks that get it need not learn to ignore brightness.
     """
     colours: Tensor = y.unflatten(1, (3, BLOCK**2))
-    return (colours - _local_mean(colours.mean(2)).unsqueeze(2)).flatten(1, 2)
+    return (colours - local_mean(colours.mean(2)).unsqueeze(2)).flatten(1, 2)
 
 
 def local_contrast(details: Tensor) -> Tensor:
     """The root mean square of `extract_detail` around each block, (B, 1, h, w)."""
-    return _local_mean(_local_mean(details.square().mean(1, keepdim=True))).sqrt()
+    return local_mean(local_mean(details.square().mean(1, keepdim=True))).sqrt()
 
 
-def _local_mean(x: Tensor) -> Tensor:
+def local_mean(x: Tensor) -> Tensor:
+    """The mean over 3 x 3 blocks."""
     return F.avg_pool2d(x, 3, 1, 1, count_include_pad=False)

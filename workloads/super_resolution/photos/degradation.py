@@ -22,6 +22,7 @@ _Bounds = tuple[float, float]
 _KERNEL_KINDS = ("iso", "aniso", "generalised-iso", "generalised-aniso", "plateau-iso", "plateau-aniso")
 _KERNEL_PROBABILITIES = (0.45, 0.25, 0.12, 0.03, 0.12, 0.03)
 _MIN_SIDE = 4
+_JPEG_UNIT = 16  # pixels; chroma has half the resolution
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +117,26 @@ def draw_worker_pipeline(worker: int, seed: int) -> DegradationPipeline:
         grey=0.0, quality=(quality, quality),
     )  # fmt: skip
     return DegradationPipeline(stage, stage, again=0.0, final_sinc=0.0)
+
+
+def degrade_mildly(low: Image, rng: np.random.Generator) -> Image:
+    """Give an image (h, w, 3) the flaws of photos from cameras and the web: at least one of blur, noise and JPEG."""
+    blurred = noisy = compressed = False
+    while not (blurred or noisy or compressed):
+        blurred, noisy, compressed = rng.random(3) < (0.15, 0.6, 0.85)
+    x = low.astype(np.float64)
+    if blurred:
+        sigma = rng.uniform(0.4, 0.9)
+        x = convolve(x, blur_kernel(5, sigma, sigma, 0.0))
+    if noisy:
+        is_grey = rng.random() < 0.2 or (low == low[..., :1]).all()
+        x = x + rng.uniform(1.0, 8.0 if is_grey else 12.0) * rng.standard_normal((*x.shape[:2], 1 if is_grey else 3))
+    if not compressed:
+        return to_bytes(x)
+    # A network would find JPEG's blocks by their distance from a patch's border, which a large image does not tell.
+    top, left = rng.integers(_JPEG_UNIT, size=2)
+    shifted = np.pad(to_bytes(x), ((top, 0), (left, 0), (0, 0)), mode="reflect")
+    return compress_jpeg(shifted, int(rng.integers(30, 96)))[top:, left:]
 
 
 def _apply_stage(x: _Float, stage: DegradationStage, rng: np.random.Generator) -> _Float:

@@ -20,8 +20,10 @@ _MAX_DRAWING_BYTES = 200_000
 """Larger drawings have up to hundreds of megapixels."""
 
 
-def collect(root: Path, folder: Path) -> int:
+def collect(root: Path, folder: Path, fewer_drawings: bool = False) -> int:
     """Copy the images to a folder, from the packages that are unpacked in `root`. Returns their number.
+
+    With `fewer_drawings`, only every third drawing is copied.
 
     Raises:
         ConfigError: if a package is missing.
@@ -31,8 +33,11 @@ def collect(root: Path, folder: Path) -> int:
         sizes = {path: path.stat().st_size for path in sorted(root.glob(pattern)) if not path.is_symlink()}
         if not sizes:
             raise ConfigError(f"the package {package} is not in {root}; unpack it there with dpkg -x")
-        max_bytes = _MAX_DRAWING_BYTES if package == "openclipart-png" else max(sizes.values())
+        has_drawings = package == "openclipart-png"
+        max_bytes = _MAX_DRAWING_BYTES if has_drawings else max(sizes.values())
         files = {path.name: path for path, size in sizes.items() if min_bytes <= size <= max_bytes}
+        if has_drawings and fewer_drawings:
+            files = dict(list(files.items())[::3])
         for name, path in files.items():
             write_atomically(folder / f"{package}-{name}", path.read_bytes())
         count += len(files)

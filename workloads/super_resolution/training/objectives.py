@@ -79,7 +79,7 @@ def train_student(
 
 
 def _describe_training(recipe: PhotoRecipe, dataset: PatchDataset, keys: tuple[str, ...]) -> dict[str, Any]:
-    return {**{key: getattr(recipe, key) for key in keys}, "photos": dataset.count, "hash of photos": dataset.digest}
+    return {**{key: getattr(recipe, key) for key in keys}, **dataset.describe()}
 
 
 def _draw_batch(dataset: PatchDataset, count: int, seeds: list[int]) -> tuple[Tensor, Tensor, torch.Generator]:

@@ -69,6 +69,10 @@ class PatchDataset:
         candidates = ([self._read_patch(level, rng) for level in levels] for levels in level_indices)
         return np.stack([max(patches, key=_measure_detail) for patches in candidates])
 
+    def describe(self) -> dict[str, int | str]:
+        """What a training stores, so that it continues only with the same photos."""
+        return {"photos": self.count, "hash of photos": self.digest}
+
     def _read_patch(self, level: int, rng: np.random.Generator) -> Image:
         start, height, width = self._levels[level]
         top = int(rng.integers(height - self._size + 1))

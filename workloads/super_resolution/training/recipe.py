@@ -1,4 +1,4 @@
-"""Settings for the training of a teacher and a spiking student on photos. The defaults made the shipped ones."""
+"""Settings for training on photos, and for fine-tuning on degraded ones. The defaults made the shipped networks."""
 
 from __future__ import annotations
 
@@ -44,3 +44,25 @@ class PhotoRecipe:
     """Residual blocks of the student."""
     time_steps: Annotated[int, Range(1, 16)] = 4
     """Time steps of the student."""
+
+
+@dataclass(frozen=True, slots=True)
+class FineTuningRecipe:
+    """Settings for `fine-tune --set KEY=VALUE`."""
+
+    scale: Annotated[int, Range(2, 4)] = 4
+    """The factor that the student learns, 2 or 4."""
+    blocks: Annotated[int, Range(0, 4096)] = 0
+    """How many of the student's residual blocks are kept. 0 keeps all."""
+    steps: Annotated[int, Range(1, 10**9)] = 3500
+    """Number of optimizer steps."""
+    clean: Annotated[int, Range(1, 1_000_000)] = 1
+    """Number of clean patches per step."""
+    degraded: Annotated[int, Range(0, 1_000_000)] = 1
+    """Number of patches per step with blur, noise or JPEG."""
+    size: Annotated[int, Range(16, 4096)] = 144
+    """Rows and columns of a patch, in pixels. A multiple of 8."""
+    lr: Annotated[float, Range(0.0)] = 2e-3
+    """Highest learning rate."""
+    seed: Annotated[int, Range(0)] = 0
+    """Seed of the patches and their degradation."""

@@ -10,6 +10,7 @@ from PIL import Image as Pillow
 from neurofed.errors import ConfigError, DataError
 from workloads.data import image_files
 from workloads.data.images import read_image
+from workloads.notices import collect_warnings
 from workloads.super_resolution.inference import upscale_file
 from workloads.super_resolution.photos.resize import enlarge
 
@@ -60,6 +61,43 @@ def test_the_result_is_upright_and_keeps_the_colour_profile(tmp_path: Path, name
         assert result.info["icc_profile"] == profile
         assert np.asarray(result)[16, [0, -1], 0].tolist() == [0, 255]
     assert read_image(tmp_path / name)[4, [0, -1], 0].tolist() == [0, 255]
+
+
+@pytest.mark.parametrize(
+    ("source", "target"),
+    [("a.jpg", "b.png"), ("a.png", "b.jpg"), ("a.jpg", "b.webp"), ("a.jpg", "b.tif"), ("a.tif", "b.jpg")],
+)
+def test_camera_place_and_dpi_are_kept(tmp_path: Path, source: str, target: str) -> None:
+    base, ifd, exif = ExifTags.Base, ExifTags.IFD, Pillow.Exif()
+    exif.update({base.Orientation: 6, base.Make: "Box", ifd.GPSInfo: {ExifTags.GPS.GPSLatitudeRef: "N"}})
+    exif[ifd.Exif] = {base.DateTimeOriginal: "2020:01:02 03:04:05", base.ExifImageWidth: 8, base.ExifImageHeight: 16}
+    Pillow.new("RGB", (8, 16)).save(tmp_path / source, exif=exif.tobytes(), dpi=(300, 300))
+    upscale_file(squares, tmp_path / source, tmp_path / target)
+    with Pillow.open(tmp_path / target) as result:
+        found = result.getexif()
+        assert (result.size, found.get(base.Orientation, 1), found[base.Make]) == ((64, 32), 1, "Box")
+        assert found.get_ifd(ifd.Exif) == {**exif[ifd.Exif], base.ExifImageWidth: 64, base.ExifImageHeight: 32}
+        assert found.get_ifd(ifd.GPSInfo) == exif[ifd.GPSInfo]
+        dpi = result.info.get("dpi") or (found[base.XResolution], found[base.YResolution])
+        assert [*map(float, dpi)] == pytest.approx([300, 300], abs=0.01)
+
+
+def test_metadata_that_a_format_cannot_store_are_named(tmp_path: Path) -> None:
+    exif = Pillow.Exif()
+    exif[ExifTags.Base.ImageDescription] = "long " * 20_000
+    Pillow.new("RGB", (8, 8)).save(tmp_path / "in.png", exif=exif)
+    with collect_warnings() as warnings:
+        for name in ("out.bmp", "out.jpg"):
+            upscale_file(squares, tmp_path / "in.png", tmp_path / name)
+    assert "BMP cannot store the EXIF data" in warnings[0]
+    assert "bytes of EXIF data" in warnings[1]
+
+
+def test_a_result_that_cannot_be_stored_is_refused_before_the_work(tmp_path: Path) -> None:
+    Pillow.new("RGB", (4096, 4)).save(tmp_path / "in.png")
+    for name, message in (("out.webp", "at most 16383 pixels on a side, got 16384"), ("out.xbm", "cannot store")):
+        with pytest.raises(ConfigError, match=message):
+            upscale_file(lambda _: pytest.fail("the work began"), tmp_path / "in.png", tmp_path / name)
 
 
 def test_a_palette_is_taken_as_its_colours(tmp_path: Path, image: np.ndarray) -> None:

@@ -55,8 +55,7 @@ def test_no_tile_is_larger_than_asked() -> None:
 
 def test_spikes_carry_the_residual_alone(student: Student) -> None:
     noise, y = torch.randn(2, 1, 48, 8, 8)
-    with torch.no_grad():
-        result = student(student_input(noise, y, 4))
+    result = student(student_input(noise, y, 4))
     assert not torch.equal(result, y)
     assert len(student.unet.spikes) == 11
     assert all(set(s.unique().tolist()) <= {0.0, 1.0} for s in student.unet.spikes)
@@ -68,7 +67,7 @@ def test_spikes_carry_the_residual_alone(student: Student) -> None:
 
 
 def test_calibration_lets_every_layer_fire(student: Student) -> None:
-    with torch.no_grad():
-        student(student_input(*torch.randn(2, 1, 48, 8, 8), 4))
-    rates = [float(s.mean()) for s in student.unet.spikes]
+    student(student_input(*torch.randn(2, 1, 48, 8, 8), 4))
+    rates = [float(s.detach().mean()) for s in student.unet.spikes]
+    assert len(rates) == 11
     assert all(0.005 < rate < 0.5 for rate in rates)

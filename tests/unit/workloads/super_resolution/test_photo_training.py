@@ -13,6 +13,8 @@ from neurofed.errors import ConfigError, DataError
 from workloads.super_resolution.__main__ import main, score_method
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos.images import generate_leaves
+from workloads.super_resolution.photos.resize import enlarge, shrink
+from workloads.super_resolution.quality import measure_psnr
 from workloads.super_resolution.teacher import load_teacher
 from workloads.super_resolution.training.distillation import one_step_enlarger
 from workloads.super_resolution.training.loop import TrainingLoop
@@ -42,6 +44,33 @@ def test_one_command_trains_a_teacher_and_a_student_that_beat_bicubic(tmp_path, 
     other = [generate_leaves(0, 1, 96)]
     for network in (one_step_enlarger(teacher), student.enlarge):
         assert score_method(network, other)["psnr-db"] > score_method(None, other)["psnr-db"] + 0.2
+
+
+def test_fine_tuning_teaches_a_student_another_factor(tmp_path, capsys):
+    Image.fromarray(generate_leaves(0, 0, 96)).save(tmp_path / "a.png")
+    train(tmp_path / "first")
+    start, folder = tmp_path / "first" / "student.safetensors", tmp_path / "x2"
+    options = [f"--images={tmp_path}", f"--student={start}", "--set=size=32"]
+    assert (
+        main(
+            [
+                "fine-tune",
+                str(tmp_path / "x4"),
+                f"--images={tmp_path}",
+                "--set=size=32",
+                "--set=steps=2",
+                "--set=blocks=1",
+            ]
+        )
+        == 0
+    )
+    assert main(["fine-tune", str(folder), *options, "--set=scale=2", "--set=steps=100"]) == 0
+    original = generate_leaves(0, 1, 96)
+    low = shrink(original, 2)
+    ours = load_student(folder / "student.safetensors").build_enlarger()(low)
+    assert measure_psnr(ours, original) > measure_psnr(enlarge(low, 2), original) + 0.2
+    assert main(["fine-tune", str(start.parent), *options]) != 0
+    assert "would be replaced" in capsys.readouterr().err
 
 
 def test_a_stopped_training_gives_the_same_weights(tmp_path, monkeypatch):

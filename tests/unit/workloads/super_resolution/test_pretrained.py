@@ -1,3 +1,5 @@
+import hashlib
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -11,21 +13,27 @@ from support_predict import stored_run
 import neurofed
 from neurofed.cli import cli
 from neurofed.errors import ConfigError
+from neurofed.events.fold import fold_all
 from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import Event, RunSubmitted
+from workloads import registry
+from workloads.parameters import state_arrays
 from workloads.super_resolution import WORKLOAD
-from workloads.super_resolution.__main__ import score_method
 from workloads.super_resolution.inference import enlarge_image, suppress_grain
 from workloads.super_resolution.networks.upsampling import upsample_bicubic
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.pretrained import PHOTOS, resolve_path
+from workloads.super_resolution.photos.degradation import compress_jpeg
+from workloads.super_resolution.photos.resize import enlarge, shrink, to_bytes
+from workloads.super_resolution.pretrained import PHOTOS, STUDENTS, resolve_path
+from workloads.super_resolution.quality import measure_psnr
 
 LOW = images.generate_leaves(0, 0, 32)[:22, :30]
 
 
 @pytest.fixture
 def student():
-    return load_student(resolve_path(PHOTOS, "student"))
+    return load_student(resolve_path(STUDENTS[4], "student"))
 
 
 @pytest.fixture(autouse=True)
@@ -38,9 +46,22 @@ def upscale(*arguments):
     return CliRunner().invoke(cli, ["upscale", *arguments])
 
 
-def test_the_student_gains_a_decibel_on_photos_that_it_has_not_seen(student):
-    photos = [photo for _, photo in images.iter_package_photos("test")]
-    assert score_method(student.enlarge, photos)["psnr-db"] > score_method(None, photos)["psnr-db"] + 1
+@pytest.mark.parametrize("scale", STUDENTS)
+def test_a_student_beats_bicubic_on_clean_and_degraded_photos_that_it_has_not_seen(scale):
+    enlarger = load_student(resolve_path(STUDENTS[scale], "student")).build_enlarger()
+
+    def gain(low, photo):
+        return measure_psnr(enlarger(low), photo) - measure_psnr(enlarge(low, scale), photo)
+
+    clean_gains, degraded_gains = [], []
+    for _, whole in images.iter_package_photos("test"):
+        photo = whole[: len(whole) // 4 * 4, : whole.shape[1] // 4 * 4]
+        low = shrink(photo, scale)
+        clean_gains.append(gain(low, photo))
+        noisy = to_bytes(low + np.random.default_rng(0).normal(0, 5, low.shape))
+        degraded_gains.append(gain(compress_jpeg(noisy, 60), photo))
+    assert np.mean(clean_gains) > {2: 0.3, 4: 1}[scale]
+    assert np.mean(degraded_gains) > 0.1
 
 
 def test_a_sky_gets_no_grain(student):
@@ -49,33 +70,29 @@ def test_a_sky_gets_no_grain(student):
         assert np.std(enlarge_image(network, sky) - upsample_bicubic(sky)) < 0.25
 
 
-def test_tiles_have_no_seams(student):
-    low = images.generate_leaves(0, 0, 64)
-    assert np.abs(enlarge_image(student.enlarge, low, tile=32) - enlarge_image(student.enlarge, low)).mean() < 0.02
+@pytest.mark.parametrize(("scale", "halve"), [(4, False), (4, True), (2, False)])
+def test_tiles_have_no_seams(scale, halve):
+    low = images.generate_leaves(0, 0, 256 // scale)[:-3, :31]
+    enlarger = replace(load_student(resolve_path(STUDENTS[scale], "student")).build_enlarger(), halve=halve)
+    whole = enlarger(low)
+    assert whole.shape == (enlarger.factor * len(low), enlarger.factor * 31, 3)
+    assert np.abs(replace(enlarger, tile=32)(low) - whole).mean() < 0.02
 
 
-def test_a_photo_needs_no_option_and_nothing_is_overwritten():
-    assert upscale("photo.jpg").stdout == "photo-x4.png: 120x88\n"
-    Path("photo-x4.png").write_text("mine")
-    assert "exists already" in upscale(".").stderr
-    assert Path("photo-x4.png").read_text() == "mine"
+@pytest.mark.parametrize(
+    ("option", "name"), [("--scale=4", STUDENTS[4]), ("--scale=2", STUDENTS[2]), (f"--student={PHOTOS}", PHOTOS)]
+)
+def test_onnx_computes_the_same_picture(option, name):
+    assert upscale("--onnx", "model.onnx", option).exit_code == 0
+    session = onnxruntime.InferenceSession("model.onnx", providers=["CPUExecutionProvider"])
 
+    def run(low):
+        (found,) = session.run(["enlarged"], {"image": low.transpose(2, 0, 1)[None].astype(np.float32) / 255})
+        return 255 * found[0].transpose(1, 2, 0)
 
-def test_a_folder_is_enlarged_in_spite_of_a_broken_file():
-    Path("in/May").mkdir(parents=True)
-    Path("in/broken.png").write_text("no picture")
-    for name in ("a.jpg", "a.png"):
-        Image.fromarray(LOW).save(f"in/May/{name}")
-    done = upscale("in", "-o", "large")
-    assert done.stdout.splitlines() == ["large/May/a-x4.png: 120x88", "large/May/a-2-x4.png: 120x88"]
-    assert str(done.exception) == "1 of 3 images could not be enlarged"
-
-
-def test_onnx_computes_the_same_picture(student):
-    assert upscale("--onnx", "x4.onnx").exit_code == 0
-    session = onnxruntime.InferenceSession("x4.onnx", providers=["CPUExecutionProvider"])
-    (found,) = session.run(["enlarged"], {"image": LOW.transpose(2, 0, 1)[None].astype(np.float32) / 255})
-    difference = np.abs(255 * found[0].transpose(1, 2, 0) - enlarge_image(student.enlarge, LOW).clip(0, 255))
+    enlarger, low = load_student(resolve_path(name, "student")).build_enlarger(), LOW[:20, :28]
+    assert run(LOW[:7, :9]).shape == (7 * enlarger.scale, 9 * enlarger.scale, 3)
+    difference = np.abs(run(low) - enlarger(low).clip(0, 255))
     assert np.median(difference) < 1e-3, "rounding may flip single spikes"
     assert difference.mean() < 0.2
 
@@ -87,6 +104,33 @@ def test_a_run_starts_from_the_shipped_student(student):
     other = WORKLOAD.prepare(WORKLOAD.settings("photos", {"width": "16"}), 0)
     with pytest.raises(ConfigError, match="'width' is 16, but the student's file has 48"):
         other.calibrate(other.build_model())
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"), [({"student": STUDENTS[2]}, "got one for 2"), ({"bands": "false"}, "'bands' is False")]
+)
+def test_a_run_refuses_a_student_that_does_not_fit(settings, message):
+    task = WORKLOAD.prepare(WORKLOAD.settings("photos", settings), 0)
+    with pytest.raises(ConfigError, match=message):
+        task.calibrate(task.build_model())
+
+
+def test_a_run_of_version_0_2_keeps_the_weights_that_it_began_with():
+    files = b"".join(resolve_path(PHOTOS, kind).read_bytes() for kind in ("teacher", "student"))
+    assert hashlib.sha256(files).hexdigest().startswith("17281c2af5d8e839"), "new weights need a new name"
+    submitted = RunSubmitted(spec=RunSpec(workload="super-resolution", preset="photos"), version="0.2.0")
+    task = WORKLOAD.prepare(registry.resolve_settings(fold_all([Event(seq=1, run_submitted=submitted)]).spec), 0)
+    task.calibrate(model := task.build_model())
+    torch.testing.assert_close(model.state_dict(), load_student(resolve_path(PHOTOS, "student")).state_dict())
+
+
+def test_a_run_can_start_from_a_student_without_bands():
+    earlier = load_student(resolve_path(PHOTOS, "student"))
+    task = WORKLOAD.prepare(WORKLOAD.settings("photos", {"student": PHOTOS}), 0)
+    task.calibrate(from_file := task.build_model())
+    from_initial = task.load_model(task.upgrade_weights(state_arrays(earlier)))
+    for model in (from_file, from_initial):
+        assert np.median(np.abs(task.enlarger(model)(LOW) - earlier.build_enlarger()(LOW))) < 1e-3
 
 
 def test_the_model_of_such_a_run_leaves_as_a_file():

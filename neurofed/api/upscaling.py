@@ -1,0 +1,164 @@
+"""`neurofed.upscale`: enlarge image files with a spiking network."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from neurofed.api.run_folder import EVENTS_FILE, find_model, load_latest_checkpoint
+from neurofed.errors import ConfigError, DataError
+
+if TYPE_CHECKING:
+    from neurofed.api.options import StrPath
+    from neurofed.api.stored import Run
+    from workloads.interpolation.solver import Progress
+    from workloads.task import EnlargeFile, FileUpscaler
+
+SCALES = (2, 4)
+FORMATS = {"png": ".png", "jpeg": ".jpg", "webp": ".webp", "tiff": ".tif"}
+"""The formats that can be chosen by name, with the endings of their files."""
+
+
+@dataclass(frozen=True, slots=True)
+class UpscaledImage:
+    """What became of an image.
+
+    Attributes:
+        source: the image's file.
+        target: the file for its result.
+        size: width and height of the result; None if nothing was written.
+        error: why the image could not be enlarged. If there is neither a size nor an error, `target` existed already.
+    """
+
+    source: Path
+    target: Path
+    size: tuple[int, int] | None = None
+    error: ConfigError | DataError | None = None
+
+
+class ScaledModel(NamedTuple):
+    """A model that enlarges files by `scale`. `student` is as in `FileUpscaler`."""
+
+    enlarge: EnlargeFile
+    scale: int
+    student: Any
+
+
+class UpscalingJob(NamedTuple):
+    """An image, the file for its result, and whether that may be replaced."""
+
+    source: Path
+    target: Path
+    replaces: bool = False
+
+
+def upscale(
+    images: StrPath | Iterable[StrPath],
+    *,
+    output: StrPath = "",
+    scale: int | None = None,
+    file_format: str = "",
+    run: StrPath | Run = "",
+    student: StrPath = "",
+    out: StrPath = "runs",
+) -> list[UpscaledImage]:
+    """Enlarge image files, as `neurofed upscale` does. Grey, alpha, colour profile, EXIF data and DPI are kept.
+
+    Args:
+        images: a file, a folder, or several of them.
+        output: the file for the result of one file, or a folder. By default each result is beside its image. A file
+            that exists is only replaced if this names it.
+        scale: 2 or 4. By default it is 4, or that of `student`.
+        file_format: `png`, `jpeg`, `webp` or `tiff`. By default it is that of the file `output`, or `png`.
+        run: use the newest model of this run, in place of the shipped one. `RUN@best` and `RUN@ROUND` choose another.
+        student: use this `student.safetensors`, in place of the shipped one.
+        out: folder of the runs, for a name.
+
+    Returns:
+        An entry for each image, in order. One that cannot be enlarged has an `error`.
+
+    Raises:
+        ConfigError: if an argument is wrong, or a folder has no images.
+        RunNotFoundError: if there is no such run.
+        StorageError: if a result cannot be written.
+    """
+    from neurofed.api.stored import provide_workload
+
+    with provide_workload(run):
+        model = load_scaled_model(scale, str(getattr(run, "folder", run)), str(student), Path(out))
+    given = [images] if isinstance(images, str | os.PathLike) else images
+    jobs = list_jobs([*map(Path, given)], Path(output) if output else None, model.scale, file_format)
+    return [upscale_one(model, job) for job in jobs]
+
+
+def load_scaled_model(scale: int | None, run: str, student: str, out: Path) -> ScaledModel:
+    """The model for the arguments of `upscale`. The log says if a model of the factor 4 has to serve for 2."""
+    from workloads.notices import warn_once
+
+    if scale not in (None, *SCALES):
+        raise ConfigError(f"scale: expected 2 or 4, got {scale!r}")
+    if run and student:
+        raise ConfigError("give either a run or a student, not both")
+    model, own_scale = (_load_from_run(run, out), 4) if run else _load_from_file(student, scale or 4)
+    if scale in (None, own_scale):
+        return ScaledModel(model.enlarge, own_scale, model.student)
+    if model.enlarge_and_halve is None:
+        raise ConfigError(f"scale: {run or student} enlarges only by {own_scale}, got {scale}: leave the scale out")
+    warn_once(f"{run or student} enlarges by 4, so its results are halved: this takes as long as a scale of 4")
+    return ScaledModel(model.enlarge_and_halve, 2, None)
+
+
+def list_jobs(images: Sequence[Path], output: Path | None, scale: int, file_format: str) -> list[UpscalingJob]:
+    """The files to enlarge. Arguments and errors are those of `upscale`."""
+    from neurofed.api.upscaled_names import pair_with_results
+
+    if file_format and file_format not in FORMATS:
+        raise ConfigError(f"format: expected one of {', '.join(FORMATS)}, got {file_format!r}")
+    if output and output.suffix and not output.is_dir() and len(images) == 1 and not images[0].is_dir():
+        if file_format and output.suffix.lower() not in (FORMATS[file_format], f".{file_format}"):
+            raise ConfigError(f"the format is {file_format}, but {output} has another ending: leave the format out")
+        return [UpscalingJob(images[0], output, replaces=True)]
+    return [UpscalingJob(*pair) for pair in pair_with_results(images, output, scale, FORMATS[file_format or "png"])]
+
+
+def upscale_one(
+    model: ScaledModel,
+    job: UpscalingJob,
+    show_progress: Callable[[Path], AbstractContextManager[Progress]] = lambda _: nullcontext(lambda *_: None),
+) -> UpscaledImage:
+    """Enlarge a file. Raises `StorageError` if the result cannot be written."""
+    if job.target.exists() and not job.replaces:
+        return UpscaledImage(job.source, job.target)
+    try:
+        with show_progress(job.source) as progress:
+            rows, columns = model.enlarge(job.source, job.target, progress)
+    except (ConfigError, DataError) as error:
+        error.__context__ = None  # tracebacks would keep the pixels of all failed images
+        return UpscaledImage(job.source, job.target, error=error.with_traceback(None))
+    return UpscaledImage(job.source, job.target, (columns, rows))
+
+
+def _load_from_file(name: str, shipped_scale: int) -> tuple[FileUpscaler, int]:
+    from workloads.super_resolution.inference import build_file_upscaler
+    from workloads.super_resolution.photo_student import load_student
+    from workloads.super_resolution.pretrained import STUDENTS, resolve_path
+
+    student = load_student(resolve_path(name or STUDENTS[shipped_scale], "student"))
+    return build_file_upscaler(student.build_enlarger(), student), student.shape["scale"]
+
+
+def _load_from_run(run_id: str, out: Path) -> FileUpscaler:
+    from neurofed.events.log import fold_log
+    from workloads import registry
+    from workloads.task import as_task
+
+    folder, choice = find_model(out, run_id)
+    run = fold_log(folder / EVENTS_FILE).spec
+    task = as_task(registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed))
+    if (load := task.upscaler()) is None:
+        raise ConfigError(f"--run: the workload {run.workload!r} does not upscale images: choose another run")
+    return load(load_latest_checkpoint(folder, choice).model)

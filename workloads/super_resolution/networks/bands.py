@@ -1,0 +1,49 @@
+"""Measures the finest detail of an image, which tells a student how it was degraded.
+
+JPEG and blur empty the highest bands of frequencies, and noise fills them. Spikes are too coarse to measure that.
+"""
+
+from __future__ import annotations
+
+import torch
+import torch.nn.functional as F
+from torch import Tensor
+
+from workloads.super_resolution.networks.latent import BLOCK, local_mean
+
+BANDS = 4
+"""Number of bands: luma along the diagonals, luma along the axes, and the same two of chroma."""
+ENERGY_FLOOR = 1e-7
+"""Added to the energy before the logarithm. Rounding to 8 bits leaves about as much."""
+WINDOW = 9
+"""Side of the window over which the logarithm is averaged, in blocks."""
+_USUAL_LEVELS = -12.3, -8.7, -14.5, -12.5
+"""Mean of each band's logarithm in photos."""
+_MIXING = (4.0, -4.0, 0.0, 0.0), (0.0, 1.5, 0.0, 0.0), (0.0, -0.5, 2.5, 0.0), (0.0, -1.5, 0.0, 3.0)
+"""Takes out the contrast, which all bands share. The results deviate by about 3, so that a student learns to use them
+quickly beside its many other inputs."""
+
+
+def build_band_filters() -> Tensor:
+    """Filters (4 `BANDS`, 3, 5, 5) on RGB. The energy of a band is the mean square of the results of four of them."""
+    high, all_pass = torch.tensor([[1.0, -4.0, 6.0, -4.0, 1.0], [0.0, 0.0, 16.0, 0.0, 0.0]]) / 16
+    diagonals, axes = [high.outer(high)] * 2, [all_pass.outer(high), high.outer(all_pass)]
+    luma, blue, red = torch.tensor([[0.299, 0.587, 0.114], [-0.169, -0.331, 0.5], [0.5, -0.419, -0.081]])
+    bands = [(colours, kernels) for colours in ((luma, luma), (blue, red)) for kernels in (diagonals, axes)]
+    return torch.stack([c[:, None, None] * kernel for colours, kernels in bands for c in colours for kernel in kernels])
+
+
+def build_level_mixing() -> tuple[Tensor, Tensor]:
+    """Weights and bias of the 1x1 convolution that makes a student's inputs from the logarithms."""
+    mixing = torch.tensor(_MIXING)
+    return mixing[..., None, None], -mixing @ torch.tensor(_USUAL_LEVELS)
+
+
+def measure_bands(y: Tensor) -> Tensor:
+    """Mixed logarithms of the energies around each block of the latent (B, 48, h, w), (B, `BANDS`, h, w)."""
+    colours = F.pad(y.unflatten(1, (3, BLOCK**2)).mean(2), (2, 2, 2, 2), mode="replicate")
+    energy = F.conv2d(colours, build_band_filters().to(y)).square().unflatten(1, (BANDS, -1)).mean(2)
+    levels = (local_mean(energy) + ENERGY_FLOOR).log()
+    for rows, columns in ((1, WINDOW), (WINDOW, 1)):
+        levels = F.avg_pool2d(levels, (rows, columns), 1, (rows // 2, columns // 2), count_include_pad=False)
+    return F.conv2d(levels, *(part.to(y) for part in build_level_mixing()))
