@@ -6,6 +6,7 @@ import pytest
 from PIL import Image
 
 from benchmarks.paper_parts.__main__ import PARTS
+from benchmarks.pictures import shipped
 from benchmarks.pictures.__main__ import main
 from workloads.super_resolution.photos.images import generate_leaves
 
@@ -26,3 +27,11 @@ def test_a_quick_run_compares_all_methods(tmp_path, monkeypatch):
     rows = {row["variant"]: row for row in json.loads((tmp_path / "result.json").read_text())["rows"]}
     assert rows["x4, spiking student"]["photos psnr-db"] > rows["x4, bicubic"]["photos psnr-db"]
     assert rows["x2, ours"]["mean_gain_db"] > rows["x2, cubic spline"]["mean_gain_db"]
+
+
+def test_a_quick_run_measures_the_shipped_students(tmp_path, monkeypatch):
+    monkeypatch.setattr(sys, "argv", ["shipped", "--quick", f"--json={tmp_path / 'result.json'}"])
+    shipped.main()
+    rows = {row["variant"]: row for row in json.loads((tmp_path / "result.json").read_text())["rows"]}
+    assert rows["x4, BSD, noise 10"]["gain_db"] > rows["x4 for clean images, BSD, noise 10"]["gain_db"]
+    assert rows["12 megapixels"]["peak_mb"] > 100

@@ -1,0 +1,179 @@
+"""`neurofed upscale` with its shipped students: quality on clean and degraded images, CPU time and memory.
+
+The images are Set5 and the last 50 of BSD200, both in `NEUROFED_DATA`. Nothing was trained or tuned on them. They are
+reduced bicubically, and then degraded. Each student was trained once; the seeds are those of the noise.
+`--released` is a checkout of commit 56632f8, whose command is timed in turns with ours.
+
+python -m benchmarks.pictures.shipped [--released FOLDER] [--quick] [--json FILE] [--keep FILE]
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import statistics
+import subprocess
+import sys
+import tarfile
+import tempfile
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+import torch
+from PIL import Image as Pillow
+from safetensors import safe_open
+
+from benchmarks.support.common import data_folder, finish, must
+from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
+from workloads.super_resolution.inference import TiledEnlarger
+from workloads.super_resolution.photo_student import load_student
+from workloads.super_resolution.photos.degradation import blur_kernel, compress_jpeg, convolve
+from workloads.super_resolution.photos.images import Image, generate_leaves, iter_folder_recursively
+from workloads.super_resolution.photos.resize import enlarge, shrink, to_bytes
+from workloads.super_resolution.pretrained import PHOTOS, STUDENTS, resolve_path
+from workloads.super_resolution.quality import measure_psnr
+
+SEEDS = (0, 1, 2)
+NOISY_JPEG = "noise 5, JPEG 60"
+_HELD_OUT_IMAGES = 50
+_CHECKOUT = Path(__file__).parents[2]
+
+
+def _add_noise(low: Image, rng: np.random.Generator, deviation: float) -> Image:
+    return to_bytes(low + rng.normal(0, deviation, low.shape))
+
+
+DEGRADATIONS: dict[str, Callable[[Image, np.random.Generator], Image]] = {
+    "clean": lambda low, _: low,
+    NOISY_JPEG: lambda low, rng: compress_jpeg(_add_noise(low, rng, 5), 60),
+    "JPEG 85": lambda low, _: compress_jpeg(low, 85),
+    "noise 10": lambda low, rng: _add_noise(low, rng, 10),
+    "blur 0.7": lambda low, _: to_bytes(convolve(low.astype(np.float64), blur_kernel(5, 0.7, 0.7, 0.0))),
+}
+"""Noise is in grey levels, blur in pixels of the reduced image."""
+
+
+def read_held_out_photos() -> list[Image]:
+    """The last images of BSD200, in the order of their names."""
+    with tarfile.open(data_folder() / "sr" / "sr-train.tar.gz") as archive:
+        names = sorted(name for name in archive.getnames() if "BSD200/" in name and name.endswith(".jpg"))
+        files = filter(None, map(archive.extractfile, names[-_HELD_OUT_IMAGES:]))
+        return [np.asarray(Pillow.open(file).convert("RGB")) for file in files]
+
+
+def measure_quality(enlarger: TiledEnlarger, photos: Sequence[Image], degradation: str, seed: int) -> Row:
+    """Y-PSNR, and its gain over bicubic."""
+    rng, scale, ours, gains = np.random.default_rng(seed), enlarger.factor, [], []
+    for photo in photos:
+        original = photo[: len(photo) // scale * scale, : photo.shape[1] // scale * scale]
+        low = DEGRADATIONS[degradation](shrink(original, scale), rng)
+        ours.append(measure_psnr(enlarger(low), original))
+        gains.append(ours[-1] - measure_psnr(enlarge(low, scale), original))
+    return {
+        "psnr_db": statistics.mean(ours),
+        "gain_db": statistics.mean(gains),
+        "least_gain_db": min(gains),
+        "gaining_percent": 100 * statistics.mean(gain > 0 for gain in gains),
+    }
+
+
+def run_upscale(checkout: Path, source: Path, *options: str) -> tuple[float, float]:
+    """CPU seconds and peak megabytes of the command on one thread. It writes a PNG file."""
+    command = [sys.executable, "-m", "neurofed", "upscale", str(source), "-o", str(source.with_name("out.png"))]
+    environment = {**os.environ, "PYTHONPATH": str(checkout), "OMP_NUM_THREADS": "1"}
+    with subprocess.Popen([*command, *options], cwd=checkout, env=environment, stdout=subprocess.DEVNULL) as process:
+        _, status, usage = os.wait4(process.pid, 0)
+    if status:
+        raise RuntimeError(f"{command} failed with the status {status}")
+    return usage.ru_utime + usage.ru_stime, usage.ru_maxrss * 1024 / 1e6
+
+
+def write_mosaic(path: Path, photos: Sequence[Image], size: tuple[int, int]) -> Path:
+    """Write a JPEG of this width and height that has detail everywhere."""
+    side, mosaic = min(min(photo.shape[:2]) for photo in photos), Pillow.new("RGB", size)
+    corners = [(left, top) for top in range(0, size[1], side) for left in range(0, size[0], side)]
+    for index, corner in enumerate(corners):
+        mosaic.paste(Pillow.fromarray(photos[index % len(photos)][:side, :side]), corner)
+    mosaic.save(path, quality=90)
+    return path
+
+
+def measure_time(released: Path, photos: Sequence[Image], size: tuple[int, int], folder: Path) -> Row:
+    """CPU seconds for each megapixel written at x4, without the start: the time for a tiny image is subtracted."""
+    large, tiny = write_mosaic(folder / "large.jpg", photos, size), write_mosaic(folder / "tiny.jpg", photos, (8, 8))
+    megapixels, row = 16 * size[0] * size[1] / 1e6, {}
+    for name, checkout in (("released", released), ("ours", _CHECKOUT)):
+        row[f"{name}_start_cpu_s"] = run_upscale(checkout, tiny)[0]
+        row[f"{name}_cpu_s_per_mp"] = (run_upscale(checkout, large)[0] - row[f"{name}_start_cpu_s"]) / megapixels
+    return {**row, "speedup": row["released_cpu_s_per_mp"] / row["ours_cpu_s_per_mp"]}
+
+
+def measure_memory(photos: Sequence[Image], size: tuple[int, int]) -> Row:
+    """The whole command at x2."""
+    with tempfile.TemporaryDirectory() as folder:
+        cpu_s, peak_mb = run_upscale(_CHECKOUT, write_mosaic(Path(folder, "phone.jpg"), photos, size), "--scale", "2")
+    return {"command_cpu_s": cpu_s, "peak_mb": peak_mb}
+
+
+def read_training_time() -> Row:
+    """CPU time of the fine-tunings, which their command has measured and stored in the shipped files."""
+    row = {}
+    for scale, name in STUDENTS.items():
+        with safe_open(resolve_path(name, "student"), framework="pt") as file:
+            row[f"x{scale}_cpu_min"] = json.loads(file.metadata()["about"])["cpu_s"] / 60
+    return row
+
+
+def check_targets(rows: Sequence[Row]) -> list[Row]:
+    """The targets."""
+    noisy = partial(mean_of, rows, f"x4, BSD, {NOISY_JPEG}")
+    return [
+        must("shipped student, Set5 x4, clean, dB", mean_of(rows, "x4, Set5, clean", "psnr_db"), ">=", 30.9),
+        must("the same student, noise 5 and JPEG 60, gain over bicubic, dB", noisy("gain_db"), ">=", 0.6),
+        must("noise 5 and JPEG 60, images that gain, %", noisy("gaining_percent"), ">=", 95),
+        must("CPU time for a megapixel written, 56632f8 over ours", mean_of(rows, "time", "speedup"), ">=", 1.5),
+        must("peak memory for 12 megapixels at x2, MB", mean_of(rows, "12 megapixels", "peak_mb"), "<=", 1000),
+    ]
+
+
+def main() -> None:
+    """Run the benchmark."""
+    options = make_parser(__doc__)
+    options.add_argument("--released", type=Path, help="a checkout of commit 56632f8")
+    given = options.parse_args()
+    torch.set_num_threads(1)
+    ledger, seeds = Ledger.open(given.keep), SEEDS[:1] if given.quick else SEEDS
+    if given.quick:
+        set5 = photos = [generate_leaves(0, 0, 64)]
+    else:
+        set5, photos = list(iter_folder_recursively(data_folder() / "sr" / "Set5")), read_held_out_photos()
+    timed_size, phone_size = ((64, 48), (64, 48)) if given.quick else ((640, 480), (4032, 3024))
+    # This comes first, because the peak memory of a child is at least that of its parent.
+    ledger.once({"variant": "12 megapixels", "seed": 0}, partial(measure_memory, photos, phone_size))
+    clean, x4, x2 = (
+        load_student(resolve_path(name, "student")).build_enlarger() for name in (PHOTOS, STUDENTS[4], STUDENTS[2])
+    )
+    for name, enlarger in {"x4 for clean images": clean, "x4": x4, "x2": x2}.items():
+        ledger.once(
+            {"variant": f"{name}, Set5, clean", "seed": 0}, partial(measure_quality, enlarger, set5, "clean", 0)
+        )
+        for degradation in DEGRADATIONS:
+            for seed in seeds if (name, degradation) == ("x4", NOISY_JPEG) else seeds[:1]:
+                work = partial(measure_quality, enlarger, photos, degradation, seed)
+                ledger.once({"variant": f"{name}, BSD, {degradation}", "seed": seed}, work)
+    halved = partial(measure_quality, replace(x4, halve=True), set5, "clean", 0)
+    ledger.once({"variant": "x4 halved, Set5, clean", "seed": 0}, halved)
+    ledger.once({"variant": "training", "seed": 0}, read_training_time)
+    with tempfile.TemporaryDirectory() as folder:
+        for seed in seeds if given.released else ():
+            timing = partial(measure_time, given.released.resolve(), photos[seed:], timed_size, Path(folder))
+            ledger.once({"variant": "time", "seed": seed}, timing, alone=True)
+    rows = ledger.everything()
+    finish("pictures.shipped", given, seeds, summarise(rows), check_targets(rows))
+
+
+if __name__ == "__main__":
+    main()
