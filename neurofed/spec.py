@@ -266,8 +266,9 @@ def create_spec(values: Mapping[str, Any], settings: Mapping[str, str]) -> RunSp
     """
     absent = {field.name: getattr(RunSpec(), field.name) for field in RunSpec.DESCRIPTOR.fields}
     # Check first, because `RunSpec` itself cannot hold numbers beyond 32 bits.
-    validate(cast(RunSpec, SimpleNamespace(**{**absent, **values})))
-    return RunSpec(**values, **settings_by_field(settings))  # type: ignore[arg-type]
+    fields: dict[str, Any] = {**values, **settings_by_field(settings)}
+    validate(cast(RunSpec, SimpleNamespace(**{**absent, **fields})))
+    return RunSpec(**fields)
 
 
 def validate(spec: RunSpec) -> None:
