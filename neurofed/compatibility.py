@@ -72,6 +72,13 @@ def _compresses(run: RunSpec) -> bool:
     return run.codec not in ("", "dense")
 
 
+def _sums_words(run: RunSpec) -> bool:
+    """Whether the workers must agree on the words of their captions in a round of sums."""
+    has_backbone = run.settings.get("backbone", run.preset == "pretrained")
+    has_words = run.initial or run.settings.get("vocabulary")
+    return run.workload == "video-captioning" and bool(has_backbone and run.data and not has_words)
+
+
 # fmt: off
 CONFLICTS: Final = (
     # -- the end of a round
@@ -163,6 +170,13 @@ CONFLICTS: Final = (
     Conflict(lambda run, _: run.workload == "tclsta" and run.settings.get("norm") == "batch"
              and run.settings.get("model", "" if run.preset.startswith("fed-") else "conv3") == "conv3",
              "workload.norm has no effect on the model conv3 of tclsta: choose another workload.model", refused=False),
+
+    # -- captioning on a backbone, whose model holds its words
+    Conflict(lambda run, _: _sums_words(run) and find_sums_obstacle(run),
+             "the workers agree on the words of their captions by exact, masked sums, which differential privacy, "
+             "--buffer and robust strategies rule out: set workload.vocabulary to a file of words"),
+    Conflict(lambda run, _: run.workload == "video-captioning" and run.preset == "pretrained" and run.initial,
+             "--initial keeps the words of that model: it cannot learn others", refused=False),
 
     # -- baselines
     Conflict(lambda run, setup: setup.baselines and is_standing(run),

@@ -215,6 +215,11 @@ class BaseTask(ABC, Generic[S, M]):
         """
         return ()
 
+    @property
+    def advice_without_sums(self) -> str:
+        """Why the task cannot train without its round of sums, and what to do instead. Empty if it can."""
+        return ""
+
     def compute_sums(
         self, model: M, step: int, partition: int, partitions: int, report: Callable[[int, int], None]
     ) -> NDArray[np.int64]:

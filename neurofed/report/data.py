@@ -221,10 +221,12 @@ def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject]) -> JsonO
 
 
 def headline(snapshot: Snapshot) -> str:
-    """The name of the main metric: accuracy, or the workload's own metric."""
+    """The name of the main metric: accuracy, CIDEr-D, or the workload's own metric."""
     latest = next((v.metrics for v in reversed(snapshot.rounds) if v.metrics), snapshot.initial_metrics)
     names = {*latest} - {metrics.LOSS, metrics.CLIP_S}
     others = sorted(name for name in names if not name.startswith(f"{metrics.WORKERS}/"))
+    if metrics.CIDER in others and metrics.ACCURACY not in others:
+        return metrics.CIDER
     return metrics.ACCURACY if metrics.ACCURACY in others or not others else others[0]
 
 

@@ -53,6 +53,9 @@ def format_round(snapshot: Snapshot, view: RoundView) -> str:
         spread += f", {references}"
     if metrics.BALANCED_ACCURACY in view.metrics:
         spread += f", balanced {units.percent(view.metrics[metrics.BALANCED_ACCURACY])}"
+    if metrics.CONSTANT_CIDER in view.metrics:
+        constant, different = view.metrics[metrics.CONSTANT_CIDER], view.metrics.get(metrics.DIFFERENT_CAPTIONS, 0)
+        spread += f", constant caption {units.number(constant)}, {different:.0f} different captions"
     return (
         f"round {view.round}/{snapshot.spec.rounds}: {one_line(name, 20)} "
         f"{get_metric_formatter(name)(row['metrics'].get(name))}{spread},"

@@ -17,7 +17,7 @@ from flwr.app import ConfigRecord, Message, RecordDict
 
 from neurofed import flower
 from neurofed.compatibility import find_sums_obstacle
-from neurofed.errors import NotEnoughWorkersError, UpdateError
+from neurofed.errors import ConfigError, NotEnoughWorkersError, UpdateError
 from neurofed.secagg import messages
 from neurofed.secagg.messages import MIN_WORKERS
 from neurofed.transport.record_names import CONFIG, MODEL_BYTES, SUMS, SUMS_QUERY, SUMS_SIZE, SUMS_STEP
@@ -176,6 +176,9 @@ def run_round_of_sums(
 
     Returns:
         Whether the round was possible. If not, the network may have been changed in part.
+
+    Raises:
+        ConfigError: if it was not possible, and the task cannot train without it.
     """
     if not (obstacle := find_sums_obstacle(run)):
         protection = resolve_protection(run, run.rounds)
@@ -193,6 +196,8 @@ def run_round_of_sums(
         else:
             pool.emit(RunNoted(text=_describe_totals(collector)))
             return True
+    if task.advice_without_sums:
+        raise ConfigError(f"the workers had no round of sums ({obstacle}), but {task.advice_without_sums}")
     pool.emit(RunNoted(text=f"starts from random weights, without a round of sums: {obstacle}"))
     return False
 

@@ -17,7 +17,7 @@ TINY = ("--workload", "video-captioning", "--preset", "tiny", "--seed", "3", "--
 
 def test_a_run_is_trained_reported_and_captions_clips(federation: Any, tmp_path: Path) -> None:
     report = federation.train(*TINY, run_id="told")
-    assert report["headline"] == "bleu-4"
+    assert report["headline"] == "cider"
     for view in report["rounds"]:
         assert {"bleu-4", "cider", "meteor", "rouge-l"} <= set(view["metrics"])
         assert all(part["energy_j"] > 0 for part in view["workers"])

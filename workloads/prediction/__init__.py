@@ -145,6 +145,7 @@ class FileAnswer:
         warning: says why the answer for a file should not be trusted; empty if there is no reason.
         compare: takes the network and test files, and scores its answers beside a baseline, for `neurofed evaluate`.
         windows: how the model captions a part of a video. Without it, a long video has no timeline.
+        complete: as in `FileInput`. The other functions then take the whole network.
     """
 
     endings: Collection[str]
@@ -154,6 +155,7 @@ class FileAnswer:
     warning: Callable[[Path], str] | None = None
     compare: Callable[[Any, FileScan], Comparison] | None = None
     windows: WindowAnswer | None = None
+    complete: Callable[[Any], SpikingNetwork] | None = None
 
 
 @runtime_checkable

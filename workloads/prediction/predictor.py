@@ -54,7 +54,7 @@ class Predictor:
     ) -> None:
         self.reading, self.chip, self.clip_s = reading, chip, clip_s
         self.network = self.trained = task.build_model()
-        if isinstance(reading, FileInput) and reading.complete:
+        if reading.complete:
             self.network = reading.complete(self.trained)
         self.network.eval()
         self.load_weights(weights)

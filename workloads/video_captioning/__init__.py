@@ -15,7 +15,7 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
     "video-captioning",
     "captions of clips, from trajectories of their objects; moving digits or folders of clips",
     PRESETS,
-    "workloads.video_captioning.task:VideoCaptioning",
+    "workloads.video_captioning.task:create_task",
     fit_sizes,
     file_reader="workloads.video_captioning.datasets:FrameSampler.from_settings",
 )

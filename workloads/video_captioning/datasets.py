@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import chain, islice
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 import numpy as np
 
@@ -19,7 +19,7 @@ from workloads.data.captions import MIN_WORDS, Words, read_captions
 from workloads.data.dataset import Dataset, Indices, Splits
 from workloads.data.fit import Fit
 from workloads.data.private.disk_cache import DiskCache
-from workloads.data.private.examples import iter_held_out
+from workloads.data.private.examples import Array, iter_held_out
 from workloads.data.private.folders import format_file_names
 from workloads.data.private.pooled import PooledData
 from workloads.data.videos import Bytes, check_video, read_frames
@@ -37,15 +37,30 @@ from workloads.video_captioning.text.vocabulary import Vocabulary, check_digest,
 
 _LOG = logging.getLogger(__name__)
 _LOGGED_WORDS = 5
+_KEPT_BYTES = 256 << 20
 _OTHER_SPLITS: tuple[Split, ...] = ("validation", "compositional")
 
 
 class CaptionedClip(NamedTuple):
-    """Frames (T, H, W) or (T, H, W, 3) in [0, 1], the regions of the objects if they are known, and the captions."""
+    """Frames (T, H, W) or (T, H, W, 3) in [0, 1], the regions of the objects if they are known, and the captions.
+
+    A source with its own `reader` has the result of that in place of the frames.
+    """
 
     frames: Floats
     regions: Regions | None
     captions: list[Words]
+
+
+class ClipReader(Protocol):
+    """A `Decode` for video files whose results are cached on the disk."""
+
+    @property
+    def cache_key(self) -> str:
+        """See `Decode`."""
+
+    def __call__(self, path: Path) -> Array:
+        """The frames of a clip, or their features."""
 
 
 class CaptionDataset(Dataset[CaptionedClip]):
@@ -61,6 +76,10 @@ class CaptionDataset(Dataset[CaptionedClip]):
     @abstractmethod
     def captions(self, index: int) -> list[Words]:
         """The captions of a clip."""
+
+    def find_path(self, index: int) -> Path:
+        """The video file of a clip. Raises `DataError` for generated clips."""
+        raise DataError("generated clips have no files")
 
     def scenes(self) -> list[Scene]:
         """What each clip shows. Empty if that is not known."""
@@ -123,15 +142,17 @@ class PublishedClips(CaptionDataset):
         skipped: names of clips that are missing, cannot be read, or have no caption. The log names them.
     """
 
-    def __init__(self, settings: Settings, split: loaders.Split, limit: int) -> None:
+    def __init__(self, settings: Settings, split: loaders.Split, limit: int, reader: ClipReader | None = None) -> None:
         super().__init__(settings, split)
         list_clips = loaders.list_msvd if settings.data == "msvd" else loaders.list_msrvtt
         self.skipped: list[str] = []
         clips = list_clips(data_folder(settings.folder, settings.data), split)
         self._clips = list(islice(filter(self._is_usable, clips), limit))
+        if unused := len(clips) - len(self._clips) - len(self.skipped):
+            warn_once(f"{unused} of {len(clips)} {split} clips are not used: raise workload.{split}_clips={limit}")
         self.video_files = [clip.path for clip in self._clips if clip.path]
-        self._frames: dict[int, Bytes] = {}  # keeping a clip is cheaper than decoding it
-        self._sampler, self._disk = FrameSampler.from_settings(settings), DiskCache.from_environment()
+        self._frames: dict[int, Array] = {}  # keeping a clip is cheaper than decoding it
+        self._sampler, self._disk = reader or FrameSampler.from_settings(settings), DiskCache.from_environment()
         self.labels = np.arange(len(self._clips), dtype=np.int64) % 10
 
     def _is_usable(self, clip: ListedClip) -> bool:
@@ -149,11 +170,15 @@ class PublishedClips(CaptionDataset):
 
     def clip(self, index: int, variation: int = 0) -> tuple[Floats, Regions | None]:
         """See `CaptionDataset`."""
-        if index not in self._frames:
-            path = self._clips[index].path
-            assert path is not None
-            self._frames[index] = self._disk.read(path, self._sampler.cache_key, self._sampler)
-        return _to_floats(self._frames[index]), None
+        if (frames := self._frames.get(index)) is None:
+            frames = self._disk.read(self.find_path(index), self._sampler.cache_key, self._sampler)
+            if len(self._frames) * frames.nbytes < _KEPT_BYTES:
+                self._frames[index] = frames
+        return _to_floats(frames), None
+
+    def find_path(self, index: int) -> Path:
+        """See `CaptionDataset`."""
+        return self.video_files[index]
 
     def captions(self, index: int) -> list[Words]:
         """See `CaptionDataset`. Captions that are too short are left out."""
@@ -167,9 +192,16 @@ def _long_captions(clip: ListedClip) -> list[Words]:
 class PrivateClips(CaptionDataset):
     """A worker's private clips, with `captions` by path. The test split has at most `test_clips` readable ones."""
 
-    def __init__(self, settings: Settings, split: Split, own: OwnData, captions: dict[str, list[Words]]) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        split: Split,
+        own: OwnData,
+        captions: dict[str, list[Words]],
+        reader: ClipReader | None = None,
+    ) -> None:
         super().__init__(settings, split)
-        self._own, self._captions, self._sampler = own, captions, FrameSampler.from_settings(settings)
+        self._own, self._captions, self._sampler = own, captions, reader or FrameSampler.from_settings(settings)
 
     def __len__(self) -> int:
         return len(self._own.train if self._split == "train" else self._held_out)
@@ -184,10 +216,16 @@ class PrivateClips(CaptionDataset):
 
     def captions(self, index: int) -> list[Words]:
         """See `CaptionDataset`."""
-        example = self._own.train[index] if self._split == "train" else self._held_out[index][0]
-        return self._captions[example.path]
+        return self._captions[self._find_example(index).path]
 
-    def measure_unknown_words(self, vocabulary: Vocabulary) -> float:
+    def find_path(self, index: int) -> Path:
+        """See `CaptionDataset`."""
+        return self._own.folder / self._find_example(index).path
+
+    def _find_example(self, index: int) -> Example:
+        return self._own.train[index] if self._split == "train" else self._held_out[index][0]
+
+    def measure_unknown_words(self, vocabulary: Vocabulary, advice: str = "") -> float:
         """Fraction of the captions' words that are not in a vocabulary. The log names the most frequent of them."""
         counts = count_words(caption for captions in self._captions.values() for caption in captions)
         total = counts.total()
@@ -197,12 +235,13 @@ class PrivateClips(CaptionDataset):
             frequent = ", ".join(word for word, _ in counts.most_common(_LOGGED_WORDS))
             warn_once(
                 f"{self._own.folder}: {counts.total()} of {total} words in captions are not in the run's vocabulary. "
-                f"The model cannot learn them: {frequent}. Set workload.vocabulary to one with the words of all workers"
+                f"The model cannot learn them: {frequent}. "
+                + (advice or "Set workload.vocabulary to one with the words of all workers")
             )
         return counts.total() / max(1, total)
 
     @cached_property
-    def _held_out(self) -> list[tuple[Example, Bytes]]:
+    def _held_out(self) -> list[tuple[Example, Array]]:
         return list(iter_held_out(self._own, self._sampler, self._settings.test_clips))
 
 
@@ -230,10 +269,12 @@ class CaptionSplits(Splits[CaptionedClip]):
         return len(self.by_name.get(split, ()))
 
 
-def open_source(settings: Settings, seed: int, own: OwnData | None = None) -> CaptionSplits:
+def open_source(
+    settings: Settings, seed: int, own: OwnData | None = None, reader: ClipReader | None = None
+) -> CaptionSplits:
     """A worker's private clips, or else the data that the setting `data` names.
 
-    Clips without a caption are removed from `own`.
+    Clips without a caption are removed from `own`. Video files are read with `reader`, by default as frames.
 
     Raises:
         ConfigError: if the setting `folder` does not fit these data, or has no training clip that can be read.
@@ -248,15 +289,15 @@ def open_source(settings: Settings, seed: int, own: OwnData | None = None) -> Ca
         captions = read_own_captions(own) if own.train or own.test else {}
         own.train = [example for example in own.train if example.path in captions]
         own.test = [example for example in own.test if example.path in captions]
-        train, test = PrivateClips(s, "train", own, captions), PrivateClips(s, "test", own, captions)
+        train, test = PrivateClips(s, "train", own, captions, reader), PrivateClips(s, "test", own, captions, reader)
         return CaptionSplits(train=train, test=test, partitioned=False)
     if s.data == "moving":
         others: dict[Split, CaptionDataset] = {split: MovingDigits(s, seed, split) for split in _OTHER_SPLITS}
         train, test = MovingDigits(s, seed, "train"), MovingDigits(s, seed, "test")
         return CaptionSplits(train=train, test=test, others=others, partitioned=partitioned)
-    train = PublishedClips(s, "train", s.train_clips)
-    others = {"validation": PublishedClips(s, "validation", s.validation_clips)}
-    test = PublishedClips(s, "test", s.test_clips)
+    train = PublishedClips(s, "train", s.train_clips, reader)
+    others = {"validation": PublishedClips(s, "validation", s.validation_clips, reader)}
+    test = PublishedClips(s, "test", s.test_clips, reader)
     require(len(train) > 0, f"setting 'folder': no training clip in {folder} can be read; the log has the reasons")
     vocabulary = Vocabulary.from_counts([count_words(chain.from_iterable(train.references()))], s.min_count)
     return CaptionSplits(train=train, test=test, others=others, partitioned=partitioned, vocabulary=vocabulary)
@@ -304,8 +345,9 @@ def read_clip(path: Path, frames: int, size: int, *, colour: bool = False, fit: 
     return _to_floats(FrameSampler(frames, size, colour, fit)(path))
 
 
-def _to_floats(frames: Bytes) -> Floats:
-    return frames.astype(np.float32) / np.float32(255)
+def _to_floats(frames: Array) -> Floats:
+    """Pixels in [0, 1]. Features stay as they are."""
+    return frames.astype(np.float32) / np.float32(255) if frames.dtype == np.uint8 else frames
 
 
 captions_in = read_captions  # its name in version 0.2.0

@@ -8,6 +8,7 @@ words at once.
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from typing import NamedTuple
 
 import torch
@@ -18,7 +19,7 @@ from workloads.video_captioning.text.vocabulary import BLANK
 from workloads.video_captioning.vlad import Assignment, Vlad
 from workloads.weighted import weighted_sum
 
-_GEOMETRY_SCALE = (1.0, 1.0, 2.0, 2.0, 10.0, 10.0, 10.0, 1.0)
+GEOMETRY_SCALE = (1.0, 1.0, 2.0, 2.0, 10.0, 10.0, 10.0, 1.0)
 """Scales of the columns of `regions.describe_geometry`. Steps between frames are small, so theirs is 10."""
 
 
@@ -35,10 +36,17 @@ class EncodedClips(NamedTuple):
     """(B, T, 1, A)."""
     object_keys: Tensor
     """(B, T, K, A)."""
+    word_prior: Tensor | None = None
+    """(B, V): what the search adds to the log-probability of each word."""
 
     def repeat(self, times: int) -> EncodedClips:
         """Repeat every clip `times` times in a row."""
-        return EncodedClips(*(part.repeat_interleave(times, 0) for part in self))
+        return self._make(None if part is None else part.repeat_interleave(times, 0) for part in self)
+
+    def average_objects(self) -> Tensor:
+        """The mean (B, H) of the regions that are present."""
+        mask = self.present.unsqueeze(3).float()
+        return (self.objects * mask).sum((1, 2)) / mask.sum((1, 2)).clamp_min(1)
 
 
 class Attention(nn.Module):
@@ -70,7 +78,61 @@ class Attention(nn.Module):
         return weights
 
 
-class Branch(nn.Module):
+class CaptionDecoder(nn.Module, ABC):
+    """Encodes clips in one reading direction, and predicts their captions word by word."""
+
+    over_frames: Attention
+    over_object_frames: Attention
+    over_objects: Attention
+
+    @abstractmethod
+    def encode(self, frame_maps: Tensor, object_maps: Tensor, geometry: Tensor) -> EncodedClips:
+        """Turn maps (T, B, C, H, W) and (T, B K, C, H, W) and geometry (T, B, K, 8) into the input of the decoder."""
+
+    @abstractmethod
+    def initial_state(self, encoded: EncodedClips) -> Tensor:
+        """The state (B, H) before the first word."""
+
+    @abstractmethod
+    def step(self, encoded: EncodedClips, state: Tensor, words: Tensor) -> tuple[Tensor, Tensor, Tensor]:
+        """Read words and predict the word after each of them.
+
+        Args:
+            encoded: B clips.
+            state: the state (B, H) before the first word.
+            words: numbers of words (B, L).
+
+        Returns:
+            The state after the last word, log-probabilities (B, L, V) and the attention to objects (B, L, K).
+        """
+
+    def attend(self, encoded: EncodedClips, states: Tensor) -> tuple[Tensor, Tensor, Tensor]:
+        """For states (B, L, H): the contexts (B, L, H) of frames and objects, and the weights (B, L, K) of objects."""
+        over_frames = self.over_frames(encoded.frame_keys.unsqueeze(1), states, None)
+        frames = torch.einsum("bltk,btkh->blh", over_frames, encoded.frames)
+        objects, weights = torch.zeros_like(frames), states.new_zeros(*states.shape[:2], 0)
+        if encoded.objects.shape[2]:
+            over_time = self.over_object_frames(encoded.object_keys.unsqueeze(1), states, encoded.present.unsqueeze(1))
+            by_object = torch.einsum("bltk,btkh->blkh", over_time, encoded.objects)
+            weights = self.over_objects(self.over_objects.key(by_object), states, encoded.present.any(1).unsqueeze(1))
+            objects = weighted_sum(weights.flatten(0, 1), by_object.flatten(0, 1)).view_as(frames)
+        return frames, objects, weights
+
+    def teacher_force(self, encoded: EncodedClips, words: Tensor) -> tuple[Tensor, Tensor]:
+        """Predict each word of known captions from the words before it (teacher forcing).
+
+        Args:
+            encoded: B clips.
+            words: captions (B, L).
+
+        Returns:
+            Log-probabilities (B, L - 1, V) of the word after each one, and the attention to objects (B, L - 1, K).
+        """
+        _, scores, weights = self.step(encoded, self.initial_state(encoded), words[:, :-1])
+        return scores, weights
+
+
+class Branch(CaptionDecoder):
     """Aggregation and decoder for one reading direction.
 
     Args:
@@ -116,14 +178,14 @@ class Branch(nn.Module):
         self.out = nn.Linear(3 * hidden, vocabulary)
 
     def encode(self, frame_maps: Tensor, object_maps: Tensor, geometry: Tensor) -> EncodedClips:
-        """Turn maps (T, B, C, H, W) and (T, B K, C, H, W) and geometry (T, B, K, 8) into the input of the decoder."""
+        """See `CaptionDecoder`."""
         steps, size, count = geometry.shape[:3]
         frames = torch.tanh(self.frame_features(self.frame_vlad(frame_maps))).transpose(0, 1).unsqueeze(2)
         present = geometry[..., -1].transpose(0, 1) > 0.5
         if count:
             appearance = self.object_features(self.object_vlad(object_maps)).view(steps, size, count, -1)
             if self.place_features is not None:
-                appearance = appearance + self.place_features(geometry * geometry.new_tensor(_GEOMETRY_SCALE))
+                appearance = appearance + self.place_features(geometry * geometry.new_tensor(GEOMETRY_SCALE))
             objects = torch.tanh(appearance).transpose(0, 1)
         else:
             objects = frames.new_zeros(size, steps, 0, frames.shape[3])
@@ -131,43 +193,13 @@ class Branch(nn.Module):
         return EncodedClips(frames, objects, present, *keys)
 
     def initial_state(self, encoded: EncodedClips) -> Tensor:
-        """The state (B, H) before the first word."""
-        mask = encoded.present.unsqueeze(3).float()
-        objects = (encoded.objects * mask).sum((1, 2)) / mask.sum((1, 2)).clamp_min(1)
+        """See `CaptionDecoder`."""
+        objects = encoded.average_objects()
         return torch.tanh(self.first_by_frames(encoded.frames.mean((1, 2))) + self.first_by_objects(objects))
 
     def step(self, encoded: EncodedClips, state: Tensor, words: Tensor) -> tuple[Tensor, Tensor, Tensor]:
-        """Read words and predict the word after each of them.
-
-        Args:
-            encoded: B clips.
-            state: the state (B, H) before the first word.
-            words: numbers of words (B, L).
-
-        Returns:
-            The state after the last word, log-probabilities (B, L, V) and the attention to objects (B, L, K).
-        """
+        """See `CaptionDecoder`."""
         states, last = self.words(self.embedding(words), state.unsqueeze(0))
-        over_frames = self.over_frames(encoded.frame_keys.unsqueeze(1), states, None)
-        frames = torch.einsum("bltk,btkh->blh", over_frames, encoded.frames)
-        objects, weights = torch.zeros_like(frames), states.new_zeros(*words.shape, 0)
-        if encoded.objects.shape[2]:
-            over_time = self.over_object_frames(encoded.object_keys.unsqueeze(1), states, encoded.present.unsqueeze(1))
-            by_object = torch.einsum("bltk,btkh->blkh", over_time, encoded.objects)
-            weights = self.over_objects(self.over_objects.key(by_object), states, encoded.present.any(1).unsqueeze(1))
-            objects = weighted_sum(weights.flatten(0, 1), by_object.flatten(0, 1)).view_as(frames)
+        frames, objects, weights = self.attend(encoded, states)
         scores = self.out(torch.cat((states, frames, objects), 2))
         return last[0], scores.log_softmax(2), weights
-
-    def teacher_force(self, encoded: EncodedClips, words: Tensor) -> tuple[Tensor, Tensor]:
-        """Predict each word of known captions from the words before it (teacher forcing).
-
-        Args:
-            encoded: B clips.
-            words: captions (B, L).
-
-        Returns:
-            Log-probabilities (B, L - 1, V) of the word after each one, and the attention to objects (B, L - 1, K).
-        """
-        _, scores, weights = self.step(encoded, self.initial_state(encoded), words[:, :-1])
-        return scores, weights

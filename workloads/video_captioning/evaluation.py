@@ -11,7 +11,7 @@ from neurofed.evaluation import CIDER, Comparison, ScoredFile
 from workloads.data.captions import Words, join_words, read_captions
 from workloads.own_data import CAPTIONS, Example
 from workloads.prediction.scan import FileScan
-from workloads.video_captioning.text.ngrams import Cider
+from workloads.video_captioning.text.ngrams import prepare_cider
 from workloads.video_captioning.text.scores import find_best_constant
 
 _MAX_PAIRS, _MIN_CANDIDATES = 300_000, 10
@@ -35,7 +35,7 @@ def compare_with_constant(scan: FileScan, write: Callable[[Path], Words]) -> Com
     references = [captions[path] for path in written]
     candidates = list(chain.from_iterable(references))
     constant, _ = find_best_constant(candidates, references, max(_MIN_CANDIDATES, _MAX_PAIRS // len(candidates)))
-    scorer = Cider(references)
+    scorer = prepare_cider(references)
     rows = zip(written, scorer.scores([*written.values()]), scorer.scores([constant] * len(written)), strict=True)
     files = [
         ScoredFile(path, score, baseline, join_words(written[path]), join_words(captions[path][0]))

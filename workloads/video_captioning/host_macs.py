@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import torch
 
-from workloads.video_captioning.layout import GEOMETRY_COLUMNS
-from workloads.video_captioning.model import Captioner
+from neurofed.metrics import HOST_MACS
+from workloads.video_captioning.layout import GEOMETRY_COLUMNS, Layout
+from workloads.video_captioning.model import Captioner, CaptionNetwork
 
-HOST_MACS = "host-macs"
-"""`host-macs/PASS`: multiply-accumulates of the host's matrix products and convolutions for one clip. Counted."""
+__all__ = ["HOST_MACS", "count_branch_macs", "count_host_macs"]
 
 
 def count_host_macs(model: Captioner, frames: int) -> dict[str, int]:
@@ -21,28 +21,34 @@ def count_host_macs(model: Captioner, frames: int) -> dict[str, int]:
         model: the network.
         frames: number of frames T of a clip.
     """
-    return {
-        "inference": _count_macs(model, frames, 1, backward=False),
-        "training": _count_macs(model, frames, model.layout.captions, backward=True),
-    }
-
-
-def _count_macs(model: Captioner, frames: int, captions: int, *, backward: bool) -> int:
     layout, backbone = model.layout, model.backbone
-    geometry = torch.ones(frames, 1, layout.objects, GEOMETRY_COLUMNS)
-    words = torch.zeros(captions, layout.words, dtype=torch.long)
+    sides = (max(1, backbone.spec.map_size(size)) for size in (layout.frame, layout.crop))  # crops may be unused
+    return count_branch_macs(model, layout, (frames, frames), *((backbone.out_channels, side, side) for side in sides))
 
-    def maps(count: int, size: int) -> torch.Tensor:
-        side = max(1, backbone.spec.map_size(size))  # without objects, crops may have any size
-        return torch.zeros(frames, count, backbone.out_channels, side, side, requires_grad=backward)
 
+def count_branch_macs(
+    model: CaptionNetwork,
+    layout: Layout,
+    frame_counts: tuple[int, int],
+    frame_map: tuple[int, ...],
+    object_map: tuple[int, ...],
+) -> dict[str, int]:
+    """`count_host_macs` for branches that get maps of these shapes (C, H, W), in so many frames of each pass."""
     from torch.utils.flop_counter import FlopCounterMode  # it loads Triton, which predictions do not need
 
-    with FlopCounterMode(display=False) as counter, torch.set_grad_enabled(backward):
-        for branch in (model.branch(n) for n in range(len(model.branches))):
-            encoded = branch.encode(maps(1, layout.frame), maps(layout.objects, layout.crop), geometry)
-            scores, _ = branch.teacher_force(encoded.repeat(captions), words)
-            if backward:
-                parameters = [p for p in branch.parameters() if p.requires_grad]
-                torch.autograd.grad(scores.sum(), parameters, allow_unused=True)
-    return int(counter.get_total_flops()) // 2
+    macs = {}
+    for name, frames in zip(("inference", "training"), frame_counts, strict=True):
+        captions, backward = (1, False) if name == "inference" else (layout.captions, True)
+        geometry = torch.ones(frames, 1, layout.objects, GEOMETRY_COLUMNS)
+        words = torch.zeros(captions, layout.words, dtype=torch.long)
+        shapes = ((frames, 1, *frame_map), (frames, layout.objects, *object_map))
+        with FlopCounterMode(display=False) as counter, torch.set_grad_enabled(backward):
+            for branch in (model.branch(n) for n in range(len(model.branches))):
+                frame_maps, object_maps = (torch.zeros(shape, requires_grad=backward) for shape in shapes)
+                encoded = branch.encode(frame_maps, object_maps, geometry)
+                scores, _ = branch.teacher_force(encoded.repeat(captions), words)
+                if backward:
+                    parameters = [p for p in branch.parameters() if p.requires_grad]
+                    torch.autograd.grad(scores.sum(), parameters, allow_unused=True)
+        macs[name] = int(counter.get_total_flops()) // 2
+    return macs

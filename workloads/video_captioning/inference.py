@@ -18,7 +18,7 @@ from workloads.video_captioning.clips.regions import Regions
 from workloads.video_captioning.datasets import CaptionDataset, CaptionedClip, read_clip
 from workloads.video_captioning.decoder import EncodedClips
 from workloads.video_captioning.graph import Floats
-from workloads.video_captioning.model import Captioner
+from workloads.video_captioning.model import Captioner, CaptionNetwork
 from workloads.video_captioning.plots import plot_trajectories
 from workloads.video_captioning.search import beam_search
 from workloads.video_captioning.settings import Settings
@@ -50,7 +50,7 @@ class CaptionWriter:
         self._letters = vocabulary.letter_indices()
 
     def write(
-        self, model: Captioner, encoded: Sequence[EncodedClips], weights: Sequence[float], beam: int
+        self, model: CaptionNetwork, encoded: Sequence[EncodedClips], weights: Sequence[float], beam: int
     ) -> list[Words]:
         """The captions of an encoded batch."""
         return [self._vocabulary.decode(row) for row in self._search(model, encoded, weights, beam).tolist()]
@@ -62,15 +62,22 @@ class CaptionWriter:
         """The caption of one grey or RGB clip, and an image of the attention to its objects."""
         s = self._settings
         encoded = model.encode(model.layout.unpack(model.layout.pack([build_branch_inputs(clip, regions, s)])))
-        tokens = self._search(model, encoded, weights, s.beam)
-        words = self._vocabulary.decode(tokens[0].tolist())
-        main = int(np.argmax(weights))
-        _, attention = model.branch(main).teacher_force(encoded[main], tokens)
-        return words, plot_trajectories(
-            clip, find_regions(clip, regions, s), s, attention[0, : len(words)].numpy(), main
-        )
+        words, attention, branch = self.write_with_attention(model, encoded, weights)
+        return words, plot_trajectories(clip, find_regions(clip, regions, s), s, attention, branch)
 
-    def _search(self, model: Captioner, encoded: Sequence[EncodedClips], weights: Sequence[float], beam: int) -> Tensor:
+    @torch.no_grad()
+    def write_with_attention(
+        self, model: CaptionNetwork, encoded: Sequence[EncodedClips], weights: Sequence[float]
+    ) -> tuple[Words, Floats, int]:
+        """The caption of one clip, its words' attention (L, K) to objects in the main branch, and that branch."""
+        tokens = self._search(model, encoded, weights, self._settings.beam)
+        words, main = self._vocabulary.decode(tokens[0].tolist()), int(np.argmax(weights))
+        _, attention = model.branch(main).teacher_force(encoded[main], tokens)
+        return words, attention[0, : len(words)].numpy(), main
+
+    def _search(
+        self, model: CaptionNetwork, encoded: Sequence[EncodedClips], weights: Sequence[float], beam: int
+    ) -> Tensor:
         branches = [model.branch(n) for n in range(len(model.branches))]
         return beam_search(branches, encoded, weights, beam, self._settings.max_words, self._letters)
 
@@ -82,6 +89,15 @@ def load_clip(video: str, boxes: Path | None, test: CaptionDataset, settings: Se
         ConfigError: if the file or the test clip does not exist.
         DataError: if the file is not a video.
     """
+    if (index := find_test_clip(video, boxes, test)) is not None:
+        return test.read([index])[0]
+    path = Path(video)
+    frames = read_clip(path, settings.frames, settings.size, colour=settings.image_channels == 3, fit=settings.fit)
+    return CaptionedClip(frames, read_detections(boxes, path, settings) if boxes else None, [])
+
+
+def find_test_clip(video: str, boxes: Path | None, test: CaptionDataset) -> int | None:
+    """The N of "test:N"; None for a file. Raises `ConfigError` if the test clip or the file does not exist."""
     if video.startswith(TEST_PREFIX):
         index, count = video.removeprefix(TEST_PREFIX), len(test)
         require(count > 0, f"{video!r} is a test clip, but the test clips of this run are not here; use a video file")
@@ -90,8 +106,6 @@ def load_clip(video: str, boxes: Path | None, test: CaptionDataset, settings: Se
             f"no test clip {video!r}; they are {TEST_PREFIX}0 to {TEST_PREFIX}{count - 1}",
         )
         require(not boxes, f"--boxes needs a video file, but {video!r} is a test clip; leave the option out")
-        return test.read([int(index)])[0]
-    path = Path(video)
-    require(path.is_file(), f"no file {video!r}; name a video file, or {TEST_PREFIX}N for a test clip")
-    frames = read_clip(path, settings.frames, settings.size, colour=settings.image_channels == 3, fit=settings.fit)
-    return CaptionedClip(frames, read_detections(boxes, path, settings) if boxes else None, [])
+        return int(index)
+    require(Path(video).is_file(), f"no file {video!r}; name a video file, or {TEST_PREFIX}N for a test clip")
+    return None

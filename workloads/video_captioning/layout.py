@@ -104,7 +104,7 @@ class Layout:
         if x.dim() != 3 or x.shape[2] != width:
             raise ValueError(f"expected an input (T, B, {width}), got {tuple(x.shape)}")
         steps, size = x.shape[:2]
-        pixels, words = x.split((width - caption_width, caption_width), 2)
+        pixels = x[..., : width - caption_width]
         # (T, B, N P) to (N, T, B, P)
         by_branch = pixels.view(steps, size, self.branches, -1).permute(2, 0, 1, 3)
         frames, crops, geometry = by_branch.split(self._parts, 3)
@@ -113,5 +113,8 @@ class Layout:
             steps, self.branches * size * self.objects, self.channels, self.crop, self.crop
         )
         shape = (self.branches, steps, size, self.objects, GEOMETRY_COLUMNS)
-        tokens = words[0].view(size, self.captions, self.words).round().long()
-        return CaptionInputs(all_frames, all_crops, geometry.reshape(shape), tokens)
+        return CaptionInputs(all_frames, all_crops, geometry.reshape(shape), self.unpack_captions(x))
+
+    def unpack_captions(self, x: Tensor) -> Tensor:
+        """The captions (B, R, L) of an input."""
+        return x[0, :, -self.captions * self.words :].unflatten(1, (self.captions, self.words)).round().long()

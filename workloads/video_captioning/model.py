@@ -6,7 +6,8 @@ one object: forwards in the forward graph, backwards in the backward graph.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
 from typing import cast
 
 import torch
@@ -16,19 +17,14 @@ from neuro_engine.engines.storage import widen
 from neuro_engine.models import Backbone, BuildOptions, build_backbone, find_backbone, prepare_input
 from neuro_engine.network import SpikingNetwork
 from workloads.backbones import blame_setting, choose_width
-from workloads.video_captioning.decoder import Branch, EncodedClips
+from workloads.video_captioning.decoder import Branch, CaptionDecoder, EncodedClips
 from workloads.video_captioning.layout import CaptionInputs, Layout
 from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.text.vocabulary import BLANK
 
 
-class Captioner(SpikingNetwork):
-    """Writes captions for clips.
-
-    Args:
-        layout: layout of the input.
-        backbone: the part that runs on the core group.
-        branches: the decoders, one for each reading direction.
+class CaptionNetwork(SpikingNetwork, ABC):
+    """Writes captions for clips, with `layers` on the core group and a decoder for each reading direction.
 
     Attributes:
         weights: weight of each branch when all write a caption together. An evaluation sets them.
@@ -36,24 +32,25 @@ class Captioner(SpikingNetwork):
 
     branches: nn.ModuleList
 
-    def __init__(self, layout: Layout, backbone: Backbone, branches: list[Branch]) -> None:
-        super().__init__({"backbone": backbone})
-        self.layout = layout
+    def __init__(self, layers: Mapping[str, nn.Module], branches: Sequence[CaptionDecoder]) -> None:
+        super().__init__(layers)
         self.branches = nn.ModuleList(branches)
         self.weights = (1.0 / len(branches),) * len(branches)
 
-    @property
-    def backbone(self) -> Backbone:
-        """The part that runs on the core group."""
-        return cast(Backbone, self.layers["backbone"])
+    @abstractmethod
+    def encode_inputs(self, x: Tensor) -> list[EncodedClips]:
+        """Encode the clips of an input (T, B, P) with each branch."""
+
+    @abstractmethod
+    def read_captions(self, x: Tensor) -> Tensor:
+        """The captions (B, R, L) of an input."""
 
     def forward(self, x: Tensor) -> Tensor:
-        """Log-probabilities (B, N, R, l - 1, V) of R captions by N branches, from an input (T, B, P) (see `Layout`).
+        """Log-probabilities (B, N, R, l - 1, V) of R captions by N branches, from an input (T, B, P).
 
         The longest caption has l numbers. Positions after it, which are blank in all captions, are not computed.
         """
-        inputs = self.layout.unpack(x)
-        return self.teacher_force(self.encode(inputs), inputs.captions)
+        return self.teacher_force(self.encode_inputs(x), self.read_captions(x))
 
     def teacher_force(self, encoded: Sequence[EncodedClips], captions: Tensor) -> Tensor:
         """Log-probabilities as from `forward`, from the encoded clips and captions (B, R, L)."""
@@ -61,16 +58,35 @@ class Captioner(SpikingNetwork):
         longest = int((tokens != BLANK).any(0).sum())
         tokens = tokens[:, : max(2, longest)]
         by_branch = [
-            self.branch(n).teacher_force(part.repeat(self.layout.captions), tokens)[0].unflatten(0, (clips, -1))
+            self.branch(n).teacher_force(part.repeat(captions.shape[1]), tokens)[0].unflatten(0, (clips, -1))
             for n, part in enumerate(encoded)
         ]
         return torch.stack(by_branch, 1)
 
-    def branch(self, index: int) -> Branch:
+    def branch(self, index: int) -> CaptionDecoder:
         """One of the branches."""
-        branch = self.branches[index]
-        assert isinstance(branch, Branch)
-        return branch
+        return cast(CaptionDecoder, self.branches[index])
+
+
+class Captioner(CaptionNetwork):
+    """A `CaptionNetwork` whose backbone trains. Its input has the `layout`."""
+
+    def __init__(self, layout: Layout, backbone: Backbone, branches: list[Branch]) -> None:
+        super().__init__({"backbone": backbone}, branches)
+        self.layout = layout
+
+    @property
+    def backbone(self) -> Backbone:
+        """The part that runs on the core group."""
+        return cast(Backbone, self.layers["backbone"])
+
+    def encode_inputs(self, x: Tensor) -> list[EncodedClips]:
+        """See `CaptionNetwork`."""
+        return self.encode(self.layout.unpack(x))
+
+    def read_captions(self, x: Tensor) -> Tensor:
+        """See `CaptionNetwork`."""
+        return self.layout.unpack_captions(x)
 
     def encode(self, inputs: CaptionInputs) -> list[EncodedClips]:
         """Encode a batch with each branch."""

@@ -33,12 +33,16 @@ def plot_trajectories(
         attention: (L, K) for L words and K trajectories; (L, 0) without objects.
         branch: number of the branch whose trajectories are drawn.
     """
-    clip = to_grey(clip)
-    video = np.repeat((np.clip(clip, 0, 1) * 255).astype(np.uint8)[..., None], 3, axis=3)
-    if settings.order != "frames":
-        linked = regions.reorder(
-            link_regions(regions, describe_appearance(clip, regions), settings.directions[branch], settings)
-        )
+    if settings.order == "frames":
+        return draw_trajectories(clip, None, attention)
+    links = link_regions(regions, describe_appearance(to_grey(clip), regions), settings.directions[branch], settings)
+    return draw_trajectories(clip, regions.reorder(links), attention)
+
+
+def draw_trajectories(clip: Floats, linked: Regions | None, attention: Floats) -> NDArray[np.uint8]:
+    """`plot_trajectories` for regions that are in the order of their trajectories."""
+    video = np.repeat((np.clip(to_grey(clip), 0, 1) * 255).astype(np.uint8)[..., None], 3, axis=3)
+    if linked is not None:
         for frame, boxes, present in zip(video, linked.boxes, linked.present, strict=True):
             for k in np.flatnonzero(present):
                 _draw_box(frame, boxes[k], COLOURS[k % len(COLOURS)])

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import torch
 from torch import Tensor
 
-from workloads.video_captioning.decoder import Branch, EncodedClips
+from workloads.video_captioning.decoder import CaptionDecoder, EncodedClips
 from workloads.video_captioning.text.vocabulary import BEGIN, BLANK, END, UNKNOWN
 
 _FORBIDDEN_SCORE = -1e9
@@ -15,7 +15,7 @@ _FORBIDDEN_SCORE = -1e9
 
 @torch.no_grad()
 def beam_search(
-    branches: Sequence[Branch],
+    branches: Sequence[CaptionDecoder],
     encoded: Sequence[EncodedClips],
     weights: Sequence[float],
     beam: int,
@@ -24,8 +24,8 @@ def beam_search(
 ) -> Tensor:
     """Find captions for B clips.
 
-    The score of a caption is the mean over its words, with the end, of sum_n w_n log p_n. A caption that reaches the
-    largest length ends there. No word or phrase occurs twice in a row.
+    The score of a caption is the mean over its words, with the end, of sum_n w_n log p_n and the word prior. A
+    caption that reaches the largest length ends there. No word or phrase occurs twice in a row.
 
     Args:
         branches: the decoders.
@@ -86,7 +86,7 @@ def _forbid_repeats(scores: Tensor, prefix: Tensor, repeatable: Sequence[int]) -
 
 
 def _score_next_words(
-    branches: Sequence[Branch],
+    branches: Sequence[CaptionDecoder],
     encoded: Sequence[EncodedClips],
     states: Sequence[Tensor],
     words: Tensor,
@@ -98,4 +98,4 @@ def _score_next_words(
         next_state, scores, _ = branch.step(part, state, words.unsqueeze(1))
         next_states.append(next_state)
         total = total + weight * scores[:, 0]
-    return next_states, total
+    return next_states, total if encoded[0].word_prior is None else total + encoded[0].word_prior

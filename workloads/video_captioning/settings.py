@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias
 
 from neuro_engine.models import BackboneSpec
+from neuro_engine.models.pretrained import DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
 from workloads.backbones import choose_video_channels, choose_width
 from workloads.data.fit import Fit
-from workloads.footprint import BYTES_PER_LABEL, Footprint, count_network
+from workloads.footprint import BYTES_PER_LABEL, Footprint, count_network, estimate_feature_classifier
+from workloads.frozen import FrozenFile
 from workloads.own_data import Layout as OwnLayout
-from workloads.settings import Count, DatasetSettings, Epochs, NonNegative, Range, Rounds
+from workloads.pretrained import FROZEN_FILES, check_backbone_settings
+from workloads.settings import Count, DatasetSettings, Epochs, NonNegative, Range, Rounds, require
 
 if TYPE_CHECKING:
     from workloads.video_captioning.layout import Layout
@@ -27,6 +31,11 @@ _READINGS: Mapping[str, tuple[Reading, ...]] = {
     "bidirectional": ("forward", "backward"),
     "forward-twice": ("forward", "forward"),
 }
+_MIN_THINNED_FRAMES = 8
+_BACKBONE_SETTINGS = ("spikes", "vocabulary_size", "vlad", "attend", "word_prior")
+_SETTINGS_WITHOUT_BACKBONE = (
+    *("digits", "colour", "seen", "crop", "regions", "model", "width", "norm", "carry_state", "leak", "embedding"),
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,6 +44,7 @@ class Settings(DatasetSettings):
 
     takes: ClassVar[OwnLayout] = OwnLayout(("clips",), by_class=False, captioned=True)
     """Workers may have clips of their own, in any folders, with captions in `captions.csv`."""
+    frozen_files: ClassVar[Mapping[str, FrozenFile]] = FROZEN_FILES
 
     rounds: Rounds = 26
     local_epochs: Epochs = 2
@@ -52,7 +62,7 @@ class Settings(DatasetSettings):
     """Folder of the clips and captions, in the layout of the data set."""
     vocabulary: str = ""
     """File with the federation's vocabulary. Without it, the vocabulary is that of the moving digits, or the words of
-    the training captions in `folder`."""
+    the training captions in `folder`. With a `backbone`, workers with private captions agree on it by secure sums."""
     vocabulary_sha256: str = ""
     """Digest of the federation's vocabulary, or its first characters. A worker with another vocabulary is refused."""
     min_count: Count = 3
@@ -96,7 +106,8 @@ class Settings(DatasetSettings):
     model: str = "conv3"
     """The network whose backbone sees frames and crops, one of `neuro_engine.models.backbone_names()`."""
     channels: Count = 8
-    """For `conv3`: channels of the first convolution. The second has twice as many, the third three times."""
+    """For `conv3`: channels of the first convolution. The second has twice as many, the third three times. With a
+    `backbone`: neurons of the spiking layer that trains."""
     width: Annotated[float, Range(0.01)] = 1.0
     """For other models than `conv3`: factor on the channels of all layers."""
     norm: Literal["weight", "batch"] = "weight"
@@ -125,6 +136,45 @@ class Settings(DatasetSettings):
     """Number of captions that the search follows at the same time. 1 is greedy search."""
     clip: NonNegative = 10.0
     """Largest norm of a parameter's gradient. Longer gradients are scaled down to it. 0 does not limit them."""
+    backbone: str = ""
+    """A pretrained ResNet in place of `model`: its name on the Hugging Face hub, or a safetensors file on the
+    aggregator. It is converted to spikes and frozen. Its maps give the regions, and the features of frames."""
+    spikes: Annotated[int, Range(1, MAX_SPIKES)] = DEFAULT_SPIKES
+    """Most spikes of a neuron of the backbone in its one time step. Fewer are less accurate."""
+    vocabulary_size: Annotated[int, Range(1, 20_000)] = 1000
+    """With a `backbone`: largest number of words on which the workers agree. The most frequent ones are kept."""
+    vlad: bool = True
+    """With a `backbone`: whether descriptors are aggregated by VLAD, beside their mean."""
+    attend: bool = True
+    """With a `backbone`: whether each word attends to frames and objects, or gets their mean."""
+    word_prior: NonNegative = 3.0
+    """With a `backbone`: weight in the search of the words that a ridge regression expects for the clip."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        check_backbone_settings(self, _BACKBONE_SETTINGS, _SETTINGS_WITHOUT_BACKBONE)
+        require(
+            not (self.backbone and self.data == "moving"),
+            "setting 'backbone' is for real videos, not for moving digits; use --preset pretrained with --data",
+        )
+        require(
+            not (self.sums_words and self.vocabulary_sha256),
+            "setting 'vocabulary_sha256' checks the file of workload.vocabulary; set that too, or remove it",
+        )
+        require(
+            not (self.backbone and self.partition == "own" and self.data != "own" and not self.vocabulary),
+            "setting 'partition': with 'own', all folders need one vocabulary; set workload.vocabulary, or use --data",
+        )
+
+    @property
+    def trained_frames(self) -> int:
+        """With a `backbone`: the frames of a clip in a training step. They are every second one, if there are many."""
+        return self.frames // 2 if self.frames >= _MIN_THINNED_FRAMES else self.frames
+
+    @property
+    def sums_words(self) -> bool:
+        """Whether the workers agree on their vocabulary in the round of sums."""
+        return bool(self.backbone) and self.data == "own" and not self.vocabulary
 
     @property
     def directions(self) -> tuple[Reading, ...]:
@@ -134,7 +184,13 @@ class Settings(DatasetSettings):
     @property
     def image_channels(self) -> int:
         """3 if the network sees RGB, and else 1."""
-        return choose_video_channels(self.model, colour=self.colour)
+        return 3 if self.backbone else choose_video_channels(self.model, colour=self.colour)
+
+    def advise_on_files(self, _paths: Sequence[Path]) -> str:
+        """See `workloads.registry.advise_on_files`."""
+        if self.backbone or self.vocabulary:
+            return ""
+        return "without workload.vocabulary, the model has only the words of the moving digits: use --preset pretrained"
 
     @property
     def layout(self) -> Layout:
@@ -148,6 +204,11 @@ class Settings(DatasetSettings):
 
     def estimate_footprint(self) -> Footprint:
         """See `Footprint`."""
+        if self.backbone:  # its layers are not known before its file is read
+            frozen = estimate_feature_classifier(self.size, self.frames, digits=False)
+            per_word = len(self.directions) * (self.vocabulary_size + self.frames * self.objects * self.attention)
+            parameters = len(self.directions) * self.hidden * (2 * self.vocabulary_size + 10 * self.hidden)
+            return replace(frozen, parameters=parameters, activations=self.captions * self.max_words * per_word)
         width, objects = choose_width(self.model, self.channels, self.width), (self.order != "frames") * self.objects
         backbone, per_frame = count_network(self.model, width, self.seen, head=False)
         per_frame += objects * count_network(self.model, width, self.crop, head=False)[1]
@@ -195,8 +256,28 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             beam=1,
             local_epochs=1,
         ),
-        "msvd": replace(_PUBLISHED, data="msvd", train_clips=1200),
-        "msr-vtt": replace(_PUBLISHED, data="msr-vtt", train_clips=6513),
+        "pretrained": Settings(
+            rounds=15,
+            backbone=DEFAULT_BACKBONE,
+            data="own",
+            augment=False,
+            train_clips=10_000,
+            validation_clips=500,
+            test_clips=3000,
+            size=160,
+            channels=128,
+            assignment="gru",
+            descriptors=16,
+            attention=16,
+            max_words=16,
+            min_count=5,
+            beam=5,
+            lr=2e-2,
+            lr_schedule="cosine",
+        ),
+        "msvd": replace(_PUBLISHED, data="msvd", train_clips=1200, validation_clips=100, test_clips=670),
+        "msr-vtt": replace(_PUBLISHED, data="msr-vtt", train_clips=6513, validation_clips=497, test_clips=2990),
     }
 )
-"""`small` is the default. `tiny` is for tests: it takes seconds and learns little. The last two need `folder`."""
+"""`small` is the default. `tiny` is for tests: it takes seconds and learns little. `pretrained` is for real videos.
+The last two need `folder`."""

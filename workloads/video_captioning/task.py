@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -12,25 +11,22 @@ from typing import Any
 import numpy as np
 import torch
 from numpy.typing import NDArray
-from torch import Tensor
 
 from neuro_engine.models import prepare_input
-from neurofed import metrics
 from neurofed.evaluation import Comparison
 from workloads.backbones import blame_setting
 from workloads.base import Batch
 from workloads.data.captions import Words, join_words
 from workloads.data.videos import FrameFormat, VideoWindow
-from workloads.dataset_task import DatasetTask, RandomStreams
-from workloads.optimizers import create_optimizer
 from workloads.own_data import KINDS, OwnData
 from workloads.parameters import load_state
 from workloads.prediction import FileAnswer, WindowAnswer, WindowCaption
 from workloads.prediction.capture import capture_file
 from workloads.prediction.scan import FileScan
 from workloads.samples import Sample, png
-from workloads.task import RoundContext, evaluation_mode
+from workloads.task import evaluation_mode
 from workloads.video_captioning import out_of_distribution
+from workloads.video_captioning.base_task import FUSION, FUSION_WEIGHTS, SAMPLES, UNKNOWN_WORDS, CaptioningTask
 from workloads.video_captioning.clips.detections import read_window_detections
 from workloads.video_captioning.datasets import (
     CaptionDataset,
@@ -42,46 +38,33 @@ from workloads.video_captioning.datasets import (
     open_source,
     read_clip,
 )
-from workloads.video_captioning.decoder import EncodedClips
 from workloads.video_captioning.evaluation import compare_with_constant
-from workloads.video_captioning.host_macs import HOST_MACS, count_host_macs
+from workloads.video_captioning.host_macs import count_host_macs
 from workloads.video_captioning.inference import CaptionResult, CaptionWriter, load_clip
 from workloads.video_captioning.model import Captioner, build
+from workloads.video_captioning.pretrained.task import PretrainedCaptioning
 from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.streams import build_branch_inputs
-from workloads.video_captioning.text.ngrams import CaptionCorpus, cider
-from workloads.video_captioning.text.scores import DETAIL, score_captions, score_facts
-from workloads.video_captioning.text.vocabulary import BLANK, SPECIALS
+from workloads.video_captioning.text.vocabulary import SPECIALS
+
+__all__ = ["FUSION", "FUSION_WEIGHTS", "UNKNOWN_WORDS", "VideoCaptioning", "create_task"]
 
 _CALIBRATION_CLIPS = 48
-_SAMPLES = 6
-FUSION_WEIGHTS = (0.0, 0.25, 0.5, 0.75, 1.0)
-"""Weights of the second branch that are tried on the validation clips. The first branch has the rest."""
-FUSION = f"{DETAIL}/fusion-weight"
-"""The weight of the second branch that was best on the validation clips."""
-UNKNOWN_WORDS = f"{DETAIL}/unknown-words"
-"""Fraction of the words in the workers' private captions that are not in the federation's vocabulary."""
 
 
-class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
-    """Writes captions for clips.
+class VideoCaptioning(CaptioningTask[Captioner]):
+    """Writes captions for clips, with a backbone that trains.
 
     Raises:
         ConfigError: if settings contradict each other, or the vocabulary is not the federation's.
     """
 
-    data: CaptionSplits
-    streams = RandomStreams(partition=301, order=302, collate=303)
-    test_batch_size = 60
-
     def __init__(self, settings: Settings, seed: int) -> None:
         super().__init__(settings, seed)
         self.vocabulary = choose_vocabulary(settings, self.data.vocabulary)
-        self.writer = CaptionWriter(settings, self.vocabulary)
         # Caches of what is the same in every evaluation
         self._batches: dict[CaptionDataset, list[Batch]] = {}
         self._statistics: dict[str, float] = {}
-        self._macs: dict[str, int] = {}
 
     def datasets(self, own: OwnData | None) -> CaptionSplits:
         """See `open_source`."""
@@ -126,78 +109,11 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
         with blame_setting("model"):
             model.backbone.initialize(prepare_input(frames, model.backbone.spec.input))
 
-    def loss(self, outputs: Tensor, targets: Tensor) -> Tensor:
-        """Cross-entropy in nats: mean over the words, summed over the branches.
-
-        Args:
-            outputs: log-probabilities (B, N, R, l - 1, V) of at most L - 1 words.
-            targets: captions (B, R, L). Blanks do not count. There are only blanks after position l.
-        """
-        following = targets[:, None, :, 1 : outputs.shape[3] + 1]
-        chosen = outputs.gather(4, following.unsqueeze(4).expand(-1, outputs.shape[1], -1, -1, 1)).squeeze(4)
-        counts = (following != BLANK).to(outputs.dtype)
-        return -(chosen * counts).sum() / counts.sum().clamp_min(1)
-
-    def create_optimizer(self, model: Captioner, context: RoundContext) -> torch.optim.Optimizer:
-        """The optimizer of the settings. It clips the gradient of each parameter."""
-        s = self.settings
-        optimizer = create_optimizer(model.parameters(), s, s.lr_in_round(context.round_number), fused=True)
-
-        def clip_gradients(*_: Any) -> None:
-            for parameter in model.parameters():
-                if parameter.grad is not None and (norm := float(parameter.grad.norm())) > s.clip:
-                    parameter.grad *= s.clip / norm
-
-        if s.clip:
-            optimizer.register_step_pre_hook(clip_gradients)
-        return optimizer
-
-    def evaluate(self, model: Captioner) -> dict[str, float]:
-        """Scores of the test clips' captions, or none without test clips.
-
-        Those of the compositional split are `detail/compositional/SCORE`.
-        """
-        test = self.data.test
-        if not len(test):
-            return {}
-        with evaluation_mode(model):
-            model.weights = weights = self.choose_branch_weights(model)
-            encoded = self._encode(model, test)
-            scores = self._score(model, test, encoded)
-            if compositional := self.data.others.get("compositional"):
-                for name, value in self._score(model, compositional, self._encode(model, compositional)).items():
-                    scores[f"{DETAIL}/compositional/{name.removeprefix(f'{DETAIL}/')}"] = value
-            loss_sum = 0.0
-            for batch, clips in zip(self._batches[test], encoded, strict=True):
-                loss_sum += float(self.loss(model.teacher_force(clips, batch.targets), batch.targets)) * batch.size
-        self._macs = self._macs or count_host_macs(model, self.settings.frames)
-        return {
-            **scores,
-            **self._unknown_words(),
-            **self._clip_statistics({}),
-            metrics.LOSS: loss_sum / len(test),
-            FUSION: weights[-1] if len(weights) > 1 else 0.0,
-            **{f"{HOST_MACS}/{name}": float(count) for name, count in self._macs.items()},
-        }
-
-    @torch.no_grad()
-    def choose_branch_weights(self, model: Captioner) -> tuple[float, ...]:
-        """The weights with which greedy captions of the validation clips have the highest CIDEr; else equal ones."""
-        count = len(model.branches)
-        if count == 1 or not self.data.size("validation"):
-            return (1.0 / count,) * count
-        validation = self.data.others["validation"]
-        encoded, references = self._encode(model, validation), validation.references()
-        candidates = [(1.0 - weight, weight) for weight in FUSION_WEIGHTS]
-        return max(
-            candidates, key=lambda weights: cider(CaptionCorpus(self._write(model, encoded, weights, 1), references))
-        )
-
     def samples(self, model: Captioner) -> list[Sample]:
         """A few test clips with trajectories and attention, each with its caption and a reference."""
         samples = []
         with evaluation_mode(model):
-            for clip in self.data.test.read(range(min(_SAMPLES, len(self.data.test)))):
+            for clip in self.data.test.read(range(min(SAMPLES, len(self.data.test)))):
                 words, image = self.writer.describe(model, model.weights, clip.frames, clip.regions)
                 samples.append(Sample(f"{join_words(words)} | {join_words(clip.captions[0])}", image))
         return samples
@@ -205,14 +121,7 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
     def caption(
         self, arrays: Mapping[str, NDArray[Any]], scores: Mapping[str, float], video: str, boxes: Path | None = None
     ) -> CaptionResult:
-        """Write a caption for a video file or, with "test:N", for a test clip. Errors are those of `load_clip`.
-
-        Args:
-            arrays: a trained model.
-            scores: scores of the model's evaluation. They contain the weights of the branches.
-            video: the video file, or "test:N".
-            boxes: a detector's boxes for the video file.
-        """
+        """See `CaptioningTask`."""
         clip = load_clip(video, boxes, self.data.test, self.settings)
         writer = CaptionWriter(replace(self.settings, regions="given"), self.vocabulary) if boxes else self.writer
         model = self.build_model().eval()
@@ -259,16 +168,6 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
             windows,
         )
 
-    def _sample_captions(self, captions: Sequence[Words], rng: np.random.Generator | None) -> list[list[int]]:
-        """Encode R captions of a clip as (R, L): random ones, or without `rng` the first. Too few are repeated."""
-        s, count = self.settings, len(captions)
-        passes = [rng.permutation(count) if rng else np.arange(count) for _ in range(math.ceil(s.captions / count))]
-        return [self.vocabulary.encode(captions[index], s.max_words) for index in np.concatenate(passes)[: s.captions]]
-
-    def _branch_weights(self, scores: Mapping[str, float]) -> tuple[float, ...]:
-        second = scores.get(FUSION, 0.5)
-        return (1.0 - second, second) if len(self.settings.directions) > 1 else (1.0,)
-
     def _clip_statistics(self, scores: Mapping[str, float]) -> Mapping[str, float]:
         """The scores, if they describe the clips of the training; else such scores of the test clips that are here."""
         if any(name.startswith(out_of_distribution.PREFIX) for name in scores):
@@ -282,19 +181,18 @@ class VideoCaptioning(DatasetTask[Settings, Captioner, CaptionedClip]):
         train = self.data.train
         return {UNKNOWN_WORDS: train.measure_unknown_words(self.vocabulary)} if isinstance(train, PrivateClips) else {}
 
-    def _encode(self, model: Captioner, dataset: CaptionDataset) -> list[list[EncodedClips]]:
-        """Each batch of a split, encoded by each branch."""
+    def _describe_data(self) -> dict[str, float]:
+        return {**self._unknown_words(), **self._clip_statistics({})}
+
+    def _count_host_macs(self, model: Captioner) -> dict[str, int]:
+        return count_host_macs(model, self.settings.frames)
+
+    def _read_batches(self, dataset: CaptionDataset) -> list[Batch]:
         if dataset not in self._batches:
             self._batches[dataset] = list(self.test_batches(dataset))
-        return [model.encode(model.layout.unpack(batch.inputs)) for batch in self._batches[dataset]]
+        return self._batches[dataset]
 
-    def _write(
-        self, model: Captioner, encoded: Sequence[Sequence[EncodedClips]], weights: Sequence[float], beam: int
-    ) -> list[Words]:
-        return [words for batch in encoded for words in self.writer.write(model, batch, weights, beam)]
 
-    def _score(self, model: Captioner, dataset: CaptionDataset, encoded: list[list[EncodedClips]]) -> dict[str, float]:
-        written, scenes = self._write(model, encoded, model.weights, self.settings.beam), dataset.scenes()
-        return score_captions(CaptionCorpus(written, dataset.references())) | (
-            score_facts(written, scenes) if scenes else {}
-        )
+def create_task(settings: Settings, seed: int) -> CaptioningTask[Any]:
+    """The task with or without a pretrained backbone."""
+    return PretrainedCaptioning(settings, seed) if settings.backbone else VideoCaptioning(settings, seed)

@@ -51,16 +51,18 @@ class GruAssignment(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Compute the states, from the first frame to the last."""
-        driven = self.input(x.flatten(0, 1).permute(0, 3, 1, 2)).unflatten(0, x.shape[:2])
-        state = torch.zeros_like(driven[0].chunk(3, 1)[0])
+        driven = self.input(x.flatten(0, 1).permute(0, 3, 1, 2)).movedim(1, 3).unflatten(0, x.shape[:2])
+        # On such small maps, products are faster than 1x1 convolutions.
+        gates, candidate = self.gates.weight.flatten(1), self.candidate.weight.flatten(1)
+        state = torch.zeros_like(driven[0].chunk(3, 3)[0])
         states = []
         for step in driven:
-            reset, update, fresh = step.chunk(3, 1)
-            by_reset, by_update = self.gates(state).chunk(2, 1)
+            reset, update, fresh = step.chunk(3, 3)
+            by_reset, by_update = F.linear(state, gates).chunk(2, 3)
             r, z = _hard_sigmoid(reset + by_reset), _hard_sigmoid(update + by_update)
-            state = (1 - z) * torch.tanh(fresh + self.candidate(r * state)) + z * state
+            state = (1 - z) * torch.tanh(fresh + F.linear(r * state, candidate)) + z * state
             states.append(state)
-        return torch.stack(states).permute(0, 1, 3, 4, 2)
+        return torch.stack(states)
 
 
 def _hard_sigmoid(x: Tensor) -> Tensor:

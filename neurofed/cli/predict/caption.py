@@ -37,7 +37,7 @@ _CAPTION_WORKLOAD = "video-captioning"
 @click.option(
     "--boxes",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Boxes of your object detector: rows FRAME,ID,LEFT,TOP,WIDTH,HEIGHT,SCORE. Default: areas that move.",
+    help="Boxes of your object detector: rows FRAME,ID,LEFT,TOP,WIDTH,HEIGHT,SCORE. Default: the model's own.",
 )
 @window_option
 @json_option

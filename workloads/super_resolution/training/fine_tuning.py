@@ -96,6 +96,6 @@ def _vary_colours(patch: Image, rng: np.random.Generator) -> Image:
 
 def _measure_errors(z: Tensor, target: Tensor) -> Tensor:
     """The mean squared error of each patch, in which luma counts most."""
-    error: Tensor = (z - target).unflatten(1, (3, -1)).flatten(2)
+    error = (z - target).unflatten(1, (3, -1)).flatten(2)
     luma = (error * torch.tensor(_LUMA).to(error)[:, None]).sum(1)
     return error.square().mean((1, 2)).lerp(luma.square().mean(1), _LUMA_SHARE) / RESIDUAL_VARIANCE

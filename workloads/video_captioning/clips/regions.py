@@ -1,4 +1,4 @@
-"""Regions of frames: finding moving objects, cleaning up their boxes, and cutting out images.
+"""Regions of frames: finding objects, cleaning up their boxes, and cutting out images.
 
 Boxes are (..., 4): left, top, right and bottom in pixels. Right and bottom are excluded.
 """
@@ -18,6 +18,8 @@ _NMS_OVERLAP = 0.3
 _APPEARANCE_SIDE = 8
 """Rows and columns of the small image that the graph uses as a region's appearance."""
 _MIN_SIDE = 1.0
+_REGION_COSINE = 0.6
+"""Cells of a map belong to the region of a peak if their channels are at least so similar to the peak's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +99,47 @@ def detect_moving_regions(clip: Floats, count: int, threshold: float = 0.1, min_
         boxes = np.array([[c.start, r.start, c.stop, r.stop] for r, c in slices], np.float32).reshape(-1, 4)
         found.append(boxes[suppress_overlaps(boxes, area(boxes))])
     return collect_regions(found, count, clip.shape[2], clip.shape[1])
+
+
+def find_map_regions(maps: Floats, count: int, size: int) -> Regions:
+    """Find regions in a pretrained network's maps (T, C, H, W) of frames with `size` rows and columns.
+
+    The strongest cell and the cells around it with similar channels are the first region. The strongest of the other
+    cells begins the next one.
+    """
+    from scipy import ndimage
+
+    height, width = maps.shape[2:]
+    scale, found = np.array([size / width, size / height] * 2, np.float32), []
+    for cells in maps.reshape(*maps.shape[:2], -1).astype(np.float64):  # sums of products of spikes are then exact
+        products = cells.T @ cells
+        lengths = np.sqrt(products.diagonal())
+        free, boxes = lengths > 0, list[tuple[int, int, int, int]]()
+        while free.any() and len(boxes) < count:
+            peak = int(np.argmax(lengths * free))
+            similar = free & (products[peak] >= _REGION_COSINE * lengths[peak] * lengths)
+            parts = ndimage.label(similar.reshape(height, width), np.ones((3, 3)))[0]
+            rows, columns = np.nonzero(inside := parts == parts.flat[peak])
+            boxes.append((columns.min(), rows.min(), columns.max() + 1, rows.max() + 1))
+            free &= ~inside.ravel()
+        found.append(np.array(boxes, np.float32).reshape(-1, 4) * scale)
+    return collect_regions(found, count, size, size)
+
+
+def pool_boxes(maps: Floats, boxes: Floats, cells: int) -> Floats:
+    """The means (T, K, cells, cells, C) of maps (T, C, H, W) in a grid over boxes (T, K, 4) with sides from 0 to 1."""
+
+    def overlap(start: Floats, end: Floats, length: int) -> Floats:
+        edges = length * (start[..., None] + (end - start)[..., None] * np.linspace(0, 1, cells + 1))
+        covered = np.diff(np.clip(edges[..., None] - np.arange(length), 0, 1), axis=-2)
+        shares: Floats = covered / np.maximum(covered.sum(-1, keepdims=True), 1e-9)
+        return shares
+
+    frames, channels, height, width = maps.shape
+    rows, columns = overlap(boxes[..., 1], boxes[..., 3], height), overlap(boxes[..., 0], boxes[..., 2], width)
+    weights = (rows[..., :, None, :, None] * columns[..., None, :, None, :]).reshape(frames, -1, height * width)
+    pooled: Floats = (weights @ maps.reshape(frames, channels, -1).swapaxes(1, 2)).astype(np.float32)
+    return pooled.reshape(*boxes.shape[:2], cells, cells, channels)
 
 
 def crop_regions(clip: Floats, regions: Regions, size: int) -> Floats:

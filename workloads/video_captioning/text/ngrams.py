@@ -5,6 +5,7 @@ A caption is a sequence of words. Every function takes `CaptionCorpus`: a candid
 
 from __future__ import annotations
 
+import functools
 import math
 from collections import Counter
 from collections.abc import Sequence
@@ -64,11 +65,16 @@ def bleu(captions: CaptionCorpus) -> tuple[float, float, float, float]:
     for candidate, references in captions:
         length += len(candidate)
         reference_length += min((abs(len(r) - len(candidate)), len(r)) for r in references)[1]
+        texts = [_join_padded(reference) for reference in references]
         for order in ORDERS:
-            counts, most = count_ngrams(candidate, order), Grams()
-            for reference in references:
-                most |= count_ngrams(reference, order)
-            matched[order - 1] += (counts & most).total()
+            counts = count_ngrams(candidate, order)
+            for gram, count in counts.items():
+                part = _join_padded(gram)  # few references have it, and a search in their text is fast
+                having = (words for words, text in zip(references, texts, strict=True) if part in text)
+                if count == 1:
+                    matched[order - 1] += any(True for _ in having)
+                else:
+                    matched[order - 1] += min(count, max((count_ngrams(r, order)[gram] for r in having), default=0))
             total[order - 1] += counts.total()
     brevity = 1.0 if length >= reference_length else math.exp(1 - reference_length / length) if length else 0.0
     scores, log = [], 0.0
@@ -77,6 +83,10 @@ def bleu(captions: CaptionCorpus) -> tuple[float, float, float, float]:
         log += math.log(hit / total[order - 1]) if hit else -math.inf
         scores.append(brevity * math.exp(log / order))
     return scores[0], scores[1], scores[2], scores[3]
+
+
+def _join_padded(words: Words) -> str:
+    return "\0".join(("", *words, ""))
 
 
 def rouge_l(captions: CaptionCorpus) -> float:
@@ -170,5 +180,13 @@ def _similarity(candidate: _TfIdfVector, reference: _TfIdfVector) -> float:
 
 def cider(captions: CaptionCorpus) -> float:
     """CIDEr-D of a corpus, from 0 to 10: the mean over clips. Papers often multiply it by 100."""
-    scores = Cider(captions.references).scores(captions.candidates)
+    scores = prepare_cider(captions.references).scores(captions.candidates)
     return sum(scores) / len(scores)
+
+
+def prepare_cider(references: Sequence[Sequence[Words]]) -> Cider:
+    """A `Cider`. The last ones are kept, because each round scores the same clips, and references take longest."""
+    return _prepare_cider(tuple(tuple(map(tuple, captions)) for captions in references))
+
+
+_prepare_cider = functools.lru_cache(maxsize=2)(Cider)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from workloads.video_captioning.text.meteor import meteor
-from workloads.video_captioning.text.ngrams import CaptionCorpus, Cider, Words, bleu, cider, rouge_l
+from workloads.video_captioning.text.ngrams import CaptionCorpus, Words, bleu, cider, prepare_cider, rouge_l
 from workloads.video_captioning.text.rules import Scene, extract_facts, parse_facts
 
 BLEU_4, CIDER, METEOR, ROUGE_L = "bleu-4", "cider", "meteor", "rouge-l"
@@ -58,7 +58,7 @@ def find_best_constant(
         limit: number of captions to try, the most frequent ones.
     """
     frequent = [caption for caption, _ in Counter(candidates).most_common(limit)]
-    scorer = Cider(references)
+    scorer = prepare_cider(references)
     best = max(frequent, key=lambda caption: sum(scorer.scores([caption] * len(references))))
     return best, score_captions(CaptionCorpus([best] * len(references), references))
 

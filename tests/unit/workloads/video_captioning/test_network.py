@@ -189,7 +189,7 @@ def test_captions_are_those_of_each_clip_alone():
         part = encoded(of, clips=3)
         together = beam_search([of], [part], (1.0,), beam=3, max_words=7)
         for n in range(3):
-            alone = type(part)(*(tensor[n : n + 1] for tensor in part))
+            alone = type(part)(*(tensor[n : n + 1] for tensor in part if tensor is not None))
             assert beam_search([of], [alone], (1.0,), beam=3, max_words=7)[0].tolist() == together[n].tolist()
 
 

@@ -112,7 +112,7 @@ def test_every_order_trains_and_is_scored(order):
     scores = task.evaluate(model)
     assert {"bleu-4", "cider", "meteor", "rouge-l", "detail/object", "detail/compositional/cider"} <= set(scores)
     assert all(np.isfinite(value) for value in scores.values())
-    assert min(name for name in scores if name != metrics.LOSS) == "bleu-4", "the number that is shown first"
+    assert scores[metrics.DIFFERENT_CAPTIONS] >= 1
 
 
 def test_a_round_done_twice_gives_the_same_bits():

@@ -1,0 +1,121 @@
+"""Aggregation and decoder for one reading direction, for few clips and few steps in a round. The host computes it.
+
+It differs from `Branch` in what lets it learn from some hundred clips. The mean of the descriptors goes beside their
+VLAD. The clip is an input of the GRU at each word. The attended context multiplies the GRU's state, so that the clip
+chooses among the words that fit the sentence so far.
+"""
+
+from __future__ import annotations
+
+import torch
+import torch.nn.functional as F
+from torch import Tensor, nn
+
+from workloads.video_captioning.decoder import GEOMETRY_SCALE, Attention, CaptionDecoder, EncodedClips
+from workloads.video_captioning.layout import GEOMETRY_COLUMNS
+from workloads.video_captioning.pretrained.lexicon import Lexicon
+from workloads.video_captioning.settings import Settings
+from workloads.video_captioning.text.vocabulary import BLANK
+from workloads.video_captioning.vlad import Vlad
+
+_WORD_DROPOUT, _OUTPUT_DROPOUT = 0.1, 0.3
+_WORD_GAIN = 10.0
+"""Factor on the embeddings, so that they learn as fast as the other weights."""
+_SIDE_GAIN = 0.1
+"""Factor on VLAD and geometry. They have many weights, whose steps would otherwise drown the mean."""
+
+
+def drop_out(x: Tensor, rate: float, noise: torch.Generator, shape: tuple[int, ...] | None = None) -> Tensor:
+    """Dropout with a generator of its own, so that a round can be repeated. A mask of `shape` is broadcast."""
+    kept = torch.rand(shape or x.shape, generator=noise) >= rate
+    return x * (kept / (1 - rate)).to(x.device)
+
+
+class _Aggregation(nn.Module):
+    """Turns maps of spikes (T, B, C, H, W) into vectors (T, B, hidden)."""
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__()
+        s = settings
+        self.by_mean = nn.Linear(s.channels, s.hidden, bias=False)
+        self.vlad = Vlad(s.channels, s.descriptors, s.centres, s.assignment) if s.vlad else None
+        self.by_vlad = nn.Linear(s.descriptors * s.centres, s.hidden, bias=False) if s.vlad else None
+
+    def forward(self, maps: Tensor) -> Tensor:
+        vectors: Tensor = self.by_mean(maps.mean((3, 4)))
+        return vectors + _SIDE_GAIN * self.by_vlad(self.vlad(maps)) if self.vlad and self.by_vlad else vectors
+
+
+class GatedBranch(CaptionDecoder):
+    """See the module.
+
+    Args:
+        settings: settings of the task.
+        lexicon: the words, which all branches share.
+        noise: the generator of dropout.
+    """
+
+    def __init__(self, settings: Settings, lexicon: Lexicon, noise: torch.Generator) -> None:
+        super().__init__()
+        s, has_objects = settings, settings.order != "frames"
+        self._lexicon, self._noise = (lexicon,), noise  # in a tuple, so that it is in `state_dict` only once
+        self._attends = s.attend
+        self.frame_features = _Aggregation(s)
+        self.object_features = _Aggregation(s) if has_objects else None
+        self.place_features = nn.Linear(GEOMETRY_COLUMNS, s.hidden, bias=False) if has_objects and s.geometry else None
+        if s.attend:
+            self.over_frames = Attention(s.hidden, s.hidden, s.attention)
+        if s.attend and has_objects:
+            self.over_object_frames = Attention(s.hidden, s.hidden, s.attention)
+            self.over_objects = Attention(s.hidden, s.hidden, s.attention)
+        self.first_state = nn.Linear(s.hidden, s.hidden)
+        self.embedding = nn.Embedding(lexicon.rows, s.hidden, padding_idx=BLANK)
+        nn.init.normal_(self.embedding.weight, std=1 / _WORD_GAIN)
+        self.words = nn.GRU(s.hidden, s.hidden, batch_first=True)
+        self.out = nn.Linear(s.hidden, lexicon.rows)
+
+    def encode(self, frame_maps: Tensor, object_maps: Tensor, geometry: Tensor) -> EncodedClips:
+        """See `CaptionDecoder`."""
+        frames = self.frame_features(frame_maps).transpose(0, 1).unsqueeze(2)
+        objects, present = frames[:, :, :0], geometry[..., -1].transpose(0, 1) > 0.5
+        if self.object_features:
+            objects = self.object_features(object_maps).unflatten(1, geometry.shape[1:3])
+            if self.place_features:
+                objects = objects + _SIDE_GAIN * self.place_features(geometry * geometry.new_tensor(GEOMETRY_SCALE))
+            objects = objects.transpose(0, 1)
+        frames, objects = _normalise(frames), _normalise(objects)
+        frame_keys = self.over_frames.key(frames) if self._attends else frames[..., :0]
+        object_keys = self.over_object_frames.key(objects) if self._attends and objects.numel() else objects[..., :0]
+        return EncodedClips(frames, objects, present, frame_keys, object_keys)
+
+    def initial_state(self, encoded: EncodedClips) -> Tensor:
+        """See `CaptionDecoder`."""
+        return torch.tanh(self.first_state(_summarise(encoded)))
+
+    def step(self, encoded: EncodedClips, state: Tensor, words: Tensor) -> tuple[Tensor, Tensor, Tensor]:
+        """See `CaptionDecoder`."""
+        context = _summarise(encoded)[:, None]
+        states, last = self.words(
+            self._drop(_WORD_GAIN * self.embedding(words), _WORD_DROPOUT) + context, state.unsqueeze(0)
+        )
+        if self._attends:
+            frames, objects, weights = self.attend(encoded, states)
+            context = _normalise(frames + objects)
+        else:
+            present = encoded.present.any(1, keepdim=True).expand(-1, words.shape[1], -1)
+            weights = present / present.sum(2, keepdim=True).clamp_min(1)
+        gated = self._drop(states * (1 + context), _OUTPUT_DROPOUT)
+        scores = F.linear(gated, self.out.weight, self.out.bias + self._lexicon[0].logits)
+        return last[0], scores.log_softmax(2), weights
+
+    def _drop(self, x: Tensor, rate: float) -> Tensor:
+        return drop_out(x, rate, self._noise) if self.training else x
+
+
+def _summarise(encoded: EncodedClips) -> Tensor:
+    """One vector (B, H) for each clip."""
+    return _normalise(encoded.frames.mean((1, 2)) + encoded.average_objects())
+
+
+def _normalise(x: Tensor) -> Tensor:
+    return F.layer_norm(x, x.shape[-1:])
