@@ -1,4 +1,4 @@
-"""Video captioning, federated: the graph on real boxes, every reading order, ablations, bounds, and golden metrics.
+"""Video captioning, federated: moving digits and their bounds, the graph on real boxes, and golden metrics.
 
 Rounds are those of `neurofed run` without its network: the workers' trainers and the aggregator's rule run in one
 process. Every finished row is saved at once (`--keep`), and a benchmark that was stopped continues after the last row.
@@ -22,7 +22,7 @@ import torch
 
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
-from benchmarks.support.rounds import ROUND_ROW, LocalFederation, measure_round_wall
+from benchmarks.support.rounds import LocalFederation
 from neurofed.v1.control_pb2 import RunSpec
 from workloads.parameters import load_state
 from workloads.video_captioning import WORKLOAD
@@ -40,32 +40,15 @@ from workloads.video_captioning.text.vocabulary import BLANK, Vocabulary, count_
 SEEDS = (0, 1, 2)
 WORKERS = 5
 MAIN = "bidirectional"
-VARIANTS: Mapping[str, Mapping[str, str]] = {
-    MAIN: {},
-    "frames only": {"order": "frames"},
-    "objects unordered": {"order": "unordered"},
-    "forward": {"order": "forward"},
-    "backward": {"order": "backward"},
-    "two forward decoders": {"order": "forward-twice"},
-    "membranes reset": {"carry_state": "false"},
-}
-"""Settings that differ from the preset, by the row's name."""
-CHOICES: Mapping[str, Mapping[str, str]] = {
-    "forward, no geometry": {"geometry": "false"},
-    "forward, no geometry, membranes reset": {"geometry": "false", "carry_state": "false"},
-    "forward, assignment by convolutional GRU": {"assignment": "gru"},
-    "forward, links to the first region": {"link": "anchor"},
-}
-"""Settings for choices that are not part of the method. Compare with the row "forward" of the first seed."""
 DATA = data_folder() / "video"
 PUBLISHED = {"bleu-4": 56.86, "cider": 90.24, "meteor-java": 36.35}
 """Scores that pycocoevalcap 1.2 computes for the captions that the paper's authors released."""
 
 
-def run(preset: str, seed: int, settings: Mapping[str, str]) -> Row:
+def run(preset: str, seed: int) -> Row:
     """Run a federated training. Returns the scores after its last round, and the time for a caption."""
-    run_spec = RunSpec(workload="video-captioning", preset=preset, seed=seed, settings=dict(settings))
-    task = VideoCaptioning(WORKLOAD.settings(preset, settings), seed)
+    run_spec = RunSpec(workload="video-captioning", preset=preset, seed=seed)
+    task = VideoCaptioning(WORKLOAD.settings(preset, {}), seed)
     federation = LocalFederation(run_spec, task, task.settings.rounds, WORKERS)
     model, arrays = task.build_model(), federation.train(federation.initial)
     load_state(model, arrays)
@@ -206,7 +189,7 @@ def least(rows: Sequence[Row], variant: str, names: Sequence[str]) -> float | No
     return min(values, default=None)
 
 
-def check_targets(rows: Sequence[Row], *, only_main: bool = False) -> list[Row]:
+def check_targets(rows: Sequence[Row]) -> list[Row]:
     """The targets."""
     released, tube, ways = "metrics: captions that the authors released", "graph: chain", ("forward", "backward")
     constant, others, best = (
@@ -234,13 +217,7 @@ def check_targets(rows: Sequence[Row], *, only_main: bool = False) -> list[Row]:
     share = None if ours is None or not ceiling else ours / ceiling
     found.append(must("share of the oracle template's CIDEr", share, ">=", 0.85))
     found.append(must("caption of one clip, ms of CPU", mean_of(rows, MAIN, "caption_cpu_ms"), "<=", 150.0))
-    if only_main:
-        return found
-    return [
-        *found,
-        must("one round of 5 workers on this machine, s", mean_of(rows, ROUND_ROW, "round_wall_s"), "<=", 20.0),
-        must("the whole table, CPU min", sum(row["cpu_s"] for row in rows) / 60, "<=", 240.0),
-    ]
+    return found
 
 
 def round_as_published(value: float | None) -> float | None:
@@ -256,9 +233,7 @@ def total(rows: Sequence[Row], variant: str, names: Sequence[str]) -> float | No
 
 def main() -> None:
     """Run the benchmark."""
-    options = make_parser(__doc__)
-    options.add_argument("--only-main", action="store_true", help="leave out the ablations, and the time of a round")
-    given = options.parse_args()
+    given = make_parser(__doc__).parse_args()
     torch.set_num_threads(1)
     ledger = Ledger.open(given.keep)
     preset, seeds = ("tiny", SEEDS[:1]) if given.quick else ("small", SEEDS)
@@ -271,21 +246,11 @@ def main() -> None:
         ledger.once({"variant": "MSVD: language alone", "seed": 0}, lambda: language_floor(steps))
     else:
         print(f"there are no real boxes and captions in {DATA}: set NEUROFED_DATA")
-    for name, settings in {**VARIANTS, **{n: {"order": "forward", **s} for n, s in CHOICES.items()}}.items():
-        if given.only_main and name != MAIN:
-            continue
-        for seed in seeds[:1] if name in CHOICES else seeds:
-            score_bounds(ledger, preset, seed)
-
-            def work(seed: int = seed, settings: Mapping[str, str] = settings) -> Row:
-                return run(preset, seed, settings)
-
-            ledger.once({"variant": name, "seed": seed}, work)
-    if not given.only_main:
-        time_round = partial(measure_round_wall, "video-captioning", preset)
-        ledger.once({"variant": ROUND_ROW, "seed": 0}, time_round, alone=True)
+    for seed in seeds:
+        score_bounds(ledger, preset, seed)
+        ledger.once({"variant": MAIN, "seed": seed}, partial(run, preset, seed))
     rows = ledger.everything()
-    finish("video_captioning", given, seeds, summarise_scores(rows), check_targets(rows, only_main=given.only_main))
+    finish("video_captioning", given, seeds, summarise_scores(rows), check_targets(rows))
 
 
 def summarise_scores(rows: Sequence[Row]) -> list[Row]:

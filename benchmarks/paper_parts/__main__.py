@@ -12,7 +12,7 @@ from functools import partial
 
 import torch
 
-from benchmarks.paper_parts import captioning, classification, pictures
+from benchmarks.paper_parts import classification, pictures
 from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, make_parser, summarise
 
@@ -22,11 +22,10 @@ PARTS = {
     "spatial attention": (classification.spatial_attention, 0.01),
     "temporal attention": (classification.temporal_attention, 0.01),
     "learned fusion": (classification.learned_fusion, 0.01),
-    "backward direction": (captioning.backward_direction, 0.05),
     "score distillation": (pictures.score_distillation, 0.05),
     "weighted encoding": (pictures.weighted_encoding, 0.05),
 }
-"""The case of each part, and the least gain that matters: in accuracy, CIDEr-D or dB."""
+"""The case of each part, and the least gain that matters: in accuracy or dB."""
 
 
 def main() -> None:

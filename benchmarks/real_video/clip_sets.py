@@ -17,7 +17,9 @@ from workloads.data.synthetic.moving_actions import CLASSES, MovingActions, labe
 from workloads.data.videos import Bytes, read_frames, read_video
 
 ACTIONS, TOPICS, DISTANT, DIGITS = "weizmann9", "topics8", "weizmann9 from afar", "digits"
-_ARCHIVES = {ACTIONS: "weizmann9.tar", TOPICS: "msvd514.tar.gz"}
+CAPTIONED = "captioned"
+"""The clips of msvd514 with their captions. It has no classes."""
+_ARCHIVES = {ACTIONS: "weizmann9.tar", TOPICS: "msvd514.tar.gz", CAPTIONED: "msvd514.tar.gz"}
 _SCENE_ROWS, _SCENE_COLUMNS, _SCENES_A_PERSON = 240, 320, 3
 
 

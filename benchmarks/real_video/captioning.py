@@ -1,0 +1,248 @@
+"""OA-BTG on msvd514: the preset `pretrained` on five private folders, plain baselines, and each part switched off.
+
+Runs are those of `neurofed simulate`. All share the features of the clips. Intervals are 95 % of a bootstrap over the
+test clips. That of a part is for the difference from the preset with the same seeds.
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property, partial
+from itertools import chain
+from pathlib import Path
+
+import numpy as np
+from sklearn.feature_extraction.text import CountVectorizer
+from sklearn.preprocessing import normalize
+
+from benchmarks.pretrained.federation import describe_run, simulate, write_tiny_backbone
+from benchmarks.pretrained.photos import WORKERS
+from benchmarks.real_video import clip_sets
+from benchmarks.support.common import must
+from benchmarks.support.datasets import split_folder
+from benchmarks.support.ledger import Ledger, Row
+from neurofed.api.run_folder import load_latest_checkpoint
+from neurofed.local_fleet import TEST_FOLDER
+from workloads.data.captions import Words, join_words
+from workloads.own_data import CAPTIONS, OwnData, list_examples
+from workloads.parameters import load_state
+from workloads.video_captioning import WORKLOAD
+from workloads.video_captioning.pretrained.features import stack_features
+from workloads.video_captioning.pretrained.task import PretrainedCaptioning
+from workloads.video_captioning.text.ngrams import ORDERS, CaptionCorpus, bleu, count_ngrams, prepare_cider
+from workloads.video_captioning.text.scores import find_best_constant
+
+PRESET, NEAREST, CONSTANT = "preset", "5 nearest clips", "constant caption"
+AUTHORS_CIDER = 0.91
+"""Of the captions that the paper's authors released for these test clips. They trained on 1200 clips."""
+TRAINED_WITHOUT: Mapping[str, Mapping[str, str]] = {
+    "without object regions": {"order": "frames"},
+    "without graphs": {"order": "unordered"},
+    "without the backward graph": {"order": "forward"},
+    "without the forward graph": {"order": "backward"},
+    "without VLAD": {"vlad": "false"},
+    "without hierarchical attention": {"attend": "false"},
+}
+SEARCHED_WITHOUT: Mapping[str, Mapping[str, str]] = {
+    "without beam search": {"beam": "1"},
+    "without the word prior": {"word_prior": "0"},
+}
+"""These change only the search, so they use the preset's models."""
+_PART_SEEDS = 1
+_NEIGHBOURS, _RESAMPLES, _SHOWN_CLIPS = 5, 10_000, 10
+
+
+@dataclass(frozen=True)
+class CaptionedSet:
+    """A folder with `train`, `test` and `captions.csv`, and the settings that all runs on it share."""
+
+    folder: Path
+    settings: Mapping[str, str]
+
+    def prepare(self, changes: Mapping[str, str]) -> PretrainedCaptioning:
+        """A task with all training clips and the test clips."""
+        task = PretrainedCaptioning(WORKLOAD.settings("pretrained", {**self.settings, **changes}), 0)
+        task.use_own_data(OwnData(self.folder, list_examples(self.folder, task.settings.takes)))
+        return task
+
+    @cached_property
+    def task(self) -> PretrainedCaptioning:
+        """`prepare` for the preset."""
+        return self.prepare({})
+
+    def score(self, captions: Sequence[Words]) -> Row:
+        """The scores of a caption for each test clip."""
+        references = self.task.data.test.references()
+        return {
+            "by_clip": prepare_cider(references).scores(captions),
+            "bleu-4": bleu(CaptionCorpus(captions, references))[3],
+            "captions": list(map(join_words, captions)),
+        }
+
+    def split(self, seed: int, *, with_test: bool) -> Path:
+        """The workers' folders, as `neurofed data split` makes them."""
+        copy, parts = (self.folder.with_name(f"{self.folder.name}, {name}") for name in ("copy", "parts"))
+        shutil.rmtree(parts, ignore_errors=True)
+        shutil.copytree(self.folder, copy, dirs_exist_ok=True)  # a new hard link makes a file new to the cache
+        for file in list(split_folder(copy, parts, "--workers", str(WORKERS), "--seed", str(seed)).glob("*/*/*")):
+            file.unlink()
+            file.symlink_to(self.folder / file.parent.name / file.name)
+        if not with_test:
+            shutil.rmtree(parts / TEST_FOLDER)
+        return parts
+
+
+def unpack(work: Path, quick: bool) -> CaptionedSet:
+    """The clips, in `work`. With `quick` they are generated, and the backbone is tiny."""
+    if not quick:
+        return CaptionedSet(clip_sets.unpack(clip_sets.CAPTIONED, work), {})
+    digits, folder = clip_sets.unpack(clip_sets.DIGITS, work), work / "captioned digits"
+    rows = []
+    for file in sorted(digits.rglob("*.mp4"))[::3]:
+        name = f"{file.parts[-3]}/{file.name}"
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(file, folder / name)
+        rows.append(f"{name},a digit moves {file.parent.name}")
+    (folder / CAPTIONS).write_text("\n".join(rows))
+    return CaptionedSet(
+        folder,
+        {"backbone": write_tiny_backbone(work), "size": "32", "frames": "2", "rounds": "1", "vocabulary_size": "20"},
+    )
+
+
+def compute_features(clips: CaptionedSet) -> Row:
+    """Fill the cache. The row's CPU time is that of converting the backbone, and of the features of all clips."""
+    return {"clips": sum(len(part.read(range(len(part)))) for part in (clips.task.data.train, clips.task.data.test))}
+
+
+def write_constant(clips: CaptionedSet) -> Row:
+    """All test clips get the best of the 12 most frequent training captions."""
+    data = clips.task.data
+    best, _ = find_best_constant(list(chain.from_iterable(data.train.references())), data.test.references(), 12)
+    return clips.score([best] * len(data.test))
+
+
+def write_nearest(clips: CaptionedSet) -> Row:
+    """A test clip gets the most typical caption of the training clips that are nearest in the preset's features."""
+    task = clips.task
+    model, references = task.build_model(), task.data.train.references()
+    train, test = (
+        model.split_inputs(stack_features([clip.frames for clip in part.read(range(len(part)))])).means.mean(0)
+        for part in (task.data.train, task.data.test)
+    )
+    model.statistics.calibrate(train.mean(0), train.std(0))
+    similarity = model.statistics(test).numpy() @ normalize(model.statistics(train).numpy()).T
+    captions = list(chain.from_iterable(references))
+    owners = np.repeat(np.arange(len(references)), list(map(len, references)))
+    vectors = []
+    for order in ORDERS:  # as in CIDEr
+        counts = CountVectorizer(analyzer=partial(_list_ngrams, order=order)).fit_transform(captions)
+        by_clip = CountVectorizer(analyzer=partial(_list_all_ngrams, order=order), binary=True).fit_transform(
+            references
+        )
+        vectors.append(normalize(counts.multiply(np.log(len(references) / np.asarray(by_clip.sum(0)))).tocsr()))
+    written = []
+    for nearest in np.argsort(-similarity, 1)[:, :_NEIGHBOURS]:
+        rows = np.flatnonzero(np.isin(owners, nearest))
+        agreement = sum(np.asarray((part[rows] @ part[rows].T).sum(1)).ravel() for part in vectors)
+        written.append(captions[rows[np.argmax(agreement)]])
+    return clips.score(written)
+
+
+def _list_ngrams(words: Words, order: int) -> list[tuple[str, ...]]:
+    return list(count_ngrams(words, order).elements())
+
+
+def _list_all_ngrams(captions: Sequence[Words], order: int) -> list[tuple[str, ...]]:
+    return [gram for words in captions for gram in count_ngrams(words, order)]
+
+
+def train(clips: CaptionedSet, seed: int, changes: Mapping[str, str], folder: Path, *, watched: bool) -> Row:
+    """Run a federation in `folder`. Only a `watched` one counts its cost, and scores the test clips in each round."""
+    run = describe_run("pretrained", seed, {**clips.settings, **changes}, WORKLOAD.name)
+    run.trace, parts = watched, clips.split(seed, with_test=watched)
+    began_s = time.process_time()
+    final = simulate(run, parts, folder).report["final"]
+    run_cpu_s = time.process_time() - began_s
+    cost = {
+        "run_cpu_s": run_cpu_s,
+        "energy_j_modelled": final["energy_j"],
+        "backbone_j_modelled": final["backbone_j"],
+        "host_macs_a_clip_counted": final["metrics"].get("host-macs/inference"),
+    }
+    return write_captions(clips, changes, folder) | (cost if watched else {})
+
+
+def write_captions(clips: CaptionedSet, changes: Mapping[str, str], folder: Path) -> Row:
+    """The captions of the last model of the run in `folder`."""
+    task = clips.prepare(changes)
+    model = task.build_model()
+    load_state(model, load_latest_checkpoint(folder).model)
+    return clips.score(task.write_captions(model, task.data.test))
+
+
+def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
+    """The rows and the targets."""
+    clips, measured = unpack(work, quick), dict[str, list[Row]]()
+
+    def once(variant: str, seed: int, function: partial[Row]) -> Row:
+        row = ledger.once({"variant": f"captions: {variant}", "seed": seed}, function, needed=True)
+        measured.setdefault(variant, []).append(row)
+        return row
+
+    features = ledger.once({"variant": "captions: features", "seed": 0}, partial(compute_features, clips), needed=True)
+    for seed in seeds:
+        folder = work / "captions" / f"seed-{seed}"
+        once(PRESET, seed, partial(train, clips, seed, {}, folder, watched=seed == seeds[0]))
+        for name, changes in SEARCHED_WITHOUT.items():
+            once(name, seed, partial(write_captions, clips, changes, folder))
+    once(NEAREST, 0, partial(write_nearest, clips))
+    once(CONSTANT, 0, partial(write_constant, clips))
+    for seed in seeds[:_PART_SEEDS]:
+        for name, changes in list(TRAINED_WITHOUT.items())[: 1 if quick else None]:
+            once(name, seed, partial(train, clips, seed, changes, work / "captions/part", watched=False))
+    rows = {name: _summarise(name, each, measured[PRESET]) for name, each in measured.items()}
+    first = measured[PRESET][0]
+    rows[PRESET] |= {name: first[name] for name in first if name.endswith(("_cpu_s", "_modelled", "_counted"))}
+    rows[PRESET] |= {"features_cpu_s": features["cpu_s"], "first_test_clips": _list_examples(clips, first["captions"])}
+    quoted = {"variant": "the authors' captions, 1200 training clips (quoted)", "cider": AUTHORS_CIDER}
+    return [*rows.values(), quoted], [
+        must("msvd514: CIDEr-D", rows[PRESET]["cider"], ">=", 0.55),
+        must("msvd514: CIDEr-D above the 5 nearest clips", rows[NEAREST]["preset_gain"], ">=", 0.0),
+        must("msvd514: a run with its features, CPU min", (first["run_cpu_s"] + features["cpu_s"]) / 60, "<=", 30),
+    ]
+
+
+def _summarise(variant: str, rows: Sequence[Row], preset: Sequence[Row]) -> Row:
+    scores = np.array([row["by_clip"] for row in rows])
+    compared = preset if variant in (NEAREST, CONSTANT) else preset[: len(rows)]
+    gains = np.mean([row["by_clip"] for row in compared], 0) - scores.mean(0)
+    summary = {
+        "variant": variant,
+        "cider": float(scores.mean()),
+        "cider_interval": _find_interval(scores.mean(0)),
+        "cider_by_seed": scores.mean(1).tolist(),
+        "bleu-4": float(np.mean([row["bleu-4"] for row in rows])),
+        "different_captions": float(np.mean([len(set(row["captions"])) for row in rows])),
+        "commits": sorted({row["commit"] for row in rows}),
+    }
+    gain = {"preset_gain": float(gains.mean()), "preset_gain_interval": _find_interval(gains)}
+    return summary if variant == PRESET else summary | gain
+
+
+def _find_interval(by_clip: np.ndarray) -> list[float]:
+    means = np.random.default_rng(0).choice(by_clip, (_RESAMPLES, len(by_clip))).mean(1)
+    return [float(end) for end in np.quantile(means, (0.025, 0.975))]
+
+
+def _list_examples(clips: CaptionedSet, captions: Sequence[str]) -> list[Row]:
+    """The first test clips by name, each with its caption and its first reference."""
+    test = clips.task.data.test
+    first = sorted(range(len(test)), key=test.find_path)[:_SHOWN_CLIPS]
+    return [
+        {"clip": test.find_path(n).name, "caption": captions[n], "reference": join_words(test.captions(n)[0])}
+        for n in first
+    ]
