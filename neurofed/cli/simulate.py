@@ -182,7 +182,8 @@ def _print_event(event: Event) -> None:
     if event.WhichOneof("payload") == "model_evaluated":
         evaluated = event.model_evaluated
         means = {name: value for name, value in evaluated.metrics.items() if not name.startswith(f"{metrics.WORKERS}/")}
-        scores = "  ".join(f"{name} {value:.4g}" for name, value in sorted(means.items()))
+        shown = sorted(name for name in means if name.count("/") <= 1)  # the report has the finer parts
+        scores = "  ".join(f"{name} {means[name]:.4g}" for name in shown)
         click.echo(f"round {evaluated.round}: {scores}  ({evaluated.wall_s:.1f} s, measured)")
 
 

@@ -22,7 +22,7 @@ from workloads.super_resolution.networks.denoiser import Teacher
 from workloads.super_resolution.networks.latent import BLOCK, to_latent
 from workloads.super_resolution.networks.upsampling import UPSAMPLERS, upsample_to_latent
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.photos.degradation import MILD, REAL_ESRGAN, compress_jpeg, draw_worker_pipeline
+from workloads.super_resolution.photos.degradation import MILD, REAL_ESRGAN, degrade_mildly, draw_worker_pipeline
 from workloads.super_resolution.photos.images import Image, Split
 from workloads.super_resolution.photos.patches import (
     build_pyramid,
@@ -30,7 +30,6 @@ from workloads.super_resolution.photos.patches import (
     random_crops,
     random_resized_crop,
 )
-from workloads.super_resolution.photos.resize import to_bytes
 from workloads.super_resolution.quality import MIN_TEST_SIDE, check_test_image
 from workloads.super_resolution.settings import Settings
 from workloads.super_resolution.training.distillation import make_targets
@@ -43,8 +42,8 @@ _PYRAMID_LEVELS = 3
 _LEAF_SIZE, _TEST_LEAVES, _FIRST_TEST_LEAF = 160, 4, 10_000
 _MIN_TEST_STD = 1.0
 """In grey levels. An image of one colour is enlarged without error and has no PSNR."""
-_JPEG_SHARE, _MAX_NOISE_STD, _JPEG_QUALITIES = 0.25, 10.0, (40, 90)
-"""Of the degradation `some-jpeg`. The noise is in grey levels."""
+_JPEG_SHARE = 0.25
+"""Share of the training patches that `some-jpeg` degrades."""
 
 TrainingPairs = tuple[DistillationTargets, Tensor]
 """Patches with their targets, and the student's y. The original stands for a teacher's result that no loss uses."""
@@ -113,9 +112,7 @@ class PatchSource(ABC):
         """Degrade an image. Test images belong to no worker and get the milder degradation."""
         kind = self._settings.degradation
         if kind == "some-jpeg" and worker is not None and rng.random() < _JPEG_SHARE:
-            low = downsample_bicubic(image)
-            noisy = low + rng.uniform(0, _MAX_NOISE_STD) * rng.standard_normal(low.shape)
-            return compress_jpeg(to_bytes(noisy), int(rng.integers(*_JPEG_QUALITIES, endpoint=True)))
+            return degrade_mildly(downsample_bicubic(image), rng)
         if kind in ("clean", "some-jpeg"):
             return downsample_bicubic(image)
         if worker is None:

@@ -43,7 +43,7 @@ class Settings(TrainSettings):
     test_images: Count = 16
     """Largest number of held-out photos that a worker tests on."""
     degradation: Literal["clean", "some-jpeg", "mixed", "shifted"] = "clean"
-    """`clean`: bicubic. `some-jpeg`: the same, but some training patches also get noise and JPEG. `mixed`: as in
+    """`clean`: bicubic. `some-jpeg`: the same, but some training patches also get JPEG, noise or blur. `mixed`: as in
     RealESRGAN. `shifted`: other blur, noise and JPEG on each worker."""
     upsampler: UpsamplerName = "bicubic"
     """Method that enlarges the image first: bicubic, or the workload `interpolation`. The student then improves it."""
