@@ -25,6 +25,7 @@ import torch
 
 import neurofed
 from benchmarks.pictures import domains
+from benchmarks.pictures.shipped import DEGRADATIONS, NOISY_JPEG
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
 from neurofed.local_fleet import LocalData
@@ -33,9 +34,7 @@ from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.networks.latent import BLOCK
 from workloads.super_resolution.networks.upsampling import Upsampler, upsample_bicubic
 from workloads.super_resolution.photos import images
-from workloads.super_resolution.photos.degradation import compress_jpeg
 from workloads.super_resolution.photos.patches import downsample_bicubic
-from workloads.super_resolution.photos.resize import to_bytes
 from workloads.super_resolution.quality import measure_psnr
 from workloads.super_resolution.task import SuperResolution
 
@@ -44,7 +43,6 @@ _PRESET, _DATA = "photos", "domain"
 _ALONE_LR_FACTOR = 0.5
 """No average over workers damps the noise of a worker alone."""
 _QUICK_SETTINGS = {"rounds": "1", "size": "32", "own_patches": "1", "batch_size": "20", "test_size": "32"}
-_NOISE_STD, _JPEG_QUALITY = 5.0, 60
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,8 +60,7 @@ class Domain:
             clean = [downsample_bicubic(original) for original in originals]
             inputs = {f"{name}_db": clean}
             if with_jpeg:
-                noisy = (to_bytes(low + _NOISE_STD * rng.standard_normal(low.shape)) for low in clean)
-                inputs[f"{name}_jpeg_db"] = [compress_jpeg(low, _JPEG_QUALITY) for low in noisy]
+                inputs[f"{name}_jpeg_db"] = [DEGRADATIONS[NOISY_JPEG](low, rng) for low in clean]
             for key, lows in inputs.items():
                 row[key] = float(np.mean(list(map(measure_psnr, map(enlarge, lows), originals))))
         return row
@@ -109,21 +106,19 @@ def _read_images(folder: Path) -> list[images.Image]:
 
 
 def measure(ledger: Ledger, found: Mapping[str, Domain], seeds: Sequence[int]) -> None:
-    """Add all rows."""
-    for name, domain in found.items():
-        ledger.once({"variant": f"{name}, bicubic", "seed": 0}, partial(domain.score, upsample_bicubic))
-        ledger.once({"variant": f"{name}, shipped", "seed": 0}, domain.score_shipped)
-        for seed in seeds:
-            ledger.once({"variant": f"{name}, five workers", "seed": seed}, partial(domain.federate, seed))
-    text = found["text"]
+    """Add all rows, seed after seed."""
+    text, workers = found["text"], list(range(domains.WORKERS))
 
     def train_alone(worker: int, seed: int) -> float:
         key = {"variant": f"text, worker {worker} alone", "seed": seed}
         return float(ledger.once(key, partial(text.train_alone, worker, seed), needed=True)["domain_db"])
 
-    best = max(range(domains.WORKERS), key=partial(train_alone, seed=seeds[0]))
-    for seed in seeds[1:]:
-        train_alone(best, seed)
+    for seed in seeds:
+        for name, domain in found.items():
+            ledger.once({"variant": f"{name}, bicubic", "seed": 0}, partial(domain.score, upsample_bicubic))
+            ledger.once({"variant": f"{name}, shipped", "seed": 0}, domain.score_shipped)
+            ledger.once({"variant": f"{name}, five workers", "seed": seed}, partial(domain.federate, seed))
+        workers = [max(workers, key=partial(train_alone, seed=seed))]
     clean_only = partial(text.federate, seeds[0], degradation="clean")
     ledger.once({"variant": "text, five workers, degradation=clean", "seed": seeds[0]}, clean_only)
 
