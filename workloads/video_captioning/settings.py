@@ -147,7 +147,7 @@ class Settings(DatasetSettings):
     """With a `backbone`: whether descriptors are aggregated by VLAD, beside their mean."""
     attend: bool = True
     """With a `backbone`: whether each word attends to frames and objects, or gets their mean."""
-    word_prior: NonNegative = 3.0
+    word_prior: NonNegative = 5.0
     """With a `backbone`: weight in the search of the words that a ridge regression expects for the clip."""
 
     def __post_init__(self) -> None:
@@ -257,7 +257,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             local_epochs=1,
         ),
         "pretrained": Settings(
-            rounds=15,
+            rounds=16,
             backbone=DEFAULT_BACKBONE,
             data="own",
             augment=False,
