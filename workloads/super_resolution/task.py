@@ -273,7 +273,7 @@ class SuperResolution(BaseTask[Settings, Student]):
         """Scores of the baselines for an image. They are the same in every round."""
         key = hashlib.sha256(pair.low.tobytes() + pair.original.tobytes()).digest()
         if key not in self._baselines:
-            results = {metrics.BICUBIC: upsample_bicubic(pair.low)}
+            results: dict[str, npt.NDArray[Any]] = {metrics.BICUBIC: upsample_bicubic(pair.low)}
             if self.settings.blocks:
                 results[metrics.SHIPPED] = self._enlarge_by_shipped(pair.low)
             if self.settings.needs_teacher_result:

@@ -200,9 +200,11 @@ def sinc_kernel(cutoff: float, size: int) -> _Float:
 
 def convolve(x: _Float, kernel: _Float) -> _Float:
     """Convolve each channel of an image (H, W, 3) with a kernel. The image is mirrored beyond its border."""
-    from scipy.ndimage import convolve as nd_convolve  # type: ignore[import-untyped]
-
-    blurred: _Float = nd_convolve(x, kernel[:, :, None], mode="mirror")
+    # Not by SciPy: its import takes as long as a worker's round.
+    padded = np.pad(x, [(side // 2, side // 2) for side in (*kernel.shape, 1)], mode="reflect")
+    blurred = np.zeros(x.shape)
+    for (top, left), weight in np.ndenumerate(kernel[::-1, ::-1]):
+        blurred += weight * padded[top : top + x.shape[0], left : left + x.shape[1]]
     return blurred
 
 
