@@ -72,11 +72,13 @@ def _compresses(run: RunSpec) -> bool:
     return run.codec not in ("", "dense")
 
 
+def _captions_on_backbone(run: RunSpec) -> bool:
+    return run.workload == "video-captioning" and bool(run.settings.get("backbone", run.preset == "pretrained"))
+
+
 def _sums_words(run: RunSpec) -> bool:
     """Whether the workers must agree on the words of their captions in a round of sums."""
-    has_backbone = run.settings.get("backbone", run.preset == "pretrained")
-    has_words = run.initial or run.settings.get("vocabulary")
-    return run.workload == "video-captioning" and bool(has_backbone and run.data and not has_words)
+    return _captions_on_backbone(run) and bool(run.data) and not (run.initial or run.settings.get("vocabulary"))
 
 
 # fmt: off
@@ -175,8 +177,11 @@ CONFLICTS: Final = (
     Conflict(lambda run, _: _sums_words(run) and find_sums_obstacle(run),
              "the workers agree on the words of their captions by exact, masked sums, which differential privacy, "
              "--buffer and robust strategies rule out: set workload.vocabulary to a file of words"),
-    Conflict(lambda run, _: run.workload == "video-captioning" and run.preset == "pretrained" and run.initial,
+    Conflict(lambda run, _: _captions_on_backbone(run) and run.initial,
              "--initial keeps the words of that model: it cannot learn others", refused=False),
+    Conflict(lambda run, _: _captions_on_backbone(run) and run.late_layers,
+             "--late-layers has no effect: the backbone is frozen, and only one layer trains on the chip",
+             refused=False),
 
     # -- baselines
     Conflict(lambda run, setup: setup.baselines and is_standing(run),

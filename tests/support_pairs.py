@@ -93,6 +93,9 @@ def to_run(row):
         for name in ("train_clips", "test_clips", "stages", "train_stages", "fit", "augment"):
             run.settings.pop(name, None)
         run.settings.update(_VIDEO_BACKBONE)
+    if run.workload == "video-captioning" and row["image network"] != "conv3":
+        run.preset = "pretrained"
+        run.settings.update({**_VIDEO_BACKBONE, "min_count": "1", "vocabulary_size": "8", "max_words": "6"})
     if run.workload == "image-classification" and not run.data:  # it has 1400 digits
         run.settings["batch_size"] = "150"
     return run
@@ -169,9 +172,9 @@ def covering_array(seed=0):
 
 @functools.cache
 @mock.patch.object(plugins, "installed", functools.cache(plugins.installed))
-def list_video_backbone_rows():
-    """Rows in which TCLSTA's preset `pretrained` meets each value of each option that it accepts."""
-    fixed = {"workload": "tclsta", "private data": "yes", "image network": "backbone"}
+def list_video_backbone_rows(workload):
+    """Rows in which a video workload's preset `pretrained` meets each value of each option that it accepts."""
+    fixed = {"workload": workload, "private data": "yes", "image network": "backbone"}
     rng, rows = random.Random(0), []
     values = [(factor, level) for factor in FACTORS if factor not in fixed for level in FACTORS[factor]]
     uncovered = [value for value in values if _is_accepted({**_DEFAULTS, **fixed, **dict([value])})]
@@ -182,7 +185,8 @@ def list_video_backbone_rows():
                 chosen[factor] = level
         rows.append({**_DEFAULTS, **chosen})
         uncovered = [value for value in uncovered if value not in rows[-1].items()]
-    return [*rows, {**_DEFAULTS, **fixed, "image network": "last stage, random head"}]
+    without_sums = {**_DEFAULTS, **fixed, "image network": "last stage, random head"}
+    return [*rows, without_sums] if workload == "tclsta" else rows
 
 
 if __name__ == "__main__":

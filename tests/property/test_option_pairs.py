@@ -291,7 +291,8 @@ def assert_options_took_effect(row, run, done, models, task, network):
         if run.replay and number == ROUNDS and before and not run.buffer:
             assert 0 < steps[0][0] - before[0][0] <= REPLAY, "a batch has earlier examples"
     frozen = find_frozen_names(network, run.late_layers)
-    assert bool(frozen) == (bool(run.late_layers) and run.workload != "interpolation")
+    has_one_layer = run.workload == "interpolation" or (run.workload, run.preset) == ("video-captioning", "pretrained")
+    assert bool(frozen) == (bool(run.late_layers) and not has_one_layer)
     assert all(np.array_equal(models[ROUNDS][name], models[1][name]) for name in frozen)
     if run.strategy in _BY_EXAMPLES and run.privacy == "none":
         assert (done.weights == {1}) == run.equal_weights
@@ -350,12 +351,13 @@ def assert_sums_are_exact_or_left_out(row, run, done, models, task):
     wanted = row["image network"] == "backbone"
     possible = run.strategy in _BY_EXAMPLES and not run.privacy.startswith("dp") and not run.buffer
     summed = wanted and possible and not run.initial
-    assert sum(reply.kind == "query.sums" for reply in done.replies) == 2 * run.workers * summed
+    steps = 3 if run.workload == "video-captioning" else 2
+    assert sum(reply.kind == "query.sums" for reply in done.replies) == steps * run.workers * summed
     noted = any(note.startswith("starts from random weights") for note in done.snapshot.notes)
     assert noted == (wanted and not possible and not run.initial)
     if "backbone" not in run.settings:
         return
-    statistics = {name.rpartition(".")[2]: array for name, array in models[ROUNDS].items() if ".statistics." in name}
+    statistics = {name.rpartition(".")[2]: array for name, array in models[ROUNDS].items() if "statistics." in name}
     assert (statistics["threshold"] > 0) == (summed or (wanted and bool(run.initial)))
     if summed:
         sizes = _list_sizes(run) if run.data else task.partition_sizes(run.workers)
@@ -468,8 +470,9 @@ def test_all_other_rows(group, tmp_path, spy, sources):
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("group", range(VIDEO_GROUPS))
-def test_the_video_backbone_meets_each_option(group, tmp_path, spy, sources):
-    for index, row in list(enumerate(list_video_backbone_rows()))[group::VIDEO_GROUPS]:
+@pytest.mark.parametrize("workload", ["tclsta", "video-captioning"])
+def test_the_video_backbone_meets_each_option(workload, group, tmp_path, spy, sources):
+    for index, row in list(enumerate(list_video_backbone_rows(workload)))[group::VIDEO_GROUPS]:
         check_noted_row(row, index, tmp_path, spy, sources)
 
 

@@ -158,6 +158,10 @@ class Settings(DatasetSettings):
             "setting 'backbone' is for real videos, not for moving digits; use --preset pretrained with --data",
         )
         require(
+            not (self.backbone and self.augment),
+            "setting 'augment': a backbone sees each clip only once, so it cannot be varied; use --preset pretrained",
+        )
+        require(
             not (self.sums_words and self.vocabulary_sha256),
             "setting 'vocabulary_sha256' checks the file of workload.vocabulary; set that too, or remove it",
         )

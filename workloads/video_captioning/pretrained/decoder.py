@@ -25,10 +25,9 @@ _SIDE_GAIN = 0.1
 """Factor on VLAD and geometry. They have many weights, whose steps would otherwise drown the mean."""
 
 
-def drop_out(x: Tensor, rate: float, noise: torch.Generator, shape: tuple[int, ...] | None = None) -> Tensor:
-    """Dropout with a generator of its own, so that a round can be repeated. A mask of `shape` is broadcast."""
-    kept = torch.rand(shape or x.shape, generator=noise) >= rate
-    return x * (kept / (1 - rate)).to(x.device)
+def drop_out(x: Tensor, rate: float, noise: torch.Generator) -> Tensor:
+    """Dropout with a generator of its own, so that a round can be repeated."""
+    return x * ((torch.rand(x.shape, generator=noise) >= rate) / (1 - rate))
 
 
 class _Aggregation(nn.Module):

@@ -49,7 +49,7 @@ def describe_features(model: FeatureCaptioner, weights: Sequence[float], feature
     writer = CaptionWriter(s, model.lexicon.vocabulary)
     words, attention, branch = writer.write_with_attention(model, model.encode_inputs(x), weights)
     trajectories = None if s.order == "frames" else read_trajectories(inputs, s.directions[branch])
-    unknown = model.statistics.unknown_scores(inputs.means.mean(0).to(model.statistics.mean.device))
+    unknown = model.statistics.unknown_scores(inputs.means.mean(0))
     is_unknown = unknown is not None and float(unknown) > UNKNOWN_ABOVE
     warning = "this clip is unlike those of the training: do not trust its caption" if is_unknown else ""
     return DescribedClip(words, trajectories, attention, warning)

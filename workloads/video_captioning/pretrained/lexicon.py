@@ -54,7 +54,7 @@ class Lexicon(nn.Module):
     @property
     def vocabulary(self) -> Vocabulary:
         """The words. There are none before `set_words`."""
-        return _read_vocabulary(self.spellings.cpu().numpy().tobytes())
+        return _read_vocabulary(self.spellings.numpy().tobytes())
 
     def set_words(self, words: Sequence[str], counts: Mapping[str, int] | None = None) -> None:
         """Store the words. With their numbers of uses, an untrained decoder already knows how frequent they are."""
@@ -79,7 +79,7 @@ class Lexicon(nn.Module):
         products, clips_with_word = self._split_sums(sums)
         for features, captions in batches:
             shares = torch.from_numpy(np.stack([self._count_shares(vocabulary, each) for each in captions]))
-            inputs = nn.functional.pad(features.double().cpu().clamp(-_LIMIT, _LIMIT), (0, 1), value=1.0)
+            inputs = nn.functional.pad(features.double().clamp(-_LIMIT, _LIMIT), (0, 1), value=1.0)
             levels = (torch.cat([inputs, shares], 1) * _LEVELS).round()
             products += (levels[:, : self._features + 1].T @ levels).long()
             clips_with_word += (shares > 0).sum(0)

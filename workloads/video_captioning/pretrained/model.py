@@ -82,7 +82,7 @@ class FeatureCaptioner(CaptionNetwork):
         if self.training:
             stride = len(x) // s.trained_frames
             x = x[int(torch.randint(stride, (), generator=self.noise)) :: stride][: s.trained_frames]
-        inputs = self.split_inputs(x.to(self.statistics.mean.device))
+        inputs = self.split_inputs(x)
         objects = 0 if s.order == "frames" else s.objects
         spikes = self._fire(inputs.descriptors[:, :, : 1 + objects])
         prior = None

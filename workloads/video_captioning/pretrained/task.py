@@ -149,7 +149,7 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
     @property
     def advice_without_sums(self) -> str:
         """See `BaseTask`."""
-        return "they agree on the captions' words there: set workload.vocabulary to a file" if self._word_sums else ""
+        return "they need it to agree on their words: set workload.vocabulary to a file" if self._word_sums else ""
 
     def sum_sizes(self, model: FeatureCaptioner) -> Sequence[int]:
         """See the module."""
@@ -168,7 +168,7 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
                 if clips := self.data.train.read(indices[start : start + _SUMMED_CLIPS]):
                     captions.extend(clip.captions for clip in clips)
                     means = model.split_inputs(stack_features([clip.frames for clip in clips])).means.mean(0)
-                    yield means.to(model.statistics.mean.device), [clip.captions for clip in clips]
+                    yield means, [clip.captions for clip in clips]
                 report(min(start + _SUMMED_CLIPS, len(indices)), len(indices))
 
         if step == 2:
