@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import hashlib
 import re
 import unicodedata
 from collections import Counter
@@ -56,7 +58,15 @@ def _compile_word_pattern() -> re.Pattern[str]:
 
 def read_captions(folder: Path, examples: Sequence[Example]) -> dict[str, list[Words]]:
     """The captions of some clips of a folder, by path, from its `captions.csv`."""
-    path = folder / CAPTIONS
+    path, digest = folder / CAPTIONS, b""
+    if path.is_file():
+        with contextlib.suppress(OSError), path.open("rb") as file:  # `read_table` has the errors
+            digest = hashlib.file_digest(file, "sha256").digest()
+    return dict(_match_captions(path, digest, tuple(examples)))
+
+
+@functools.lru_cache(maxsize=16)  # each task of each round asks again, and a large table takes seconds
+def _match_captions(path: Path, _digest: bytes, examples: tuple[Example, ...]) -> dict[str, list[Words]]:
     rows = read_table(path, (FILE, CAPTION), "lines FILE,CAPTION", extra_cells="join").rows
     paths: dict[str, set[str]] = {}
     for example in examples:
