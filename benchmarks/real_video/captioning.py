@@ -1,7 +1,7 @@
 """OA-BTG on msvd514: the preset `pretrained` on five private folders, plain baselines, and each part switched off.
 
 Runs are those of `neurofed simulate`. All share the features of the clips. Intervals are 95 % of a bootstrap over the
-test clips. That of a part is for the difference from the preset with the same seeds.
+test clips. That of a gain is for the difference of two variants with the same seeds.
 """
 
 from __future__ import annotations
@@ -38,20 +38,21 @@ from workloads.video_captioning.text.scores import find_best_constant
 PRESET, NEAREST, CONSTANT = "preset", "5 nearest clips", "constant caption"
 AUTHORS_CIDER = 0.91
 """Of the captions that the paper's authors released for these test clips. They trained on 1200 clips."""
-TRAINED_WITHOUT: Mapping[str, Mapping[str, str]] = {
-    "without object regions": {"order": "frames"},
-    "without graphs": {"order": "unordered"},
-    "without the backward graph": {"order": "forward"},
-    "without the forward graph": {"order": "backward"},
-    "without VLAD": {"vlad": "false"},
-    "without hierarchical attention": {"attend": "false"},
+FORWARD = "without the backward graph"
+SEARCHES: Mapping[str, tuple[Mapping[str, str], tuple[float, float]]] = {
+    FORWARD: ({}, (1.0, 0.0)),
+    "without the forward graph": ({}, (0.0, 1.0)),
+    "without beam search": ({"beam": "1"}, (0.5, 0.5)),
+    "without the word prior": ({"word_prior": "0"}, (0.5, 0.5)),
 }
-SEARCHED_WITHOUT: Mapping[str, Mapping[str, str]] = {
-    "without beam search": {"beam": "1"},
-    "without the word prior": {"word_prior": "0"},
+"""Settings and weights of the branches with which the preset's models write captions. They need no training."""
+ONE_BRANCH: Mapping[str, Mapping[str, str]] = {
+    "one branch without object regions": {"order": "frames"},
+    "one branch without VLAD": {"order": "forward", "vlad": "false"},
+    "one branch without hierarchical attention": {"order": "forward", "attend": "false"},
+    "one branch without a graph": {"order": "unordered"},
 }
-"""These change only the search, so they use the preset's models."""
-_PART_SEEDS = 1
+"""These are trained with the first seed, and compared with `FORWARD`, because a second decoder gains by itself."""
 _NEIGHBOURS, _RESAMPLES, _SHOWN_CLIPS = 5, 10_000, 10
 
 
@@ -82,7 +83,7 @@ class CaptionedSet:
             "captions": list(map(join_words, captions)),
         }
 
-    def split(self, seed: int, *, with_test: bool) -> Path:
+    def split(self, seed: int) -> Path:
         """The workers' folders, as `neurofed data split` makes them."""
         copy, parts = (self.folder.with_name(f"{self.folder.name}, {name}") for name in ("copy", "parts"))
         shutil.rmtree(parts, ignore_errors=True)
@@ -90,8 +91,7 @@ class CaptionedSet:
         for file in list(split_folder(copy, parts, "--workers", str(WORKERS), "--seed", str(seed)).glob("*/*/*")):
             file.unlink()
             file.symlink_to(self.folder / file.parent.name / file.name)
-        if not with_test:
-            shutil.rmtree(parts / TEST_FOLDER)
+        shutil.rmtree(parts / TEST_FOLDER)  # only the last model sees the test clips
         return parts
 
 
@@ -160,10 +160,10 @@ def _list_all_ngrams(captions: Sequence[Words], order: int) -> list[tuple[str, .
     return [gram for words in captions for gram in count_ngrams(words, order)]
 
 
-def train(clips: CaptionedSet, seed: int, changes: Mapping[str, str], folder: Path, *, watched: bool) -> Row:
-    """Run a federation in `folder`. Only a `watched` one counts its cost, and scores the test clips in each round."""
+def train(clips: CaptionedSet, seed: int, changes: Mapping[str, str], folder: Path, *, trace: bool) -> Row:
+    """Run a federation in `folder`. With `trace`, the row has its cost."""
     run = describe_run("pretrained", seed, {**clips.settings, **changes}, WORKLOAD.name)
-    run.trace, parts = watched, clips.split(seed, with_test=watched)
+    run.trace, parts = trace, clips.split(seed)
     began_s = time.process_time()
     final = simulate(run, parts, folder).report["final"]
     run_cpu_s = time.process_time() - began_s
@@ -173,14 +173,17 @@ def train(clips: CaptionedSet, seed: int, changes: Mapping[str, str], folder: Pa
         "backbone_j_modelled": final["backbone_j"],
         "host_macs_a_clip_counted": final["metrics"].get("host-macs/inference"),
     }
-    return write_captions(clips, changes, folder) | (cost if watched else {})
+    return write_captions(clips, changes, folder) | (cost if trace else {})
 
 
-def write_captions(clips: CaptionedSet, changes: Mapping[str, str], folder: Path) -> Row:
-    """The captions of the last model of the run in `folder`."""
+def write_captions(
+    clips: CaptionedSet, changes: Mapping[str, str], folder: Path, weights: tuple[float, ...] = ()
+) -> Row:
+    """The captions of the last model of the run in `folder`. By default its branches have equal weights."""
     task = clips.prepare(changes)
     model = task.build_model()
     load_state(model, load_latest_checkpoint(folder).model)
+    model.weights = weights or model.weights
     return clips.score(task.write_captions(model, task.data.test))
 
 
@@ -196,41 +199,44 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
     features = ledger.once({"variant": "captions: features", "seed": 0}, partial(compute_features, clips), needed=True)
     for seed in seeds:
         folder = work / "captions" / f"seed-{seed}"
-        once(PRESET, seed, partial(train, clips, seed, {}, folder, watched=seed == seeds[0]))
-        for name, changes in SEARCHED_WITHOUT.items():
-            once(name, seed, partial(write_captions, clips, changes, folder))
+        once(PRESET, seed, partial(train, clips, seed, {}, folder, trace=seed == seeds[0]))
+        for name, (changes, weights) in SEARCHES.items():
+            once(name, seed, partial(write_captions, clips, changes, folder, weights))
     once(NEAREST, 0, partial(write_nearest, clips))
     once(CONSTANT, 0, partial(write_constant, clips))
-    for seed in seeds[:_PART_SEEDS]:
-        for name, changes in list(TRAINED_WITHOUT.items())[: 1 if quick else None]:
-            once(name, seed, partial(train, clips, seed, changes, work / "captions/part", watched=False))
-    rows = {name: _summarise(name, each, measured[PRESET]) for name, each in measured.items()}
+    for name, changes in list(ONE_BRANCH.items())[: 1 if quick else None]:
+        once(name, seeds[0], partial(train, clips, seeds[0], changes, work / "captions/part", trace=False))
+    rows = {name: _summarise(name, each) for name, each in measured.items()}
+    for name in measured.keys() - {PRESET}:
+        whole = measured[FORWARD][:1] if name in ONE_BRANCH else measured[PRESET]
+        gains = _average(whole) - _average(measured[name])
+        rows[name] |= {"gain": float(gains.mean()), "gain_interval": _find_interval(gains)}
     first = measured[PRESET][0]
     rows[PRESET] |= {name: first[name] for name in first if name.endswith(("_cpu_s", "_modelled", "_counted"))}
     rows[PRESET] |= {"features_cpu_s": features["cpu_s"], "first_test_clips": _list_examples(clips, first["captions"])}
     quoted = {"variant": "the authors' captions, 1200 training clips (quoted)", "cider": AUTHORS_CIDER}
     return [*rows.values(), quoted], [
         must("msvd514: CIDEr-D", rows[PRESET]["cider"], ">=", 0.55),
-        must("msvd514: CIDEr-D above the 5 nearest clips", rows[NEAREST]["preset_gain"], ">=", 0.0),
+        must("msvd514: CIDEr-D above the 5 nearest clips", rows[NEAREST]["gain"], ">=", 0.0),
         must("msvd514: a run with its features, CPU min", (first["run_cpu_s"] + features["cpu_s"]) / 60, "<=", 30),
     ]
 
 
-def _summarise(variant: str, rows: Sequence[Row], preset: Sequence[Row]) -> Row:
-    scores = np.array([row["by_clip"] for row in rows])
-    compared = preset if variant in (NEAREST, CONSTANT) else preset[: len(rows)]
-    gains = np.mean([row["by_clip"] for row in compared], 0) - scores.mean(0)
-    summary = {
+def _summarise(variant: str, rows: Sequence[Row]) -> Row:
+    return {
         "variant": variant,
-        "cider": float(scores.mean()),
-        "cider_interval": _find_interval(scores.mean(0)),
-        "cider_by_seed": scores.mean(1).tolist(),
+        "cider": float(_average(rows).mean()),
+        "cider_interval": _find_interval(_average(rows)),
+        "cider_by_seed": [float(np.mean(row["by_clip"])) for row in rows],
         "bleu-4": float(np.mean([row["bleu-4"] for row in rows])),
         "different_captions": float(np.mean([len(set(row["captions"])) for row in rows])),
         "commits": sorted({row["commit"] for row in rows}),
     }
-    gain = {"preset_gain": float(gains.mean()), "preset_gain_interval": _find_interval(gains)}
-    return summary if variant == PRESET else summary | gain
+
+
+def _average(rows: Sequence[Row]) -> np.ndarray:
+    """Each test clip's CIDEr-D, as the mean over the seeds."""
+    return np.array([row["by_clip"] for row in rows]).mean(0)
 
 
 def _find_interval(by_clip: np.ndarray) -> list[float]:

@@ -276,6 +276,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
             max_words=16,
             min_count=5,
             beam=5,
+            clip=0.0,
             lr=2e-2,
             lr_schedule="cosine",
         ),
