@@ -29,6 +29,7 @@ from neurofed.local_fleet import TEST_FOLDER
 from workloads.data.captions import Words, join_words
 from workloads.own_data import CAPTIONS, OwnData, list_examples
 from workloads.parameters import load_state
+from workloads.prediction import UNKNOWN_ABOVE
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.pretrained.features import stack_features
 from workloads.video_captioning.pretrained.task import PretrainedCaptioning
@@ -122,7 +123,7 @@ def write_constant(clips: CaptionedSet) -> Row:
     """All test clips get the best of the 12 most frequent training captions."""
     data = clips.task.data
     best, _ = find_best_constant(list(chain.from_iterable(data.train.references())), data.test.references(), 12)
-    return clips.score([best] * len(data.test))
+    return clips.score([tuple(best)] * len(data.test))
 
 
 def write_nearest(clips: CaptionedSet) -> Row:
@@ -213,6 +214,7 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
         rows[name] |= {"gain": float(gains.mean()), "gain_interval": _find_interval(gains)}
     first = measured[PRESET][0]
     rows[PRESET] |= {name: first[name] for name in first if name.endswith(("_cpu_s", "_modelled", "_counted"))}
+    rows[PRESET]["warned_share"] = _measure_warnings(clips, work / "captions" / f"seed-{seeds[0]}")
     rows[PRESET] |= {"features_cpu_s": features["cpu_s"], "first_test_clips": _list_examples(clips, first["captions"])}
     quoted = {"variant": "the authors' captions, 1200 training clips (quoted)", "cider": AUTHORS_CIDER}
     return [*rows.values(), quoted], [
@@ -236,12 +238,21 @@ def _summarise(variant: str, rows: Sequence[Row]) -> Row:
 
 def _average(rows: Sequence[Row]) -> np.ndarray:
     """Each test clip's CIDEr-D, as the mean over the seeds."""
-    return np.array([row["by_clip"] for row in rows]).mean(0)
+    return np.asarray(np.mean([row["by_clip"] for row in rows], 0))
 
 
 def _find_interval(by_clip: np.ndarray) -> list[float]:
     means = np.random.default_rng(0).choice(by_clip, (_RESAMPLES, len(by_clip))).mean(1)
     return [float(end) for end in np.quantile(means, (0.025, 0.975))]
+
+
+def _measure_warnings(clips: CaptionedSet, folder: Path) -> float:
+    """The share of the test clips that the model of a run marks as unlike those of the training."""
+    model, test = clips.task.build_model(), clips.task.data.test
+    load_state(model, load_latest_checkpoint(folder).model)
+    means = model.split_inputs(stack_features([clip.frames for clip in test.read(range(len(test)))])).means.mean(0)
+    scores = model.statistics.unknown_scores(means)
+    return 0.0 if scores is None else float((scores > UNKNOWN_ABOVE).float().mean())
 
 
 def _list_examples(clips: CaptionedSet, captions: Sequence[str]) -> list[Row]:

@@ -41,7 +41,9 @@ class EncodedClips(NamedTuple):
 
     def repeat(self, times: int) -> EncodedClips:
         """Repeat every clip `times` times in a row."""
-        return self._make(None if part is None else part.repeat_interleave(times, 0) for part in self)
+        return self._replace(
+            **{name: part.repeat_interleave(times, 0) for name, part in self._asdict().items() if part is not None}
+        )
 
     def average_objects(self) -> Tensor:
         """The mean (B, H) of the regions that are present."""

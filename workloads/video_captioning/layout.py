@@ -117,4 +117,4 @@ class Layout:
 
     def unpack_captions(self, x: Tensor) -> Tensor:
         """The captions (B, R, L) of an input."""
-        return x[0, :, -self.captions * self.words :].unflatten(1, (self.captions, self.words)).round().long()
+        return x[0, :, -self.captions * self.words :].reshape(-1, self.captions, self.words).round().long()

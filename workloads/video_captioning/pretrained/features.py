@@ -24,8 +24,8 @@ from workloads.video_captioning.layout import GEOMETRY_COLUMNS
 from workloads.video_captioning.settings import Reading, Settings
 from workloads.video_captioning.streams import link_regions
 
-Features = NDArray[np.float16]
-"""(T, P): the parts of `ClipInputs` of one clip, side by side."""
+Features = NDArray[np.floating]
+"""(T, P) in float16: the parts of `ClipInputs` of one clip, side by side."""
 CELLS = 2
 """Rows and columns of descriptors of a frame, and of a region."""
 READINGS: tuple[Reading, ...] = get_args(Reading)
@@ -85,10 +85,12 @@ def describe_maps(maps: Floats, known_regions: Regions | None, settings: Setting
 def read_trajectories(inputs: ClipInputs, reading: Reading) -> Regions:
     """The regions of the first clip in the order of its trajectories, as fractions of a frame's side."""
     boxes = inputs.boxes[:, 0].numpy()
-    return Regions(boxes, boxes.any(2)).reorder(inputs.links[:, 0, READINGS.index(reading)].long().numpy().T)
+    return Regions(boxes, np.asarray(boxes.any(2))).reorder(
+        inputs.links[:, 0, READINGS.index(reading)].long().numpy().T
+    )
 
 
-def stack_features(clips: Sequence[NDArray[np.floating]]) -> Tensor:
+def stack_features(clips: Sequence[Features]) -> Tensor:
     """The features of clips as (T, B, P) float32."""
     return torch.from_numpy(np.stack(clips, 1)).float()
 

@@ -74,7 +74,7 @@ class FeatureCaptioner(CaptionNetwork):
 
     def read_captions(self, x: Tensor) -> Tensor:
         """See `CaptionNetwork`."""
-        return x[0, :, self.feature_count :].unflatten(1, (self.settings.captions, -1)).round().long()
+        return x[0, :, self.feature_count :].reshape(x.shape[1], self.settings.captions, -1).round().long()
 
     def encode_inputs(self, x: Tensor) -> list[EncodedClips]:
         """See `CaptionNetwork`."""

@@ -41,6 +41,7 @@ from workloads.prediction import FileAnswer, WindowAnswer, WindowCaption
 from workloads.prediction.capture import capture_file
 from workloads.prediction.scan import FileScan
 from workloads.samples import Sample, png
+from workloads.settings import require
 from workloads.task import RoundContext, evaluation_mode
 from workloads.video_captioning.base_task import SAMPLES, UNKNOWN_WORDS, CaptioningTask
 from workloads.video_captioning.clips.detections import read_detections, read_window_detections
@@ -62,7 +63,7 @@ from workloads.video_captioning.pretrained.inference import describe_features, d
 from workloads.video_captioning.pretrained.model import FeatureCaptioner, PretrainedCaptioner
 from workloads.video_captioning.settings import Settings
 from workloads.video_captioning.text.vocabulary import Vocabulary, count_words
-from workloads.video_captioning.text.word_sums import WordSums, can_spell
+from workloads.video_captioning.text.word_sums import WORD_BYTES, WordSums, can_spell
 
 _LOG = logging.getLogger(__name__)
 _CALIBRATION_IMAGES, _SUMMED_CLIPS = 20, 16
@@ -88,6 +89,10 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
         self._word_sums = WordSums(settings.vocabulary_size) if settings.sums_words else None
         known = () if self._word_sums else choose_vocabulary(settings, self.data.vocabulary).words
         self.vocabulary = self._known = Vocabulary(tuple(filter(can_spell, known)))
+        require(
+            bool(self._word_sums or self._known.words),
+            f"setting 'vocabulary': expected words in lower case and of at most {WORD_BYTES} bytes, got {known[:3]}",
+        )
 
     def datasets(self, own: OwnData | None) -> CaptionSplits:
         """See `open_source`."""

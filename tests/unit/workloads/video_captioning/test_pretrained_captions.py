@@ -18,7 +18,8 @@ from neurofed.events.log import fold_log
 from neurofed.report.lines import format_round
 from worker.trainer import Trainer
 from workloads import frozen
-from workloads.own_data import OwnData, list_examples
+from workloads.data.captions import read_captions
+from workloads.own_data import Example, OwnData, list_examples
 from workloads.parameters import state_arrays
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.clips.regions import find_map_regions, pool_boxes
@@ -183,6 +184,25 @@ def test_a_round_trains_all_but_the_constants_and_can_be_repeated(values, parts,
     unchanged = {name for name in before if np.array_equal(before[name], after[name])}
     # A random backbone finds only one region in a frame, so there is no choice between objects.
     assert {name for name in unchanged if ".over_objects." not in name} == set(trainer.task.constant_names(model))
+
+
+def test_a_published_data_set_has_its_own_words_and_says_what_it_leaves_out(values, parts, tmp_path, caplog):
+    (tmp_path / "YouTubeClips").symlink_to(parts / "test/train")
+    for split in ("train", "val", "test"):
+        lines = [f"{colour}9{n}\tthe wall is {colour}\n" for colour in COLOURS for n in range(2)]
+        (tmp_path / f"sents_{split}_lc_nopunc.txt").write_text("".join(lines))
+    changes = {"data": "msvd", "folder": str(tmp_path), "test_clips": "5"}
+    task = WORKLOAD.prepare(WORKLOAD.settings("pretrained", values | changes), 0)
+    assert "1 of 6 test clips are not used" in caplog.text
+    model = sum_up(task, [task])
+    assert set(model.lexicon.vocabulary.words) == {"the", "wall", "is", *COLOURS}
+    assert task.caption(state_arrays(model), task.evaluate(model), "test:4").references == ("the wall is blue",)
+
+
+def test_a_changed_table_of_captions_is_read_again(tmp_path):
+    for colour in ("red", "tan"):
+        (tmp_path / "captions.csv").write_text(f"a.avi,the wall is {colour}")
+        assert read_captions(tmp_path, [Example("a.avi", "", unit="a")]) == {"a.avi": [("the", "wall", "is", colour)]}
 
 
 def test_without_sums_a_run_needs_a_file_of_words(values, parts, tmp_path):
