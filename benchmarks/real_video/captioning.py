@@ -127,7 +127,7 @@ def write_constant(clips: CaptionedSet) -> Row:
 
 
 def write_nearest(clips: CaptionedSet) -> Row:
-    """A test clip gets the most typical caption of the training clips that are nearest in the preset's features."""
+    """A test clip gets the most typical caption of its nearest training clips, which count by their similarity."""
     task = clips.task
     model, references = task.build_model(), task.data.train.references()
     train, test = (
@@ -146,9 +146,10 @@ def write_nearest(clips: CaptionedSet) -> Row:
         )
         vectors.append(normalize(counts.multiply(np.log(len(references) / np.asarray(by_clip.sum(0)))).tocsr()))
     written = []
-    for nearest in np.argsort(-similarity, 1)[:, :_NEIGHBOURS]:
-        rows = np.flatnonzero(np.isin(owners, nearest))
-        agreement = sum(np.asarray((part[rows] @ part[rows].T).sum(1)).ravel() for part in vectors)
+    for nearness in similarity:
+        rows = np.flatnonzero(np.isin(owners, np.argsort(-nearness)[:_NEIGHBOURS]))
+        votes = (nearness / np.bincount(owners))[owners[rows]]
+        agreement = sum(part[rows] @ (part[rows].T @ votes) for part in vectors)
         written.append(captions[rows[np.argmax(agreement)]])
     return clips.score(written)
 
