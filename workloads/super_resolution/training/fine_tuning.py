@@ -61,9 +61,12 @@ def fine_tune_student(
 
     weights = b"".join(tensor.numpy().tobytes() for tensor in start.unet.state_dict().values())
     config = {**asdict(recipe), **dataset.describe(), "hash of student": hashlib.sha256(weights).hexdigest()[:16]}
+    del config["strength"]
     loop = TrainingLoop(student, loss, recipe.steps, recipe.lr, muon=True)
     loop.run(folder / STATE_FILE, config, progress)
-    save_student(folder / "student.safetensors", student, {**config, "cpu_s": round(loop.cpu_s)})
+    _scale_residual(student, recipe.strength)
+    about = {**config, "strength": recipe.strength, "cpu_s": round(loop.cpu_s)}
+    save_student(folder / "student.safetensors", student, about)
 
 
 def _adapt_student(start: PhotoStudent, recipe: FineTuningRecipe) -> PhotoStudent:
@@ -75,10 +78,15 @@ def _adapt_student(start: PhotoStudent, recipe: FineTuningRecipe) -> PhotoStuden
         student = PhotoStudent(**{**start.shape, **changes, "bands": True})
     student.copy_weights(start)
     if not changes.items() <= start.shape.items():
-        for name, parameter in student.unet.named_parameters():
-            if name.startswith(("exit.", "fine.")):
-                torch.nn.init.zeros_(parameter)
+        _scale_residual(student, 0.0)
     return student
+
+
+@torch.no_grad()
+def _scale_residual(student: PhotoStudent, factor: float) -> None:
+    for name, parameter in student.unet.named_parameters():
+        if name.startswith(("exit.", "fine.")):
+            parameter.mul_(factor)
 
 
 def _draw_batch(recipe: FineTuningRecipe, dataset: PatchDataset, rng: np.random.Generator) -> list[Tensor]:

@@ -64,5 +64,8 @@ class FineTuningRecipe:
     """Rows and columns of a patch, in pixels. A multiple of 8."""
     lr: Annotated[float, Range(0.0)] = 2e-3
     """Highest learning rate."""
+    strength: Annotated[float, Range(0.0, 1.0)] = 0.9
+    """Factor on what the student adds to bicubic. Below 1 it does less harm to textures that are unlike those of its
+    training. It can be changed after the training."""
     seed: Annotated[int, Range(0)] = 0
     """Seed of the patches and their degradation."""
