@@ -353,6 +353,16 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
         ),
         Table("Energy over that of an ordinary network's", "modelled", ("variant",), {"energy_ratio": "backbones"}),
     ),
+    "real_video": (
+        Table(
+            "Captions of msvd514; a gain is that of the preset, or of its forward branch",
+            "measured",
+            ("variant",),
+            {"cider": "CIDEr-D", "cider_interval": "95 % interval", "gain": "gain", "gain_interval": "its interval"},
+            only={"part": "captioning"},
+            show=_hundredths,
+        ),
+    ),
     "video_captioning": (
         Table(
             "MovingCaptions, test clips: means over seeds",
