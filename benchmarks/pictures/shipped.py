@@ -4,7 +4,7 @@ The images are Set5 and the last 50 of BSD200, both in `NEUROFED_DATA`. Nothing 
 reduced bicubically, and then degraded. Each student was trained once; the seeds are those of the noise.
 `--released` is a checkout of commit 56632f8, whose command is timed in turns with ours.
 
-python -m benchmarks.pictures.shipped [--released FOLDER] [--quick] [--json FILE] [--keep FILE]
+python -m benchmarks.pictures.shipped [--released FOLDER] [--picture FILE] [--quick] [--json FILE] [--keep FILE]
 """
 
 from __future__ import annotations
@@ -31,7 +31,12 @@ from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summari
 from workloads.super_resolution.inference import TiledEnlarger
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos.degradation import blur_kernel, compress_jpeg, convolve
-from workloads.super_resolution.photos.images import Image, generate_leaves, iter_folder_recursively
+from workloads.super_resolution.photos.images import (
+    Image,
+    generate_leaves,
+    iter_folder_recursively,
+    iter_package_photos,
+)
 from workloads.super_resolution.photos.resize import enlarge, shrink, to_bytes
 from workloads.super_resolution.pretrained import PHOTOS, STUDENTS, resolve_path
 from workloads.super_resolution.quality import measure_psnr
@@ -118,6 +123,13 @@ def measure_memory(photos: Sequence[Image], size: tuple[int, int]) -> Row:
     return {"command_cpu_s": cpu_s, "peak_mb": peak_mb}
 
 
+def write_picture(path: Path, enlarger: TiledEnlarger) -> None:
+    """The manual's picture: a detail of a noisy JPEG, enlarged bicubically and by the student."""
+    low = DEGRADATIONS[NOISY_JPEG](shrink(dict(iter_package_photos("test"))["coffee"], 4), np.random.default_rng(0))
+    left, right = (to_bytes(large[120:360, 140:460]) for large in (enlarge(low, 4), enlarger(low)))
+    Pillow.fromarray(np.hstack([left, np.full_like(left[:, :4], 255), right])).save(path, quality=92)
+
+
 def read_training_time() -> Row:
     """CPU time of the fine-tunings, which their command has measured and stored in the shipped files."""
     row = {}
@@ -143,6 +155,7 @@ def main() -> None:
     """Run the benchmark."""
     options = make_parser(__doc__)
     options.add_argument("--released", type=Path, help="a checkout of commit 56632f8")
+    options.add_argument("--picture", type=Path, help="write the picture of the manual to this file")
     given = options.parse_args()
     torch.set_num_threads(1)
     ledger, seeds = Ledger.open(given.keep), SEEDS[:1] if given.quick else SEEDS
@@ -160,15 +173,17 @@ def main() -> None:
         ledger.once(
             {"variant": f"{name}, Set5, clean", "seed": 0}, partial(measure_quality, enlarger, set5, "clean", 0)
         )
-        for degradation in DEGRADATIONS:
+        for degradation in ("clean", NOISY_JPEG) if enlarger is clean else DEGRADATIONS:
             for seed in seeds if (name, degradation) == ("x4", NOISY_JPEG) else seeds[:1]:
                 work = partial(measure_quality, enlarger, photos, degradation, seed)
                 ledger.once({"variant": f"{name}, BSD, {degradation}", "seed": seed}, work)
+    if given.picture:
+        write_picture(given.picture, x4)
     halved = partial(measure_quality, replace(x4, halve=True), set5, "clean", 0)
     ledger.once({"variant": "x4 halved, Set5, clean", "seed": 0}, halved)
     ledger.once({"variant": "training", "seed": 0}, read_training_time)
     with tempfile.TemporaryDirectory() as folder:
-        for seed in seeds if given.released else ():
+        for seed in seeds[:2] if given.released else ():
             timing = partial(measure_time, given.released.resolve(), photos[seed:], timed_size, Path(folder))
             ledger.once({"variant": "time", "seed": seed}, timing, alone=True)
     rows = ledger.everything()

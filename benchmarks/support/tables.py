@@ -400,6 +400,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"mean_gain_db": "mean", "median_gain_db": "median", "least_gain_db": "worst photo"},
         ),
     ),
+    "pictures.shipped": (
+        Table(
+            "Y-PSNR and its gain over bicubic, dB",
+            "measured",
+            ("variant",),
+            {"psnr_db": "PSNR", "gain_db": "gain", "least_gain_db": "worst image", "gaining_percent": "% that gain"},
+        ),
+    ),
     "evaluation": (
         Table(
             "160 deer and 8 dogs on each of three workers: scores on 2000 new images, seeds 0, 1 and 2",

@@ -72,7 +72,7 @@ def upscale(
     output: Path | None,
     onnx: Path | None,
 ) -> None:
-    """Upscale images to 2 or 4 times their width and height, and reduce noise and the artefacts of JPEG.
+    """Upscale images to 2 or 4 times their width and height.
 
     Uses a spiking network that comes with NeuroFed, unless you name another. Keeps grey, alpha, colour profile, EXIF
     data and DPI. A file that exists is only replaced if -o names it.

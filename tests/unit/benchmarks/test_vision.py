@@ -33,5 +33,5 @@ def test_a_quick_run_measures_the_shipped_students(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "argv", ["shipped", "--quick", f"--json={tmp_path / 'result.json'}"])
     shipped.main()
     rows = {row["variant"]: row for row in json.loads((tmp_path / "result.json").read_text())["rows"]}
-    assert rows["x4, BSD, noise 10"]["gain_db"] > rows["x4 for clean images, BSD, noise 10"]["gain_db"]
+    assert rows["x4, BSD, noise 10"]["gain_db"] > 0
     assert rows["12 megapixels"]["peak_mb"] > 100

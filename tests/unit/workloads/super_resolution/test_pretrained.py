@@ -60,8 +60,9 @@ def test_a_student_beats_bicubic_on_clean_and_degraded_photos_that_it_has_not_se
         clean_gains.append(gain(low, photo))
         noisy = to_bytes(low + np.random.default_rng(0).normal(0, 5, low.shape))
         degraded_gains.append(gain(compress_jpeg(noisy, 60), photo))
-    assert np.mean(clean_gains) > {2: 0.3, 4: 1}[scale]
+    assert np.mean(clean_gains) > 1
     assert np.mean(degraded_gains) > 0.1
+    assert scale == 2 or min(degraded_gains) > 0  # at x2, the fur of the cat loses 0.2 dB
 
 
 def test_a_sky_gets_no_grain(student):
