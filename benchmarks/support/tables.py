@@ -428,6 +428,22 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     "paper_parts": (
         Table("Accuracy, CIDEr-D or dB", "measured", ("variant",), {"with": "with the part", "without": "without"}),
     ),
+    "tad_sr": (
+        Table(
+            "x4 with noise and JPEG: means over images and seeds",
+            "measured",
+            ("variant",),
+            {"distance": "distance", "four_stages": "distance at four stages", "psnr_db": "PSNR, dB"},
+        ),
+        Table(
+            "Paired differences with their 95 % intervals",
+            "measured",
+            ("pair",),
+            {"difference": ""},
+            across="measure",
+            spread=("low", "high"),
+        ),
+    ),
     "super_resolution": (
         Table(
             "Set5, x4, clean bicubic protocol: means over images and seeds",

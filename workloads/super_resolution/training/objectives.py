@@ -43,7 +43,7 @@ def train_teacher(
         eta = process.eta(t)
         kappa = torch.empty(eta.shape).uniform_(*map(math.log, _KAPPA_RANGE), generator=generator).exp()
         x = x0 + eta * (y - x0) + kappa * eta.sqrt() * torch.randn(x0.shape, generator=generator)
-        return _rmse_loss(teacher.predict_at(*(tensor.to(device) for tensor in (x, y, eta, kappa))), x0.to(device))
+        return rmse_loss(teacher.predict_at(*(tensor.to(device) for tensor in (x, y, eta, kappa))), x0.to(device))
 
     config = _describe_training(recipe, dataset, _TEACHER_KEYS)
     loop = TrainingLoop(teacher, loss, recipe.steps, recipe.lr, recipe.muon)
@@ -70,7 +70,7 @@ def train_student(
 
     def loss(step: int) -> Tensor:
         y = _draw_batch(dataset, recipe.student_batch, [recipe.seed, _STUDENT_STREAM, step])[1].to(device)
-        return _rmse_loss(student.enlarge(torch.zeros_like(y), y), teacher.predict_at(y, y, eta, kappa))
+        return rmse_loss(student.enlarge(torch.zeros_like(y), y), teacher.predict_at(y, y, eta, kappa))
 
     config = _describe_training(recipe, dataset, _TEACHER_KEYS + _STUDENT_KEYS)
     loop = TrainingLoop(student, loss, recipe.student_steps, recipe.student_lr, recipe.muon)
@@ -88,6 +88,6 @@ def _draw_batch(dataset: PatchDataset, count: int, seeds: list[int]) -> tuple[Te
     return *shuffle_channels(*make_latent_pairs(dataset.draw(count, rng)), generator), generator
 
 
-def _rmse_loss(z: Tensor, target: Tensor) -> Tensor:
+def rmse_loss(z: Tensor, target: Tensor) -> Tensor:
     """Mean of the patches' root mean squared errors. Without the root, only patches of high contrast would count."""
     return ((z - target).square().mean((1, 2, 3)) / RESIDUAL_VARIANCE + 1e-3).sqrt().mean()
