@@ -1,4 +1,4 @@
-"""Super-resolution x4: a teacher, its one-step students, the effect of each loss, and federated spiking students.
+"""Super-resolution x4: the small teacher, its one-step student, and federated spiking students.
 
 PSNR and SSIM are those of the luma on Set5 (`NEUROFED_DATA`/sr/Set5), with bicubic reduction and without a border of 4
 pixels. The teacher is the one in the package. `--train` trains another one with the same command and measures it. Every
@@ -54,15 +54,7 @@ from workloads.super_resolution.training.small_teacher import SmallTeacherRecipe
 SEEDS = (0, 1, 2)
 WORKERS = 5
 FULL = "full: + HSD + adversarial with t"
-ABLATION: Mapping[str, LossWeights] = {
-    "reg": LossWeights(distillation=0.0, adversarial=0.0),
-    "reg + HSD": LossWeights(adversarial=0.0),
-    "reg + HSD + adversarial without t": LossWeights(time_aware=False),
-    FULL: LossWeights(),
-    "reg + SDS + adversarial with t": LossWeights(reference="student"),
-    "full + SinSR": LossWeights(inverse=1.0, consistency=1.0),
-}
-"""Students with the teacher's architecture, by the terms of the loss in their training."""
+"""The student with the teacher's architecture. For the effect of each loss, see `benchmarks.tad_sr`."""
 RETRAINED = "teacher 15, trained anew"
 SPIKING: Mapping[str, str] = {"width": "48", "patches": "96"}
 """Settings of spiking students that differ from the preset."""
@@ -217,7 +209,7 @@ def measure_layers(model: Student, steps: int) -> Row:
 
 
 def check_targets(rows: Sequence[Row]) -> list[dict[str, Any]]:
-    """The targets. They are for the student with all terms, not for the best one of the ablation."""
+    """The targets."""
 
     def over(a: str, b: str, name: str = "psnr-db") -> float | None:
         return subtract(mean_of(rows, a, name), mean_of(rows, b, name))
@@ -281,11 +273,7 @@ def main() -> None:
                 {"variant": name, "seed": seed},
                 partial(train_spiking_student, bench, seed, workers, 4),
             )
-        for name, terms in ABLATION.items():
-            ledger.once(
-                {"variant": name, "seed": seed},
-                partial(bench.distilled, terms, seed),
-            )
+        ledger.once({"variant": FULL, "seed": seed}, partial(bench.distilled, LossWeights(), seed))
     ledger.once(
         {"variant": "spiking, T = 4, central, interpolation before it", "seed": 0},
         lambda: train_spiking_student(bench, 0, 1, 4, "interpolation"),

@@ -22,7 +22,6 @@ PARTS = {
     "spatial attention": (classification.spatial_attention, 0.01),
     "temporal attention": (classification.temporal_attention, 0.01),
     "learned fusion": (classification.learned_fusion, 0.01),
-    "score distillation": (pictures.score_distillation, 0.05),
     "weighted encoding": (pictures.weighted_encoding, 0.05),
 }
 """The case of each part, and the least gain that matters: in accuracy or dB."""
