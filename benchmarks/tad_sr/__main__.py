@@ -48,7 +48,8 @@ def choose_weights(study: DistillationStudy, ledger: Ledger) -> dict[str, LossWe
         def measure() -> Row:
             return study.validation.score(study.train_variant(name, weights, _TUNING_SEED).enlarge)
 
-        return statistics.mean(ledger.once({"variant": name, "seed": _TUNING_SEED}, measure, needed=True)["distance"])
+        row = ledger.once({"variant": name, "seed": _TUNING_SEED}, measure, needed=True)
+        return float(statistics.mean(row["distance"]))
 
     score = min((replace(REGRESSION_ALONE, distillation=weight) for weight in _DISTILLATION_WEIGHTS), key=validate)
     full = min((replace(score, adversarial=weight) for weight in _ADVERSARIAL_WEIGHTS), key=validate)

@@ -42,7 +42,7 @@ def perceptual_loss(z: Tensor, x0: Tensor, y: Tensor, distance: FeatureDistance,
 def measure_grid(residual: Tensor) -> Tensor:
     """Root mean square of the pattern that repeats from block to block, in a residual (B, 48, h, w)."""
     pattern = F.avg_pool2d(residual, _GRID_BLOCKS).unflatten(1, (3, -1))
-    return (pattern.var(2, correction=0).mean() + 1e-10).sqrt()
+    return torch.sqrt(pattern.var(2, correction=0).mean() + 1e-10)
 
 
 def fine_tune_teacher(path: Path, patches: Image, distance: FeatureDistance, steps: int) -> float:
