@@ -7,7 +7,8 @@ scores are Y-PSNR at x4 on test images that no run has seen. `jpeg` is with nois
 A worker alone takes the steps that it takes in the federation, at the learning rate that suits it better. All five
 train with the first seed, and the best on the test images also with the others.
 
-python -m benchmarks.pictures.federation [--quick] [--json FILE] [--keep FILE] [--validation] [--set KEY=VALUE]
+python -m benchmarks.pictures.federation [--quick] [--json FILE] [--keep FILE] [--seeds N] [--validation]
+    [--set KEY=VALUE]
 """
 
 from __future__ import annotations
@@ -38,7 +39,6 @@ from workloads.super_resolution.photos.patches import downsample_bicubic
 from workloads.super_resolution.quality import measure_psnr
 from workloads.super_resolution.task import SuperResolution
 
-SEEDS = (0, 1, 2)
 _PRESET, _DATA = "photos", "domain"
 _ALONE_LR_FACTOR = 0.5
 """No average over workers damps the noise of a worker alone."""
@@ -71,9 +71,9 @@ class Domain:
         task.calibrate(model := task.build_model())
         return self.score(task.enlarger(model.eval()))
 
-    def federate(self, seed: int, **settings: str) -> Row:
+    def federate(self, seed: int) -> Row:
         """Train with all workers."""
-        enlarge, cpu_s = _simulate(self.folder / "parts", seed, {**self.settings, **settings})
+        enlarge, cpu_s = _simulate(self.folder / "parts", seed, self.settings)
         return {**self.score(enlarge), "run_cpu_s": cpu_s}
 
     def train_alone(self, worker: int, seed: int) -> Row:
@@ -119,8 +119,6 @@ def measure(ledger: Ledger, found: Mapping[str, Domain], seeds: Sequence[int]) -
             ledger.once({"variant": f"{name}, shipped", "seed": 0}, domain.score_shipped)
             ledger.once({"variant": f"{name}, five workers", "seed": seed}, partial(domain.federate, seed))
         workers = [max(workers, key=partial(train_alone, seed=seed))]
-    clean_only = partial(text.federate, seeds[0], degradation="clean")
-    ledger.once({"variant": "text, five workers, degradation=clean", "seed": seeds[0]}, clean_only)
 
 
 def check_targets(rows: Sequence[Row]) -> list[Row]:
@@ -141,6 +139,7 @@ def check_targets(rows: Sequence[Row]) -> list[Row]:
 def main() -> None:
     """Run the benchmark."""
     options = make_parser(__doc__)
+    options.add_argument("--seeds", type=int, default=3, help="number of seeds")
     options.add_argument("--validation", action="store_true", help="score on the validation images")
     options.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="change a setting")
     given = options.parse_args()
@@ -148,7 +147,7 @@ def main() -> None:
     settings = {**(_QUICK_SETTINGS if given.quick else {}), **dict(pair.split("=", 1) for pair in given.set)}
     writers = {"text": domains.write_text, **({} if given.quick else {"steel": domains.write_steel})}
     others = {} if given.quick or given.validation else {"set5": _read_images(data_folder() / "sr" / "Set5")}
-    ledger, seeds, found = Ledger.open(given.keep), SEEDS[:1] if given.quick else SEEDS, {}
+    ledger, seeds, found = Ledger.open(given.keep), range(1 if given.quick else given.seeds), {}
     with tempfile.TemporaryDirectory() as work:
         for name, write in writers.items():
             write(folder := Path(work, name))
