@@ -408,6 +408,15 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"psnr_db": "PSNR", "gain_db": "gain", "least_gain_db": "worst image", "gaining_percent": "% that gain"},
         ),
     ),
+    "pictures.federation": (
+        Table("PSNR at x4 after fine-tuning, dB", "measured", ("variant",), {"domain_db": "domain", "set5_db": "Set5"}),
+        Table(
+            "The same with noise and JPEG, dB",
+            "measured",
+            ("variant",),
+            {"domain_jpeg_db": "domain", "set5_jpeg_db": "Set5"},
+        ),
+    ),
     "evaluation": (
         Table(
             "160 deer and 8 dogs on each of three workers: scores on 2000 new images, seeds 0, 1 and 2",

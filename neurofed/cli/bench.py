@@ -36,7 +36,7 @@ def bench(names: tuple[str, ...], quick: bool, as_json: bool) -> None:
             "clone the repository, then run `make run` and `.venv/bin/neurofed bench` in it"
         )
     known = {module.name for module in pkgutil.iter_modules([str(folder)])} - _NOT_BENCHMARKS
-    if unknown := next((name for name in names if name not in known), None):
+    if unknown := next((name for name in names if name.partition(".")[0] not in known), None):
         raise UnknownNameError(f"unknown benchmark {unknown!r}: {nearest(unknown, known)}")
     results: list[dict[str, Any]] = []
     failed = []
