@@ -1,6 +1,6 @@
-"""Video classification, federated, with TCLSTA: both streams, every ablation, bounds, and real event recordings.
+"""Video classification, federated, with TCLSTA: generated clips, bounds, and real event recordings.
 
-Rounds are those of `neurofed run` without its network, so that ablations of the last stage can share the earlier
+Rounds are those of `neurofed run` without its network, so that variants of the last stage can share the earlier
 stages. Every finished row is saved at once (`--keep`), and a benchmark that was stopped continues after the last row.
 Accuracy is on the test clips.
 """
@@ -41,14 +41,11 @@ CAMERAS: Mapping[str, Mapping[str, str]] = {
     "5 cameras, one a worker": {"cameras": "5", "partition": "group"},
 }
 """Clips that differ between cameras, and the same clips without the difference."""
-ABLATIONS = ("global", "per-class", "co-attention", "both")
 VARIANTS: Mapping[str, Mapping[str, str]] = {
     TWIN: {"neuron": "relu"},
-    "mean pooling": {"weighted_pool": "false"},
     "attention over frames, no LSTM": {"temporal": "attention"},
     "membranes reset": {"carry_state": "false"},
     "membranes reset, no LSTM": {"carry_state": "false", "temporal": "attention"},
-    "all heads from the first round": {"schedule": "together"},
 }
 """Settings that differ from the preset, by the row's name. The fusion is that of the preset."""
 
@@ -107,7 +104,7 @@ class Federation(LocalFederation[Tclsta]):
 
 
 def main_table(ledger: Ledger, preset: str, seed: int) -> None:
-    """Both streams, each stream alone, and the ablations of the collaboration, which share the earlier stages."""
+    """Both streams, each stream alone, and their plain mean. They share the earlier stages."""
     base = Federation(preset, seed, {"collaboration": "fixed"})
     settings = base.task.settings
     joined = settings.spatial_rounds + settings.temporal_rounds + settings.joint_rounds
@@ -117,13 +114,12 @@ def main_table(ledger: Ledger, preset: str, seed: int) -> None:
         return base.train(base.initial, last=joined)
 
     ledger.once({"variant": "fixed 0.5 / 0.5", "seed": seed}, lambda: base.scores(base.train(streams(), joined + 1)))
-    for kind in ABLATIONS:
 
-        def branch(kind: str = kind) -> Row:
-            federation = Federation(preset, seed, {"collaboration": kind})
-            return federation.scores(federation.train({**federation.initial, **streams()}, joined + 1))
+    def collaborate() -> Row:
+        federation = Federation(preset, seed, {})
+        return federation.scores(federation.train({**federation.initial, **streams()}, joined + 1))
 
-        ledger.once({"variant": f"fusion: {kind}", "seed": seed}, branch)
+    ledger.once({"variant": BOTH, "seed": seed}, collaborate)
 
 
 def whole_run(preset: str, seed: int, settings: Settings, workers: int = WORKERS) -> Row:

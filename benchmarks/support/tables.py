@@ -355,6 +355,23 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "real_video": (
         Table(
+            "TCLSTA: accuracy, mean of the seeds (95 % interval)",
+            "measured",
+            ("mean_of",),
+            {"accuracy": ""},
+            "set",
+            spread=("low", "high"),
+            show=units.percent,
+        ),
+        Table(
+            "TCLSTA: the central baseline",
+            "measured",
+            ("set",),
+            {"accuracy": "both streams", "static": "static", "motion": "motion"},
+            only={"variant": "baseline"},
+            show=units.percent,
+        ),
+        Table(
             "Captions of msvd514; a gain is that of the preset, or of its forward branch",
             "measured",
             ("variant",),
@@ -433,9 +450,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             across="workers",
             show=units.percent,
         ),
-    ),
-    "paper_parts": (
-        Table("Accuracy, CIDEr-D or dB", "measured", ("variant",), {"with": "with the part", "without": "without"}),
     ),
     "tad_sr": (
         Table(

@@ -5,17 +5,15 @@ import sys
 import pytest
 from PIL import Image
 
-from benchmarks.paper_parts.__main__ import PARTS
-from benchmarks.pictures import shipped
+from benchmarks.pictures import outliers, shipped
 from benchmarks.pictures.__main__ import main
 from workloads.super_resolution.photos.images import generate_leaves
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("part", PARTS)
-def test_each_case_scores_with_and_without_its_part(part):
-    row = PARTS[part][0](0, True)
+def test_outliers_are_scored_with_and_without_the_weighted_encoding():
+    row = outliers.measure_weighted_encoding(0, True)
     assert math.isfinite(row["with"] - row["without"])
 
 
