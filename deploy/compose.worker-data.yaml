@@ -14,6 +14,7 @@ services:
   aggregator: {}
   aggregator-with-data:
     environment:
+      NEUROFED_EXAMPLE_CACHE: /cache # else a backbone would compute the test data's features again and again
       NEUROFED_DATA_FOLDERS: ${NEUROFED_WORKER_DATA_NAME:-own}=/data
     volumes:
       - type: bind
