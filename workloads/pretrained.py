@@ -13,6 +13,8 @@ from workloads.backbones import blame_setting
 if TYPE_CHECKING:
     from neuro_engine.models.pretrained import ConvertedBackbone
 
+VIDEO_BACKBONE: Final = "timm/resnet50.a1_in1k"
+"""That of the video presets. Few clips need better features than photos do."""
 FROZEN_FILES: Final = {"backbone": frozen.FrozenFile("workloads.pretrained:plan_backbone", depends_on=("spikes",))}
 """The attribute `frozen_files` of settings with a backbone."""
 

@@ -14,7 +14,7 @@ from workloads.data.fit import Fit
 from workloads.footprint import BYTES_PER_LABEL, Footprint, count_network, estimate_feature_classifier
 from workloads.frozen import FrozenFile
 from workloads.own_data import KINDS, Layout
-from workloads.pretrained import FROZEN_FILES, check_backbone_settings
+from workloads.pretrained import FROZEN_FILES, VIDEO_BACKBONE, check_backbone_settings
 from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, Range, Rounds, require
 
 Collaboration: TypeAlias = Literal["fixed", "global", "per-class", "co-attention", "both"]
@@ -214,7 +214,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "pretrained": Settings(
             rounds=8,
             data="own",
-            backbone="timm/resnet50.a1_in1k",
+            backbone=VIDEO_BACKBONE,
             motion="dis",
             size=160,
             channels=64,

@@ -9,13 +9,13 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias
 
 from neuro_engine.models import BackboneSpec
-from neuro_engine.models.pretrained import DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
+from neuro_engine.models.pretrained import DEFAULT_SPIKES, MAX_SPIKES
 from workloads.backbones import choose_video_channels, choose_width
 from workloads.data.fit import Fit
 from workloads.footprint import BYTES_PER_LABEL, Footprint, count_network, estimate_feature_classifier
 from workloads.frozen import FrozenFile
 from workloads.own_data import Layout as OwnLayout
-from workloads.pretrained import FROZEN_FILES, check_backbone_settings
+from workloads.pretrained import FROZEN_FILES, VIDEO_BACKBONE, check_backbone_settings
 from workloads.settings import Count, DatasetSettings, Epochs, NonNegative, Range, Rounds, require
 
 if TYPE_CHECKING:
@@ -262,7 +262,7 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         ),
         "pretrained": Settings(
             rounds=16,
-            backbone=DEFAULT_BACKBONE,
+            backbone=VIDEO_BACKBONE,
             data="own",
             augment=False,
             train_clips=10_000,
