@@ -30,7 +30,7 @@ def unpack(name: str, work: Path) -> Path:
         sources = [unpack(source, work) for source in (ACTIONS, TOPICS)] if name == DISTANT else []
         shutil.rmtree(partial, ignore_errors=True)
         if sources:
-            _place_in_scenes(*sources, partial / name)
+            _place_in_scenes(sources[0], sources[1], partial / name)
         elif name == DIGITS:
             _write_digits(partial / name)
         elif (archive := data_folder() / "video" / _ARCHIVES[name]).is_file():

@@ -77,10 +77,10 @@ def _repeat(stretch: Path, path: Path, length_s: int) -> Path:
         copy = target.add_stream_from_template(stream)
         packets = [packet for packet in source.demux(stream) if packet.size]
         for turn in range(length_s * _RATE // len(packets)):
-            shift = turn * stream.duration
+            shift = turn * (stream.duration or 0)
             for old in packets:
                 new = av.Packet(bytes(old))
-                new.pts, new.dts, new.duration = old.pts + shift, old.dts + shift, old.duration
+                new.pts, new.dts, new.duration = (old.pts or 0) + shift, (old.dts or 0) + shift, old.duration
                 new.time_base, new.is_keyframe, new.stream = old.time_base, old.is_keyframe, copy
                 target.mux(new)
     return path

@@ -99,7 +99,7 @@ class StreamsTask(ClipClassifier[S]):
     _host_work: dict[str, float] | None = None
     """The same in every evaluation, and slow to count."""
 
-    def head_names(self, model: TwoStreams) -> list[str]:
+    def head_names(self, model: S) -> list[str]:
         """The last layer of each head, and the fusion weights if each class has its own."""
         owners = (".out", ".connection", *([".fusion"] if self.settings.collaboration != "global" else []))
         return [name for name in model.heads.state_dict(prefix="heads.") if name.rpartition(".")[0].endswith(owners)]

@@ -46,4 +46,5 @@ def measure_bands(y: Tensor) -> Tensor:
     levels = (local_mean(energy) + ENERGY_FLOOR).log()
     for rows, columns in ((1, WINDOW), (WINDOW, 1)):
         levels = F.avg_pool2d(levels, (rows, columns), 1, (rows // 2, columns // 2), count_include_pad=False)
-    return F.conv2d(levels, *(part.to(y) for part in build_level_mixing()))
+    weight, bias = build_level_mixing()
+    return F.conv2d(levels, weight.to(y), bias.to(y))

@@ -106,4 +106,5 @@ def _measure_errors(z: Tensor, target: Tensor) -> Tensor:
     """The mean squared error of each patch, in which luma counts most."""
     error = (z - target).unflatten(1, (3, -1)).flatten(2)
     luma = (error * torch.tensor(_LUMA).to(error)[:, None]).sum(1)
-    return error.square().mean((1, 2)).lerp(luma.square().mean(1), _LUMA_SHARE) / RESIDUAL_VARIANCE
+    mixed: Tensor = error.square().mean((1, 2)).lerp(luma.square().mean(1), _LUMA_SHARE) / RESIDUAL_VARIANCE
+    return mixed
