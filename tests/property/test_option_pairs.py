@@ -209,7 +209,7 @@ def prepare(row, folder):
     if "backbone" in run.settings:
         folder.mkdir(parents=True, exist_ok=True)
         run.settings["backbone"] = str(write_tiny_resnet(folder / BACKBONE_FILE))
-    write = write_video if (run.workload, run.preset) == ("tclsta", "pretrained") else WRITERS[run.workload]
+    write = write_video if (run.workload, run.preset) == ("tclsta", "pretrained") else WRITERS.get(run.workload)
     if run.data:
         write_parts(folder / "parts", write, _list_sizes(run))
         if registry.resolve_settings(run).takes.by_class:
