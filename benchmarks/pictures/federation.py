@@ -46,7 +46,7 @@ _QUICK_SETTINGS = {"rounds": "1", "size": "32", "own_patches": "1", "batch_size"
 
 
 @dataclass(frozen=True, slots=True)
-class Domain:
+class ImageDomain:
     """The folder of a domain, the settings of its runs, and the images to score on, by the name of their set."""
 
     folder: Path
@@ -105,7 +105,7 @@ def _read_images(folder: Path) -> list[images.Image]:
     return [x[: len(x) // BLOCK * BLOCK, : x.shape[1] // BLOCK * BLOCK] for _, x in images.iter_folder(folder)]
 
 
-def measure(ledger: Ledger, found: Mapping[str, Domain], seeds: Sequence[int]) -> None:
+def measure(ledger: Ledger, found: Mapping[str, ImageDomain], seeds: Sequence[int]) -> None:
     """Add all rows, seed after seed."""
     text, workers = found["text"], list(range(domains.WORKERS))
 
@@ -152,7 +152,7 @@ def main() -> None:
         for name, write in writers.items():
             write(folder := Path(work, name))
             scored = _read_images(folder / ("validation" if given.validation else "test"))
-            found[name] = Domain(folder, settings, {"domain": scored[:1] if given.quick else scored, **others})
+            found[name] = ImageDomain(folder, settings, {"domain": scored[:1] if given.quick else scored, **others})
         measure(ledger, found, seeds)
     rows = ledger.everything()
     finish("pictures.federation", given, seeds, summarise(rows), check_targets(rows))
