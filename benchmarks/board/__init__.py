@@ -1,0 +1,1 @@
+"""A board that runs unattended: certificates, the prediction port, cameras and alerts."""
