@@ -1,188 +1,170 @@
 """The HTTP port of a worker's predictions.
 
-POST /predict   the content of an image, video or recording; the answer is JSON
+POST /predict   an image, video or recording, as the content or as the one file of a form; the answer is JSON
 GET /health     200 and the model in use, or 503 and why there is none; HEAD gives the same without content
 """
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import json
-import logging
-import socket
 import ssl
-import threading
-import time
+from collections.abc import Callable
+from email.utils import formatdate
 from http import HTTPStatus
-from http.server import BaseHTTPRequestHandler
-from socketserver import ThreadingTCPServer
-from typing import IO, Any, Final
-from urllib.parse import parse_qs, urlsplit
+from typing import Any, Final
+
+from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import Response
+from starlette.routing import Route
+from starlette.types import Receive, Scope, Send
 
 from neurofed.link.addresses import join_address
 from neurofed.security.credentials import Credentials
-from worker.serving import MAX_BYTES
+from worker.serving import MAX_BYTES, MAX_REQUESTS, connections
+from worker.serving.form import FormReader
 from worker.serving.model import ModelInfo, ServedModel
-from worker.serving.requests import TOO_LARGE, RequestError, check_ending, predict_upload
+from worker.serving.requests import TOO_LARGE, RequestError, Upload, check_ending
 
-_LOG = logging.getLogger(__name__)
-_MAX_CONNECTIONS: Final = 32
-_PAUSE_S, _UPLOAD_S = 10.0, 60.0
-"""The longest pause within a request, and the longest upload."""
-_PART_BYTES: Final = 1 << 16
-_METHODS: Final = {"/predict": ("POST",), "/health": ("GET", "HEAD")}
+_UPLOAD_S = 60.0
+"""The longest upload."""
+_FORM_BYTES: Final = 1 << 16
+"""What a form may add to the size of its file."""
 
 
-class _Server(ThreadingTCPServer):
-    """Accepts connections, each in a thread of its own, up to a limit."""
+class _Predictions:
+    """The routes. Files are uploaded at the same time, and then wait for the model in the order of their arrival."""
 
-    allow_reuse_address = daemon_threads = True
+    def __init__(self, model: ServedModel) -> None:
+        self._model = model
+        self._places = asyncio.Semaphore(MAX_REQUESTS)
+        self._turn = asyncio.Lock()
 
-    def __init__(self, host: str, port: int, model: ServedModel, tls: ssl.SSLContext | None) -> None:
-        self.address_family = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0][0]
-        super().__init__((host, port), _RequestHandler)
-        self.model = model
-        self._connections = threading.BoundedSemaphore(_MAX_CONNECTIONS)
-        if tls:  # the handshake is in the connection's thread, so that a slow one does not block the others
-            self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
+    async def report_health(self, _request: Request) -> Response:
+        if model := self._model.in_use:
+            return _JsonResponse({"model": _describe_model(model)})
+        raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, self._model.missing_reason)
 
-    def process_request(self, request: Any, client_address: Any) -> None:
-        if self._connections.acquire(blocking=False):
-            super().process_request(request, client_address)
-        else:
-            self.shutdown_request(request)
+    async def predict(self, request: Request) -> Response:
+        form = FormReader.for_content_type(request.headers.get("content-type", ""))
+        max_bytes = MAX_BYTES + (_FORM_BYTES if form else 0)
+        _check_headers(request, max_bytes)
+        ending, top = request.query_params.get("ending", ""), _parse_top(request.query_params.get("top", "1"))
+        check_ending(self._model, ending)
+        if self._places.locked():
+            raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, f"busy with {MAX_REQUESTS} files: try again soon")
+        async with self._places:
+            with Upload() as upload:
+                await _read_content(request, lambda part: upload.write(form.feed(part) if form else part), max_bytes)
+                named_ending = form.finish() if form else ""
+                ending = check_ending(self._model, ending or named_ending)
+                async with self._turn:
+                    if await request.is_disconnected():
+                        raise ClientDisconnect
+                    prediction, used = await asyncio.to_thread(upload.predict, self._model, ending)
+        return _JsonResponse({**prediction.view(used.predictor.chip.name, top), "model": _describe_model(used)})
 
-    def process_request_thread(self, request: Any, client_address: Any) -> None:
+
+class _JsonResponse(Response):
+    """One line of JSON. It ends the connection, so that an idle caller holds none."""
+
+    media_type = "application/json"
+
+    def __init__(self, content: dict[str, Any], status: int = HTTPStatus.OK) -> None:
+        super().__init__(json.dumps(content) + "\n", status, {"connection": "close", "date": formatdate(usegmt=True)})
+
+
+class _Refusal(_JsonResponse):
+    """An error. The connection stays open until the caller has sent the rest of its request.
+
+    Many clients, such as Python's, read the answer only after that. They would get a broken pipe in its place.
+    """
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
+        await send({"type": "http.response.body", "body": self.body, "more_body": True})
+        if not scope["state"].get("upload_ended"):
+            with contextlib.suppress(RequestError, ClientDisconnect):
+                await _read_content(Request(scope, receive), lambda _: None)
+        await send({"type": "http.response.body"})
+
+
+async def _refuse(_request: Request, error: Exception) -> Response:
+    if isinstance(error, RequestError):
+        return _Refusal({"error": str(error)}, error.status)
+    if isinstance(error, HTTPException):
+        refusal = _Refusal({"error": "unknown route; use POST /predict or GET /health"}, error.status_code)
+        if error.headers:
+            refusal.headers["allow"] = ", ".join(sorted(error.headers["Allow"].split(", ")))
+        return refusal
+    return Response(status_code=HTTPStatus.BAD_REQUEST)  # the caller has gone
+
+
+def _check_headers(request: Request, max_bytes: int) -> None:
+    if "origin" in request.headers:
+        raise RequestError(HTTPStatus.FORBIDDEN, "requests from web pages are not allowed")
+    if "content-length" not in request.headers and "transfer-encoding" not in request.headers:
+        raise RequestError(HTTPStatus.LENGTH_REQUIRED, "the request has no Content-Length; send a file as its content")
+    if int(request.headers.get("content-length", 0)) > max_bytes:
+        raise RequestError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, TOO_LARGE)
+
+
+def _parse_top(text: str) -> int:
+    if not text.isascii() or not text.isdecimal() or not int(text[:9]) > 0:
+        raise RequestError(HTTPStatus.BAD_REQUEST, "the parameter top must be a number of classes, such as 5")
+    return int(text[:9])
+
+
+async def _read_content(request: Request, write: Callable[[bytes], None], max_bytes: int | None = None) -> None:
+    """Pass the rest of a request's content to `write`.
+
+    Raises:
+        RequestError: if it is too slow or too large.
+        ClientDisconnect: if the caller has gone.
+    """
+    loop, size_bytes = asyncio.get_running_loop(), 0
+    deadline_s, request.state.upload_ended = loop.time() + _UPLOAD_S, False
+    while not request.state.upload_ended:
         try:
-            super().process_request_thread(request, client_address)
-        finally:
-            self._connections.release()
-
-    def handle_error(self, request: Any, client_address: Any) -> None:
-        """Log a broken connection. It is no error of the worker."""
-        _LOG.debug("a connection for predictions broke", exc_info=True)
-
-
-class _RequestHandler(BaseHTTPRequestHandler):
-    """Answers one request."""
-
-    server: _Server
-    protocol_version = "HTTP/1.1"
-    server_version, sys_version = "neurofed", ""
-    timeout = _PAUSE_S
-    _unread_bytes = 0
-    """Number of bytes of the request that have not been read."""
-
-    def do_GET(self) -> None:
-        """Answer /health."""
-        if error := self._find_route_error():
-            self._answer(error.status, {"error": str(error)})
-        elif model := self.server.model.in_use:
-            self._answer(HTTPStatus.OK, {"model": _describe_model(model)})
-        else:
-            self._answer(HTTPStatus.SERVICE_UNAVAILABLE, {"error": self.server.model.missing_reason})
-
-    do_HEAD = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = do_GET  # noqa: N815 (the names that http.server looks for)
-
-    def do_POST(self) -> None:
-        """Answer /predict."""
-        try:
-            self._answer(HTTPStatus.OK, self._predict())
-        except RequestError as error:
-            self._answer(error.status, {"error": str(error)})
-            self._read(None)  # else the client gets an error while it sends, and does not see the answer
-
-    def handle_expect_100(self) -> bool:
-        """Refuse a wrong request before its content is sent, if the client waits for that."""
-        try:
-            self._check_request()
-        except RequestError as error:
-            self._answer(error.status, {"error": str(error)})
-            return False
-        return super().handle_expect_100()
-
-    def log_message(self, format: str, *args: Any) -> None:
-        """Log nothing, because a camera may ask often."""
-
-    def _find_route_error(self) -> RequestError | None:
-        """The refusal of an unknown path, or of a method that the path does not have."""
-        methods = _METHODS.get(urlsplit(self.path).path, ())
-        status = HTTPStatus.METHOD_NOT_ALLOWED if methods else HTTPStatus.NOT_FOUND
-        return (
-            None if self.command in methods else RequestError(status, "unknown route; use POST /predict or GET /health")
-        )
-
-    def _check_request(self) -> tuple[str, int]:
-        """The ending of the file, and the number of classes to return.
-
-        Raises:
-            RequestError: if the request is wrong, or there is no model.
-        """
-        if error := self._find_route_error():
-            raise error
-        if "Origin" in self.headers:
-            raise RequestError(HTTPStatus.FORBIDDEN, "requests from web pages are not allowed")
-        size = self.headers.get("Content-Length", "")
-        if not size.isascii() or not size.isdecimal():
-            raise RequestError(HTTPStatus.LENGTH_REQUIRED, "the request has no Content-Length")
-        if len(size) > len(str(MAX_BYTES)) or int(size) > MAX_BYTES:
+            async with asyncio.timeout_at(min(loop.time() + connections.PAUSE_S, deadline_s)):
+                message = await request.receive()
+        except TimeoutError:
+            request.state.upload_ended = True
+            reason = f"the upload paused for {connections.PAUSE_S:g} s, or took more than {_UPLOAD_S:g} s"
+            raise RequestError(HTTPStatus.REQUEST_TIMEOUT, f"{reason}; send a smaller file") from None
+        if message["type"] == "http.disconnect":
+            raise ClientDisconnect
+        request.state.upload_ended = not message["more_body"]
+        size_bytes += len(message["body"])
+        if max_bytes is not None and size_bytes > max_bytes:
             raise RequestError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, TOO_LARGE)
-        self._unread_bytes = int(size)
-        query = {name: values[-1] for name, values in parse_qs(urlsplit(self.path).query).items()}
-        top, ending = query.get("top", "1"), check_ending(self.server.model, query.get("ending", ""))
-        if not top.isascii() or not top.isdecimal() or not int(top[:9]) > 0:
-            raise RequestError(HTTPStatus.BAD_REQUEST, "the parameter top must be a number of classes, such as 5")
-        return ending, int(top[:9])
-
-    def _predict(self) -> dict[str, Any]:
-        ending, top = self._check_request()
-        prediction, model = predict_upload(self.server.model, ending, self._upload)
-        return {**prediction.view(model.predictor.chip.name, top), "model": _describe_model(model)}
-
-    def _upload(self, file: IO[bytes]) -> None:
-        if self._read(file):
-            raise RequestError(HTTPStatus.REQUEST_TIMEOUT, "the upload took longer than a minute")
-
-    def _read(self, file: IO[bytes] | None) -> int:
-        """Write the rest of the request to a file, or nowhere. Returns the number of missing bytes."""
-        until_s = time.monotonic() + _UPLOAD_S
-        while (
-            self._unread_bytes
-            and time.monotonic() < until_s
-            and (part := self.rfile.read1(min(self._unread_bytes, _PART_BYTES)))
-        ):
-            self._unread_bytes -= len(part)
-            if file:
-                file.write(part)
-        return self._unread_bytes
-
-    def _answer(self, status: HTTPStatus, content: dict[str, Any]) -> None:
-        body = json.dumps(content).encode() + b"\n"
-        self.send_response(status)
-        for name, value in (
-            ("Content-Type", "application/json"),
-            ("Content-Length", str(len(body))),
-            ("Connection", "close"),
-        ):
-            self.send_header(name, value)
-        if status == HTTPStatus.METHOD_NOT_ALLOWED:
-            self.send_header("Allow", ", ".join(_METHODS[urlsplit(self.path).path]))
-        self.end_headers()
-        if self.command != "HEAD":
-            self.wfile.write(body)
+        write(message["body"])
 
 
 def _describe_model(model: ModelInfo) -> dict[str, Any]:
     return {"run": model.run, "round": model.round_number}
 
 
+def _build_app(model: ServedModel) -> Starlette:
+    predictions = _Predictions(model)
+    app = Starlette(
+        routes=[Route("/predict", predictions.predict, methods=["POST"]), Route("/health", predictions.report_health)],
+        exception_handlers=dict.fromkeys((RequestError, HTTPException, ClientDisconnect), _refuse),
+    )
+    app.router.redirect_slashes = False
+    return app
+
+
 def start(model: ServedModel, host: str, port: int, credentials: Credentials | None) -> str:
-    """Answer in background threads. Returns the URL of the port."""
+    """Answer in a background thread. Returns the URL of the port."""
     tls = None
     if credentials and credentials.files:
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(*credentials.files)
         tls.load_verify_locations(cadata=credentials.ca.decode())
         tls.verify_mode = ssl.CERT_REQUIRED
-    server = _Server(host, port, model, tls)
-    threading.Thread(target=server.serve_forever, name="serve", daemon=True).start()
-    return f"{'https' if tls else 'http'}://{join_address(host, server.socket.getsockname()[1])}"
+    port = connections.serve_in_thread(_build_app(model), host, port, tls)
+    return f"{'https' if tls else 'http'}://{join_address(host, port)}"

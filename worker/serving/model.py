@@ -14,7 +14,6 @@ from typing import Final
 from neurofed import metrics
 from neurofed.codecs.base import digest
 from neurofed.errors import ConfigError, DataError, StorageError
-from worker.serving import MAX_REQUESTS
 from worker.trainer import ReceivedModel, run_key
 from workloads import registry
 from workloads.prediction import Prediction, model_file
@@ -54,13 +53,11 @@ class ServedModel:
     Attributes:
         in_use: the model that answers; None before there is one.
         missing_reason: why there is none.
-        request_slots: limits the requests of all ports together.
     """
 
     def __init__(self, folder: Path | None = None) -> None:
         self.in_use: ModelInfo | None = None
         self.missing_reason = "this worker has no trained model yet: wait until a run has finished its first round"
-        self.request_slots = threading.BoundedSemaphore(MAX_REQUESTS)
         self._prediction_lock = threading.Lock()
         self._newest: tuple[Predictor, TrainedModel] | None = None  # of the newest run; its weights may not be loaded
         self._loaded: TrainedModel | None = None

@@ -19,10 +19,12 @@ from neurofed.v1.predict_pb2 import ClassScore, PredictRequest, PredictResponse
 from neurofed.v1.predict_pb2_grpc import PredictServiceServicer, add_PredictServiceServicer_to_server
 from worker.serving import GRPC_OPTIONS, MAX_BYTES, MAX_REQUESTS, http
 from worker.serving.model import ServedModel
-from worker.serving.requests import TOO_LARGE, RequestError, check_ending, predict_upload
+from worker.serving.requests import TOO_LARGE, RequestError, Upload, check_ending
 
 _LOG = logging.getLogger(__name__)
 _LAST_PORT = 65535
+_GRPC_THREADS = 5
+"""Each holds a file in memory. The other calls wait, and their files are not read yet."""
 _STATUS_CODES = {
     HTTPStatus.SERVICE_UNAVAILABLE: grpc.StatusCode.UNAVAILABLE,
     HTTPStatus.INTERNAL_SERVER_ERROR: grpc.StatusCode.INTERNAL,
@@ -38,7 +40,9 @@ class _PredictService(PredictServiceServicer):
             context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_LARGE)
         try:
             ending = check_ending(self._model, request.ending)
-            prediction, used = predict_upload(self._model, ending, lambda file: file.write(content))
+            with Upload() as upload:
+                upload.write(content)
+                prediction, used = upload.predict(self._model, ending)
         except RequestError as error:
             context.abort(_STATUS_CODES.get(error.status, grpc.StatusCode.INVALID_ARGUMENT), str(error))
         return PredictResponse(
@@ -57,8 +61,8 @@ class _PredictService(PredictServiceServicer):
 
 def _start_grpc(model: ServedModel, host: str, port: int, credentials: Credentials | None) -> tuple[grpc.Server, str]:
     """Answer in background threads. Returns the server, which ends when it is deleted, and its address."""
-    calls = MAX_REQUESTS + 1  # one more, which is told that the worker is busy
-    server = grpc.server(ThreadPoolExecutor(calls, "serve"), options=GRPC_OPTIONS, maximum_concurrent_rpcs=calls)
+    threads = ThreadPoolExecutor(_GRPC_THREADS, "serve")
+    server = grpc.server(threads, options=GRPC_OPTIONS, maximum_concurrent_rpcs=MAX_REQUESTS)
     add_PredictServiceServicer_to_server(_PredictService(model), server)
     reflection.enable_server_reflection(("neurofed.v1.PredictService",), server)
     target = join_address(host, port)

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import tempfile
-from collections.abc import Callable
+import threading
+from collections.abc import Iterator
 from http import HTTPStatus
 from pathlib import Path
-from typing import IO
+from typing import ClassVar, Self
 
 from worker.memory import is_shortage
-from worker.serving import MAX_BYTES, MAX_REQUESTS
+from worker.serving import MAX_BYTES, MAX_STORED_BYTES
 from worker.serving.model import ModelInfo, ServedModel
 from workloads.prediction import Prediction
 
@@ -43,26 +45,57 @@ def check_ending(model: ServedModel, ending: str) -> str:
     return ending
 
 
-def predict_upload(
-    model: ServedModel, ending: str, fill: Callable[[IO[bytes]], object]
-) -> tuple[Prediction, ModelInfo]:
-    """The prediction of the file that `fill` writes, and the model that made it.
+class Upload:
+    """Context manager: the temporary file of one request. Its methods raise `RequestError`."""
 
-    Raises:
-        RequestError: if the worker is busy, or cannot read the file.
-    """
-    if not model.request_slots.acquire(blocking=False):
-        raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, f"busy with {MAX_REQUESTS} files: try again soon")
+    _lock: ClassVar = threading.Lock()
+    _stored_bytes: ClassVar = 0
+    """Size of all uploads of this process."""
+
+    def __init__(self) -> None:
+        self._size_bytes = 0
+        with _explain_storage_errors():
+            self._folder = tempfile.TemporaryDirectory(prefix="neurofed-")
+        self._path = Path(self._folder.name, "upload")
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with Upload._lock:
+            Upload._stored_bytes -= self._size_bytes
+        self._folder.cleanup()
+
+    def write(self, part: bytes) -> None:
+        """Append to the file. Only bytes that have arrived count, so a slow upload takes little from the others."""
+        if self._size_bytes + len(part) > MAX_BYTES:
+            raise RequestError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, TOO_LARGE)
+        with Upload._lock:
+            if Upload._stored_bytes + len(part) > MAX_STORED_BYTES:
+                reason = f"busy with {MAX_STORED_BYTES >> 20} MiB of files: try again soon"
+                raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, reason)
+            Upload._stored_bytes += len(part)
+            self._size_bytes += len(part)
+        with _explain_storage_errors(), self._path.open("ab") as file:
+            file.write(part)
+
+    def predict(self, model: ServedModel, ending: str) -> tuple[Prediction, ModelInfo]:
+        """The prediction of the file with an ending from `check_ending`, and the model that made it."""
+        with _explain_storage_errors():
+            file = self._path.rename(self._path.with_name(f"upload{ending}"))
+        prediction, used = _predict_file(model, file)
+        if prediction.error:
+            raise RequestError(HTTPStatus.UNPROCESSABLE_ENTITY, prediction.error)
+        return prediction, used
+
+
+@contextlib.contextmanager
+def _explain_storage_errors() -> Iterator[None]:
     try:
-        with tempfile.NamedTemporaryFile(prefix="neurofed-", suffix=ending) as file:
-            fill(file)
-            file.flush()
-            prediction, used = _predict_file(model, Path(file.name))
-    finally:
-        model.request_slots.release()
-    if prediction.error:
-        raise RequestError(HTTPStatus.UNPROCESSABLE_ENTITY, prediction.error)
-    return prediction, used
+        yield
+    except OSError as error:
+        reason = f"the file cannot be stored ({error.strerror}): try again soon, or make room for temporary files"
+        raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
 
 
 def _predict_file(model: ServedModel, file: Path) -> tuple[Prediction, ModelInfo]:

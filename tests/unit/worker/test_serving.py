@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import http.client
 import json
+import select
+import socket
 import ssl
-import time
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
@@ -21,11 +23,12 @@ from support_predict import film
 from neurofed import flower, spec
 from neurofed.cli.predict import remote
 from neurofed.errors import AddressInUseError, ConfigError, UnreachableError
+from neurofed.link.addresses import split_address
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
 from worker import serving
 from worker.client_app import build_app
-from worker.serving import ports
+from worker.serving import connections, ports, requests
 from worker.serving.model import ServedModel
 from workloads import registry
 from workloads.parameters import state_arrays
@@ -132,7 +135,6 @@ def test_training_has_the_same_bits_without_predictions(board):
         (404, "use POST /predict", {"path": "/etc/passwd"}),
         (404, "use POST /predict", {"path": "/other", "method": "GET"}),
         (403, "from web pages", {"Origin": "http://page.example"}),
-        (411, "Content-Length", {"Content_Length": "many"}),
         (413, "larger than 32 MiB", {"Content_Length": str(serving.MAX_BYTES + 1)}),
         (400, "top must be a number", {"path": "/predict?top=0"}),
         (400, "file ending; use one of .apng, .avif, .bmp", {"path": "/predict?ending=/../x.png"}),
@@ -152,6 +154,8 @@ def test_a_wrong_request_gets_a_reason(board, status, reason, request_):
         ("HEAD", "/health", 200, None),
         ("GET", "/predict", 405, "POST"),
         ("PUT", "/predict", 405, "POST"),
+        ("HEAD", "/predict", 405, "POST"),
+        ("GET", "/health/", 404, None),
         ("POST", "/health", 405, "GET, HEAD"),
     ],
 )
@@ -163,27 +167,125 @@ def test_methods_are_answered_as_http_defines(board, method, path, status, allow
         assert bool(answer.fp.read()) == (method != "HEAD")
 
 
-def test_more_files_at_once_than_allowed_are_refused(board, monkeypatch):
-    """The files that are being read hold their places until they are complete."""
-    slow = []
-    for _ in range(serving.MAX_REQUESTS):
-        connection = http.client.HTTPConnection(urlsplit(board.url).netloc, timeout=30)
-        connection.putrequest("POST", "/predict")
-        connection.putheader("Content-Length", "2")
-        connection.putheader("Expect", "100-continue")
-        connection.endheaders()
-        assert b"100 Continue" in connection.sock.recv(100)
-        connection.send(b"x")
-        slow.append(connection)
-    while board.model.request_slots._value:  # asking earlier could take the place of a slow request
-        time.sleep(0.01)
-    status, answer = ask(board.url, body=b"x")
-    assert status == 503
-    assert "try again soon" in answer["error"]
+def connect(url, text=b""):
+    connection = socket.create_connection(split_address(urlsplit(url).netloc), timeout=30)
+    connection.sendall(text)
+    return connection
+
+
+def read_answer(connection):
+    with connection, http.client.HTTPResponse(connection) as answer:
+        answer.begin()
+        return answer.status, json.loads(answer.read())
+
+
+def begin_upload(url, size=2):
+    """A connection whose upload the worker waits for."""
+    head = f"POST /predict HTTP/1.1\r\nHost: a\r\nContent-Length: {size}\r\nExpect: 100-continue\r\n\r\n"
+    connection = connect(url, head.encode())
+    assert b"100 Continue" in connection.recv(100)
+    return connection
+
+
+def make_form(*fields, end=b"--b--\r\n"):
+    head = '--b\r\nContent-Disposition: form-data; name="file"; filename="{}"\r\nContent-Type: a/b\r\n\r\n'
+    body = b"".join(head.format(name).encode() + content + b"\r\n" for name, content in fields) + end
+    return {"body": body, "Content_Type": "multipart/form-data; boundary=b"}
+
+
+def test_forms_and_chunks_get_the_same_answer(board):
+    content = board.picture.read_bytes()
+    expected = ask(board.url, body=content)
+    assert expected[0] == 200
+    assert ask(board.url, body=iter([content[:9], content[9:]])) == expected
+    for name, path in (("größe 1.PNG", "/predict"), ("blob", "/predict"), ("snapshot.cgi", "/predict?ending=.png")):
+        form = make_form((name, content))
+        assert ask(board.url, path=path, **form) == expected
+    assert ask(board.url, **{**form, "body": (bytes([byte]) for byte in form["body"])}, path=path) == expected
+
+
+@pytest.mark.parametrize(
+    ("form", "reason"),
+    [
+        (make_form(("a.png", b"x"), ("b.png", b"y")), "more than one field"),
+        (make_form(("a.png", b"x"), end=b""), "no complete file"),
+        (make_form(end=b""), "no complete file"),
+        (make_form(("a.avi", b"x")), "cannot read this file ending"),
+        ({**make_form(), "body": b"--b\r\n: no name\r\n\r\n"}, "is malformed"),
+        ({"Content_Type": "multipart/form-data; boundary=" + "b" * 999}, "invalid boundary"),
+    ],
+)
+def test_a_wrong_form_gets_a_reason(board, form, reason):
+    status, answer = ask(board.url, **form)
+    assert status == 400
+    assert reason in answer["error"]
+
+
+def test_a_client_that_sends_a_large_file_before_it_reads_gets_the_refusal(board):
+    large = bytes(serving.MAX_BYTES + 1)
+    for request_ in ({"body": large}, {"body": iter([large, large])}, make_form(("a.png", large))):
+        assert ask(board.url, **request_) == (413, {"error": "the file is larger than 32 MiB"})
+    assert ask(board.url, path="/other", body=large)[0] == 404
+    assert ask(board.url, **make_form(("a.png", large[1:])))[0] == 422
+
+
+def test_a_wrong_request_is_refused_before_its_content_is_sent(board):
+    head = b"POST /predict HTTP/1.1\r\nHost: a\r\n"
+    assert read_answer(connect(board.url, head + b"\r\n"))[0] == 411
+    with connect(board.url, head + b"Content-Length: 99999999\r\nExpect: 100-continue\r\n\r\n") as connection:
+        assert connection.recv(100).startswith(b"HTTP/1.1 413")
+
+
+def test_parallel_callers_of_both_ports_are_answered_beside_slow_uploads(board):
+    slow = [begin_upload(board.url, serving.MAX_BYTES) for _ in range(4)]
+    with ThreadPoolExecutor(8) as callers:
+        statuses = callers.map(lambda _: ask(board.url, body=board.picture.read_bytes())[0], range(24))
+        calls = callers.map(lambda _: remote.request_prediction(board.address, Security(), board.picture, 1), range(24))
+        assert (set(statuses), {prediction.error for prediction, _ in calls}) == ({200}, {""})
     for connection in slow:
-        connection.send(b"y")
-        assert connection.getresponse().status == 422
+        connection.shutdown(socket.SHUT_WR)
+        assert connection.recv(1) == b""
+        connection.close()
+
+
+def test_more_files_at_once_than_allowed_are_refused(board):
+    slow = [begin_upload(board.url) for _ in range(serving.MAX_REQUESTS)]
+    assert ask(board.url, body=b"x") == (503, {"error": "busy with 32 files: try again soon"})
+    assert ask(board.url, "GET", "/health")[0] == 200
+    for connection in slow:
+        connection.send(b"xy")
+        assert read_answer(connection)[0] == 422
     assert ask(board.url, body=board.picture.read_bytes())[0] == 200
+
+
+def test_stored_files_have_a_limit_and_are_deleted(board, monkeypatch, tmp_path):
+    monkeypatch.setattr(requests, "MAX_STORED_BYTES", 1 << 20)
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    with requests.Upload() as other:
+        other.write(bytes(1 << 20))
+        assert ask(board.url, body=b"x") == (503, {"error": "busy with 1 MiB of files: try again soon"})
+    assert ask(board.url, body=bytes(1 << 20))[0] == 422
+    assert not list(tmp_path.iterdir())
+    tmp_path.rmdir()
+    status, answer = ask(board.url, body=b"x")
+    assert (status, "cannot be stored" in answer["error"]) == (503, True)
+
+
+@pytest.mark.parametrize("limit", ["connections.PAUSE_S", "http._UPLOAD_S"])
+def test_a_slow_upload_is_ended(board, monkeypatch, limit):
+    monkeypatch.setattr(f"worker.serving.{limit}", 0.2)
+    status, answer = read_answer(begin_upload(board.url))
+    assert (status, "0.2 s" in answer["error"]) == (408, True)
+
+
+def test_silent_connections_are_ended_and_the_next_caller_waits_for_that(board, monkeypatch):
+    monkeypatch.setattr(connections, "PAUSE_S", 0.5)
+    silent = [connect(board.url, b"GET /hea"[:number]) for number in range(connections.MAX_CONNECTIONS)]
+    assert ask(board.url, "GET", "/health")[0] == 200
+    assert select.select(silent, [], [], 0)[0]
+    for connection in silent:
+        with connection:
+            assert connection.recv(1) == b""
 
 
 def test_a_model_that_reads_no_files_is_trained_all_the_same(tmp_path, monkeypatch):
