@@ -417,6 +417,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"mean_gain_db": "mean", "median_gain_db": "median", "least_gain_db": "worst photo"},
         ),
     ),
+    "board.port": (Table("Requests that are answered, %", "counted", ("variant",), {"answered_percent": "answered"}),),
     "pictures.shipped": (
         Table(
             "Y-PSNR and its gain over bicubic, dB",
