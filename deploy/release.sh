@@ -4,6 +4,9 @@
 #   deploy/release.sh                      a folder for boards of each kind: wheels, and the scripts that install them
 #   deploy/release.sh registry.example/me  the images, too, and pushes them there: each tag is for both kinds
 #
+#   --extras video,events    optional packages, which the folders then install
+#   --only aarch64           the folder for one kind: aarch64 or x86_64
+#
 # The folders are build/release/VERSION/board-x86_64 and board-aarch64. Needs gcc and gcc-aarch64-linux-gnu. Images are
 # made of the same wheels, and the extra `video`. Docker needs BuildKit, and QEMU for the kind that is not its own.
 #
@@ -39,7 +42,8 @@ dependencies() { # MACHINE FOLDER [EXTRAS]
   fi
   if [ -n "${PIP_FIND_LINKS:-}" ]; then index+=(--find-links "$PIP_FIND_LINKS"); fi
   "$UV" pip compile --quiet --no-header --no-annotate --emit-index-annotation --only-binary :all: --python-platform "$1-manylinux_2_34" \
-    --python-version "$PYTHON_VERSION" --constraint "$limits" "${index[@]}" --output-file "$found" "$wanted"
+    --python-version "$PYTHON_VERSION" --constraint "$limits" "${index[@]}" --output-file "$found" "$wanted" ||
+    fail "expected wheels of all packages${3:+ and of the extras $3} for $1 and Python $PYTHON_VERSION, got the error above"
   while read -r place; do from+=(--extra-index-url "$place"); done < <(sed -n 's/^ *# from \(http.*\)/\1/p' "$found" | sort -u)
   for number in $(seq 34 -1 17); do platforms+=(--platform "manylinux_2_${number}_$1"); done
   "$PYTHON" -m pip download --quiet --no-deps --only-binary :all: --python-version "$PYTHON_VERSION" \
@@ -52,7 +56,8 @@ board() { # MACHINE
   command -v "${COMPILER[$1]}" >/dev/null || fail "expected ${COMPILER[$1]}, got none: apt-get install gcc gcc-aarch64-linux-gnu"
   NEUROFED_REQUIRE_KERNELS=1 NEUROFED_MACHINE=$1 CC=${COMPILER[$1]} \
     "$PYTHON" -m pip wheel --quiet --no-deps --wheel-dir "$folder" .
-  dependencies "$1" "$folder"
+  dependencies "$1" "$folder" "$extras"
+  echo "$extras" >"$folder/extras.txt"
   cp deploy/edge/*.sh deploy/edge/neurofed-worker.service "$folder"
 }
 
@@ -76,7 +81,7 @@ context() { # MACHINE BOARDS FOLDER
   cp -r deploy/docker "$3/deploy"
   cp pyproject.toml hatch_build.py README.md LICENSE "$3"
   cp -l "$2/board-$1"/*.whl "$wheels/dependencies"
-  dependencies "$1" "$wheels/dependencies" video
+  dependencies "$1" "$wheels/dependencies" "video,$extras"
   cp "$work/found-$1.txt" "$3/constraints.txt"
   mv "$wheels"/dependencies/neurofed-*.whl "$wheels/package"
   cp -lf "$2"/board-*/uv-*.whl "$wheels/dependencies"
@@ -94,7 +99,7 @@ images() { # REGISTRY VERSION
     for target in server worker; do
       image=$1/neurofed-$target:${2//+/-}-${PLATFORM[$machine]}
       docker build --quiet --platform "linux/${PLATFORM[$machine]}" --target $target --build-arg BASE="$BASE" \
-        --build-arg VERSION="$2" --build-arg REVISION="$revision" --tag "$image" "$work/$machine"
+        --build-arg VERSION="$2" --build-arg REVISION="$revision" --build-arg EXTRAS="$extras" --tag "$image" "$work/$machine"
       docker push --quiet "$image"
     done
   done
@@ -105,16 +110,29 @@ images() { # REGISTRY VERSION
   done
 }
 
-[ $# = 0 ] || check_engine
+extras='' registry='' machines=(x86_64 aarch64)
+while [ $# -gt 0 ]; do
+  case $1,${2:-} in
+    --extras,?*) extras=${extras:+$extras,}$2 && shift ;;
+    --only,x86_64 | --only,aarch64) machines=("$2") && shift ;;
+    -*) fail "expected --extras LIST, --only aarch64 or --only x86_64, got $1 ${2:-}" ;;
+    *) [ -z "$registry" ] || fail "expected one registry, got $registry and $1"; registry=$1 ;;
+  esac
+  shift
+done
+[ -z "$registry" ] || [ ${#machines[@]} = 2 ] || fail "expected no --only with a registry: each image is for both kinds"
+[ -z "$extras" ] || "$PYTHON" deploy/docker/requirements.py pyproject.toml "$extras" >/dev/null # refuses an unknown one
+[ -z "$registry" ] || check_engine
 revision=$(git rev-parse --short=12 HEAD || echo unknown)
 mkdir -p build/release
 work=$(mktemp -d build/release/.part-XXXXXX)
 trap 'rm -rf "$work"' EXIT
-board x86_64
-board aarch64
-version=$(basename "$work"/board-x86_64/neurofed-*.whl | cut -d - -f 2)
-rm -rf "build/release/$version"
-mkdir "build/release/$version"
-mv "$work"/board-* "build/release/$version"
-du -sh "build/release/$version"/*
-[ $# = 0 ] || images "$1" "$version"
+for machine in "${machines[@]}"; do board "$machine"; done
+version=$(basename "$work/board-${machines[0]}"/neurofed-*.whl | cut -d - -f 2)
+mkdir -p "build/release/$version"
+for machine in "${machines[@]}"; do
+  rm -rf "build/release/$version/board-$machine"
+  mv "$work/board-$machine" "build/release/$version"
+  du -sh "build/release/$version/board-$machine"
+done
+[ -z "$registry" ] || images "$registry" "$version"

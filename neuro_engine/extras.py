@@ -13,7 +13,10 @@ _ROOT = Path(__file__).resolve().parent.parent
 
 
 def install_command(extra: str) -> str:
-    """The shell command that installs an extra. It works in any folder, and asks no index for NeuroFed itself."""
+    """The shell command that installs an extra. It asks no index for NeuroFed itself."""
+    if (board_extras := Path(sys.prefix, "extras.txt")).is_file():  # written by deploy/edge/install.sh
+        wanted = {*board_extras.read_text().replace(",", " ").split(), extra}
+        return f"sudo install.sh --extras {','.join(sorted(wanted))}"
     if (_ROOT / "pyproject.toml").is_file() and (_ROOT / "hatch_build.py").is_file():
         return pip_command("-e", f"{_ROOT}[{extra}]")
     return pip_command(*_list_requirements(extra) or [f".[{extra}]"])

@@ -19,6 +19,8 @@
 #   --device DEVICE  cpu, or cuda to train on an NVIDIA GPU
 #   --data NAME=FOLDER
 #                    private data to train on, repeatable
+#   --serve PORT     answer predictions at this port, or at HOST:PORT; off ends that
+#   --extras LIST    optional packages, such as video,events, or none. A folder of wheels adds those that it was made with
 #
 # What is not given stays as it was. `systemctl disable --now neurofed-worker` undoes the installation.
 set -eu
@@ -29,7 +31,7 @@ root=/opt/neurofed # has two environments, a and b: one is in use, the other has
 settings=/etc/neurofed
 dropins=/etc/systemd/system/neurofed-worker.service.d
 lock=/run/neurofed-install.lock
-token='' tls='' wheels='' memory='' rest_above='' chip='' device='' check='' back='' address=''
+token='' tls='' wheels='' memory='' rest_above='' chip='' device='' serve='' extras='' check='' back='' address=''
 data='' binds='' # NAME=FOLDER:NAME=FOLDER, and the folders as the unit has them
 if ls "$here"/neurofed-*.whl >/dev/null 2>&1; then wheels=$here; fi
 
@@ -82,10 +84,40 @@ check_room() {
     fail "expected $needed_gb GB free in $(dirname $root), got $((free_kib / 1000)) MB: make room"
 }
 
+# The extras that the package to install has, a line each. pip would only warn of an unknown one
+list_known_extras() {
+  "$python" - "$wheels" "$here/../../pyproject.toml" <<'PYTHON'
+import sys, tomllib
+from importlib.metadata import distributions
+from pathlib import Path
+
+wheels, project = sys.argv[1:]
+if wheels:
+    found = distributions(path=[str(wheel) for wheel in Path(wheels).glob("neurofed-*.whl")])
+    known = {name for wheel in found for name in wheel.metadata.get_all("Provides-Extra", [])}
+else:
+    known = tomllib.loads(Path(project).read_text())["project"]["optional-dependencies"]
+print(*sorted(known), sep="\n")
+PYTHON
+}
+
+# Complete $extras: without --extras those of the version in use, and those of the wheels
+choose_extras() {
+  if [ -z "$extras" ] && [ -n "$used" ] && [ -e "$used/extras.txt" ]; then extras=$(cat "$used/extras.txt"); fi
+  [ "$extras" != none ] || extras=''
+  if [ -n "$wheels" ] && [ -e "$wheels/extras.txt" ]; then extras=$extras,$(cat "$wheels/extras.txt"); fi
+  extras=$(printf '%s\n' "$extras" | tr , '\n' | grep . | sort -u | paste -sd , -)
+  [ -n "$extras" ] || return 0
+  known=$(list_known_extras)
+  unknown=$(printf '%s\n' "$extras" | tr , '\n' | grep -vxF "$known" | paste -sd , -)
+  [ -z "$unknown" ] || fail "expected --extras of $(echo "$known" | paste -sd , -), got $unknown"
+}
+
 # Whether the environment in use has all that the wheels have
 up_to_date() {
   [ -n "$used" ] && [ -n "$wheels" ] &&
-    told=$("$used/bin/python" -m pip install --dry-run --upgrade --pre --no-index --find-links "$wheels" neurofed ${new_device:+torch} 2>&1) &&
+    told=$("$used/bin/python" -m pip install --dry-run --upgrade --pre --no-index --find-links "$wheels" \
+      "neurofed${extras:+[$extras]}" ${new_device:+torch} 2>&1) &&
     case $told in *'Would install'*) false ;; esac
 }
 
@@ -109,13 +141,15 @@ make_environment() {
 install_packages() {
   pip="$environment/bin/python -m pip install --quiet"
   if [ -n "$wheels" ]; then
-    $pip --upgrade --pre --no-index --find-links "$wheels" neurofed ${new_device:+torch}
+    $pip --upgrade --pre --no-index --find-links "$wheels" "neurofed${extras:+[$extras]}" ${new_device:+torch} ||
+      fail "expected that the wheels in $wheels install, got the error above. If one is missing, make the folder again:
+  deploy/release.sh${extras:+ --extras $extras}"
   else
     # uv knows where the torch without CUDA is, which is a tenth in size, and which one fits the driver of a GPU
     case $device in cuda*) backend=auto ;; *) backend=cpu ;; esac
     $pip --force-reinstall uv
     "$environment/bin/uv" pip install --quiet --python "$environment/bin/python" --torch-backend $backend \
-      ${new_device:+--reinstall-package torch} --reinstall-package neurofed "$here/../.."
+      ${new_device:+--reinstall-package torch} --reinstall-package neurofed "$(cd "$here/../.." && pwd)${extras:+[$extras]}"
   fi
   install -m 755 "$here/credentials.sh" "$environment/bin/neurofed-credentials"
   sed "s|/opt/neurofed/|$environment/|" "$here/neurofed-worker.service" >"$environment/neurofed-worker.service"
@@ -163,6 +197,8 @@ write_settings() {
   set_option NEUROFED_WORKER_JOIN_CHIP "$chip"
   set_option NEUROFED_WORKER_JOIN_MAX_TEMPERATURE_C "$rest_above"
   set_option NEUROFED_WORKER_JOIN_DEVICE "$new_device"
+  set_option NEUROFED_WORKER_JOIN_SERVE "$serve"
+  [ "$serve" != off ] || sed -i '/^NEUROFED_WORKER_JOIN_SERVE=/d' $settings/worker.env
 
   install -d $dropins
   write_device
@@ -184,7 +220,7 @@ DATA
 
 while [ $# -gt 0 ]; do
   case $1 in
-    --token | --tls | --wheels | --memory | --rest-above | --chip | --data | --device)
+    --token | --tls | --wheels | --memory | --rest-above | --chip | --data | --device | --serve | --extras)
       [ $# -gt 1 ] || fail "expected a value after $1"
       case $1 in
         --token) token=$2 ;;
@@ -195,6 +231,8 @@ while [ $# -gt 0 ]; do
         --chip) chip=$2 ;;
         --data) add_data "$2" ;;
         --device) device=$2 ;;
+        --serve) serve=$2 ;;
+        --extras) extras=${extras:+$extras,}$2 ;;
       esac
       shift 2
       ;;
@@ -210,6 +248,12 @@ new_device=$device
 case $device in
   '' | cpu | cuda | cuda:[0-9] | cuda:[0-9][0-9]) ;;
   *) fail "expected --device cpu, cuda or cuda:N, got $device" ;;
+esac
+port=${serve##*:}
+case $serve,$port in
+  , | off,off) ;;
+  *[!][A-Za-z0-9_.:-]*,* | *, | *,*[!0-9]* | *,??????*) fail "expected --serve PORT, HOST:PORT or off, got $serve" ;;
+  *) [ "$port" -lt 65535 ] || fail "expected a port below 65535 for --serve, got $port" ;;
 esac
 
 # The board, before anything is changed on it
@@ -237,6 +281,7 @@ done
 # The environment in use, and the one that this script may change
 used=$(sed -n 's|^ExecStart=\([^ ]*\)/bin/.*|\1|p' /etc/systemd/system/neurofed-worker.service 2>/dev/null || true)
 case $used in */a) environment=$root/b ;; *) environment=$root/a ;; esac
+choose_extras
 # Without this, the kernel ignores the limit of --memory, and a task too large can stop the whole board
 controllers=/sys/fs/cgroup/cgroup.controllers
 if [ -f $controllers ] && ! grep -qw memory $controllers; then
@@ -274,6 +319,7 @@ else
   make_environment
   install_packages
 fi
+echo "$extras" >"$environment/extras.txt"
 fit=yes
 "$environment/bin/python" -m neurofed doctor --state-dir "$environment" || fit=''
 [ -n "$fit" ] || [ -z "$used" ] || fail "see the lines above. Nothing is changed: the worker goes on as before"

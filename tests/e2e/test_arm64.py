@@ -1,121 +1,114 @@
-"""A worker for 64-bit ARM, emulated by qemu, in a federation with an aggregator of this machine. Only on request.
+"""A board's folder for 64-bit ARM, installed and run under qemu, with an aggregator of this machine. Only on request.
 
     NEUROFED_ARM64=1 pytest tests/e2e/test_arm64.py
 
-Emulation shows that it works, and nothing of a board's speed or energy.
+No systemd runs here: test_board.py has one. Emulation shows that it works, and nothing of a board's speed or energy.
 """
 
 from __future__ import annotations
 
-import importlib.metadata
 import os
 import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from support_backbones import tiny_backbone
-
-from neuro_engine.kernels import build
+from support import need_program
+from support_backbones import tiny_backbone, write_tiny_resnet
+from support_edge import SYSTEM_PROGRAMS, make_board
+from support_folders import write_folder, write_image, write_video
 
 pytestmark = [
     pytest.mark.e2e,
-    pytest.mark.timeout(1800),
+    pytest.mark.timeout(3600),
     pytest.mark.skipif(not os.environ.get("NEUROFED_ARM64"), reason="takes minutes: NEUROFED_ARM64=1 asks for it"),
 ]
 
 ROOT = Path(__file__).resolve().parents[2]
+# No compiler, so the kernels are those of the wheel
+ON_BOARD = {"PATH": "/nonexistent", "FLWR_TELEMETRY_ENABLED": "0", "OMP_NUM_THREADS": "1"}
+
+
+def _run(*command: str | Path, environment: dict[str, str] | None = None) -> str:
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
+    return done.stdout
 
 
 @pytest.fixture(scope="module")
-def emulated() -> Path:
-    """A userland for ARM, made where it is absent."""
-    done = subprocess.run([ROOT / "deploy/ci/arm64.sh"], capture_output=True, text=True, check=False, timeout=1500)
-    assert done.returncode == 0, done.stderr[-2000:]
-    return Path(done.stdout.strip())
-
-
-@pytest.fixture
-def python(emulated: Path, tmp_path: Path) -> tuple[list[str], dict[str, str]]:
-    """Command and environment of a Python for ARM that has this checkout."""
-    metadata = next(path for path in importlib.metadata.files("neurofed") or () if path.name == "entry_points.txt")
-    folder = Path(str(metadata.locate())).parent
-    shutil.copytree(folder, tmp_path / "installed" / folder.name)
-    path = (tmp_path / "installed", ROOT, emulated / "opt/site")
+def python(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """The Python that install.sh has made from the folder of `release.sh --extras video`."""
+    need_program("aarch64-linux-gnu-gcc")
+    root, userland = tmp_path_factory.mktemp("board"), _run(ROOT / "deploy/ci/arm64.sh").strip()
+    release = (ROOT / "deploy/release.sh", "--only", "aarch64", "--extras", "video")
+    made = _run(*release, environment={**os.environ, "TORCH_BACKEND": "", "PYTHON": sys.executable}).split()[-1]
+    folder = Path(shutil.move(ROOT / made, root))
+    make_board(root, folder, {**SYSTEM_PROGRAMS, "uname": "echo aarch64"})
+    (root / "token").write_text("not used")
     environment = {
-        "PATH": "/nonexistent",  # no compiler of this machine: its kernels would be none for ARM
-        "HOME": str(tmp_path),
-        "PYTHONHOME": str(emulated / "usr"),
-        "PYTHONPATH": os.pathsep.join(map(str, path)),
-        "PYTHONDONTWRITEBYTECODE": "1",
-        "FLWR_TELEMETRY_ENABLED": "0",
-        "OMP_NUM_THREADS": "1",
+        "PATH": f"{root}/bin:{userland}/usr/emulated:/usr/bin:/bin",
+        "HOME": str(root),
+        "ROOT": str(root),
+        "PIP_COMPILE": "0",  # emulated, compiling all modules would take most of the time
     }
-    qemu = shutil.which("qemu-aarch64-static")
-    assert qemu is not None
-    return [qemu, "-L", str(emulated), str(emulated / "usr/bin/python3.11")], environment
+    told = _run(folder / "install.sh", "127.0.0.1:9050", "--token", root / "token", environment=environment)
+    assert "aarch64" in told
+    assert (root / "opt/neurofed/a/extras.txt").read_text() == "video\n"
+    yield root / "opt/neurofed/a/bin/python"
+    shutil.rmtree(folder)
 
 
-def _wait_until(holds: Callable[[], bool]) -> None:
+def _wait_until(holds: Callable[[], bool], worker: subprocess.Popen[bytes], log: Path) -> None:
     """Emulation is some ninety times slower, so patience is greater than elsewhere."""
     deadline_s = time.monotonic() + 900
     while not holds():
+        assert worker.poll() is None, log.read_text()
         assert time.monotonic() < deadline_s, "waited in vain"
-        time.sleep(0.2)
+        time.sleep(1)
 
 
-def test_an_arm_worker_trains_a_round_for_an_aggregator_of_another_kind(
-    federation: Any, python: tuple[list[str], dict[str, str]]
+def test_an_installed_board_trains_on_images_and_videos_for_an_aggregator_of_another_kind(
+    federation: Any, python: Path, tmp_path: Path
 ) -> None:
-    command, environment = python
-    told = subprocess.run(
-        [*command, "-c", "import platform, torch; print(platform.machine(), torch.__version__)"],
-        env=environment,
-        capture_output=True,
-        text=True,
-        check=True,
-    )
-    assert told.stdout.split() == ["aarch64", "2.9.1+cpu"]
+    """The images pass through the real ResNet-18, which the aggregator downloads. The videos have a tiny backbone."""
+    write_folder(tmp_path / "images", write_image, 4, 2)
+    write_folder(tmp_path / "videos", write_video, 4, 2)
     federation.start_server("--out", "runs", "--grace-s", "30")
-    log = federation.folder / "arm.log"
-    join = ["-m", "neurofed", "worker", "join", federation.address, "--name", "arm"]
+    log, data = tmp_path / "arm.log", [f"--data={name}={tmp_path / name}" for name in ("images", "videos")]
+    join = [python, "-m", "neurofed", "worker", "join", federation.address, "--name", "arm", *data]
     with log.open("w") as file:
-        worker = subprocess.Popen([*command, *join], env=environment, stdout=file, stderr=file, start_new_session=True)
+        environment = {**ON_BOARD, "HOME": str(tmp_path)}
+        worker = subprocess.Popen(join, env=environment, cwd=tmp_path, stdout=file, stderr=file, start_new_session=True)
     federation.processes.append(worker)
-    _wait_until(lambda: "joined the aggregator" in log.read_text() or worker.poll() is not None)
-    assert worker.poll() is None, log.read_text()
-    run = ("--preset", "tiny", "--rounds", "1", "--workers", "1", "--run-id", "r")
-    submitted = federation.command("submit", "--address", federation.address, *run)
-    assert submitted.returncode == 0, submitted.stderr
-    _wait_until(lambda: bool(federation.events("r", "run_finished")) or worker.poll() is not None)
-    assert worker.poll() is None, log.read_text()
-    end = federation.wait_for("r", "run_finished").run_finished
-    assert (end.exit_code, end.reason) == (0, "")
-    assert [event.round_aggregated.updates for event in federation.events("r", "round_aggregated")] == [1]
+    _wait_until(lambda: "joined the aggregator" in log.read_text(), worker, log)
+
+    def train(run_id: str, workload: str, preset: str, *options: str, **settings: object) -> None:
+        chosen = ("--workload", workload, "--preset", preset, "--rounds", "1", "--workers", "1", "--run-id", run_id)
+        changed = (f"--set=workload.{name}={value}" for name, value in settings.items())
+        submitted = federation.command("submit", "--address", federation.address, *chosen, *options, *changed)
+        assert submitted.returncode == 0, submitted.stderr
+        _wait_until(lambda: bool(federation.events(run_id, "run_finished")), worker, log)
+        end = federation.wait_for(run_id, "run_finished").run_finished
+        assert (end.exit_code, end.reason) == (0, "")
+        rounds = [event.round_aggregated for event in federation.events(run_id, "round_aggregated")]
+        assert (rounds[-1].round, rounds[-1].updates) == (1, 1)
+
+    backbone = write_tiny_resnet(tmp_path / "tiny.safetensors")
+    train("videos", "tclsta", "pretrained", "--data=videos", backbone=backbone, size=48, frames=3, channels=8, hidden=8)
+    train("images", "image-classification", "pretrained", "--data=images", size=64)
+    train("all-layers", "image-classification", "tiny", "--data=images")
 
 
-def test_kernels_compute_the_same_bits(python: tuple[list[str], dict[str, str]], tmp_path: Path) -> None:
-    compiler = shutil.which("aarch64-linux-gnu-gcc")
-    if compiler is None:
-        pytest.skip("needs aarch64-linux-gnu-gcc")
-    library = tmp_path / build.library_name(build.ARM)
-    sources = map(str, build.SOURCES.glob("*.c"))
-    subprocess.run([compiler, *build.options(build.ARM), "-fopenmp", "-o", str(library), *sources], check=True)
+def test_kernels_compute_the_same_bits(python: Path, tmp_path: Path) -> None:
     (backbone := tmp_path / "backbone.safetensors").write_bytes(tiny_backbone())
-    program = [str(ROOT / "tests/support_kernel_bits.py"), str(backbone)]
+    program = (ROOT / "tests/support_kernel_bits.py", backbone)
     given = {"NEUROFED_CROSSOVER": "2", "OMP_NUM_THREADS": "1"}
-    command, environment = python
-    here, there = (
-        subprocess.run(words, env=variables | given, capture_output=True, text=True, check=True).stdout.splitlines()
-        for words, variables in (
-            ([sys.executable, *program], dict(os.environ)),
-            ([*command, *program], environment | {"NEUROFED_CACHE": str(tmp_path)}),
-        )
-    )
+    here = _run(sys.executable, *program, environment={**os.environ, **given}).splitlines()
+    there = _run(python, *program, environment={**ON_BOARD, "HOME": str(tmp_path), **given}).splitlines()
     assert len(here) == 210
     assert here[-1] == here[-2]
     assert there == here

@@ -8,11 +8,13 @@ import shutil
 import stat
 import subprocess
 import sys
+import zipfile
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from support import need_program
+from support_edge import SYSTEM, SYSTEM_PROGRAMS, TRIAL, make_board
 
 from neurofed import errors
 
@@ -151,6 +153,8 @@ def test_a_half_made_environment_is_not_copied(
         (("agg:9050",), "expected --token or --tls"),
         (("agg:9050", "--token"), "expected a value after --token"),
         (("agg:9050", "--tokn", "x"), "got --tokn"),
+        *((("agg:9050", "--serve", port), "expected --serve PORT") for port in ("http", "a:", "a b:1", "1" * 20)),
+        (("agg:9050", "--serve", "65535"), "expected a port below 65535"),
         (("agg:9050", "--device", "gpu"), "expected --device cpu, cuda or cuda:N, got gpu"),
     ],
 )
@@ -167,37 +171,16 @@ def test_a_board_that_has_joined_is_set_up_again_without_them(tmp_path: Path, ke
     assert "expected root, got nobody" in done.stderr, "it has come as far as this"
 
 
-SYSTEM, TRIAL = "etc/systemd/system", "run/systemd/system.control"
-PROGRAMS = {
-    "id": "echo 0",
-    # Makes environments in which nothing is installed
-    "python3.13": """
+# Makes environments in which nothing is installed. They note their calls
+PYTHON = """
 [ "$1 $2" = "-m venv" ] || exec $PYTHON "$@"
 for folder; do :; done
 site=$($PYTHON -c 'import sys; print("lib/python%d.%d/site-packages" % sys.version_info[:2])')
 mkdir -p "$folder/bin" "$folder/$site"
-printf '#!/bin/sh\\n[ "$3" != doctor ] || [ ! -e $ROOT/unfit ]\\n' >"$folder/bin/python"
+printf '#!/bin/sh\\necho "$@" >>$ROOT/calls\\n[ "$3" != doctor ] || [ ! -e $ROOT/unfit ]\\n' >"$folder/bin/python"
 cp "$folder/bin/python" "$folder/bin/uv"
 chmod +x "$folder/bin/python" "$folder/bin/uv"
-""",
-    # The worker joins, but in the environment $BAD it has the properties $STATE
-    "systemctl": """
-[ "$1" = show ] || exit 0
-unit=$ROOT/run/systemd/system.control/neurofed-worker.service
-[ -e $unit ] || unit=$ROOT/etc/systemd/system/neurofed-worker.service
-if grep -q "^ExecStart=$BAD/" $unit; then
-  for state in $STATE; do [ "${state%=*}" != "$5" ] || exec echo "${state#*=}"; done
-fi
-case $5 in ActiveState) echo active ;; StatusText) echo joined agg:9050 ;; *) echo 0 ;; esac
-""",
-    "systemd-run": """
-while [ "$1" != find ]; do
-  case $1 in *=StandardOutput=file:*) told=${1#*file:} ;; esac
-  shift
-done
-[ ! -e "$2/secret" ] || echo "$2/secret" >"$told"
-""",
-}
+"""
 
 
 @pytest.fixture
@@ -207,13 +190,8 @@ def board(tmp_path: Path) -> Callable[..., subprocess.CompletedProcess[str]]:
     The worker joins, but in the environment `bad` systemd finds it in `state`.
     """
     shutil.copytree(EDGE, tmp_path / "deploy" / "edge")
-    for script in (tmp_path / "deploy" / "edge").glob("*.sh"):
-        script.write_text(re.sub(r"(?<=[ =])/(opt|etc|run)(?=/)", rf"{tmp_path}/\1", script.read_text()))
-    for folder in ("run/systemd/system", SYSTEM, "opt", "bin"):
-        (tmp_path / folder).mkdir(parents=True)
-    for name, does in PROGRAMS.items():
-        (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{does}\n")
-        (tmp_path / "bin" / name).chmod(0o755)
+    shutil.copy(EDGE.parents[1] / "pyproject.toml", tmp_path)
+    make_board(tmp_path, tmp_path / "deploy" / "edge", {**SYSTEM_PROGRAMS, "python3.13": PYTHON})
     (tmp_path / "token").write_text("secret")
 
     def install(*arguments: str, bad: str = "none", state: str = "") -> subprocess.CompletedProcess[str]:
@@ -250,6 +228,51 @@ def test_a_board_brings_its_folders(tmp_path: Path, board: Callable[..., subproc
     assert settings.read_text() == written, "without --data they stay"
     assert board("--data", f"camera={folders[0]}").returncode == 0
     assert "door" not in settings.read_text()
+
+
+def test_an_upgrade_keeps_the_extras_and_the_prediction_port(
+    tmp_path: Path, board: Callable[..., subprocess.CompletedProcess[str]]
+) -> None:
+    def install(*arguments: str) -> str:
+        done = board(*arguments)
+        assert done.returncode == 0, done.stderr
+        return [call for call in (tmp_path / "calls").read_text().splitlines() if "install" in call][-1].split()[-1]
+
+    settings, first = tmp_path / "etc/neurofed/worker.env", ("agg:9050", "--token", str(tmp_path / "token"))
+    assert install(*first, "--extras", "video,heic", "--serve", "[::1]:8070") == f"{tmp_path}[heic,video]"
+    assert install() == f"{tmp_path}[heic,video]"
+    assert "NEUROFED_WORKER_JOIN_SERVE=[::1]:8070\n" in settings.read_text()
+    refused = board("--extras", "video,vidoe")
+    assert refused.returncode == errors.MachineError.exit_code
+    assert re.search(r"expected --extras of .*,video, got vidoe$", refused.stderr)
+    assert install("--extras", "none", "--serve", "off") == str(tmp_path)
+    assert "SERVE" not in settings.read_text()
+    assert board("--back").returncode == 0
+    assert install() == f"{tmp_path}[heic,video]", "each version has its own extras"
+
+    (wheels := tmp_path / "wheels").mkdir()
+    (wheels / "extras.txt").write_text("events\n")
+    with zipfile.ZipFile(wheels / "neurofed-9-py3-none-any.whl", "w") as wheel:
+        provided = "".join(f"Provides-Extra: {name}\n" for name in ("events", "heic", "video"))
+        wheel.writestr("neurofed-9.dist-info/METADATA", f"Name: neurofed\n{provided}")
+    assert install("--wheels", str(wheels)) == "neurofed[events,heic,video]"
+    assert "of events,heic,video, got onnx" in board("--wheels", str(wheels), "--extras", "onnx").stderr
+
+
+@pytest.mark.parametrize(
+    ("arguments", "hint"),
+    [
+        (("--extras", "video,vidoe"), "got vidoe"),
+        (("--extras",), "expected --extras LIST"),
+        (("--only", "armv7"), "got --only armv7"),
+        (("--only", "aarch64", "registry.example/me"), "expected no --only with a registry"),
+    ],
+)
+def test_a_release_refuses_wrong_options_at_once(arguments: tuple[str, ...], hint: str) -> None:
+    command, environment = [EDGE.parent / "release.sh", *arguments], {**os.environ, "PYTHON": sys.executable}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=60)
+    assert done.returncode == 1
+    assert hint in done.stderr
 
 
 def test_without_data_the_unit_is_as_it_was(

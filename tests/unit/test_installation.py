@@ -67,6 +67,12 @@ def test_outside_a_clone_the_command_names_the_packages_of_the_extra(tmp_path, m
     assert [word.partition(">")[0] for word in words[5:]] == ["av", "opencv-python-headless"]
 
 
+def test_on_a_board_the_command_is_its_installer_with_the_extras_that_it_has(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    (tmp_path / "extras.txt").write_text("events,heic\n")
+    assert extras.install_command("video") == "sudo install.sh --extras events,heic,video"
+
+
 def test_calls_that_macos_lacks(tmp_path, monkeypatch) -> None:
     monkeypatch.delattr(mmap, "MADV_HUGEPAGE")
     monkeypatch.delattr(os, "sched_getaffinity")
