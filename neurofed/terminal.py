@@ -3,6 +3,9 @@ r"""Makes everything that a command prints plain text, in any locale.
 Names of files, classes, workers and runs may contain anything. After `protect_streams`, a control character is printed
 as `\x1b`, a byte of a file name that is not UTF-8 as `\xe9`, and a character that the locale lacks as `\u732b`. JSON
 stays valid. Colours and tables need `neurofed.cli.console.TextConsole`.
+
+If the reader of a pipe goes away, as `head` does, the command finishes its work without output. A command whose only
+work is its output calls `exit_with_reader`.
 """
 
 from __future__ import annotations
@@ -10,11 +13,13 @@ from __future__ import annotations
 import codecs
 import io
 import json
+import os
 import re
+import stat
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from typing import Any, Final, TextIO, cast
+from contextlib import contextmanager, suppress
+from typing import Any, ClassVar, Final, TextIO, cast
 
 CONTROLS: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 """Characters that move the cursor, start an escape sequence, reverse the text, or cannot be encoded."""
@@ -54,6 +59,11 @@ def protect_streams() -> None:
     sys.stdout, sys.stderr = _protect(sys.stdout), _protect(sys.stderr)
 
 
+def exit_with_reader(status: int | str) -> None:
+    """From now on, a write to standard output that nobody reads calls `sys.exit(status)`."""
+    _PipeWriter.exit_status = status
+
+
 def unprotect(stream: TextIO) -> TextIO:
     """The stream below a protected one, for a library that writes its own escape sequences."""
     return stream.unprotected if isinstance(stream, _TextStream) else stream
@@ -64,7 +74,34 @@ def _protect(stream: Any) -> Any:
         return stream
     is_ascii = codecs.lookup(stream.encoding).name == "ascii"  # the locale C; click would go past us to write UTF-8
     stream.reconfigure(encoding="utf-8" if is_ascii else None, errors=_ERROR_HANDLER)
+    with suppress(OSError):  # a stream in memory has no file descriptor
+        if stat.S_IFMT(os.fstat(stream.fileno()).st_mode) in (stat.S_IFIFO, stat.S_IFSOCK):
+            stream = _reopen_pipe(stream)
     return _TextStream(cast(TextIO, stream))
+
+
+def _reopen_pipe(stream: io.TextIOWrapper[Any]) -> io.TextIOWrapper[Any]:
+    """The same stream on a `_PipeWriter`. That is below all libraries, which each end silently at a broken pipe."""
+    stream.flush()
+    writer = _PipeWriter(stream.fileno(), "w", closefd=False)
+    buffer: Any = writer if stream.write_through else io.BufferedWriter(writer)
+    return io.TextIOWrapper(buffer, stream.encoding, stream.errors, "\n", stream.line_buffering, stream.write_through)
+
+
+class _PipeWriter(io.FileIO):
+    """Writes to a pipe, and to nowhere once its reader has gone."""
+
+    exit_status: ClassVar[int | str | None] = None
+
+    def write(self, data: Any) -> int:
+        try:
+            return super().write(data)
+        except (BrokenPipeError, ConnectionResetError):
+            with open(os.devnull, "wb") as nowhere:  # noqa: PTH123
+                os.dup2(nowhere.fileno(), self.fileno())
+        if self.fileno() == 1 and self.exit_status is not None:
+            sys.exit(self.exit_status)
+        return super().write(data)
 
 
 class _TextStream:

@@ -34,6 +34,7 @@ from neurofed.events.log import to_json_line
 from neurofed.events.summary import one_line, run_entry_to_dict, worker_condition, worker_state_name
 from neurofed.own_data import format_offer, offer_to_dict
 from neurofed.security.options import Security
+from neurofed.terminal import exit_with_reader
 from neurofed.v1.monitor_pb2 import Snapshot
 
 
@@ -132,6 +133,7 @@ def monitor(
     instead; --json prints each event as a line of JSON. If the connection breaks, the command reconnects.
     """
     address, run_id = _split_target(target, address)
+    exit_with_reader(0)
     with AggregatorClient(address, security) as client:
         if as_json:
             snapshot = _print_events(client, run_id, give_up_after_s)
@@ -166,13 +168,9 @@ def _print_events(client: AggregatorClient, run_id: str, give_up_after_s: float 
     feed = ReconnectingEvents(
         client.watch, run_id, on_lost=print_connection_state, on_rewritten=on_rewritten, give_up_after_s=give_up_after_s
     )
-    try:
-        for event in feed:
-            fold(snapshot, event)
-            click.echo(to_json_line(event))
-    except BrokenPipeError:  # the reader has closed the pipe, as `head` does
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return Snapshot()
+    for event in feed:
+        fold(snapshot, event)
+        click.echo(to_json_line(event))
     return snapshot
 
 

@@ -21,7 +21,7 @@ from neurofed.cli.predict.watch import read_file_versions, reload_model_before_e
 from neurofed.errors import ConfigError, DataError
 from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
-from neurofed.terminal import escape_line
+from neurofed.terminal import escape_line, exit_with_reader
 
 if TYPE_CHECKING:
     from workloads.prediction import Prediction
@@ -79,6 +79,7 @@ def predict(
 
     A long video gets a timeline: a line for each stretch with the same answer, or with --json for each window.
     """
+    exit_with_reader("neurofed: predict has stopped, because its output was closed")
     if not files and not watch:
         raise click.UsageError("no input: give a file, a folder, or --watch FOLDER")
     if sum(map(bool, (run_id, model, worker))) != 1:

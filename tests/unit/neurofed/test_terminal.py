@@ -90,3 +90,29 @@ def test_a_setting_that_is_not_text_is_refused_in_one_line(tmp_path):
         command, check=False, capture_output=True, cwd=tmp_path, env={**os.environ, "PYTHONUTF8": "1"}
     )
     assert (done.returncode, done.stderr) == (10, b"neurofed: caf\\xe9 is not UTF-8 text: use another name\n")
+
+
+@pytest.mark.parametrize("unbuffered", ["", "1"])
+@pytest.mark.parametrize(
+    ("before", "closed", "expected"),
+    [("", "stdout", (7, "log\n")), ("", "stderr", (7, "table\nline\n")), ("exit_with_reader(3)", "stdout", (3, ""))],
+)
+def test_a_closed_pipe_ends_only_a_command_that_asks_for_it(before, closed, expected, unbuffered):
+    program = f"""
+import sys, click
+from neurofed.cli.console import TextConsole
+from neurofed.terminal import exit_with_reader, protect_streams
+protect_streams()
+{before}
+TextConsole().print("table")
+click.echo("log", err=True)
+print("line")
+sys.exit(7)
+"""
+    reader, writer = os.pipe()
+    os.close(reader)
+    streams = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, closed: writer}
+    environment = {**os.environ, "PYTHONUNBUFFERED": unbuffered}
+    done = subprocess.run([sys.executable, "-c", program], env=environment, text=True, check=False, **streams)
+    os.close(writer)
+    assert (done.returncode, done.stdout or done.stderr or "") == expected
