@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from pathlib import Path
 from typing import Any, Final
@@ -30,7 +31,7 @@ from server.runs.subscription import STALL_S
 from server.web.attention import find_alerts
 from server.web.downloads import ModelExporter, render_report
 from server.web.gate import COOKIE
-from server.web.invitation import JoinEndpoint
+from server.web.invitation import BoardOptions, JoinEndpoint
 from server.web.json_views import classes_view
 from server.web.live_run import Feed, StreamPosition
 from server.web.live_runs import Feeds
@@ -40,6 +41,8 @@ from server.web.submission import Estimator, find_similar_run, list_workloads, r
 STATIC: Final = Path(__file__).with_name("static")
 MAX_VIEWERS: Final = 256
 _MAX_TOKEN_BYTES, _MAX_SPEC_BYTES = 512, 16_384
+_COOKIE_PATH: Final = re.compile(r"/[!-:<-~]{0,1000}")
+"""Printable ASCII without a semicolon."""
 _REJOIN_S: Final = 30.0
 """After this time, the workers have joined a restarted aggregator again."""
 _STATUS_CODES: Final = {ConfigError: 400, RunNotFoundError: 404, RunStateError: 409, StorageError: 507}
@@ -145,15 +148,17 @@ class _Handlers:
         return JSONResponse({"role": role, "version": version()}, 200 if role else 401)
 
     async def log_in(self, request: Request) -> Response:
-        """Exchange a token for a cookie."""
+        """Exchange a token for a cookie. `path` is where the browser sees the page, so that no other gets it."""
+        path = request.query_params.get("path", "/")
+        if not _COOKIE_PATH.fullmatch(path):
+            raise ConfigError(f"the page cannot be below the path {path!r}; use one such as /fed/")
         body = await _read_body(request, _MAX_TOKEN_BYTES)
         found = request.state.gate.make_cookie(body.decode(errors="replace").strip())
         if found is None:
             return JSONResponse({"error": "the token is not valid"}, 401)
         response = JSONResponse({"role": found[1], "version": version()})
-        response.set_cookie(
-            COOKIE, found[0], httponly=True, samesite="strict", secure=request.url.scheme == "https", path="/"
-        )
+        secure = request.url.scheme == "https" or request.headers.get("origin", "").startswith("https:")
+        response.set_cookie(COOKIE, found[0], httponly=True, samesite="strict", secure=secure, path=path)
         return response
 
     async def list_runs(self, _: Request) -> Response:
@@ -255,7 +260,8 @@ class _Handlers:
         name = request.path_params["name"]
         if any(worker.name == name and worker.connected for worker in self._fleet.roster()):
             return JSONResponse({"error": f"a worker named {name!r} is already connected; choose another name"}, 409)
-        steps = await asyncio.to_thread(self._endpoint.invite, name)
+        options = BoardOptions.parse(request.query_params)
+        steps = await asyncio.to_thread(self._endpoint.invite, name, options)
         return JSONResponse({"steps": [step._asdict() for step in steps]})
 
 

@@ -2,7 +2,7 @@
 
 Without tokens, the page is only on the loopback interface, and all users of this machine can do everything, as at the
 gRPC port. Checks of `Host` and `Origin` refuse requests from other web pages. With tokens, a request needs a bearer
-token, or the cookie from a login.
+token, or the cookie from a login. Only then can the page be behind a reverse proxy, which may replace `Host`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Final
 
 from starlette.datastructures import Headers, MutableHeaders
-from starlette.requests import cookie_parser
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
@@ -29,6 +28,8 @@ from neurofed.storage.text_files import decode
 CONTROL_HEADER: Final = "x-neurofed"
 """A header that forms and pages of other origins cannot send."""
 COOKIE: Final = "neurofed"
+_COOKIE_VALUE: Final = re.compile(rf"(?:^|;)\s*{COOKIE}=([0-9a-f]+)\s*(?=;|$)")
+_PROXY_NEEDS_TOKENS: Final = "behind a reverse proxy, start the aggregator with --http-token-file"
 _MIN_TOKEN_CHARS: Final = 16
 _COMMENT: Final = re.compile(r"(^|\s)#.*")
 _PUBLIC_PATHS: Final = re.compile(r"/|/static/[A-Za-z0-9_./-]+|/healthz|/api/session")
@@ -114,9 +115,9 @@ class AccessControl:
         scheme, _, token = headers.get("authorization", "").partition(" ")
         if scheme.lower() == "bearer":
             return self._roles.get(self._digest(token.strip()))
-        cookie = cookie_parser(headers.get("cookie", "")).get(COOKIE, "")
+        cookies = _COOKIE_VALUE.findall(headers.get("cookie", ""))  # pages below other paths have their own
         return next(
-            (role for digest, role in self._roles.items() if hmac.compare_digest(digest.encode(), cookie.encode())),
+            (role for digest, role in self._roles.items() for cookie in cookies if hmac.compare_digest(digest, cookie)),
             None,
         )
 
@@ -126,16 +127,31 @@ class AccessControl:
     def _check_request(self, scope: Scope, headers: Headers, role: Role | None) -> JSONResponse | None:
         host = headers.get("host", "")
         if not self._roles and not self._is_known_host(host):
-            return _error_response(421, f"unknown host name; use {' or '.join(sorted(self._hosts))}")
+            names = " or ".join(sorted(self._hosts))
+            return _error_response(421, f"unknown host name; use {names}, or, {_PROXY_NEEDS_TOKENS}")
         if scope["method"] not in ("GET", "HEAD"):
-            origin = headers.get("origin")
-            if headers.get(CONTROL_HEADER) is None or (origin and origin.partition("://")[2] != host):
-                return _error_response(403, f"this request needs the header {CONTROL_HEADER} and the page's own origin")
+            if headers.get(CONTROL_HEADER) is None:
+                return _error_response(403, f"this request needs the header {CONTROL_HEADER}")
+            if problem := self._find_origin_problem(headers):
+                return _error_response(403, problem)
             if role is not Role.OPERATOR and scope["path"] != "/api/session":
                 return _error_response(403 if role else 401, "this request needs a token with the role operator")
         if role is None and not _PUBLIC_PATHS.fullmatch(scope["path"]):
             return _error_response(401, "no valid token; log in at the web page, or send `Authorization: Bearer TOKEN`")
         return None
+
+    def _find_origin_problem(self, headers: Headers) -> str:
+        """Why a request may come from another web page; empty if it does not.
+
+        Browsers set `Sec-Fetch-Site` themselves, but only over HTTPS and on the loopback interface.
+        """
+        origin, host, site = headers.get("origin"), headers.get("host", ""), headers.get("sec-fetch-site")
+        if site not in (None, "same-origin"):
+            return "requests from other web pages are not allowed"
+        if not origin or origin.partition("://")[2] == host or (site and self._roles):
+            return ""
+        advice = "a reverse proxy must pass on the header Host (nginx: proxy_set_header Host $http_host;)"
+        return f"the origin {origin} is not the host {host}; {advice if self._roles else _PROXY_NEEDS_TOKENS}"
 
     def _is_known_host(self, host: str) -> bool:
         name = re.sub(r":\d+$", "", host).strip("[]").lower()

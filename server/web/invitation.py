@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import logging
+import re
 import shlex
 import socket
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from datetime import timedelta
 from pathlib import Path
@@ -13,6 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from neurofed.errors import ConfigError
 from neurofed.link.addresses import join_address, split_address
+from neurofed.own_data import require_data_name
 from neurofed.security.identity import NAME_PATTERN, read_hosts
 from neurofed.security.options import Security, is_loopback
 
@@ -22,6 +25,9 @@ if TYPE_CHECKING:
 _LOG = logging.getLogger(__name__)
 TOKEN_HOURS = 24
 _WILDCARD_HOSTS = ("0.0.0.0", "::", "")  # noqa: S104 (compared, not bound)
+_EXTRAS = ("video", "events", "heic")
+"""The extras that read data."""
+_LAST_SERVE_PORT = 65534
 
 
 class JoinStep(NamedTuple):
@@ -29,6 +35,53 @@ class JoinStep(NamedTuple):
 
     words: str
     command: str
+
+
+class BoardOptions(NamedTuple):
+    """What a new board does. Empty means that it does not.
+
+    Attributes:
+        data: `NAME=FOLDER` of its private data.
+        extra: the extra that reads them.
+        serve: its port for predictions.
+    """
+
+    data: str = ""
+    extra: str = ""
+    serve: str = ""
+
+    @classmethod
+    def parse(cls, values: Mapping[str, str]) -> BoardOptions:
+        """Check the parameters of a request.
+
+        Raises:
+            ConfigError: if one is unknown or invalid.
+        """
+        if unknown := sorted(set(values) - set(cls._fields)):
+            raise ConfigError(f"unknown parameter {unknown[0]!r}; use {', '.join(cls._fields)}")
+        data, extra, serve = options = cls(**values)
+        if data:
+            name, _, folder = data.partition("=")
+            require_data_name(name)
+            if not folder.startswith("/") or not folder.isprintable():
+                raise ConfigError(f"invalid folder {folder!r}; use its full path on the board, such as /srv/camera")
+        if extra and extra not in _EXTRAS:
+            raise ConfigError(f"unknown extra {extra!r}; use one of {', '.join(_EXTRAS)}")
+        if serve and not (re.fullmatch(r"[0-9]{1,5}", serve) and 0 < int(serve) <= _LAST_SERVE_PORT):
+            raise ConfigError(f"invalid port {serve!r}; use a number from 1 to {_LAST_SERVE_PORT}, such as 8070")
+        return options
+
+    def format_arguments(self) -> str:
+        """The end of the command line of both `install.sh` and `worker join`."""
+        given = {"data": self.data, "serve": self.serve}
+        return "".join(f" --{name} {shlex.quote(value)}" for name, value in given.items() if value)
+
+    def make_join_step(self, where: str, command: str) -> JoinStep:
+        """The step for a worker that is started by hand."""
+        if not self.extra:
+            return JoinStep(where, command + self.format_arguments())
+        words = f"{where}. First install the extra {self.extra}, in a clone of NeuroFed"
+        return JoinStep(words, f"pip install '.[{self.extra}]'\n{command}{self.format_arguments()}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +135,7 @@ class JoinEndpoint:
             ca,
         )
 
-    def invite(self, name: str) -> list[JoinStep]:
+    def invite(self, name: str, board: BoardOptions = BoardOptions()) -> list[JoinStep]:  # noqa: B008 (a tuple)
         """The commands with which a new worker joins. Makes a join token if the page may.
 
         Raises:
@@ -91,25 +144,25 @@ class JoinEndpoint:
         if not NAME_PATTERN.fullmatch(name):
             raise ConfigError(f"invalid worker name {name!r}; use a name like board-1 ({NAME_PATTERN.pattern})")
         if not self.tls:
-            return self._steps_without_tls(name)
+            return self._steps_without_tls(name, board)
         if self.ca_folder is None:
-            return self._steps_with_certificate(name)
+            return self._steps_with_certificate(name, board)
         return [
             *(self._make_token(name, self.ca) if self.ca else self._steps_to_make_token(name)),
-            *self._steps_with_token(name),
+            *self._steps_with_token(name, board),
         ]
 
-    def _steps_without_tls(self, name: str) -> list[JoinStep]:
+    def _steps_without_tls(self, name: str, board: BoardOptions) -> list[JoinStep]:
         option = " --insecure" if self.insecure else ""
         where = "On the board" if self.insecure else "On this machine"
-        return [JoinStep(where, f"neurofed worker join {self.address} --name {name}{option}")]
+        return [board.make_join_step(where, f"neurofed worker join {self.address} --name {name}{option}")]
 
-    def _steps_with_certificate(self, name: str) -> list[JoinStep]:
+    def _steps_with_certificate(self, name: str, board: BoardOptions) -> list[JoinStep]:
         folder = f"worker-{name}"
         return [
             JoinStep("On the machine with the certificate authority", f"neurofed provision issue pki worker {name}"),
             JoinStep("Copy the certificate to the board", f"scp -pr pki/{folder} {name}:"),
-            *self._steps_to_start(f"--tls {folder}", f"--tls-dir {folder}"),
+            *self._steps_to_start(f"--tls {folder}", f"--tls-dir {folder}", board),
         ]
 
     def _steps_to_make_token(self, name: str) -> list[JoinStep]:
@@ -130,17 +183,18 @@ class JoinEndpoint:
         words = f"On the board, save the join token. It works once, within {TOKEN_HOURS} hours"
         return [JoinStep(words, f"(umask 077 && printf %s {content} > {name}.token)")]
 
-    def _steps_with_token(self, name: str) -> list[JoinStep]:
+    def _steps_with_token(self, name: str, board: BoardOptions) -> list[JoinStep]:
         more = f" --enrol-address {self.enrol_address}" if self.enrol_address else ""
-        return self._steps_to_start(f"--token {name}.token", f"--tls-dir tls --token-file {name}.token{more}")
+        return self._steps_to_start(f"--token {name}.token", f"--tls-dir tls --token-file {name}.token{more}", board)
 
-    def _steps_to_start(self, install_options: str, join_options: str) -> list[JoinStep]:
+    def _steps_to_start(self, install_options: str, join_options: str, board: BoardOptions) -> list[JoinStep]:
+        extras = f" --extras {board.extra}" if board.extra else ""
         return [
             JoinStep(
                 "On the board, in a clone of NeuroFed, install a worker that starts with the board",
-                f"sudo deploy/edge/install.sh {self.address} {install_options}",
+                f"sudo deploy/edge/install.sh {self.address} {install_options}{board.format_arguments()}{extras}",
             ),
-            JoinStep(
+            board.make_join_step(
                 "Or, where NeuroFed is installed, start a worker by hand",
                 f"neurofed worker join {self.address} {join_options}",
             ),

@@ -29,6 +29,7 @@ def browser() -> Iterator[Any]:
     with playwright.sync_playwright() as running:
         # Root has no sandbox to start, and containers have a small /dev/shm.
         arguments = ["--no-sandbox", "--disable-dev-shm-usage"]
+        arguments += ["--no-proxy-server", "--host-resolver-rules=MAP fed.test 127.0.0.1"]  # for test_proxy.py
         browser = running.chromium.launch(executable_path=shutil.which(program) or program, args=arguments)
         yield browser
         browser.close()

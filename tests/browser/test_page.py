@@ -144,13 +144,20 @@ def test_a_new_run_uses_the_boards_data_if_the_workload_can(look: Look, tmp_path
         page.context.close()
 
 
-def test_a_board_is_added(look: Look, federation: LocalFleet) -> None:
+def test_a_board_is_added(look: Look, federation: LocalFleet, pictures: Path) -> None:
     page = look.at(federation.url)
     page.get_by_role("button", name="Add a board").click()
-    page.get_by_role("textbox", name="Name").fill("attic")
+    page.get_by_role("textbox", name="Name", exact=True).fill("attic")
     page.get_by_role("button", name="Show the commands").click()
     page.get_by_text(f"neurofed worker join {federation.address} --name attic").wait_for()
-    page.get_by_role("textbox", name="Name").fill("worker-0")
+    page.get_by_label("Folder with its data").fill("/srv/attic")
+    page.get_by_label("Port for predictions").fill("8070")
+    page.get_by_label("It reads").select_option("video")
+    page.get_by_role("button", name="Show the commands").click()
+    page.get_by_text("--name attic --data camera=/srv/attic --serve 8070").wait_for()
+    assert "pip install '.[video]'" in page.locator("#invite-steps").inner_text()
+    page.screenshot(path=pictures / "invite.png")
+    page.get_by_role("textbox", name="Name", exact=True).fill("worker-0")
     page.get_by_role("button", name="Show the commands").click()
     page.get_by_role("alert").filter(has_text="is already connected").wait_for()
     look.complaints = [heard for heard in look.complaints if "409" not in heard]

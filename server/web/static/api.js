@@ -1,4 +1,5 @@
 // Requests to the aggregator, and the stream of events, which continues after a lost connection.
+// All addresses are relative, so that the page works below a path of a reverse proxy.
 
 const RETRY_MS = 1500;
 
@@ -29,7 +30,7 @@ export async function download(path, name) {
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
-export const ofRun = (id, what) => `/api/runs/${encodeURIComponent(id)}/${what}`;
+export const ofRun = (id, what) => `api/runs/${encodeURIComponent(id)}/${what}`;
 
 /**
  * Follow a run. `told` has a function for each kind of message (news, boards, end) and `state` ("live", "lost").

@@ -12,7 +12,7 @@ const COLUMNS = [
   ["data", (one) => Object.entries(one.data).map(([name, examples]) => (examples ? `${name} (${count(examples)})` : name)).join(", ") || MISSING],
 ];
 
-/** Draw the table. boards: as `/api/workers` returns them. ask: asks a worker to leave, or the aggregator to forget it; null for viewers. */
+/** Draw the table. boards: as `api/workers` returns them. ask: asks a worker to leave, or the aggregator to forget it; null for viewers. */
 export function drawBoards(boards, ask) {
   boards = boards.toSorted((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
   const counts = {};

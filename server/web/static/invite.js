@@ -3,11 +3,12 @@
 import { post } from "./api.js";
 import { at, h, show, text } from "./dom.js";
 
-let names = [];
+let names = [], dataName = "";
 
 /** Show the button to operators. */
 export function offerInvitation(boards, may) {
   names = boards.map((board) => board.name);
+  dataName = boards.flatMap((board) => Object.keys(board.data ?? {}))[0] ?? "camera";
   show(at("add"), may);
 }
 
@@ -15,6 +16,7 @@ at("add").onclick = () => {
   at("invite-steps").replaceChildren();
   text(at("invite-error"), "");
   at("invite-name").value = freeName();
+  at("invite-data").value = dataName;
   at("invite").showModal();
   at("invite-name").select();
 };
@@ -24,8 +26,10 @@ at("invite-close").onclick = () => at("invite").close();
 at("invite-form").onsubmit = async (event) => {
   event.preventDefault();
   text(at("invite-error"), "");
+  const folder = at("invite-folder").value.trim();
+  const options = new URLSearchParams({ data: folder && `${at("invite-data").value}=${folder}`, extra: at("invite-extra").value, serve: at("invite-serve").value });
   try {
-    const { steps } = await post(`/api/workers/${encodeURIComponent(at("invite-name").value)}/invite`);
+    const { steps } = await post(`api/workers/${encodeURIComponent(at("invite-name").value)}/invite?${options}`);
     at("invite-steps").replaceChildren(...steps.map(({ words, command }) => h("li", {}, words, h("div", {}, h("pre", {}, h("code", {}, command)), copier(command, words)))));
   } catch (error) {
     at("invite-steps").replaceChildren();

@@ -154,7 +154,7 @@ function connection(name) {
 
 /** Load the boards and the list of runs. Without a choice, show the active run. */
 async function look() {
-  const [found, fleet] = await Promise.all([get("/api/runs"), get("/api/workers")]);
+  const [found, fleet] = await Promise.all([get("api/runs"), get("api/workers")]);
   runs = found.runs;
   show(at("boards"), true);
   at("boards").classList.toggle("beside-run", runs.some((run) => ["waiting", "running", "pausing"].includes(run.state)));
@@ -227,13 +227,13 @@ function ask(title, words, yes) {
 
 async function drain(name) {
   if (await ask(`Drain ${name}?`, "It finishes its task and leaves. The run continues without it. It can join again.", "Drain")) {
-    wish(`/api/workers/${encodeURIComponent(name)}/drain`, `${name} will leave after its task.`);
+    wish(`api/workers/${encodeURIComponent(name)}/drain`, `${name} will leave after its task.`);
   }
 }
 
 async function forget(name) {
   if (await ask(`Forget ${name}?`, "It leaves this list. If it joins again, it is back.", "Forget")) {
-    wish(`/api/workers/${encodeURIComponent(name)}/forget`, `${name} is forgotten.`);
+    wish(`api/workers/${encodeURIComponent(name)}/forget`, `${name} is forgotten.`);
   }
 }
 
@@ -252,7 +252,7 @@ function askForToken() {
 }
 
 async function enter() {
-  const session = await get("/api/session");
+  const session = await get("api/session");
   role = session.role;
   text(at("version"), `NeuroFed ${session.version}`);
   show(at("login"), false);
@@ -274,7 +274,7 @@ function listen() {
   at("login").onsubmit = async (event) => {
     event.preventDefault();
     try {
-      await post("/api/session", at("token").value);
+      await post(`api/session?path=${encodeURIComponent(new URL(".", location).pathname)}`, at("token").value);
       at("token").value = "";
       text(at("login-error"), "");
       await enter();

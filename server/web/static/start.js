@@ -25,7 +25,7 @@ async function open() {
   at("start").showModal();
   if (!workloads.length) {
     try {
-      workloads = (await get("/api/workloads")).workloads;
+      workloads = (await get("api/workloads")).workloads;
     } catch (error) {
       text(at("start-error"), error.message);
       return;
@@ -84,7 +84,7 @@ function estimateSoon() {
 async function estimate() {
   const asked = key();
   try {
-    estimates.set(asked, await post("/api/estimate", asked));
+    estimates.set(asked, await post("api/estimate", asked));
   } catch (error) {
     if (error.status !== 409) estimates.set(asked, { error: error.message });
   }
@@ -105,7 +105,7 @@ at("start-form").onsubmit = async (event) => {
   event.preventDefault();
   text(at("start-error"), "");
   try {
-    const { run_id: name } = await post("/api/runs", JSON.stringify(chosen()));
+    const { run_id: name } = await post("api/runs", JSON.stringify(chosen()));
     at("start").close();
     started(name);
   } catch (error) {

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 from pathlib import Path
 from typing import Any
 
 import pytest
 from httpx import ASGITransport, AsyncClient, Response
+from starlette.applications import Starlette
+from starlette.datastructures import Headers
 from support_web import COMPLETED, new_run
 
 from neurofed.errors import AddressInUseError, ConfigError, CredentialsError
@@ -159,6 +162,43 @@ def test_control_asks_for_a_header_that_other_pages_cannot_send(folder: Path) ->
     assert status(folder, "POST", "/api/runs/r/explode", headers=CONTROL) == 404
     assert status(folder, "POST", "/api/workers/nobody/drain", headers=CONTROL) == 404
     assert status(folder, "POST", "/api/workers/nobody/forget", headers=CONTROL) == 404
+
+
+@pytest.mark.parametrize(
+    ("tokens", "site", "expected", "reason"),
+    [
+        (TOKENS, "same-origin", 409, ""),
+        (TOKENS, "same-site", 403, "other web pages"),
+        (TOKENS, "cross-site", 403, "other web pages"),
+        (TOKENS, None, 403, "proxy_set_header Host $http_host"),
+        (None, "same-origin", 403, "--http-token-file"),
+    ],
+)
+def test_behind_a_proxy_that_replaces_the_host_the_browser_must_vouch_for_the_origin(
+    folder: Path, tokens: dict[str, Role] | None, site: str | None, expected: int, reason: str
+) -> None:
+    headers = {**CONTROL, "origin": "https://fed.example", "authorization": f"Bearer {OPERATOR}"}
+    headers |= {"sec-fetch-site": site} if site else {}
+    (answer,) = ask(folder, ("POST", "/api/runs/r/pause", {"headers": headers}), tokens=tokens)
+    assert (answer.status_code, reason in answer.json()["error"]) == (expected, True)
+
+
+def test_below_a_path_the_cookie_is_for_that_path_and_counts_beside_others(folder: Path) -> None:
+    login = {"headers": {**CONTROL, "origin": "https://localhost:8080"}, "content": VIEWER}
+    right, wrong = ask(
+        folder, *(("POST", f"/api/session?path={path}", login) for path in ("/fed/", "/;Domain=a")), tokens=TOKENS
+    )
+    assert {"Path=/fed/", "Secure"} <= set(right.headers["set-cookie"].split("; "))
+    assert wrong.status_code == 400
+    gate = AccessControl(Starlette(), TOKENS, frozenset())
+    cookie, role = gate.make_cookie(VIEWER)
+    assert gate.find_role(Headers({"cookie": f"a=b; neurofed={cookie}; neurofed=0123"})) == role
+    assert gate.find_role(Headers({"cookie": f"other-neurofed={cookie}; neurofed={cookie}0"})) is None
+
+
+def test_no_address_of_the_page_begins_at_the_root() -> None:
+    files = [*STATIC.glob("*.js"), *STATIC.glob("*.html"), *STATIC.glob("*.css")]
+    assert [file.name for file in files if re.search(r"""["'`(]/(api|static|metrics)\b""", file.read_text())] == []
 
 
 def test_a_new_board_is_invited_by_operators_only(folder: Path) -> None:

@@ -12,7 +12,7 @@ from neurofed.security.options import Security
 from neurofed.security.pki import Pki
 from neurofed.security.tokens import JoinToken
 from server.app import ServerOptions, _create_web_server
-from server.web.invitation import JoinEndpoint
+from server.web.invitation import BoardOptions, JoinEndpoint
 
 
 @pytest.fixture(scope="module")
@@ -62,6 +62,28 @@ def test_boards_need_certificates_where_no_token_is_taken_and_nothing_on_this_ma
     assert install.command.endswith("--tls worker-board-3")
     (here,) = JoinEndpoint("127.0.0.1:9050").invite("board-3")
     assert here.command == "neurofed worker join 127.0.0.1:9050 --name board-3"
+
+
+def test_the_commands_have_the_data_the_port_and_the_extra(pki: Path) -> None:
+    board = BoardOptions.parse({"data": "door=/srv/my $door", "extra": "video", "serve": "8070"})
+    *_, install, join = entrance(pki).invite("board-3", board)
+    assert install.command.endswith("board-3.token --data 'door=/srv/my $door' --serve 8070 --extras video")
+    assert join.command.startswith("pip install '.[video]'\nneurofed worker join")
+    assert join.command.endswith("board-3.token --data 'door=/srv/my $door' --serve 8070")
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        *(("data", value) for value in ("door", "door=~/door", "a b=/srv", "door=/a\nb")),
+        *(("serve", value) for value in ("0", "65535", "80; reboot")),
+        ("extra", "video; reboot"),
+        ("port", "8070"),
+    ],
+)
+def test_a_wrong_option_of_a_board_is_refused(name: str, value: str) -> None:
+    with pytest.raises(ConfigError, match="use "):
+        BoardOptions.parse({name: value})
 
 
 def test_a_name_is_no_command(pki: Path) -> None:
