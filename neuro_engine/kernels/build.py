@@ -7,6 +7,7 @@ the sources, and kept in the cache. Without a library, plain torch functions com
 
 from __future__ import annotations
 
+import errno
 import functools
 import hashlib
 import logging
@@ -157,5 +158,7 @@ def find() -> tuple[Path | None, str]:
         path = folder / library_name(best)
         return path if path.is_file() else compile_library(folder, best), f"{best}, compiled on this machine"
     except (OSError, subprocess.SubprocessError) as error:
+        if isinstance(error, OSError) and error.errno in (errno.EACCES, errno.EROFS):
+            return None, f"could not compile into {error.filename}: set NEUROFED_CACHE to a writable folder"
         detail = getattr(error, "stderr", None) or str(error)
         return None, f"could not compile: {detail.strip().splitlines()[0] if detail.strip() else error!r}"

@@ -80,6 +80,8 @@ def _machine_crossovers() -> dict[str, float]:
     """The crossovers of this machine, by kernel and channels."""
     try:
         path = build.cache_folder() / file_name()
+        if known := _read_cache(path):  # without the lock, which needs the right to write
+            return known
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.with_suffix(".lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)

@@ -10,6 +10,7 @@ import click
 
 from neurofed.api.run_folder import EVENTS_FILE, find_event_log, find_model
 from neurofed.cli.options import json_option, out_option
+from neurofed.errors import StorageError
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -30,17 +31,24 @@ if TYPE_CHECKING:
 )
 @json_option
 def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
-    """Rebuild the report of RUN from its event log: report.json and report.html."""
+    """Rebuild the report of RUN from its event log: report.json and report.html.
+
+    With --json or --html FILE, the run's folder may be read-only.
+    """
     from neurofed.events.log import fold_log
-    from neurofed.report import render_html, report_data, write_report
+    from neurofed.report import encode_html, encode_json, report_data, write_report
     from neurofed.storage.files import write_atomically
 
     events = find_event_log(out, run_id)
     snapshot = fold_log(events)
-    path = write_report(events.parent, snapshot)
+    try:
+        write_report(events.parent, snapshot)
+    except StorageError as error:
+        if not html and not as_json:
+            raise StorageError(f"{error}, or use --html FILE or --json") from None
     if html:
-        write_atomically(Path(html), render_html(report_data(snapshot)).encode(errors="replace"))
-    click.echo(path.with_suffix(".json").read_text("utf-8") if as_json else html or path)
+        write_atomically(Path(html), encode_html(events.parent, report_data(snapshot)))
+    click.echo(encode_json(report_data(snapshot)).decode() if as_json else html or events.with_name("report.html"))
 
 
 @click.command()

@@ -10,7 +10,7 @@ from neurofed.report.html import render_html
 from neurofed.storage.files import write_atomically
 from neurofed.v1.monitor_pb2 import Snapshot
 
-__all__ = ["read_sample_images", "render_html", "report_data", "write_report"]
+__all__ = ["encode_html", "encode_json", "read_sample_images", "render_html", "report_data", "write_report"]
 
 
 def write_report(run_dir: Path, snapshot: Snapshot) -> Path:
@@ -27,11 +27,19 @@ def write_report(run_dir: Path, snapshot: Snapshot) -> Path:
         The path of `report.html`.
     """
     report = report_data(snapshot)
-    text = json.dumps(report, indent=1, ensure_ascii=False, allow_nan=False)
-    write_atomically(run_dir / "report.json", (text + "\n").encode(errors="replace"))
-    page = render_html(report, read_sample_images(run_dir, report))
-    write_atomically(run_dir / "report.html", page.encode(errors="replace"))
+    write_atomically(run_dir / "report.json", encode_json(report))
+    write_atomically(run_dir / "report.html", encode_html(run_dir, report))
     return run_dir / "report.html"
+
+
+def encode_json(report: JsonObject) -> bytes:
+    """The content of `report.json`."""
+    return (json.dumps(report, indent=1, ensure_ascii=False, allow_nan=False) + "\n").encode(errors="replace")
+
+
+def encode_html(run_dir: Path, report: JsonObject) -> bytes:
+    """The content of `report.html`."""
+    return render_html(report, read_sample_images(run_dir, report)).encode(errors="replace")
 
 
 def read_sample_images(run_dir: Path, report: JsonObject) -> dict[str, bytes]:
