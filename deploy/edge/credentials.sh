@@ -13,6 +13,13 @@ keep() { # FILE TARGET
 
 mkdir -p "$STATE_DIRECTORY/tls"
 keep join.token "$STATE_DIRECTORY/join.token"
-for name in ca.crt tls.crt tls.key; do
-  keep $name "$STATE_DIRECTORY/tls/$name"
-done
+# The worker renews its certificate, so a given one is copied only once
+copied=$STATE_DIRECTORY/tls/given.sha256
+given=$(cd "$CREDENTIALS_DIRECTORY" && sha256sum ca.crt tls.crt tls.key)
+if [ "$given" != "$(cat "$copied" 2>/dev/null)" ]; then
+  for name in ca.crt tls.crt tls.key; do
+    keep $name "$STATE_DIRECTORY/tls/$name"
+  done
+  sync "$STATE_DIRECTORY"/tls/* 2>/dev/null || true # else a power cut could leave the note without the files
+  echo "$given" >"$copied"
+fi

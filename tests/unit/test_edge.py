@@ -403,3 +403,6 @@ def test_secrets_are_handed_over_readable_for_their_owner_alone(tmp_path: Path) 
     (given / "tls.crt").write_text("given")
     subprocess.run(script, env=environment, check=True)
     assert (kept / "tls" / "tls.crt").read_text() == "given"
+    (kept / "tls" / "tls.crt").write_text("renewed")
+    subprocess.run(script, env=environment, check=True)
+    assert (kept / "tls" / "tls.crt").read_text() == "renewed", "a restart does not bring the given one back"
