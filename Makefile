@@ -77,6 +77,7 @@ release: .venv/run
 	deploy/release.sh
 
 bench: .venv/run
+	$(BIN)/python -m benchmarks.support.origins
 	$(BIN)/python -m benchmarks.report
 
 format: .venv/dev

@@ -1,6 +1,6 @@
 """Makes one report of all saved results: targets that were met or MISSED, and comparisons with other packages.
 
-`make bench` writes `benchmarks/report.md` and the README's table, which are committed, and a page with pictures, which
+`make bench` writes `benchmarks/report.md` and the README's tables, which are committed, and a page with charts, which
 is not. It does not measure anything. To measure, run `python -m benchmarks.NAME --json benchmarks/results/NAME.json`.
 """
 
@@ -14,7 +14,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.support.common import format_value
-from benchmarks.support.tables import HIGHLIGHTS, TABLES, Table
+from benchmarks.support.highlights import list_quality_rows, list_speed_rows
+from benchmarks.support.origins import load_origins
+from benchmarks.support.result_table import Table
+from benchmarks.support.tables import TABLES
 from neurofed.report import tables as html
 from neurofed.report.charts import bar_chart
 from neurofed.report.page import render_figure, render_page, render_section
@@ -28,21 +31,26 @@ _ABOUT: Final = (
     "GPU is modelled; all else was measured or counted on the machine that is named. It did other work besides: times "
     "vary, ratios less so."
 )
+_REPEAT: Final = "[Repeat the benchmarks](../docs/how-to/repeat-the-benchmarks.md) lists the data sets."
 
 Result = Mapping[str, Any]
 
 
 def load_results() -> list[Result]:
-    """The saved results, the main job first."""
+    """The saved results with their origins, the main job first."""
+    origins = load_origins()
     found = [json.loads(path.read_text()) for path in sorted((HERE / "results").glob("*.json"))]
+    found = [result | origins.get(f"{result['name']} {result['commit']}", {}) for result in found]
     return sorted(found, key=lambda result: result["name"] != "main_job")
 
 
 def render_markdown(found: Sequence[Result]) -> str:
     """The report as Markdown."""
     lines = ["# Benchmarks", "", "Written by `make bench` from the files in [results](results).", _ABOUT, ""]
-    rows = [[_link_section(r["name"]), _read_summary(r["name"]), _score(r)] for r in found]
-    lines += _table(["benchmark", "what it asks", "met"], rows)
+    verdicts = [entry["met"] for result in found for entry in result["must"]]
+    lines += [f"{sum(verdicts)} of {len(verdicts)} aims are met. {_REPEAT}", ""]
+    rows = [[_link_section(r["name"]), _read_summary(r["name"]), _score(r), r.get("date", "")] for r in found]
+    lines += _table(["benchmark", "what it asks", "met", "date"], rows)
     for result in found:
         name = result["name"]
         lines += [
@@ -59,18 +67,11 @@ def render_markdown(found: Sequence[Result]) -> str:
 
 
 def render_highlights(found: Sequence[Result]) -> str:
-    """The README's figures: some targets in plain words, and how many of all targets are met."""
-    aims = {aim[0]: [*aim[1:], result["name"]] for result in found for aim in _aims(result)}
-    rows = [[figure, *aims[name]] for name, figure in HIGHLIGHTS.items()]
-    verdicts = [entry["met"] for result in found for entry in result["must"]]
-    met = f"{sum(verdicts)} of {len(verdicts)} aims are met"
-    return "\n".join(
-        [
-            *_table(["figure", "aim", "measured", "", "benchmark"], rows),
-            "",
-            f"{met}: [all, with machine and commit](benchmarks/report.md).",
-        ]
-    )
+    """The README's tables: quality on real data, and speed."""
+    by_name = {result["name"]: result for result in found}
+    quality = _table(["task and real data", "NeuroFed", "compared with"], list_quality_rows(by_name))
+    speed = _table(["work", "speed", "best peer"], list_speed_rows(by_name))
+    return "\n".join([*quality, "", *speed])
 
 
 def render_html(found: Sequence[Result]) -> str:
@@ -138,7 +139,10 @@ def _provenance(result: Result) -> str:
     versions = ", ".join(f"{name} {version}" for name, version in result["versions"].items())
     seeds = ", ".join(map(str, result["seeds"]))
     where = f"{machine['processor']}, {machine['cores']} cores, {machine['system']}"
-    return f"Commit {result['commit']}; seeds {seeds}; {where}; {versions}."
+    origin = f"Commit {result['commit']}"
+    if "recorded_in" in result:
+        origin = f"Measured on a branch that was rebased later; commit {result['recorded_in']} recorded the result"
+    return "; ".join(filter(None, [origin, result.get("date"), f"seeds {seeds}", where, f"{versions}."]))
 
 
 def _link_section(name: str) -> str:

@@ -2,68 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Any, Final
+from collections.abc import Mapping, Sequence
+from typing import Final
 
-from benchmarks.support.common import format_value
+from benchmarks.support.result_table import Table
 from neurofed import units
-
-
-@dataclass(frozen=True, slots=True)
-class Table:
-    """A table made from a benchmark's rows. Rows that lack one of its keys are left out.
-
-    Attributes:
-        title: heading with the unit.
-        source: measured, counted or modelled.
-        lines: keys whose values together name a line.
-        figures: headings of the columns, by key of the figure. With `across` there is one, and its heading is not used.
-        across: key whose values name the columns.
-        spread: keys of a lower and an upper bound, shown after the figure.
-        only: values that the rows must have.
-        show: function that formats a figure.
-        drawn: whether the page also has a picture for each column.
-    """
-
-    title: str
-    source: str
-    lines: tuple[str, ...]
-    figures: Mapping[str, str]
-    across: str = ""
-    spread: tuple[str, str] | None = None
-    only: Mapping[str, Any] = field(default_factory=dict)
-    show: Callable[[float], str] = format_value
-    drawn: bool = False
-
-    def cells(self, rows: Sequence[Mapping[str, Any]]) -> dict[str, dict[str, tuple[Any, str]]]:
-        """The figures by line and column, each as a value and as a text.
-
-        Raises:
-            ValueError: if two rows have the same line and column, because only one would be shown.
-        """
-        found: dict[str, dict[str, tuple[Any, str]]] = {}
-        for row in rows:
-            if any(row.get(key) != value for key, value in self.only.items()) or self.lines[0] not in row:
-                continue
-            line = ", ".join(_name(key, row[key]) for key in self.lines if key in row)
-            for key, heading in self.figures.items():
-                if row.get(key) is None or (self.across and self.across not in row):
-                    continue
-                column = _name(self.across, row[self.across]) if self.across else heading
-                if column in found.setdefault(line, {}):
-                    raise ValueError(f"{self.title}: two rows have a figure for {line!r}, {column!r}")
-                found[line][column] = row[key], self._text(row, key)
-        return {line: cells for line, cells in found.items() if cells}
-
-    def _text(self, row: Mapping[str, Any], key: str) -> str:
-        value = row[key]
-        text = ", ".join(map(self.show, value)) if isinstance(value, list) else self.show(value)
-        return text if self.spread is None else f"{text} ({'–'.join(self.show(row[bound]) for bound in self.spread)})"
-
-
-def _name(key: str, value: object) -> str:
-    return value if isinstance(value, str) else f"{key.replace('_', ' ')}: {value}"
 
 
 def _whole(value: float) -> str:
@@ -487,23 +430,3 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
 }
 """Tables by name of the benchmark. The report shows only the targets of the other benchmarks."""
-
-HIGHLIGHTS: Final[Mapping[str, str]] = {
-    "accuracy, mean of seeds": "accuracy of `make run`, mean of three seeds",
-    "accuracy of five workers on traffic signs, mean of the seeds": (
-        "accuracy of five workers on traffic signs, mean of three seeds; the paper has 0.9475 (quoted from a review)"
-    ),
-    "trashnet, accuracy": "accuracy of the preset `pretrained` on six kinds of waste, from 1000 photos",
-    "SIGKILLs of the aggregator: run ended with the very weights": (
-        "kills of the aggregator after which the run ended with the same weights"
-    ),
-    "round of 5 workers over one of stock Flower with 5": "time of a round without training, relative to Flower",
-    "round over one of a bare gRPC stream, CPU time, median of blocks": (
-        "CPU time of a round without training, relative to a bare gRPC stream"
-    ),
-    "FedAvg: times as fast as Flower's": "speed of `fedavg`, relative to Flower",
-    "default: speed over the best peer": "speed of a training step of `make run`, relative to the best peer",
-    "VGG-like: speed over the best twin": "the same for a VGG-like network, relative to the best of plain torch",
-    "traffic-signs: speed over ONNX Runtime": "speed of a prediction of `traffic-signs`, relative to ONNX Runtime",
-}
-"""The README's figures, in its order: the name of a target, and its text in the README. All are measured."""

@@ -1,7 +1,7 @@
 """The exact work of one row of an array for given bits and integers: cycles, operations and sums.
 
 `tests/rtl` has the same rows in Verilog and checks that all three are equal. The closed forms of the cost model can be
-checked against these functions. docs/explanation/rtl.md explains what that shows.
+checked against these functions. docs/explanation/cost-model.md says what that shows.
 
 A row processes one unit of work after the other: words of a bitmap in FP and WG, groups of channels in BP. A unit takes
 one cycle for each of its non-zeros. A unit without any takes `empty_word_cycles`: 1 if the row looks ahead and knows

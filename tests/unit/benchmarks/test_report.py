@@ -12,7 +12,9 @@ import pytest
 from click.testing import CliRunner
 
 from benchmarks import report
-from benchmarks.support.tables import HIGHLIGHTS, TABLES, Table
+from benchmarks.support.origins import find_origin
+from benchmarks.support.result_table import Table
+from benchmarks.support.tables import TABLES
 from neurofed.cli import bench, cli
 from neurofed.errors import MachineError, UnknownNameError
 
@@ -41,13 +43,33 @@ def test_every_missed_aim_is_in_the_report_and_on_the_page() -> None:
     assert report.render_html(found).count(">MISSED</span>") == missed
 
 
-def test_every_table_has_rows_and_every_highlight_is_an_aim() -> None:
+def test_every_table_has_rows() -> None:
     by_name = {result["name"]: result["rows"] for result in report.load_results()}
-    assert {entry["name"] for result in report.load_results() for entry in result["must"]} >= set(HIGHLIGHTS)
     assert set(TABLES) <= set(by_name)
     for name, tables in TABLES.items():
         for table in tables:
             assert table.cells(by_name[name]), (name, table.title)
+
+
+def test_a_commit_that_a_rebase_replaced_gives_way_to_the_one_that_recorded_the_result(tmp_path: Path) -> None:
+    def git(*arguments: str) -> str:
+        author = ("-c", "user.name=A", "-c", "user.email=a@example.org")
+        return subprocess.check_output(["git", *author, *arguments], cwd=tmp_path, text=True).strip()
+
+    def record(commit: str, day: str) -> str:
+        file.write_text(json.dumps({"commit": commit, "day": day}))
+        git("add", ".")
+        git("commit", "--message", "Record", "--date", f"{day}T12:00:00")
+        return git("rev-parse", "--short=12", "HEAD")
+
+    file = tmp_path / "result.json"
+    git("init")
+    first = record("0123456789ab", "2026-01-02")
+    record("0123456789ab", "2026-01-03")
+    assert find_origin(file, "0123456789ab") == {"date": "2026-01-02", "recorded_in": first}
+    assert find_origin(file, first) is None
+    record(first, "2026-01-04")
+    assert find_origin(file, first) == {"date": "2026-01-04"}
 
 
 def test_contestants_stand_side_by_side_with_their_spread() -> None:

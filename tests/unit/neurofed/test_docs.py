@@ -82,6 +82,16 @@ def test_links_lead_to_files_and_every_page_is_linked() -> None:
     assert set(PAGES[1:]) <= linked
 
 
+def test_no_page_installs_neurofed_from_an_index() -> None:
+    for page in PAGES:
+        assert not re.search(r"pip install [^`\n]*(?<![\w/.-])neurofed\b(?!-)", page.read_text()), page.name
+
+
+def test_the_manual_keeps_its_length() -> None:
+    words = sum(len(page.read_text().split()) for page in (ROOT / "docs").rglob("*.md"))
+    assert words <= 61_000, "merge pages that answer one question, and link to the report for tables of results"
+
+
 def test_every_target_of_make_that_pages_name_is_one() -> None:
     targets = set(re.findall(r"^([\w./]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
     named = re.findall(r"(?:^|`)make ([a-z./ ]+?)(?:`|  |$)", "\n".join(map(Path.read_text, PAGES)), re.MULTILINE)

@@ -1,0 +1,47 @@
+"""Writes `benchmarks/origins.json`: the date of each result, and a commit of this history that stands for it.
+
+A result names the commit that it was measured at. A rebase replaces that commit, and nobody can check it out any more.
+The commit that recorded the result then takes its place, and the report says so. Run this after the merge.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+from typing import Final
+
+from neurofed.storage.files import write_atomically
+
+_FILE: Final = Path(__file__).parent.parent / "origins.json"
+
+
+def load_origins() -> dict[str, dict[str, str]]:
+    """The saved origins, by `NAME COMMIT` of a result."""
+    origins: dict[str, dict[str, str]] = json.loads(_FILE.read_text())
+    return origins
+
+
+def find_origin(file: Path, commit: str) -> dict[str, str] | None:
+    """The day on which a result was recorded, and `recorded_in` if HEAD lacks `commit`. None if it is not committed."""
+    git = ("git", "-C", str(file.parent))
+    log = [*git, "log", "--reverse", "--abbrev=12", "--format=%h %as", f"-S{commit}", "--", file.name]
+    if not (found := subprocess.check_output(log, text=True).split()):
+        return None
+    recorded_in, date = found[:2]
+    ancestry = subprocess.run([*git, "merge-base", "--is-ancestor", commit, "HEAD"], capture_output=True, check=False)
+    return {"date": date} if ancestry.returncode == 0 else {"date": date, "recorded_in": recorded_in}
+
+
+def main() -> None:
+    """Write the origins of all committed results."""
+    origins = {}
+    for file in sorted(_FILE.with_name("results").glob("*.json")):
+        result = json.loads(file.read_text())
+        if origin := find_origin(file, result["commit"]):
+            origins[f"{result['name']} {result['commit']}"] = origin
+    write_atomically(_FILE, (json.dumps(origins, indent=1) + "\n").encode())
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,65 @@
+"""Arranges the rows of a results file as a table."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from benchmarks.support.common import format_value
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """A table made from a benchmark's rows. Rows that lack one of its keys are left out.
+
+    Attributes:
+        title: heading with the unit.
+        source: measured, counted or modelled.
+        lines: keys whose values together name a line.
+        figures: headings of the columns, by key of the figure. With `across` there is one, and its heading is not used.
+        across: key whose values name the columns.
+        spread: keys of a lower and an upper bound, shown after the figure.
+        only: values that the rows must have.
+        show: function that formats a figure.
+        drawn: whether the page also has a picture for each column.
+    """
+
+    title: str
+    source: str
+    lines: tuple[str, ...]
+    figures: Mapping[str, str]
+    across: str = ""
+    spread: tuple[str, str] | None = None
+    only: Mapping[str, Any] = field(default_factory=dict)
+    show: Callable[[float], str] = format_value
+    drawn: bool = False
+
+    def cells(self, rows: Sequence[Mapping[str, Any]]) -> dict[str, dict[str, tuple[Any, str]]]:
+        """The figures by line and column, each as a value and as a text.
+
+        Raises:
+            ValueError: if two rows have the same line and column, because only one would be shown.
+        """
+        found: dict[str, dict[str, tuple[Any, str]]] = {}
+        for row in rows:
+            if any(row.get(key) != value for key, value in self.only.items()) or self.lines[0] not in row:
+                continue
+            line = ", ".join(_name(key, row[key]) for key in self.lines if key in row)
+            for key, heading in self.figures.items():
+                if row.get(key) is None or (self.across and self.across not in row):
+                    continue
+                column = _name(self.across, row[self.across]) if self.across else heading
+                if column in found.setdefault(line, {}):
+                    raise ValueError(f"{self.title}: two rows have a figure for {line!r}, {column!r}")
+                found[line][column] = row[key], self._text(row, key)
+        return {line: cells for line, cells in found.items() if cells}
+
+    def _text(self, row: Mapping[str, Any], key: str) -> str:
+        value = row[key]
+        text = ", ".join(map(self.show, value)) if isinstance(value, list) else self.show(value)
+        return text if self.spread is None else f"{text} ({'–'.join(self.show(row[bound]) for bound in self.spread)})"
+
+
+def _name(key: str, value: object) -> str:
+    return value if isinstance(value, str) else f"{key.replace('_', ' ')}: {value}"
