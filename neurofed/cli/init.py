@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from importlib.resources import files
 from importlib.resources.abc import Traversable
 from pathlib import Path
 
 import click
 
+from neuro_engine.extras import pip_command
 from neurofed.cli.options import json_option
 from neurofed.errors import ConfigError
 from neurofed.storage.files import convert_write_errors
@@ -40,7 +42,7 @@ def init(folder: Path, as_json: bool) -> None:
         return
     for path in written:
         click.echo(path)
-    click.echo(f"\ncd {folder}; pip install -e .; neurofed run run.toml")
+    click.echo(f"\ncd {shlex.quote(str(folder))}; {pip_command('-e', '.')}; neurofed run run.toml")
 
 
 def _copy_template(source: Traversable, target: Path, name: str) -> list[Path]:

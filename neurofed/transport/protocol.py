@@ -75,7 +75,7 @@ def check(response: fleet_pb2.JoinResponse) -> None:
 def _create_mismatch_error(request: fleet_pb2.JoinRequest, needed: str, offered: str) -> VersionMismatchError:
     return VersionMismatchError(
         f"the aggregator (neurofed {__version__}) needs {needed}, but the worker (neurofed "
-        f"{request.version[:_MAX_CHARS]!r}) has {offered}: install neurofed=={__version__} on the worker, or update "
+        f"{request.version[:_MAX_CHARS]!r}) has {offered}: install version {__version__} on the worker, or update "
         "the aggregator"
     )
 

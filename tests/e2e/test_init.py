@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import tomllib
 from pathlib import Path
 
 import numpy as np
@@ -11,6 +12,7 @@ from click.testing import CliRunner, Result
 from PIL import Image
 from support_processes import as_installed, run
 
+from neuro_engine.extras import pip_command
 from neurofed.cli import cli
 from neurofed.errors import ConfigError
 
@@ -78,6 +80,12 @@ def test_a_folder_whose_name_cannot_be_a_workloads_is_refused(tmp_path: Path, na
     result = _init(str(tmp_path / name))
     assert isinstance(result.exception, ConfigError)
     assert not (tmp_path / name).exists()
+
+
+def test_the_project_is_installed_for_this_python_and_asks_no_index_for_neurofed(tmp_path: Path) -> None:
+    project = tmp_path / "bird songs"
+    assert f"cd '{project}'; {pip_command('-e', '.')};" in _init(str(project)).output
+    assert "neurofed" not in tomllib.loads((project / "pyproject.toml").read_text())["project"]["dependencies"]
 
 
 def test_nothing_is_written_over(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Tests of the properties that a federation needs. Run them with `pip install pytest` and `pytest`."""
+"""Tests of the properties that a federation needs. Run them with `python -m pip install pytest` and `pytest`."""
 
 from __future__ import annotations
 

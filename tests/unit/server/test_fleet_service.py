@@ -83,7 +83,7 @@ def test_a_worker_that_speaks_something_else_is_told_both_versions(aggregator, c
     with ScriptedWorker(aggregator.address, "w") as worker, pytest.raises(grpc.RpcError) as refused:
         worker.join(version="9.9.9", **changes)
     assert refused.value.code() == grpc.StatusCode.FAILED_PRECONDITION
-    for text in (*texts, "'9.9.9'", f"neurofed=={neurofed.__version__}"):
+    for text in (*texts, "'9.9.9'", f"install version {neurofed.__version__}"):
         assert text in refused.value.details()
 
 
