@@ -35,7 +35,7 @@ Install gcc, or set CC, and build again.
 
 
 def version() -> str:
-    """The version of a build: between releases it counts the commits, and names the last one.
+    """The version of a build: it names its commit, and between releases it also counts the commits.
 
     So a newer wheel replaces an older one. A source archive keeps the version that it was made with.
     """
@@ -45,8 +45,6 @@ def version() -> str:
     source = (root / "neurofed" / "version.py").read_text("utf-8")
     base = source.partition('__version__ = "')[2].partition('"')[0]
     release, between, _ = base.partition(".dev")
-    if not between:
-        return base
     if not (root / ".git").exists():
         found = _commit_from_files(root / "git")
         return f"{base}+g{found}" if found else base
@@ -55,7 +53,7 @@ def version() -> str:
         newest = _run_git(root, "rev-parse", "--short=12", "HEAD")
     except (OSError, subprocess.SubprocessError):  # no git, or a checkout of another user
         return base
-    return f"{release}.dev{commits}+g{newest}"
+    return f"{release}.dev{commits}+g{newest}" if between else f"{base}+g{newest}"
 
 
 def _commit_from_files(folder: Path) -> str:

@@ -13,7 +13,7 @@ from neurofed.version import __version__
 
 @functools.cache
 def version() -> str:
-    """The version with its commit, such as `0.2.0.dev412+g0a1b2c3d4e5f`. A release has no commit."""
+    """The version with its commit, such as `0.3.0+g0a1b2c3d4e5f`. A build without git has no commit."""
     if found := _read_checkout_commit():
         return f"{__version__}+g{found}"
     try:
