@@ -54,4 +54,4 @@ def test_protocol_chips_and_python_are_described(site: Path) -> None:
 
 def test_results_come_along(site: Path) -> None:
     assert (site / "results" / "main_job.json").is_file()
-    assert "results/main_job.json" in (site / "index.html").read_text()
+    assert "results/main_job.json" in (site / "benchmarks.html").read_text()
