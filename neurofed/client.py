@@ -108,15 +108,8 @@ class AggregatorClient:
     def _upload_model(self, file_name: str, content: bytes) -> str:
         chunks = (content[start : start + CHUNK_BYTES] for start in range(0, len(content), CHUNK_BYTES))
         requests = (control_pb2.UploadModelRequest(file_name=file_name, chunk=chunk) for chunk in chunks)
-        with self._convert_errors():
-            try:
-                response: control_pb2.UploadModelResponse = self._control.UploadModel(requests)
-            except grpc.RpcError as error:
-                if error.code() != grpc.StatusCode.UNIMPLEMENTED:
-                    raise
-                raise VersionMismatchError(
-                    f"the aggregator at {self._address} is too old for model files: update it to neurofed {__version__}"
-                ) from None
+        with self._require_new_aggregator("model files"):
+            response: control_pb2.UploadModelResponse = self._control.UploadModel(requests)
         return response.initial
 
     def runs(self) -> list[control_pb2.RunEntry]:
@@ -144,6 +137,25 @@ class AggregatorClient:
         if model_round == BEST:
             model_round = find_best_entry(self.models(run_id))
         self._call(self._control.UseModel, control_pb2.UseModelRequest(run_id=run_id, round=model_round))
+
+    def models_in_use(self) -> list[control_pb2.ModelInUse]:
+        """The model that the boards predict with, for each data name."""
+        with self._require_new_aggregator("a choice of the model in use"):
+            response = self._control.ListModelsInUse(control_pb2.ListModelsInUseRequest(), timeout=_CALL_TIMEOUT_S)
+        return list(response.models)
+
+    def choose_model(self, run_id: str, pinned_round: int | Literal["best"] | None = None) -> None:
+        """Let the boards follow a run, or pin its model of a round. The run does not change, and may be training."""
+        if pinned_round == BEST:
+            pinned_round = find_best_entry(self.models(run_id))
+        request = control_pb2.ChooseModelRequest(run_id=run_id, pinned_round=pinned_round)
+        with self._require_new_aggregator("a choice of the model in use"):
+            self._control.ChooseModel(request, timeout=_CALL_TIMEOUT_S)
+
+    def unpin_model(self, name: str) -> None:
+        """End the pin of a data name, or of a run's model."""
+        with self._require_new_aggregator("a choice of the model in use"):
+            self._control.UnpinModel(control_pb2.UnpinModelRequest(name=name), timeout=_CALL_TIMEOUT_S)
 
     def drain(self, name: str, reason: str = "") -> None:
         """Ask a worker to leave after its task. It gets no more tasks until it joins again."""
@@ -182,6 +194,19 @@ class AggregatorClient:
     def _call(self, method: Callable[..., _Response], request: object) -> _Response:
         with self._convert_errors():
             return method(request, timeout=_CALL_TIMEOUT_S)
+
+    @contextmanager
+    def _require_new_aggregator(self, feature: str) -> Iterator[None]:
+        """Like `_convert_errors`, for a method that older aggregators do not have."""
+        with self._convert_errors():
+            try:
+                yield
+            except grpc.RpcError as error:
+                if error.code() != grpc.StatusCode.UNIMPLEMENTED:
+                    raise
+                raise VersionMismatchError(
+                    f"the aggregator at {self._address} is too old for {feature}: update it to neurofed {__version__}"
+                ) from None
 
     @contextmanager
     def _convert_errors(self) -> Iterator[None]:

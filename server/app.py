@@ -104,7 +104,7 @@ async def serve(options: ServerOptions) -> None:
     roster_file = None if options.parent_pid else options.out / ROSTER_FILE  # workers of a single run end with it
     fleet = FleetService(grace_s=options.grace_s, folder=options.out, roster_file=roster_file)
     fleet.workers_return = not options.parent_pid
-    runs = RunManager(options.out, fleet, options.data)
+    runs = RunManager(options.out, fleet, options.data, single_run=bool(options.parent_pid))
     if not options.parent_pid:  # an aggregator for a single run does not continue other runs
         runs.recover()
     if options.resume is not None:

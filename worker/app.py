@@ -16,7 +16,7 @@ from neurofed.link.addresses import split_address
 from neurofed.security.options import Security
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.telemetry.live import trace_work
-from neurofed.v1.fleet_pb2 import Heartbeat
+from neurofed.v1.fleet_pb2 import BoardModel, Heartbeat
 from worker import board, memory
 from worker.board import Cooling
 from worker.client_app import create_executor, ignore_model
@@ -49,7 +49,7 @@ class WorkerOptions:
         memory_limit_mib: limit of the process's data, in MiB; None: no limit.
         data: folders with private data, by the name of the data.
         data_tells: what the aggregator learns about the private data.
-        serve: `HOST:PORT` that answers predictions with the newest global model; None: no predictions.
+        serve: `HOST:PORT` that answers predictions with the models in use; None: no predictions.
         serve_tls_dir: folder with a server certificate for that port; None: the worker's own certificate.
         hours: the hours in which the board may start to train, see `TrainingHours.parse`; empty: always.
     """
@@ -95,12 +95,18 @@ def main(options: WorkerOptions) -> None:
         memory.require_cpu(device_name)
     chip = load_chip(options.chip)
     identity = WorkerIdentity(
-        options.name, chip.name, chip.cores.count, tuple(registry.available()), device_name, serves=bool(options.serve)
+        options.name,
+        chip.name,
+        chip.cores.count,
+        tuple(registry.available()),
+        device_name,
+        serves=bool(options.serve),
+        serves_data=tuple(options.data),
     )
     cooling, watch = Cooling(options.max_temperature_c), FolderWatch(options.data, options.data_tells, state_dir)
     watch.start()
     closing = contextlib.ExitStack()
-    take, rest = _start_serving(options, state_dir, cooling, closing)
+    take, rest, list_models = _start_serving(options, state_dir, cooling, closing)
     execute: Execute = trace_work(
         create_executor(options.chip, state_dir, rest, options.data, take, class_counts=options.data_tells == "counts"),
         options.name,
@@ -122,7 +128,7 @@ def main(options: WorkerOptions) -> None:
         credentials=credentials,
         give_up_after_s=options.give_up_after_s,
         still_wanted=lambda: not options.parent_pid or os.getppid() == options.parent_pid,
-        heartbeat=lambda: _make_heartbeat(cooling, hours),
+        heartbeat=lambda: _make_heartbeat(cooling, hours, list_models()),
         offers=lambda: watch.offers,
         frozen_store=FrozenStore(state_dir),
     )
@@ -130,22 +136,27 @@ def main(options: WorkerOptions) -> None:
         asyncio.run(_serve_until_signal(client))
 
 
-def _make_heartbeat(cooling: Cooling, hours: TrainingHours) -> Heartbeat:
+def _make_heartbeat(cooling: Cooling, hours: TrainingHours, models: list[BoardModel]) -> Heartbeat:
     heartbeat = board.heartbeat(rested_s=cooling.rested_s)
     heartbeat.duty.too_hot, heartbeat.duty.outside_hours = cooling.too_hot, not hours.allow(datetime.now().time())
+    heartbeat.models.extend(models)
     return heartbeat
 
 
 def _start_serving(
     options: WorkerOptions, state_dir: Path, cooling: Cooling, closing: contextlib.ExitStack
-) -> tuple[Callable[[ReceivedModel], object], Callable[[Callable[[], bool]], None]]:
-    """Start to answer predictions, if the user wants it. Returns `take` and `rest` of `create_executor`."""
+) -> tuple[Callable[[ReceivedModel], object], Callable[[Callable[[], bool]], None], Callable[[], list[BoardModel]]]:
+    """Start to answer predictions, if the user wants it.
+
+    Returns:
+        `on_model` and `rest` of `create_executor`, and a function that lists the models in use.
+    """
     if not options.serve:
-        return ignore_model, cooling.rest
+        return ignore_model, cooling.rest, list
     from worker.serving.model import ServedModel
     from worker.serving.ports import serve
 
-    model = ServedModel(state_dir)
+    model = ServedModel(state_dir, tuple(options.data))
     security = Security(options.serve_tls_dir) if options.serve_tls_dir else options.security
     closing.callback(serve(model, options.serve, security).server.stop, None)
 
@@ -153,7 +164,7 @@ def _start_serving(
         model.yield_to_predictions()
         cooling.rest(wanted)
 
-    return model.update, rest
+    return model.update, rest, model.list_models
 
 
 async def _serve_until_signal(client: FleetClient) -> None:

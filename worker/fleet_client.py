@@ -61,6 +61,7 @@ class WorkerIdentity:
         device: name of the CPU or GPU that does the real computation; empty for a relay.
         instance: random id of this process. When it connects again, the aggregator replaces its old stream.
         serves: whether the worker answers predictions.
+        serves_data: the names of its private data, whose models in use it then wants.
     """
 
     name: str
@@ -70,6 +71,7 @@ class WorkerIdentity:
     device: str = ""
     instance: str = field(default_factory=lambda: secrets.token_hex(8))
     serves: bool = False
+    serves_data: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)
@@ -217,6 +219,7 @@ class FleetClient:
             device=identity.device,
             data=self._offered,
             serves=identity.serves,
+            serves_data=identity.serves_data if identity.serves else (),
             duty=self._heartbeat().duty,
         )
         try:

@@ -37,6 +37,7 @@ _COMMAND_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
         "upscale": ("neurofed.cli.predict.upscale", "Upscale images with a spiking network."),
         "interpolate": ("neurofed.cli.predict.upscale", "Upscale an image without a trained model."),
         "models": ("neurofed.cli.predict.models", "List the models of a run, or roll back to an older one."),
+        "use": ("neurofed.cli.predict.use", "Show, choose or pin the model that the boards predict with."),
     },
     "Results": {
         "report": ("neurofed.cli.reports", "Rebuild the report of a run from its event log."),

@@ -32,6 +32,7 @@ from neurofed.client import AggregatorClient
 from neurofed.events.fold import fold
 from neurofed.events.log import to_json_line
 from neurofed.events.summary import one_line, run_entry_to_dict, worker_condition, worker_state_name
+from neurofed.in_use import list_board_models
 from neurofed.own_data import format_offer, offer_to_dict
 from neurofed.security.options import Security
 from neurofed.terminal import exit_with_reader
@@ -208,6 +209,7 @@ def workers(address: str, security: Security, as_json: bool) -> None:
             "temperature_c": entry.temperature_c if entry.HasField("temperature_c") else None,
             "rested_s": entry.rested_s,
             "data": [offer_to_dict(offer) for offer in entry.data],
+            "models": list_board_models(entry),
         }
         for entry in entries
     ]
@@ -218,7 +220,8 @@ def workers(address: str, security: Security, as_json: bool) -> None:
         age, memory = units.duration(entry.heartbeat_age_s), units.data(entry.rss_bytes)
         data = "".join(f"  {format_offer(offer)}" for offer in entry.data)
         device = f"  {entry.device}" if entry.device else ""
-        details = f"{entry.chip}{device}  neurofed {entry.version}{data}"
+        models = "".join(f"  predicts with {one_line(model.run_id)}@{model.round}" for model in entry.models)
+        details = f"{entry.chip}{device}  neurofed {entry.version}{data}{models}"
         click.echo(f"{entry.name:<20} {row['condition']:<11} {age:>9} ago {memory:>9}  {details}")
     if not table:
         click.echo("no workers yet: `neurofed worker join` starts one", err=True)

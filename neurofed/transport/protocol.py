@@ -22,8 +22,11 @@ CLASS_SCORES = "class-scores/1"
 """The worker reports the balanced accuracy of a classifier."""
 FROZEN_FILES = "frozen-files/1"
 """The worker fetches the frozen files that a task names."""
+MODEL_FOR_EACH_DATA = "model-for-each-data/1"
+"""The worker keeps a model in use for each data name, and reports them in its heartbeats."""
 CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
+    | {MODEL_FOR_EACH_DATA}
 )
 REQUIRED = frozenset({NUMERICS})
 _MAX_CHARS = 40

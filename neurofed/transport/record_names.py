@@ -14,7 +14,8 @@ PURPOSE, IN_USE, CANDIDATE, HAND_OUT = "purpose", "in-use", "candidate", "hand-o
 - HAND_OUT: answer predictions with the model, and do not score it.
 """
 MODEL_ROUND = "model-round"
-"""Entry: the round that made the task's model, if it is not the one before `server-round`."""
+"""Entry: the round that made the task's model, if it is not the one before `server-round`. With 0 and an empty
+`initial`, a worker does not predict with the model: it is untrained, or not the model in use."""
 STATE_ROUND = "state-round"
 """Entry: the last round whose update of this worker is part of the model, if it is not the one before `server-round`.
 The worker continues from its state after that round, such as SCAFFOLD's control."""

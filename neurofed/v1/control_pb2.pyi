@@ -859,3 +859,180 @@ class UseModelResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___UseModelResponse: _TypeAlias = UseModelResponse  # noqa: Y015
+
+@_typing.final
+class ListModelsInUseRequest(_message.Message):
+    """ListModelsInUseRequest asks for the models in use."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListModelsInUseRequest: _TypeAlias = ListModelsInUseRequest  # noqa: Y015
+
+@_typing.final
+class ListModelsInUseResponse(_message.Message):
+    """ListModelsInUseResponse contains the models in use."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MODELS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def models(self) -> _containers.RepeatedCompositeFieldContainer[Global___ModelInUse]:
+        """models are the models, in the order in which their data got a first model."""
+
+    def __init__(
+        self,
+        *,
+        models: _abc.Iterable[Global___ModelInUse] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["models", b"models"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListModelsInUseResponse: _TypeAlias = ListModelsInUseResponse  # noqa: Y015
+
+@_typing.final
+class ModelInUse(_message.Message):
+    """ModelInUse is the model that the boards with some data predict with."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DATA_FIELD_NUMBER: _builtins.int
+    RUN_ID_FIELD_NUMBER: _builtins.int
+    ROUND_FIELD_NUMBER: _builtins.int
+    PINNED_FIELD_NUMBER: _builtins.int
+    FOLLOWED_RUN_ID_FIELD_NUMBER: _builtins.int
+    FOLLOWED_ROUND_FIELD_NUMBER: _builtins.int
+    MISSING_FIELD_NUMBER: _builtins.int
+    RUN_IDS_FIELD_NUMBER: _builtins.int
+    data: _builtins.str
+    """data names the private data; empty for boards without private data."""
+    run_id: _builtins.str
+    """run_id names the run of the model."""
+    round: _builtins.int
+    """round is the round that made the model."""
+    pinned: _builtins.bool
+    """pinned is true if the boards keep this model, whatever is trained."""
+    followed_run_id: _builtins.str
+    """followed_run_id names the run whose newest model the boards get without a pin."""
+    followed_round: _builtins.int
+    """followed_round is the round that made that model."""
+    missing: _builtins.bool
+    """missing is true if the folder of the run was deleted or renamed. Boards that have the model keep it."""
+    @_builtins.property
+    def run_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """run_ids name the last runs on this data, newest first."""
+
+    def __init__(
+        self,
+        *,
+        data: _builtins.str = ...,
+        run_id: _builtins.str = ...,
+        round: _builtins.int = ...,
+        pinned: _builtins.bool = ...,
+        followed_run_id: _builtins.str = ...,
+        followed_round: _builtins.int = ...,
+        missing: _builtins.bool = ...,
+        run_ids: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "followed_round", b"followed_round", "followed_run_id", b"followed_run_id", "missing", b"missing", "pinned", b"pinned", "round", b"round", "run_id", b"run_id", "run_ids", b"run_ids"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ModelInUse: _TypeAlias = ModelInUse  # noqa: Y015
+
+@_typing.final
+class ChooseModelRequest(_message.Message):
+    """ChooseModelRequest chooses the model in use for the data of a run."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RUN_ID_FIELD_NUMBER: _builtins.int
+    PINNED_ROUND_FIELD_NUMBER: _builtins.int
+    run_id: _builtins.str
+    """run_id names the run."""
+    pinned_round: _builtins.int
+    """pinned_round is the round whose model is pinned. Without it, the boards follow the run, and a pin ends."""
+    def __init__(
+        self,
+        *,
+        run_id: _builtins.str = ...,
+        pinned_round: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_pinned_round", b"_pinned_round", "pinned_round", b"pinned_round"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_pinned_round", b"_pinned_round", "pinned_round", b"pinned_round", "run_id", b"run_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__pinned_round: _TypeAlias = _typing.Literal["pinned_round"]  # noqa: Y015
+    _WhichOneofArgType__pinned_round: _TypeAlias = _typing.Literal["_pinned_round", b"_pinned_round"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__pinned_round) -> _WhichOneofReturnType__pinned_round | None: ...
+
+Global___ChooseModelRequest: _TypeAlias = ChooseModelRequest  # noqa: Y015
+
+@_typing.final
+class ChooseModelResponse(_message.Message):
+    """ChooseModelResponse confirms that the choice is stored on disk."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ChooseModelResponse: _TypeAlias = ChooseModelResponse  # noqa: Y015
+
+@_typing.final
+class UnpinModelRequest(_message.Message):
+    """UnpinModelRequest asks to end a pin."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """name is that of the data, or of the pinned model's run."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UnpinModelRequest: _TypeAlias = UnpinModelRequest  # noqa: Y015
+
+@_typing.final
+class UnpinModelResponse(_message.Message):
+    """UnpinModelResponse confirms that the choice is stored on disk."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UnpinModelResponse: _TypeAlias = UnpinModelResponse  # noqa: Y015

@@ -82,6 +82,21 @@ class ControlServiceStub:
                 request_serializer=neurofed_dot_v1_dot_control__pb2.UseModelRequest.SerializeToString,
                 response_deserializer=neurofed_dot_v1_dot_control__pb2.UseModelResponse.FromString,
                 _registered_method=True)
+        self.ListModelsInUse = channel.unary_unary(
+                '/neurofed.v1.ControlService/ListModelsInUse',
+                request_serializer=neurofed_dot_v1_dot_control__pb2.ListModelsInUseRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_control__pb2.ListModelsInUseResponse.FromString,
+                _registered_method=True)
+        self.ChooseModel = channel.unary_unary(
+                '/neurofed.v1.ControlService/ChooseModel',
+                request_serializer=neurofed_dot_v1_dot_control__pb2.ChooseModelRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_control__pb2.ChooseModelResponse.FromString,
+                _registered_method=True)
+        self.UnpinModel = channel.unary_unary(
+                '/neurofed.v1.ControlService/UnpinModel',
+                request_serializer=neurofed_dot_v1_dot_control__pb2.UnpinModelRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_control__pb2.UnpinModelResponse.FromString,
+                _registered_method=True)
 
 
 class ControlServiceServicer:
@@ -152,7 +167,29 @@ class ControlServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def UseModel(self, request, context):
-        """UseModel makes a stored model the one in use, and hands it to the workers. The run must not be in a round.
+        """UseModel lets a run continue from a stored model, and the boards follow this run. It must not be in a round.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListModelsInUse(self, request, context):
+        """ListModelsInUse lists the model that the boards predict with, for each data name.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ChooseModel(self, request, context):
+        """ChooseModel lets the boards follow a run, or pins one of its models. The run does not change, and may be training.
+        NOT_FOUND: there is no such run.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UnpinModel(self, request, context):
+        """UnpinModel ends a pin. NOT_FOUND: there is no such pin.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -205,6 +242,21 @@ def add_ControlServiceServicer_to_server(servicer, server):
                     servicer.UseModel,
                     request_deserializer=neurofed_dot_v1_dot_control__pb2.UseModelRequest.FromString,
                     response_serializer=neurofed_dot_v1_dot_control__pb2.UseModelResponse.SerializeToString,
+            ),
+            'ListModelsInUse': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListModelsInUse,
+                    request_deserializer=neurofed_dot_v1_dot_control__pb2.ListModelsInUseRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_control__pb2.ListModelsInUseResponse.SerializeToString,
+            ),
+            'ChooseModel': grpc.unary_unary_rpc_method_handler(
+                    servicer.ChooseModel,
+                    request_deserializer=neurofed_dot_v1_dot_control__pb2.ChooseModelRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_control__pb2.ChooseModelResponse.SerializeToString,
+            ),
+            'UnpinModel': grpc.unary_unary_rpc_method_handler(
+                    servicer.UnpinModel,
+                    request_deserializer=neurofed_dot_v1_dot_control__pb2.UnpinModelRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_control__pb2.UnpinModelResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -453,6 +505,87 @@ class ControlService:
             '/neurofed.v1.ControlService/UseModel',
             neurofed_dot_v1_dot_control__pb2.UseModelRequest.SerializeToString,
             neurofed_dot_v1_dot_control__pb2.UseModelResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListModelsInUse(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.ControlService/ListModelsInUse',
+            neurofed_dot_v1_dot_control__pb2.ListModelsInUseRequest.SerializeToString,
+            neurofed_dot_v1_dot_control__pb2.ListModelsInUseResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ChooseModel(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.ControlService/ChooseModel',
+            neurofed_dot_v1_dot_control__pb2.ChooseModelRequest.SerializeToString,
+            neurofed_dot_v1_dot_control__pb2.ChooseModelResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UnpinModel(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.ControlService/UnpinModel',
+            neurofed_dot_v1_dot_control__pb2.UnpinModelRequest.SerializeToString,
+            neurofed_dot_v1_dot_control__pb2.UnpinModelResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -63,7 +63,15 @@ class ControlServiceStub:
     ListModels: _grpc.UnaryUnaryMultiCallable[_control_pb2.ListModelsRequest, _control_pb2.ListModelsResponse]
     """ListModels lists the stored models of a run. NOT_FOUND: there is no such run."""
     UseModel: _grpc.UnaryUnaryMultiCallable[_control_pb2.UseModelRequest, _control_pb2.UseModelResponse]
-    """UseModel makes a stored model the one in use, and hands it to the workers. The run must not be in a round."""
+    """UseModel lets a run continue from a stored model, and the boards follow this run. It must not be in a round."""
+    ListModelsInUse: _grpc.UnaryUnaryMultiCallable[_control_pb2.ListModelsInUseRequest, _control_pb2.ListModelsInUseResponse]
+    """ListModelsInUse lists the model that the boards predict with, for each data name."""
+    ChooseModel: _grpc.UnaryUnaryMultiCallable[_control_pb2.ChooseModelRequest, _control_pb2.ChooseModelResponse]
+    """ChooseModel lets the boards follow a run, or pins one of its models. The run does not change, and may be training.
+    NOT_FOUND: there is no such run.
+    """
+    UnpinModel: _grpc.UnaryUnaryMultiCallable[_control_pb2.UnpinModelRequest, _control_pb2.UnpinModelResponse]
+    """UnpinModel ends a pin. NOT_FOUND: there is no such pin."""
 
 @_typing.type_check_only
 class ControlServiceAsyncStub(ControlServiceStub):
@@ -100,7 +108,15 @@ class ControlServiceAsyncStub(ControlServiceStub):
     ListModels: _aio.UnaryUnaryMultiCallable[_control_pb2.ListModelsRequest, _control_pb2.ListModelsResponse]  # type: ignore[assignment]
     """ListModels lists the stored models of a run. NOT_FOUND: there is no such run."""
     UseModel: _aio.UnaryUnaryMultiCallable[_control_pb2.UseModelRequest, _control_pb2.UseModelResponse]  # type: ignore[assignment]
-    """UseModel makes a stored model the one in use, and hands it to the workers. The run must not be in a round."""
+    """UseModel lets a run continue from a stored model, and the boards follow this run. It must not be in a round."""
+    ListModelsInUse: _aio.UnaryUnaryMultiCallable[_control_pb2.ListModelsInUseRequest, _control_pb2.ListModelsInUseResponse]  # type: ignore[assignment]
+    """ListModelsInUse lists the model that the boards predict with, for each data name."""
+    ChooseModel: _aio.UnaryUnaryMultiCallable[_control_pb2.ChooseModelRequest, _control_pb2.ChooseModelResponse]  # type: ignore[assignment]
+    """ChooseModel lets the boards follow a run, or pins one of its models. The run does not change, and may be training.
+    NOT_FOUND: there is no such run.
+    """
+    UnpinModel: _aio.UnaryUnaryMultiCallable[_control_pb2.UnpinModelRequest, _control_pb2.UnpinModelResponse]  # type: ignore[assignment]
+    """UnpinModel ends a pin. NOT_FOUND: there is no such pin."""
 
 class ControlServiceServicer(metaclass=_abc_1.ABCMeta):
     """ControlService queues, lists, pauses and stops runs. The aggregator trains one run at a time, in the order of
@@ -188,6 +204,32 @@ class ControlServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _control_pb2.UseModelRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_control_pb2.UseModelResponse, _abc.Awaitable[_control_pb2.UseModelResponse]]:
-        """UseModel makes a stored model the one in use, and hands it to the workers. The run must not be in a round."""
+        """UseModel lets a run continue from a stored model, and the boards follow this run. It must not be in a round."""
+
+    @_abc_1.abstractmethod
+    def ListModelsInUse(
+        self,
+        request: _control_pb2.ListModelsInUseRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.ListModelsInUseResponse, _abc.Awaitable[_control_pb2.ListModelsInUseResponse]]:
+        """ListModelsInUse lists the model that the boards predict with, for each data name."""
+
+    @_abc_1.abstractmethod
+    def ChooseModel(
+        self,
+        request: _control_pb2.ChooseModelRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.ChooseModelResponse, _abc.Awaitable[_control_pb2.ChooseModelResponse]]:
+        """ChooseModel lets the boards follow a run, or pins one of its models. The run does not change, and may be training.
+        NOT_FOUND: there is no such run.
+        """
+
+    @_abc_1.abstractmethod
+    def UnpinModel(
+        self,
+        request: _control_pb2.UnpinModelRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.UnpinModelResponse, _abc.Awaitable[_control_pb2.UnpinModelResponse]]:
+        """UnpinModel ends a pin. NOT_FOUND: there is no such pin."""
 
 def add_ControlServiceServicer_to_server(servicer: ControlServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -38,6 +38,7 @@ class JoinRequest(_message.Message):
     DEVICE_FIELD_NUMBER: _builtins.int
     SERVES_FIELD_NUMBER: _builtins.int
     DUTY_FIELD_NUMBER: _builtins.int
+    SERVES_DATA_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker, also after a reconnect or a restart."""
     instance: _builtins.str
@@ -72,6 +73,10 @@ class JoinRequest(_message.Message):
     def duty(self) -> Global___Duty:
         """duty is the worker's duty until its first heartbeat."""
 
+    @_builtins.property
+    def serves_data(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """serves_data names the private data whose models in use the worker wants, also if a folder has no examples yet."""
+
     def __init__(
         self,
         *,
@@ -88,10 +93,11 @@ class JoinRequest(_message.Message):
         device: _builtins.str = ...,
         serves: _builtins.bool = ...,
         duty: Global___Duty | None = ...,
+        serves_data: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["duty", b"duty"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "chip", b"chip", "cores", b"cores", "data", b"data", "device", b"device", "duty", b"duty", "instance", b"instance", "name", b"name", "newest_protocol", b"newest_protocol", "oldest_protocol", b"oldest_protocol", "serves", b"serves", "version", b"version", "workloads", b"workloads"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "chip", b"chip", "cores", b"cores", "data", b"data", "device", b"device", "duty", b"duty", "instance", b"instance", "name", b"name", "newest_protocol", b"newest_protocol", "oldest_protocol", b"oldest_protocol", "serves", b"serves", "serves_data", b"serves_data", "version", b"version", "workloads", b"workloads"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -410,6 +416,7 @@ class Heartbeat(_message.Message):
     DATA_FIELD_NUMBER: _builtins.int
     LEAVING_FIELD_NUMBER: _builtins.int
     DUTY_FIELD_NUMBER: _builtins.int
+    MODELS_FIELD_NUMBER: _builtins.int
     cpu_s: _builtins.float
     """cpu_s is the CPU time that the process has used so far, in seconds."""
     rss_bytes: _builtins.int
@@ -430,6 +437,10 @@ class Heartbeat(_message.Message):
     def duty(self) -> Global___Duty:
         """duty has the reasons why the worker cannot start to train now."""
 
+    @_builtins.property
+    def models(self) -> _containers.RepeatedCompositeFieldContainer[Global___BoardModel]:
+        """models are those with which the worker answers predictions. The first answers if the caller names none."""
+
     def __init__(
         self,
         *,
@@ -440,16 +451,47 @@ class Heartbeat(_message.Message):
         data: Global___DataOffers | None = ...,
         leaving: _builtins.bool = ...,
         duty: Global___Duty | None = ...,
+        models: _abc.Iterable[Global___BoardModel] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "data", b"data", "duty", b"duty", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "leaving", b"leaving", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "temperature_c", b"temperature_c"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "leaving", b"leaving", "models", b"models", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "temperature_c", b"temperature_c"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__temperature_c) -> _WhichOneofReturnType__temperature_c | None: ...
 
 Global___Heartbeat: _TypeAlias = Heartbeat  # noqa: Y015
+
+@_typing.final
+class BoardModel(_message.Message):
+    """BoardModel is a model with which a worker answers predictions."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DATA_FIELD_NUMBER: _builtins.int
+    RUN_ID_FIELD_NUMBER: _builtins.int
+    ROUND_FIELD_NUMBER: _builtins.int
+    data: _builtins.str
+    """data names the private data; empty for a run without private data."""
+    run_id: _builtins.str
+    """run_id names the run."""
+    round: _builtins.int
+    """round is the round that made the model."""
+    def __init__(
+        self,
+        *,
+        data: _builtins.str = ...,
+        run_id: _builtins.str = ...,
+        round: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "round", b"round", "run_id", b"run_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BoardModel: _TypeAlias = BoardModel  # noqa: Y015
 
 @_typing.final
 class DataOffers(_message.Message):

@@ -241,6 +241,9 @@ class WorkerEntry(_message.Message):
     RESTING_FIELD_NUMBER: _builtins.int
     DEVICE_FIELD_NUMBER: _builtins.int
     OUTSIDE_HOURS_FIELD_NUMBER: _builtins.int
+    SERVES_FIELD_NUMBER: _builtins.int
+    REPORTS_MODELS_FIELD_NUMBER: _builtins.int
+    MODELS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker."""
     state: Global___WorkerState.ValueType
@@ -269,9 +272,17 @@ class WorkerEntry(_message.Message):
     """device names the CPU or GPU that does the worker's computation; empty if the worker does not report it."""
     outside_hours: _builtins.bool
     """outside_hours is true outside the hours in which the worker's board may train."""
+    serves: _builtins.bool
+    """serves is true if the worker answers predictions."""
+    reports_models: _builtins.bool
+    """reports_models is false for a worker that is too old to report its models."""
     @_builtins.property
     def data(self) -> _containers.RepeatedCompositeFieldContainer[_fleet_pb2.DataOffer]:
         """data lists the private data that the worker offers."""
+
+    @_builtins.property
+    def models(self) -> _containers.RepeatedCompositeFieldContainer[_fleet_pb2.BoardModel]:
+        """models are those with which it answers, as of its last heartbeat. The first answers if the caller names none."""
 
     def __init__(
         self,
@@ -291,10 +302,13 @@ class WorkerEntry(_message.Message):
         resting: _builtins.bool = ...,
         device: _builtins.str = ...,
         outside_hours: _builtins.bool = ...,
+        serves: _builtins.bool = ...,
+        reports_models: _builtins.bool = ...,
+        models: _abc.Iterable[_fleet_pb2.BoardModel] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "heartbeat_age_s", b"heartbeat_age_s", "leaving", b"leaving", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "rested_s", b"rested_s", "resting", b"resting", "rss_bytes", b"rss_bytes", "state", b"state", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "heartbeat_age_s", b"heartbeat_age_s", "leaving", b"leaving", "models", b"models", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "reports_models", b"reports_models", "rested_s", b"rested_s", "resting", b"resting", "rss_bytes", b"rss_bytes", "serves", b"serves", "state", b"state", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015

@@ -27,22 +27,26 @@ class PredictRequest(_message.Message):
     CONTENT_FIELD_NUMBER: _builtins.int
     ENDING_FIELD_NUMBER: _builtins.int
     TOP_FIELD_NUMBER: _builtins.int
+    MODEL_FIELD_NUMBER: _builtins.int
     content: _builtins.bytes
     """content is the whole file."""
     ending: _builtins.str
     """ending is that of the file's name, such as `.avi`. Pictures and MP4 clips need none."""
     top: _builtins.int
     """top is the number of classes to return; 0 means one."""
+    model: _builtins.str
+    """model names the model by its data or by its run; empty means the worker's default."""
     def __init__(
         self,
         *,
         content: _builtins.bytes = ...,
         ending: _builtins.str = ...,
         top: _builtins.int = ...,
+        model: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["content", b"content", "ending", b"ending", "top", b"top"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["content", b"content", "ending", b"ending", "model", b"model", "top", b"top"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -64,6 +68,7 @@ class PredictResponse(_message.Message):
     ROUND_FIELD_NUMBER: _builtins.int
     WARNING_FIELD_NUMBER: _builtins.int
     UNKNOWN_SCORE_FIELD_NUMBER: _builtins.int
+    DATA_FIELD_NUMBER: _builtins.int
     caption: _builtins.str
     """caption describes a clip."""
     png: _builtins.bytes
@@ -82,6 +87,8 @@ class PredictResponse(_message.Message):
     """warning says why the answer should not be trusted; empty if there is no reason."""
     unknown_score: _builtins.float
     """unknown_score is above 1 if the file is unlike the training data. It is not set if the model cannot tell."""
+    data: _builtins.str
+    """data names the private data of the model; empty for a run without private data."""
     @_builtins.property
     def classes(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClassScore]:
         """classes are the best classes, the best first."""
@@ -99,10 +106,11 @@ class PredictResponse(_message.Message):
         round: _builtins.int = ...,
         warning: _builtins.str = ...,
         unknown_score: _builtins.float | None = ...,
+        data: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_unknown_score", b"_unknown_score", "unknown_score", b"unknown_score"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unknown_score", b"_unknown_score", "caption", b"caption", "chip", b"chip", "classes", b"classes", "energy_j", b"energy_j", "png", b"png", "round", b"round", "run_id", b"run_id", "time_s", b"time_s", "unknown_score", b"unknown_score", "warning", b"warning"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unknown_score", b"_unknown_score", "caption", b"caption", "chip", b"chip", "classes", b"classes", "data", b"data", "energy_j", b"energy_j", "png", b"png", "round", b"round", "run_id", b"run_id", "time_s", b"time_s", "unknown_score", b"unknown_score", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__unknown_score: _TypeAlias = _typing.Literal["unknown_score"]  # noqa: Y015
     _WhichOneofArgType__unknown_score: _TypeAlias = _typing.Literal["_unknown_score", b"_unknown_score"]  # noqa: Y015

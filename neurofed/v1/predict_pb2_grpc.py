@@ -48,7 +48,7 @@ class PredictServiceServicer:
 
     def Predict(self, request, context):
         """Predict applies the model to a file. UNAVAILABLE: the worker has no model yet, or is busy. INVALID_ARGUMENT: the
-        file cannot be read. RESOURCE_EXHAUSTED: it is larger than 32 MiB.
+        file cannot be read. RESOURCE_EXHAUSTED: it is larger than 32 MiB. NOT_FOUND: the worker has no model of this name.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -35,7 +35,7 @@ class PredictServiceStub:
     def __new__(cls, channel: _aio.Channel) -> PredictServiceAsyncStub: ...
     Predict: _grpc.UnaryUnaryMultiCallable[_predict_pb2.PredictRequest, _predict_pb2.PredictResponse]
     """Predict applies the model to a file. UNAVAILABLE: the worker has no model yet, or is busy. INVALID_ARGUMENT: the
-    file cannot be read. RESOURCE_EXHAUSTED: it is larger than 32 MiB.
+    file cannot be read. RESOURCE_EXHAUSTED: it is larger than 32 MiB. NOT_FOUND: the worker has no model of this name.
     """
 
 @_typing.type_check_only
@@ -45,7 +45,7 @@ class PredictServiceAsyncStub(PredictServiceStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     Predict: _aio.UnaryUnaryMultiCallable[_predict_pb2.PredictRequest, _predict_pb2.PredictResponse]  # type: ignore[assignment]
     """Predict applies the model to a file. UNAVAILABLE: the worker has no model yet, or is busy. INVALID_ARGUMENT: the
-    file cannot be read. RESOURCE_EXHAUSTED: it is larger than 32 MiB.
+    file cannot be read. RESOURCE_EXHAUSTED: it is larger than 32 MiB. NOT_FOUND: the worker has no model of this name.
     """
 
 class PredictServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -58,7 +58,7 @@ class PredictServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_predict_pb2.PredictResponse, _abc.Awaitable[_predict_pb2.PredictResponse]]:
         """Predict applies the model to a file. UNAVAILABLE: the worker has no model yet, or is busy. INVALID_ARGUMENT: the
-        file cannot be read. RESOURCE_EXHAUSTED: it is larger than 32 MiB.
+        file cannot be read. RESOURCE_EXHAUSTED: it is larger than 32 MiB. NOT_FOUND: the worker has no model of this name.
         """
 
 def add_PredictServiceServicer_to_server(servicer: PredictServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -35,7 +35,7 @@ from server.fleet.roster_file import encode_roster, load_roster, save_roster
 from server.fleet.stream import Context, WorkStream
 from server.fleet.tasks import announce, emit_task_sent, finish_task, handle_frame
 from server.fleet.uploads import UploadReceiver
-from server.fleet.workers import WORKER_NAME, Assignment, TaskOutcome, Worker, hash_node_id, joined_event
+from server.fleet.workers import WORKER_NAME, Assignment, TaskOutcome, Worker, hash_node_id, is_hand_out, joined_event
 
 _LOG = logging.getLogger(__name__)
 
@@ -289,6 +289,7 @@ class FleetService(FleetServiceServicer):
         worker.instance, worker.session = request.instance, secrets.token_hex(16)
         worker.chip, worker.cores, worker.version = request.chip, request.cores, request.version
         worker.device, worker.serves = request.device, request.serves
+        worker.serves_data = tuple(request.serves_data[: own_data.MAX_OFFERS])
         worker.heartbeat.duty.CopyFrom(request.duty)
         worker.draining = worker.leaving = False
         self._workers[name] = worker
@@ -358,6 +359,9 @@ class FleetService(FleetServiceServicer):
         if worker is None:
             assignment.deliver(TaskOutcome(assignment.task.task_id, error="the worker is gone", lost=True))
             return
+        if (earlier := worker.assignment) and is_hand_out(earlier.task.task_id):  # training goes first
+            self._cancel(earlier.task.task_id)
+            earlier.deliver(TaskOutcome(earlier.task.task_id, error="another task has replaced it", lost=True))
         worker.assignment = assignment
         worker.uploads.drop()
         if worker.stream:

@@ -11,12 +11,11 @@ from google.protobuf.message import Message as Payload
 
 from neurofed.errors import DamagedError, DataError, StorageError
 from neurofed.events.summary import one_line
-from neurofed.transport.record_names import HAND_OUT
 from neurofed.v1 import fleet_pb2, monitor_pb2
 from server.fleet.frozen_files import emit_files_sent
 from server.fleet.quarantine import Quarantine
 from server.fleet.stream import ResultState, WorkerFrame, WorkStream
-from server.fleet.workers import Assignment, TaskOutcome, Worker
+from server.fleet.workers import Assignment, TaskOutcome, Worker, is_hand_out
 
 _MAX_VALUES, _MAX_NAME = 64, 100
 _MAX_REASON = 500
@@ -79,7 +78,7 @@ def emit_task_sent(fleet: FleetEvents, worker: Worker) -> None:
     assignment = worker.assignment
     if assignment:
         emit_files_sent(worker.name, assignment, fleet.emit)
-    if assignment and assignment.bytes_down:
+    if assignment and assignment.bytes_down and not is_hand_out(assignment.task.task_id):
         task, bytes_down = assignment.task, assignment.bytes_down
         assignment.bytes_down = 0
         fleet.emit(monitor_pb2.TaskSent(worker=worker.name, round=task.round, kind=task.kind, bytes_down=bytes_down))
@@ -155,7 +154,7 @@ def _start_upload(fleet: FleetEvents, worker: Worker, stream: WorkStream, frame:
     if state is ResultState.WITHDRAWN:  # no fault of the worker, so it does not go into quarantine
         reason = "too late: the task had been withdrawn"
         stream.send_verdict(result.task_id, accepted=False, reason=reason)
-        if f"/{HAND_OUT}/" not in result.task_id:  # that is no update, and belongs to no round
+        if not is_hand_out(result.task_id):
             fleet.quarantine.reject_late_result(worker.name, stream.origin(result.task_id), reason)
         return
     if state is ResultState.OFFERED:

@@ -12,8 +12,12 @@ from pathlib import PurePath
 
 from neuro_engine.chip import Chip, available
 from neurofed.errors import StorageError
+from neurofed.events.summary import one_line
+from neurofed.own_data import MAX_OFFERS
 from neurofed.transport.buffers import Buffer, Rope, as_rope
 from neurofed.transport.framing import CHUNK_BYTES, serialize_chunk_envelope
+from neurofed.transport.protocol import MODEL_FOR_EACH_DATA
+from neurofed.transport.record_names import HAND_OUT
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from neurofed.v1.monitor_pb2 import WorkerEntry, WorkerState
 from server.fleet.stream import WorkStream
@@ -140,6 +144,7 @@ class Worker:
         heartbeat: its last heartbeat, with figures such as memory and temperature.
         resting: True while it pauses training to cool down.
         serves: True if it answers predictions.
+        serves_data: the data names whose models it wants; empty if it has no private data, or is of an older version.
         last_progress_s: the time of its last `TaskProgress` event.
         reconnect_timer: a timer. It marks the worker as lost if the worker does not reconnect in time.
     """
@@ -164,6 +169,7 @@ class Worker:
     heartbeat: fleet_pb2.Heartbeat = field(default_factory=fleet_pb2.Heartbeat)
     resting: bool = False
     serves: bool = False
+    serves_data: tuple[str, ...] = ()
     last_progress_s: float = 0.0
     reconnect_timer: asyncio.TimerHandle | None = None
 
@@ -195,7 +201,18 @@ class Worker:
             resting=self.resting or self.heartbeat.duty.too_hot,
             outside_hours=self.heartbeat.duty.outside_hours,
             device=self.device,
+            serves=self.serves,
+            reports_models=MODEL_FOR_EACH_DATA in self.capabilities,
+            models=[
+                fleet_pb2.BoardModel(data=one_line(model.data), run_id=one_line(model.run_id), round=model.round)
+                for model in self.heartbeat.models[:MAX_OFFERS]
+            ],
         )
+
+
+def is_hand_out(task_id: str) -> bool:
+    """Whether a task only brings a model in use. It belongs to no round, and to the log of no run."""
+    return f"/{HAND_OUT}/" in task_id
 
 
 def set_emulated_chip(event: monitor_pb2.WorkerJoined, run_chip: str) -> None:

@@ -58,6 +58,15 @@ class _SingleRunSource:
     def use_model(self, run_id: str, model_round: int) -> NoReturn:
         raise RunStateError("the run is training on Flower's engines; stop it first")
 
+    def list_models_in_use(self) -> NoReturn:
+        raise RunStateError("a run on Flower's engines has no boards that predict; ask a `neurofed server`")
+
+    def choose_model(self, run_id: str, pinned_round: int | None = None) -> NoReturn:
+        self.list_models_in_use()
+
+    def unpin_model(self, name: str) -> NoReturn:
+        self.list_models_in_use()
+
 
 @contextlib.contextmanager
 def serve_monitor(run: Run, listen: str) -> Iterator[str]:

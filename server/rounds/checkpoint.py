@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from neurofed.errors import CheckpointError, DataError
 from neurofed.storage import state_file
-from neurofed.storage.files import convert_write_errors, remove_temporaries, write_atomically
+from neurofed.storage.files import convert_write_errors, remove_temporaries, sync_folder, write_atomically
 from neurofed.transport.tensors import Array, select_prefixed
 
 KEEP_CHECKPOINTS = 3
@@ -31,6 +31,8 @@ KEEP_BURSTS = 10
 _KEPT_FILE = re.compile(r"kept-(\d{6,})\.safetensors")
 _BEST_FILE = re.compile(r"best-(\d{6,})\.safetensors")
 """The name of the best round's checkpoint, once it is no longer one of the newest."""
+_PINNED_FILE = re.compile(r"pinned-(\d{6,})\.safetensors")
+"""The name of the checkpoint whose model the user has pinned."""
 MODEL_ROUND_KEY: Final = "model-of"
 """In the state of a checkpoint: the round whose model it has, if that is an earlier one."""
 
@@ -117,11 +119,33 @@ class CheckpointStore:
                 os.link(path, replaced)
         self._write(newer)
 
+    def pin(self, checkpoint: Checkpoint) -> None:
+        """Keep the model of a checkpoint until `unpin`. This is safe while the run continues.
+
+        Raises:
+            StorageError: if the file cannot be written.
+        """
+        name, state = f"pinned-{checkpoint.model_round:06d}.safetensors", dict(checkpoint.state)
+        state.pop(MODEL_ROUND_KEY, None)
+        memory = {_MEMORY_PREFIX + key: array for key, array in checkpoint.memory.items()}
+        draft = self.folder.parent / name  # not in this folder, whose partial files `save` deletes
+        state_file.write(draft, {**checkpoint.model, **memory}, {"round": checkpoint.model_round, "state": state})
+        with convert_write_errors(draft):
+            draft.replace(self.folder / name)
+            sync_folder(self.folder)
+
+    def unpin(self, kept_round: int | None = None) -> None:
+        """Delete the pinned checkpoints, except that with the model of `kept_round`."""
+        for path in self._list_files(_PINNED_FILE):
+            if _parse_round(path) != kept_round:
+                with contextlib.suppress(OSError):
+                    path.unlink()
+
     def load_all(self) -> list[Checkpoint]:
-        """All valid checkpoints: the newest first, and the replaced, kept and best ones last."""
+        """All valid checkpoints: the newest first, and the replaced, kept, best and pinned ones last."""
         found = []
         # In this order, a checkpoint that is renamed meanwhile is still found
-        for pattern in (_ROUND_FILE, _REPLACED_FILE, _KEPT_FILE, _BEST_FILE):
+        for pattern in (_ROUND_FILE, _REPLACED_FILE, _KEPT_FILE, _BEST_FILE, _PINNED_FILE):
             for path in self._list_files(pattern):
                 with contextlib.suppress(DataError, ValueError, KeyError, TypeError):
                     found.append(_load(path))

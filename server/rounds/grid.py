@@ -19,7 +19,7 @@ from neurofed import flower, metrics
 from neurofed.errors import DataError, StoppedError
 from neurofed.events.summary import one_line
 from neurofed.transport.protocol import FROZEN_FILES
-from neurofed.transport.record_names import EVALUATE, PURPOSE
+from neurofed.transport.record_names import EVALUATE, MODEL_ROUND, PURPOSE
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from server.fleet.service import FleetService
 from server.fleet.workers import Assignment, SharedBlob, TaskOutcome, Worker
@@ -85,6 +85,7 @@ class FleetGrid(BaseGrid):
         earlier_attempts: how often each round was started before and interrupted, by round.
         takes_part: returns whether a worker gets tasks of this run.
         may_train: returns whether such a worker can start to train now.
+        may_predict: returns whether a worker with `--serve` may predict with the model in its next task.
     """
 
     def __init__(
@@ -96,9 +97,10 @@ class FleetGrid(BaseGrid):
         earlier_attempts: Mapping[int, int] = MappingProxyType({}),
         takes_part: Callable[[Worker], bool] = lambda _worker: True,
         may_train: Callable[[Worker], bool] = lambda worker: not worker.heartbeat.duty.outside_hours,
+        may_predict: Callable[[Worker], bool] = lambda _worker: True,
     ) -> None:
         self._fleet, self._run_id = fleet, run_id
-        self._takes_part, self._may_train = takes_part, may_train
+        self._takes_part, self._may_train, self._may_predict = takes_part, may_train, may_predict
         self._stall_timeout_s, self._earlier_attempts = stall_timeout_s, earlier_attempts
         self.quarantine = fleet.start_run(run_id)
         self._outcomes: queue.SimpleQueue[TaskOutcome | None] = queue.SimpleQueue()
@@ -135,6 +137,7 @@ class FleetGrid(BaseGrid):
 
     def _push(self, messages: Iterable[Message], timeout_s: float) -> list[str]:
         names = {worker.node_id: worker.name for worker in self._fleet.workers()}
+        serving = {worker.node_id: worker for worker in self._fleet.workers() if worker.serves}
         shared: _SerializedArrays = {}
         task_ids = []
         for message in messages:
@@ -143,6 +146,8 @@ class FleetGrid(BaseGrid):
             round_number = read_round(message)
             task_id = f"{self._run_id}/{round_number}/{_read_purpose(message) or message.metadata.message_type}/{name}"
             content, shared_blob = _serialize_records(message.content, shared)
+            if node_id in serving and not self._may_predict(serving[node_id]):
+                _forbid_predictions(content)
             task = fleet_pb2.Task(
                 task_id=task_id,
                 run_id=self._run_id,
@@ -284,6 +289,15 @@ def read_round(message: Message) -> int:
 def _read_purpose(message: Message) -> str:
     """The purpose of an evaluation; empty for other tasks. A round can have an evaluation for each purpose."""
     return next((str(config.get(PURPOSE, "")) for config in flower.config_records(message.content).values()), "")
+
+
+def _forbid_predictions(content: records_pb2.Content) -> None:
+    """Mark the model of a task as an untrained one. So workers of all versions keep the model that they have."""
+    for config in content.configs.values():
+        if content.arrays:
+            config.values[MODEL_ROUND].integer = 0
+        if "initial" in config.values:  # in tasks without a model too, or the worker would build its trainer again
+            config.values["initial"].text = ""
 
 
 _SerializedArrays = dict[tuple[int, ...], tuple[list[ArrayRecord], records_pb2.Content, SharedBlob]]

@@ -55,7 +55,7 @@ def load_version(folder: Path, choice: ModelChoice = None) -> Checkpoint | None:
     model_round = read_best_round(folder, newest.round_number) if choice == BEST else choice
     if model_round is None:
         raise CheckpointError(f"{folder} has no best model, because no round has a score: leave out @{BEST}")
-    chosen = newest if model_round == newest.model_round else _require_version(load_versions(store), model_round)
+    chosen = newest if model_round == newest.model_round else require_version(load_versions(store), model_round)
     return Checkpoint(newest.round_number, chosen.model, {**newest.state, MODEL_ROUND_KEY: model_round}, newest.memory)
 
 
@@ -65,7 +65,12 @@ def read_best_round(folder: Path, last_round: int) -> int | None:
     return find_best_round(fold_rounds(events), last_round) if events.exists() else None
 
 
-def _require_version(stored: dict[int, Checkpoint], model_round: int) -> Checkpoint:
+def require_version(stored: dict[int, Checkpoint], model_round: int) -> Checkpoint:
+    """The checkpoint with the model of a round, from `load_versions`.
+
+    Raises:
+        CheckpointError: if this model is not stored.
+    """
     if model_round not in stored:
         known = ", ".join(map(str, stored)) or "none"
         raise CheckpointError(f"the model of round {model_round} is not stored; stored rounds: {known}")
@@ -97,7 +102,7 @@ def roll_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = F
         StorageError: if the disk is full. The run is then unchanged.
     """
     stored = load_versions(store)
-    chosen, newest = _require_version(stored, model_round), next(iter(stored.values()))
+    chosen, newest = require_version(stored, model_round), next(iter(stored.values()))
     if newest is chosen:
         return
     # The workers still have the newest model, and the partitions that belong to the newest round

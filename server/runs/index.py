@@ -116,6 +116,7 @@ class RunStore:
         """Update the rows from the logs in the folders."""
         logs = {path.parent.name: path for path in self._folder.glob(f"*/{EVENTS_FILE}")}
         for run_id in set(self._rows) - set(logs):
+            _LOG.warning("run %s is no longer listed, because its folder is missing in %s", run_id, self._folder)
             del self._rows[run_id]
             if self._database:
                 with self._logging_errors():
@@ -131,8 +132,11 @@ class RunStore:
             except DataError as error:
                 _LOG.error("cannot read run %s: %s", run_id, error)
                 continue
-            if snapshot.run_id == run_id:  # different after an interrupted submission, or if the folder was renamed
+            if snapshot.run_id == run_id:
                 found.append((snapshot.started_unix_s, run_id, snapshot, size))
+            elif snapshot.run_id:  # an interrupted submission has no name
+                name = snapshot.run_id
+                _LOG.warning("%s is not listed, because it holds the run %r: rename it to that", path.parent, name)
         for _, _, snapshot, size in sorted(found, key=lambda run: run[:2]):
             self.put(snapshot, energy_j(snapshot.rounds), size)
 

@@ -5,6 +5,7 @@ A paused or interrupted run keeps its place, so it continues before runs that we
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import threading
 import time
@@ -15,20 +16,29 @@ from types import MappingProxyType
 
 from neurofed import spec
 from neurofed.compatibility import RunSetup
-from neurofed.errors import ConfigError, DataError, NeuroFedError, RunNotFoundError, RunStateError, StoppedError
+from neurofed.errors import (
+    CheckpointError,
+    ConfigError,
+    DataError,
+    NeuroFedError,
+    RunNotFoundError,
+    RunStateError,
+    StoppedError,
+)
 from neurofed.events.log import read_events
 from neurofed.events.summary import is_over, one_line, run_state_name
 from neurofed.revision import commit, version
 from neurofed.standing import format_wait_condition
 from neurofed.storage.folders import reserve_run_id
 from neurofed.v1 import monitor_pb2
-from neurofed.v1.control_pb2 import RunEntry, RunSpec, RunState
+from neurofed.v1.control_pb2 import ModelInUse, RunEntry, RunSpec, RunState
 from server.fleet.service import FleetService
 from server.rounds.initial import check_initial, store_model_file
-from server.rounds.model_distribution import ModelDistributor
 from server.rounds.versions import choose_version
 from server.runs import validation
 from server.runs.index import EVENTS_FILE, RunStore, make_entry
+from server.runs.model_distribution import ModelDistributor
+from server.runs.models_in_use import ModelsInUse
 from server.runs.run import Run
 
 _LOG = logging.getLogger(__name__)
@@ -58,9 +68,17 @@ class RunManager:
         folder: folder that holds the runs.
         fleet: the workers.
         tests: folders of the aggregator's test data, by the name of the workers' data.
+        single_run: whether the aggregator ends with its run. It then leaves the folder's models in use alone.
     """
 
-    def __init__(self, folder: Path, fleet: FleetService, tests: Mapping[str, Path] = MappingProxyType({})) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        fleet: FleetService,
+        tests: Mapping[str, Path] = MappingProxyType({}),
+        *,
+        single_run: bool = False,
+    ) -> None:
         self._folder, self._fleet, self._test_folders = folder, fleet, tests
         self._store = RunStore(folder)
         self._runs: dict[str, Run] = {}
@@ -69,9 +87,8 @@ class RunManager:
         """One lock for each run, held while its log is read, which can take minutes. Acquire it before `_changed`."""
         self._training: Run | None = None
         self._closing = False
-        self._hand_out = ModelDistributor(fleet)
-        self._latest: Run | None = None
-        """The run that has trained last, or whose model the user has chosen."""
+        self._in_use = ModelsInUse(folder, lambda: [row.entry for row in self._store.rows()], stored=not single_run)
+        self._distributor = ModelDistributor(folder, fleet, self._in_use, self._find_open_snapshot)
         self._thread = threading.Thread(target=self._train_queued_runs, name="runs", daemon=True)
 
     def start(self) -> None:
@@ -174,7 +191,7 @@ class RunManager:
                 self._finish_untrained(run)
 
     def use_model(self, run_id: str, model_round: int) -> None:
-        """Go back to a stored model of a run, and hand it to the workers.
+        """Let a run continue from a stored model, and let the boards follow this run.
 
         Raises:
             CheckpointError: if this model is not stored.
@@ -182,6 +199,7 @@ class RunManager:
             RunStateError: if it is training.
         """
         run = self.get(run_id)
+        self._require_folder(run_id)
         with self._read_locks[run_id], self._changed:
             # A run that has just paused or ended still writes its report.
             self._changed.wait_for(lambda: run is not self._training, _POLL_S)
@@ -194,9 +212,36 @@ class RunManager:
             finally:
                 if ended:
                     run.log.close()
-            self._hand_out.withdraw()
-            self._latest = run
+            with contextlib.suppress(CheckpointError):  # the boards do not go back to an untrained model
+                self._in_use.follow(run.recent_snapshot)
             self._changed.notify_all()
+
+    def choose_model(self, run_id: str, pinned_round: int | None = None) -> None:
+        """Let the boards follow a run, or pin its model of a round. The run does not change, and may be training.
+
+        Raises:
+            CheckpointError: if this model is not stored, or not trained.
+            RunNotFoundError: if there is no such run.
+            StorageError: if the choice cannot be written to the disk.
+        """
+        run = self.get(run_id).recent_snapshot
+        self._require_folder(run_id)
+        if pinned_round is None:
+            self._in_use.follow(run)
+        else:
+            self._in_use.pin(run, pinned_round)
+        with self._changed:
+            self._changed.notify_all()
+
+    def unpin_model(self, name: str) -> None:
+        """End a pin, see `ModelsInUse.unpin`."""
+        self._in_use.unpin(name)
+        with self._changed:
+            self._changed.notify_all()
+
+    def list_models_in_use(self) -> list[ModelInUse]:
+        """The model in use for each data name."""
+        return self._in_use.entries()
 
     def get(self, run_id: str = "") -> Run:
         """A run by name, or the newest. A run that has ended has a closed log, and can only be read.
@@ -216,6 +261,7 @@ class RunManager:
         with self._read_locks[run_id]:
             if run_id in self._runs:
                 return self._runs[run_id]
+            self._require_folder(run_id)  # opening the run would make an empty one
             run = Run(self._folder / run_id, self._test_folders)
             run.log.close()
             return run
@@ -258,10 +304,22 @@ class RunManager:
                 self._store.put(*run.log.summary(), run.log.whole_bytes)
                 if line := _describe_event(event):
                     _LOG.info("run %s %s", run_id, line)
+            if event.HasField("checkpoint_written"):
+                saved = event.checkpoint_written
+                model_round = saved.model_round if saved.HasField("model_round") else saved.round
+                self._in_use.observe(run.recent_snapshot, saved.round, model_round)
 
         run.log.subscribe(index)
         run.take_over()
         return run
+
+    def _require_folder(self, run_id: str) -> None:
+        if not (self._folder / run_id / EVENTS_FILE).exists():
+            raise RunNotFoundError(f"the folder of run {run_id!r} is missing in {self._folder}: restore it")
+
+    def _find_open_snapshot(self, run_id: str) -> monitor_pb2.Snapshot | None:
+        run = self._runs.get(run_id)
+        return run.recent_snapshot if run else None
 
     def _finish_untrained(self, run: Run) -> None:
         error = StoppedError("the run was stopped while it was paused or waiting for other runs")
@@ -272,12 +330,12 @@ class RunManager:
         while (found := self._await_next_run()) is not None:
             run, position = found
             try:
-                run.train(self._fleet, position)
+                run.train(self._fleet, position, self._distributor)
             except Exception:
                 _LOG.exception("cannot continue run %s", run.run_id)
                 run.log.close()
             with self._changed:
-                self._training, self._latest = None, run
+                self._training = None
                 self._changed.notify_all()
                 if run.stop_came_too_late and not run.log.closed:
                     self._finish_untrained(run)
@@ -290,24 +348,19 @@ class RunManager:
                     run = self._runs.get(row.entry.run_id)
                     if run and not run.log.closed and run.log.state == RunState.RUN_STATE_WAITING:
                         self._training = run
-                        self._hand_out.withdraw()
                         return run, row.position
                 self._handle_idle()
         return None
 
     def _handle_idle(self) -> None:
-        """Continue the runs whose wait is over. If there is none, hand out the model in use, and wait a little."""
+        """Continue the runs whose wait is over. If there is none, hand out the models in use, and wait a little."""
         waiting = [run for run in self._runs.values() if run.is_waiting]
         awake = [run for run in waiting if self._resume_if_due(run)]
         if awake:
             return
-        # After an experiment in between, the boards answer with the standing run's model again.
-        source = waiting[-1] if waiting and self._latest not in waiting else self._latest
-        serving = any(worker.serves for worker in self._fleet.roster())
-        if source and serving:
-            self._hand_out.distribute(source.recent_snapshot, source.checkpoints)
+        self._distributor.distribute()
         due_s = [left_s for run in waiting if (left_s := run.recent_snapshot.until_unix_s - time.time()) > 0]
-        self._changed.wait(min([_POLL_S, *due_s]) if waiting or serving else None)
+        self._changed.wait(min([_POLL_S, *due_s]))
 
     def _resume_if_due(self, run: Run) -> bool:
         """Continue a run if its wait is over. A full disk or a missing workload must not end the queue's thread."""

@@ -40,6 +40,7 @@ from server.rounds.pinning import pin_files
 from server.rounds.server_app import AppServices, run_app
 from server.runs.index import EVENTS_FILE
 from server.runs.joining import await_run, describe_device_change
+from server.runs.model_distribution import ModelDistributor
 from server.runs.run_data import RunDataTracker
 from server.runs.waiting import WaitPolicy
 
@@ -79,6 +80,7 @@ class Run:
         self._data_tracker: RunDataTracker | None = None
         self._evaluation_thread = BackgroundThread()
         self._wait_policy: WaitPolicy | None = None
+        self._distributor: ModelDistributor | None = None
         self.checkpoints = CheckpointStore(folder / "checkpoints")
         frozen_store.search_in(folder)
 
@@ -180,14 +182,15 @@ class Run:
 
     # -- training, in the queue's thread
 
-    def train(self, fleet: FleetService, run_number: int) -> None:
+    def train(self, fleet: FleetService, run_number: int, distributor: ModelDistributor | None = None) -> None:
         """Train until the run ends, pauses or is suspended.
 
         Args:
             fleet: the workers.
             run_number: Flower's number of the run.
+            distributor: gives the boards their models in use between the rounds.
         """
-        fleet.emit = self._record_event
+        fleet.emit, self._distributor = self._record_event, distributor
         try:
             finished_event = self._run_to_end(lambda: self._train_on(fleet, run_number))
         finally:
@@ -240,6 +243,7 @@ class Run:
             earlier_attempts=earlier_attempts,
             takes_part=data.takes_part,
             may_train=wait_policy.may_train,
+            may_predict=lambda worker: not self._distributor or self._distributor.allow_predictions(snapshot, worker),
         )
         # A checkpoint has only the failures of complete rounds.
         self._grid.quarantine.restore({w.name: w.quarantined for w in snapshot.workers if w.quarantined})
@@ -295,6 +299,8 @@ class Run:
         self._wait(wait_policy.plan_wait_for_workers(recent))
         if burst := wait_policy.create_burst_event(recent):
             self.log.emit(burst)
+        if self._distributor:
+            self._distributor.distribute_before_round(recent, lambda: not self.stopping)
 
     def _wait(self, wait: monitor_pb2.RunPaused | None) -> None:
         """Leave the rounds, if there is something to wait for. A pause that the user has asked for comes first."""
@@ -331,6 +337,8 @@ class Run:
         def joined() -> list[str]:
             self._handle_requests()
             data.note_refused()
+            if self._distributor:
+                self._distributor.distribute()
             return [w.name for w in fleet.workers() if w.connected and data.takes_part(w)]
 
         recent = self.recent_snapshot

@@ -13,7 +13,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_health.v1.health import aio as health_aio
 
 from neurofed import spec
-from neurofed.errors import ConfigError, NeuroFedError, RunNotFoundError, RunStateError, StorageError
+from neurofed.errors import CheckpointError, ConfigError, NeuroFedError, RunNotFoundError, RunStateError, StorageError
 from neurofed.events.summary import one_line
 from neurofed.link import channels
 from neurofed.link.channels import MAX_MESSAGE_BYTES
@@ -36,6 +36,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _STATUS_CODES: Mapping[type[NeuroFedError], grpc.StatusCode] = {
+    CheckpointError: grpc.StatusCode.FAILED_PRECONDITION,
     ConfigError: grpc.StatusCode.INVALID_ARGUMENT,
     RunNotFoundError: grpc.StatusCode.NOT_FOUND,
     RunStateError: grpc.StatusCode.FAILED_PRECONDITION,
@@ -76,6 +77,15 @@ class RunSource(Protocol):
 
     def use_model(self, run_id: str, model_round: int) -> None:
         """Go back to a stored model of a run."""
+
+    def list_models_in_use(self) -> list[control_pb2.ModelInUse]:
+        """The model in use for each data name."""
+
+    def choose_model(self, run_id: str, pinned_round: int | None = None) -> None:
+        """Let the boards follow a run, or pin one of its models."""
+
+    def unpin_model(self, name: str) -> None:
+        """End a pin."""
 
 
 async def _run_in_thread(context: Context, action: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
@@ -153,6 +163,27 @@ class ControlService(ControlServiceServicer):
         """Go back to a stored model."""
         await _run_in_thread(context, lambda: self._runs.use_model(spec.require_run_id(request.run_id), request.round))
         return control_pb2.UseModelResponse()
+
+    async def ListModelsInUse(  # noqa: N802
+        self, request: control_pb2.ListModelsInUseRequest, context: Context
+    ) -> control_pb2.ListModelsInUseResponse:
+        """The model in use for each data name."""
+        return control_pb2.ListModelsInUseResponse(models=await _run_in_thread(context, self._runs.list_models_in_use))
+
+    async def ChooseModel(  # noqa: N802
+        self, request: control_pb2.ChooseModelRequest, context: Context
+    ) -> control_pb2.ChooseModelResponse:
+        """Let the boards follow a run, or pin one of its models."""
+        pinned = request.pinned_round if request.HasField("pinned_round") else None
+        await _run_in_thread(context, lambda: self._runs.choose_model(spec.require_run_id(request.run_id), pinned))
+        return control_pb2.ChooseModelResponse()
+
+    async def UnpinModel(  # noqa: N802
+        self, request: control_pb2.UnpinModelRequest, context: Context
+    ) -> control_pb2.UnpinModelResponse:
+        """End a pin."""
+        await _run_in_thread(context, self._runs.unpin_model, request.name)
+        return control_pb2.UnpinModelResponse()
 
     async def DrainWorker(  # noqa: N802
         self, request: control_pb2.DrainWorkerRequest, context: Context

@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 
 from neurofed import metrics
 from neurofed.events.summary import samples_per_s, steps_per_s, worker_condition
+from neurofed.in_use import list_board_models
 from neurofed.report.data import JsonObject, headline, report_data, round_data, sum_metric_parts, summarize_rounds
 from neurofed.report.own_data import summarize_private_data
 from neurofed.report.quality import assess_model, find_warnings
@@ -137,4 +138,6 @@ def board_view(entry: WorkerEntry) -> JsonObject:
         "data": {offer.name: offer.examples for offer in entry.data},
         "data_kinds": {offer.name: offer.kind for offer in entry.data},
         "deleted": {offer.name: offer.deleted for offer in entry.data},
+        "serves": entry.serves,
+        "models": list_board_models(entry),
     }

@@ -13,7 +13,7 @@ RUN = ("--workload", "image-classification", "--preset", "tiny", "--data", "came
 ENDLESS = ("--set", "workload.local_epochs=100000")
 
 
-def test_a_board_predicts_with_the_classes_of_a_model_file_but_never_with_a_random_layer(federation):
+def test_a_model_file_keeps_its_classes_and_a_board_never_predicts_with_a_random_layer(federation):
     photos, port = pictures(federation.folder / "photos", "blue red", 30), free_port()
     federation.start_server("--out", "runs")
     federation.start(
@@ -29,6 +29,10 @@ def test_a_board_predicts_with_the_classes_of_a_model_file_but_never_with_a_rand
         ) as r:
             return json.load(r)["classes"][0]["class"]
 
+    def read_run():
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/health") as response:
+            return json.load(response)["model"]["run"]
+
     def in_round_1(run_id, classes):
         assert (
             submit(
@@ -37,8 +41,7 @@ def test_a_board_predicts_with_the_classes_of_a_model_file_but_never_with_a_rand
             == 0
         )
         federation.wait_for(run_id, "task_progress")
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/health") as response:
-            seen = json.load(response)["model"]["run"], predict("blue"), predict("red")
+        seen = read_run(), predict("blue"), predict("red")
         assert federation.command("stop", run_id, "--address", federation.address).returncode == 0
         return seen, " ".join(federation.report(run_id)["notes"])
 
@@ -48,12 +51,16 @@ def test_a_board_predicts_with_the_classes_of_a_model_file_but_never_with_a_rand
 
     pictures(photos, "green white", 10)
     seen, notes = in_round_1("more", "red,green,blue")
-    assert seen == ("more", "blue", "red")
+    assert seen == ("door", "blue", "red")
     assert "model file my-door-" in notes
     assert "new classes: green" in notes
 
+    assert federation.command("use", "more", "--address", federation.address).returncode == 0
+    federation.wait_until(lambda: read_run() == "more", "the initial model of the run")
+
     seen, notes = in_round_1("others", "green,white")
     assert seen == ("more", "blue", "red")
+    assert "not trained" in federation.command("use", "others@0", "--address", federation.address).stderr
     assert "none of its classes is left" in notes
     assert "untrained" in federation.command("predict", "photos/red", "--run", "others").stderr
 

@@ -2,6 +2,8 @@
 
 POST /predict   an image, video or recording, as the content or as the one file of a form; the answer is JSON
 GET /health     200 and the model in use, or 503 and why there is none; HEAD gives the same without content
+
+Both take `?model=NAME`: the model of this data name, or of this run.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ from neurofed.security.credentials import Credentials
 from worker.serving import MAX_BYTES, MAX_REQUESTS, connections
 from worker.serving.form import FormReader
 from worker.serving.model import ModelInfo, ServedModel
-from worker.serving.requests import TOO_LARGE, RequestError, Upload, check_ending
+from worker.serving.requests import TOO_LARGE, RequestError, Upload, check_ending, find_model
 
 _UPLOAD_S = 60.0
 """The longest upload."""
@@ -43,28 +45,27 @@ class _Predictions:
         self._places = asyncio.Semaphore(MAX_REQUESTS)
         self._turn = asyncio.Lock()
 
-    async def report_health(self, _request: Request) -> Response:
-        if model := self._model.in_use:
-            return _JsonResponse({"model": _describe_model(model)})
-        raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, self._model.missing_reason)
+    async def report_health(self, request: Request) -> Response:
+        model = find_model(self._model, request.query_params.get("model", ""))
+        return _JsonResponse({"model": _describe_model(model)})
 
     async def predict(self, request: Request) -> Response:
         form = FormReader.for_content_type(request.headers.get("content-type", ""))
         max_bytes = MAX_BYTES + (_FORM_BYTES if form else 0)
         _check_headers(request, max_bytes)
         ending, top = request.query_params.get("ending", ""), _parse_top(request.query_params.get("top", "1"))
-        check_ending(self._model, ending)
+        check_ending(self._model, ending, name := request.query_params.get("model", ""))
         if self._places.locked():
             raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, f"busy with {MAX_REQUESTS} files: try again soon")
         async with self._places:
             with Upload() as upload:
                 await _read_content(request, lambda part: upload.write(form.feed(part) if form else part), max_bytes)
                 named_ending = form.finish() if form else ""
-                ending = check_ending(self._model, ending or named_ending)
+                ending = check_ending(self._model, ending or named_ending, name)
                 async with self._turn:
                     if await request.is_disconnected():
                         raise ClientDisconnect
-                    prediction, used = await asyncio.to_thread(upload.predict, self._model, ending)
+                    prediction, used = await asyncio.to_thread(upload.predict, self._model, ending, name)
         return _JsonResponse({**prediction.view(used.predictor.chip.name, top), "model": _describe_model(used)})
 
 

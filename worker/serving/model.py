@@ -1,4 +1,4 @@
-"""The newest global model of a worker, ready to answer beside the training."""
+"""The models in use of a worker, one for each data name, ready to answer beside the training."""
 
 from __future__ import annotations
 
@@ -7,22 +7,25 @@ import dataclasses
 import logging
 import os
 import threading
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from neurofed import metrics
 from neurofed.codecs.base import digest
-from neurofed.errors import ConfigError, DataError, StorageError
+from neurofed.errors import ConfigError, DataError, StorageError, UnknownNameError
+from neurofed.v1.fleet_pb2 import BoardModel
+from worker.serving.model_files import MODEL_FILE, get_other_model_file
 from worker.trainer import ReceivedModel, run_key
 from workloads import registry
 from workloads.prediction import Prediction, model_file
 from workloads.prediction.model_file import TrainedModel
 from workloads.prediction.predictor import Predictor
 
+__all__ = ["MODEL_FILE", "ModelAtWork", "ModelInfo", "ServedModel"]
+
 _LOG = logging.getLogger(__name__)
-MODEL_FILE: Final = "model.safetensors"
-"""The model file in the worker's state folder."""
 _NICENESS: Final = 5
 """With this, the training gets a quarter of a processor on which a prediction is busy."""
 _MAX_YIELD_S: Final = 0.1
@@ -37,74 +40,112 @@ class ModelInfo:
         predictor: applies it to files.
         run: name of its run.
         round_number: the round after which it was the global model.
+        data: name of the private data that it has learned from; empty if the run had none.
     """
 
     predictor: Predictor
     run: str
     round_number: int
+    data: str = ""
+
+
+@dataclass(slots=True)
+class _LoadedModel:
+    """The network for one data name. It gets new weights at its next prediction, so the training does not wait.
+
+    Attributes:
+        predictor: has the network.
+        newest: the model that answers.
+        loaded: the model whose weights the network has.
+        run_key: the settings of the tasks that brought it; empty if it was read from its file.
+        version: its round, and the digest of its weights.
+    """
+
+    predictor: Predictor
+    newest: TrainedModel
+    loaded: TrainedModel
+    run_key: str = ""
+    version: tuple[int, bytes] = (0, b"")
+
+    def describe(self, model: TrainedModel) -> ModelInfo:
+        return ModelInfo(self.predictor, model.run, model.round_number, model.data or "")
 
 
 class ServedModel:
-    """Answers for one file at a time.
+    """Answers for one file at a time. The data name that got a model first is the default, and stays it.
 
     Args:
-        folder: keeps the model, so that it answers at once after a restart, also without the aggregator.
+        folder: keeps the models, so that they answer at once after a restart, also without the aggregator.
+        data_names: the worker's private data. If it has some, it ignores the models of all other runs.
 
     Attributes:
-        in_use: the model that answers; None before there is one.
-        missing_reason: why there is none.
+        missing_reason: why there is no model.
     """
 
-    def __init__(self, folder: Path | None = None) -> None:
-        self.in_use: ModelInfo | None = None
-        self.missing_reason = "this worker has no trained model yet: wait until a run has finished its first round"
+    def __init__(self, folder: Path | None = None, data_names: Sequence[str] = ()) -> None:
+        trained_on = f" on the data {' or '.join(data_names)}" if data_names else ""
+        self.missing_reason = (
+            f"this worker has no trained model yet: wait until a run{trained_on} has finished its first round"
+        )
+        self._folder, self._data_names = folder, tuple(data_names)
         self._prediction_lock = threading.Lock()
-        self._newest: tuple[Predictor, TrainedModel] | None = None  # of the newest run; its weights may not be loaded
-        self._loaded: TrainedModel | None = None
-        self._key, self._version = "", (0, b"")
-        self._usable = False
-        self._path = folder / MODEL_FILE if folder else None
-        if self._path and self._path.exists():
-            try:
-                stored = model_file.read(self._path)
-                self._use(stored.predictor(), stored)
-            except Exception as error:  # must not keep the worker from joining
-                _LOG.warning("the stored model cannot answer: %s", error)
+        self._models: dict[str, _LoadedModel] = {}
+        """By data name, the default first. Other threads read it, so it is replaced and never changed."""
+        self._unusable_key = ""
+        if folder:
+            self._read_stored(folder)
 
-    def update(self, model: ReceivedModel) -> None:
-        """Use another model. The training calls this in its own thread, and does not wait for predictions.
+    @property
+    def in_use(self) -> ModelInfo | None:
+        """The default model; None before there is one."""
+        return next((held.describe(held.newest) for held in self._models.values()), None)
 
-        Untrained models are not used. The model of an earlier run answers until there is one of the new run.
-        """
-        key, version = f"{model.run} {run_key(model.config)}", (model.round_number, digest(model.weights))
-        if (model.round_number < 1 and not model.trainer.run.initial) or (key, version) == (self._key, self._version):
-            return
-        new_run, self._key, self._version = key != self._key, key, version
-        if new_run:
-            self._begin_run(model)
-        elif self._usable and self._newest:
-            predictor, older = self._newest
-            self._use(predictor, dataclasses.replace(older, weights=model.weights, round_number=model.round_number))
-        if self._usable and self._newest and self._path:
-            try:
-                model_file.write(self._newest[1], self._path, embed=False)
-            except (DataError, StorageError) as error:
-                _LOG.warning("the model is not stored for a restart: %s", error)
+    def list_models(self) -> list[BoardModel]:
+        """The models for a heartbeat, the default first."""
+        models = (held.newest for held in self._models.values())
+        return [BoardModel(data=model.data, run_id=model.run, round=model.round_number) for model in models]
 
-    def predict(self, file: Path) -> tuple[Prediction, ModelInfo]:
-        """Apply the newest model to a file. The model is returned, too.
+    def find(self, name: str = "") -> ModelInfo:
+        """The model of a data name, or else of a run. Without a name, the default one.
 
         Raises:
-            ConfigError: if there is no model.
+            ConfigError: if there is no such model yet.
+            UnknownNameError: if the name is neither of the worker's data nor of a model's run.
         """
+        held = self._find_loaded(name)
+        return held.describe(held.newest)
+
+    def update(self, model: ReceivedModel) -> None:
+        """Use another model for its data name. The training calls this in its own thread.
+
+        Untrained models are not used. The aggregator marks a model in the same way if it is not the one in use.
+        """
+        data, key = model.trainer.run.data, f"{model.run} {run_key(model.config)}"
+        is_foreign = self._data_names and data not in self._data_names
+        if (model.round_number < 1 and not model.trainer.run.initial) or is_foreign or key == self._unusable_key:
+            return
+        held, version = self._models.get(data), (model.round_number, digest(model.weights))
+        if held and held.run_key == key:
+            if held.version == version:
+                return
+            held.newest = dataclasses.replace(held.newest, weights=model.weights, round_number=model.round_number)
+        elif held := self._build_network(model, key):
+            # A model of data that the worker no longer has answers only until there is another
+            kept = {name: other for name, other in self._models.items() if name in (self._data_names or (data,))}
+            self._models = {**kept, data: held}
+        else:
+            return
+        held.version = version
+        self._store(data)
+
+    def predict(self, file: Path, name: str = "") -> tuple[Prediction, ModelInfo]:
+        """Apply a model to a file. The model is returned, too. `name` and the errors are those of `find`."""
         with self._prediction_lock:
-            if self._newest is None:
-                raise ConfigError(self.missing_reason)
-            predictor, model = self._newest
-            if model is not self._loaded:
-                predictor.load_weights(model.weights)
-                self._loaded = model
-            return predictor.predict(file), ModelInfo(predictor, model.run, model.round_number)
+            held = self._find_loaded(name)
+            if (model := held.newest) is not held.loaded:
+                held.predictor.load_weights(model.weights)
+                held.loaded = model
+            return held.predictor.predict(file), held.describe(model)
 
     def yield_to_predictions(self) -> None:
         """Let a prediction finish, and lower this thread's priority. The training calls this between its steps."""
@@ -114,27 +155,72 @@ class ServedModel:
         if self._prediction_lock.acquire(timeout=_MAX_YIELD_S):
             self._prediction_lock.release()
 
-    def _begin_run(self, model: ReceivedModel) -> None:
+    def _find_loaded(self, name: str) -> _LoadedModel:
+        models = self._models
+        if name and name in models:
+            return models[name]
+        if name in self._data_names:
+            raise ConfigError(f"this worker has no trained model for the data {name} yet: wait for a run on it")
+        if found := next((held for held in models.values() if name in ("", held.newest.run)), None):
+            return found
+        if not models:
+            raise ConfigError(self.missing_reason)
+        known = ", ".join(
+            f"{data} (run {held.newest.run})" if data else held.newest.run for data, held in models.items()
+        )
+        raise UnknownNameError(f"this worker has no model named {name[:100]!r}; use one of: {known}")
+
+    def _build_network(self, model: ReceivedModel, key: str) -> _LoadedModel | None:
         """Build a network of its own for a run, without the training data.
 
         Torch's random generator belongs to the process, and building uses it. So only the training's thread may do it.
         """
-        run, trainer, self._usable = model.trainer.run, model.trainer, False
+        run, trainer = model.trainer.run, model.trainer
         try:
             described = (run.workload, registry.resolve_settings(run), run.preset, run.seed, trainer.chip.name)
             scores = {metrics.CLIP_S: clip_s} if (clip_s := trainer.task.measure_clip_s()) else {}
-            trained = TrainedModel(*described, model.weights, model.run, model.round_number, scores=scores)
+            trained = TrainedModel(
+                *described, model.weights, model.run, model.round_number, scores=scores, data=run.data
+            )
             trained = trained.make_standalone(trained.reading(trainer.task))
             predictor = trained.predictor()
         except Exception as error:  # must not fail the training
-            self.missing_reason = f"the model of run {model.run} cannot answer here: {error}"
+            self.missing_reason, self._unusable_key = f"the model of run {model.run} cannot answer here: {error}", key
             _LOG.warning("%s", self.missing_reason)
-            return
-        predictor.chip, self._usable = trainer.chip, True
-        self._use(predictor, trained)
+            return None
+        predictor.chip = trainer.chip
+        return _LoadedModel(predictor, trained, trained, key)
 
-    def _use(self, predictor: Predictor, model: TrainedModel) -> None:
-        self._newest, self.in_use = (predictor, model), ModelInfo(predictor, model.run, model.round_number)
+    def _store(self, data: str) -> None:
+        if self._folder is None:
+            return
+        is_default, other = data == next(iter(self._models)), get_other_model_file(self._folder, data)
+        try:
+            model_file.write(self._models[data].newest, self._folder / MODEL_FILE if is_default else other, embed=False)
+            if is_default:
+                other.unlink(missing_ok=True)
+        except (DataError, StorageError, OSError) as error:
+            _LOG.warning("the model is not stored for a restart: %s", error)
+
+    def _read_stored(self, folder: Path) -> None:
+        paths = [folder / MODEL_FILE, *(get_other_model_file(folder, name) for name in self._data_names)]
+        for path in filter(Path.exists, paths):
+            try:
+                stored = model_file.read(path)
+                data = self._guess_data(folder, stored.run) if stored.data is None else stored.data
+                stored = dataclasses.replace(stored, data=data)
+                self._models.setdefault(data, _LoadedModel(stored.predictor(), stored, stored))
+            except Exception as error:  # must not keep the worker from joining
+                _LOG.warning("the stored model %s cannot answer: %s", path.name, error)
+        if own := {name: held for name, held in self._models.items() if name in self._data_names}:
+            self._models, default = own, next(iter(own))
+            if get_other_model_file(folder, default).exists():  # the earlier default is damaged, or its data are gone
+                self._store(default)
+
+    def _guess_data(self, folder: Path, run: str) -> str:
+        """The data name of a model file of 0.2.0, which has none. The run's state has a list of that data's files."""
+        listed = (name for name in self._data_names if (folder / run / f"data-{name}").is_dir())
+        return next(listed, next(iter(self._data_names), ""))
 
 
 ModelAtWork = ServedModel  # its earlier name

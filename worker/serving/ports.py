@@ -27,6 +27,7 @@ _GRPC_THREADS = 5
 """Each holds a file in memory. The other calls wait, and their files are not read yet."""
 _STATUS_CODES = {
     HTTPStatus.SERVICE_UNAVAILABLE: grpc.StatusCode.UNAVAILABLE,
+    HTTPStatus.NOT_FOUND: grpc.StatusCode.NOT_FOUND,
     HTTPStatus.INTERNAL_SERVER_ERROR: grpc.StatusCode.INTERNAL,
 }
 
@@ -39,10 +40,10 @@ class _PredictService(PredictServiceServicer):
         if len(content := request.content) > MAX_BYTES:
             context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_LARGE)
         try:
-            ending = check_ending(self._model, request.ending)
+            ending = check_ending(self._model, request.ending, request.model)
             with Upload() as upload:
                 upload.write(content)
-                prediction, used = upload.predict(self._model, ending)
+                prediction, used = upload.predict(self._model, ending, request.model)
         except RequestError as error:
             context.abort(_STATUS_CODES.get(error.status, grpc.StatusCode.INVALID_ARGUMENT), str(error))
         return PredictResponse(
@@ -56,6 +57,7 @@ class _PredictService(PredictServiceServicer):
             energy_j=prediction.energy_j,
             run_id=used.run,
             round=used.round_number,
+            data=used.data,
         )
 
 

@@ -11,6 +11,7 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import ClassVar, Self
 
+from neurofed.errors import ConfigError, UnknownNameError
 from worker.memory import is_shortage
 from worker.serving import MAX_BYTES, MAX_STORED_BYTES
 from worker.serving.model import ModelInfo, ServedModel
@@ -28,15 +29,27 @@ class RequestError(Exception):
         self.status = status
 
 
-def check_ending(model: ServedModel, ending: str) -> str:
+def find_model(model: ServedModel, name: str) -> ModelInfo:
+    """The model that a request names, or the default one.
+
+    Raises:
+        RequestError: if there is no such model.
+    """
+    try:
+        return model.find(name)
+    except UnknownNameError as error:
+        raise RequestError(HTTPStatus.NOT_FOUND, str(error)) from None
+    except ConfigError as error:
+        raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, str(error)) from None
+
+
+def check_ending(model: ServedModel, ending: str, name: str = "") -> str:
     """The ending for a request's file.
 
     Raises:
-        RequestError: if there is no model, or it does not read such files.
+        RequestError: if there is no model of this name, or it does not read such files.
     """
-    if model.in_use is None:
-        raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, model.missing_reason)
-    endings = model.in_use.predictor.reading.endings
+    endings = find_model(model, name).predictor.reading.endings
     ending = ending.lower() or (".mp4" if ".mp4" in endings else "")
     if ending and ending not in endings:
         raise RequestError(
@@ -79,11 +92,11 @@ class Upload:
         with _explain_storage_errors(), self._path.open("ab") as file:
             file.write(part)
 
-    def predict(self, model: ServedModel, ending: str) -> tuple[Prediction, ModelInfo]:
+    def predict(self, model: ServedModel, ending: str, name: str = "") -> tuple[Prediction, ModelInfo]:
         """The prediction of the file with an ending from `check_ending`, and the model that made it."""
         with _explain_storage_errors():
             file = self._path.rename(self._path.with_name(f"upload{ending}"))
-        prediction, used = _predict_file(model, file)
+        prediction, used = _predict_file(model, file, name)
         if prediction.error:
             raise RequestError(HTTPStatus.UNPROCESSABLE_ENTITY, prediction.error)
         return prediction, used
@@ -98,9 +111,11 @@ def _explain_storage_errors() -> Iterator[None]:
         raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
 
 
-def _predict_file(model: ServedModel, file: Path) -> tuple[Prediction, ModelInfo]:
+def _predict_file(model: ServedModel, file: Path, name: str) -> tuple[Prediction, ModelInfo]:
     try:
-        return model.predict(file)
+        return model.predict(file, name)
+    except UnknownNameError as error:  # another run's model has replaced it meanwhile
+        raise RequestError(HTTPStatus.NOT_FOUND, str(error)) from None
     except Exception as error:
         if is_shortage(error):
             reason = "the file does not fit into memory beside the training; send a smaller one"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Any
 
 import click
 
@@ -12,7 +11,7 @@ from neurofed.api.run_folder import find_event_log
 from neurofed.best import BEST, SELECTED, ModelChoice, find_best_entry, parse_model_choice
 from neurofed.cli.options import json_option, out_option, security_options
 from neurofed.errors import ConfigError, RunStateError
-from neurofed.events.summary import finite, one_line
+from neurofed.in_use import model_entry_to_dict
 from neurofed.security.options import Security
 from neurofed.v1.control_pb2 import ModelEntry
 
@@ -40,21 +39,14 @@ def models(run_id: str, out: Path, address: str, security: Security, use: ModelC
     """List the stored models of RUN with their scores on held-out data.
 
     With --use, predictions and further rounds use the model of this round. The run must not be in a round.
+    To change only the model of the boards, see `neurofed use`.
     """
     entries = (
         _list_remote_models(address, security, run_id, use)
         if address
         else _list_local_models(find_event_log(out, run_id), use)
     )
-    rows: list[dict[str, Any]] = [
-        {
-            "round": entry.round,
-            "in_use": entry.in_use,
-            "best": entry.best,
-            "metrics": {one_line(name): finite(value) for name, value in sorted(entry.metrics.items())},
-        }
-        for entry in entries
-    ]
+    rows = [model_entry_to_dict(entry) for entry in entries]
     if as_json:
         click.echo(json.dumps(rows))
         return

@@ -1,0 +1,40 @@
+"""Makes the tasks that give workers a model for predictions. Workers neither train nor score it."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterable, Iterator
+
+from flwr.app import ConfigRecord, RecordDict
+
+from neurofed import flower
+from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATE, HAND_OUT, MODEL_ROUND, PURPOSE, STATE_ROUND
+from neurofed.v1.fleet_pb2 import Task
+from neurofed.v1.monitor_pb2 import Snapshot
+from server.fleet.workers import SharedBlob, Worker
+from server.rounds.checkpoint import Checkpoint
+from server.rounds.lineage import Lineage
+
+
+def create_hand_outs(
+    run: Snapshot, checkpoint: Checkpoint, workers: Iterable[Worker]
+) -> Iterator[tuple[Worker, Task, SharedBlob]]:
+    """A task with the model of a checkpoint for each worker. All share one blob."""
+    model, round_number = flower.to_record(checkpoint.model), checkpoint.round_number
+    partitions, shared_blob = checkpoint.state.get("parts", {}), None
+    common = Lineage.read(run.spec, checkpoint).task_config(run.spec, run.started_unix_s)
+    state_rounds = checkpoint.state.get("state-rounds", {})
+    for worker in workers:
+        config = {
+            **common,
+            PURPOSE: HAND_OUT,
+            MODEL_ROUND: checkpoint.model_round,
+            STATE_ROUND: state_rounds.get(worker.name, round_number),
+            "server-round": round_number + 1,
+            "partition-id": partitions.get(worker.name, 0),
+            "num-partitions": run.spec.workers,
+        }
+        content, blob = flower.records_to_content(RecordDict({ARRAYS: model, CONFIG: ConfigRecord(config)}))
+        shared_blob = shared_blob or SharedBlob(blob)
+        task_id = f"{run.run_id}/{HAND_OUT}/{secrets.token_hex(8)}"
+        yield worker, Task(task_id=task_id, run_id=run.run_id, kind=EVALUATE, content=content), shared_blob

@@ -1,0 +1,139 @@
+"""Gives the models in use to the workers that answer predictions.
+
+The tasks of a run that the boards follow bring them its models. Every other model comes in a task of its own, a
+hand-out: the last one of a run, a pinned one, or one that a board has missed.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from neurofed.errors import CheckpointError, NeuroFedError
+from neurofed.events.log import fold_beginning
+from neurofed.events.summary import one_line
+from neurofed.in_use import describe_missing
+from neurofed.storage import frozen_store
+from neurofed.transport.protocol import MODEL_FOR_EACH_DATA
+from neurofed.v1.monitor_pb2 import Snapshot
+from server.fleet.service import FleetService
+from server.fleet.workers import Assignment, TaskOutcome, Worker
+from server.rounds.checkpoint import Checkpoint
+from server.rounds.hand_out import create_hand_outs
+from server.rounds.versions import load_version
+from server.runs.index import EVENTS_FILE
+from server.runs.models_in_use import ModelsInUse, RunModel
+
+_LOG = logging.getLogger(__name__)
+_STALL_S = 60.0
+"""A round does not wait for a hand-out that has made no progress for this long."""
+
+
+class ModelDistributor:
+    """Sends each model once to each worker's session. Only the queue's thread calls it.
+
+    Args:
+        folder: folder that holds the runs.
+        fleet: the workers.
+        in_use: the models to send.
+        find_open_run: returns the snapshot of a run that this process has open, by name.
+    """
+
+    def __init__(
+        self, folder: Path, fleet: FleetService, in_use: ModelsInUse, find_open_run: Callable[[str], Snapshot | None]
+    ) -> None:
+        self._folder, self._fleet, self._in_use, self._find_open_run = folder, fleet, in_use, find_open_run
+        self._sent: dict[tuple[str, str], tuple[str, RunModel]] = {}
+        """By worker and data name: the worker's session, and the model."""
+        self._open: dict[str, Assignment] = {}
+        """The hand-outs that have not ended, by worker."""
+        self._missing: set[RunModel] = set()
+        self._ended = threading.Event()
+
+    def allow_predictions(self, run: Snapshot, worker: Worker) -> bool:
+        """Whether a worker may predict with the model in its next task of a run, in place of the last hand-out."""
+        data = run.spec.data
+        if not self._in_use.follows(run) or data not in self._list_data_names(worker, data):
+            return False
+        self._sent.pop((worker.name, data), None)
+        return True
+
+    def distribute_before_round(self, run: Snapshot, wanted: Callable[[], bool]) -> None:
+        """Send what the tasks of a run will not bring. Wait for its workers while `wanted`, as each has one task."""
+        while wanted():
+            self._ended.clear()
+            self.distribute(run.spec.data if self._in_use.follows(run) else None)
+            members = (
+                w for w in self._fleet.workers() if w.connected and (not run.spec.data or run.spec.data in w.data)
+            )
+            tasks = filter(None, (self._open.get(worker.name) for worker in members))
+            if not any(time.monotonic() - task.moved_s < _STALL_S for task in tasks) and not self._ended.is_set():
+                return
+            self._ended.wait(0.2)
+
+    def distribute(self, skipped_data: str | None = None) -> None:
+        """Send each idle worker one model that it lacks, and do not wait for it."""
+        for data, model in self._in_use.list_models().items():
+            lacking = [
+                worker
+                for worker in self._fleet.workers()
+                if worker.serves and worker.connected and not worker.assignment and worker.name not in self._open
+                if data in self._list_data_names(worker, data)
+                and self._sent.get((worker.name, data)) != (worker.session, model)
+                and not (data == skipped_data and (not data or data in worker.data))
+            ]
+            if lacking and (run := self._read_run(model)):
+                self._sent.update({(worker.name, data): (worker.session, model) for worker in lacking})
+                quarantined = {view.name for view in run.workers if view.quarantined}
+                try:
+                    checkpoint = self._load_model(model)
+                    self._send(run, checkpoint, [worker for worker in lacking if worker.name not in quarantined])
+                except NeuroFedError as error:
+                    _LOG.warning("cannot hand out the model of run %s: %s", model.run_id, error)
+
+    def _list_data_names(self, worker: Worker, new_name: str) -> list[str]:
+        """The data names whose models a worker gets. One of 0.2.0 holds one model: that of the oldest name."""
+        names = list(worker.serves_data or worker.data) or [""]
+        if MODEL_FOR_EACH_DATA in worker.capabilities:
+            return names
+        return [name for name in (*self._in_use.list_models(), new_name) if name in names][:1]
+
+    def _read_run(self, model: RunModel) -> Snapshot | None:
+        """The run of a model, with its settings; None while its folder is missing."""
+        events, run = self._folder / model.run_id / EVENTS_FILE, None
+        try:
+            run = (self._find_open_run(model.run_id) or fold_beginning(events)) if events.exists() else None
+        except NeuroFedError as error:
+            _LOG.debug("cannot read run %s: %s", model.run_id, error)
+        if run and model.is_of(run):
+            self._missing.discard(model)
+            return run
+        if model not in self._missing:
+            self._missing.add(model)
+            _LOG.warning("%s", describe_missing(model.run_id))
+        return None
+
+    def _load_model(self, model: RunModel) -> Checkpoint:
+        frozen_store.search_in(folder := self._folder / model.run_id)
+        if (checkpoint := load_version(folder, model.round_number)) is None:
+            raise CheckpointError(f"{folder} has no checkpoints")
+        return checkpoint
+
+    def _send(self, run: Snapshot, checkpoint: Checkpoint, workers: list[Worker]) -> None:
+        for worker, task, shared_blob in create_hand_outs(run, checkpoint, workers):
+            assignment = Assignment(task, shared_blob, partial(self._end_task, worker.name, run.spec.data))
+            self._open[worker.name] = assignment
+            self._fleet.assign(worker.node_id, assignment)
+
+    def _end_task(self, worker: str, data: str, outcome: TaskOutcome) -> None:
+        """Called in the event loop. A hand-out that did not arrive is repeated; one that failed is not."""
+        if outcome.lost:
+            self._sent.pop((worker, data), None)
+        elif outcome.error:
+            _LOG.warning("worker %s cannot use the model of %s: %s", worker, outcome.task_id, one_line(outcome.error))
+        del self._open[worker]
+        self._ended.set()

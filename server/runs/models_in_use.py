@@ -1,0 +1,324 @@
+"""Decides which model the boards predict with, for each data name, and stores that in `runs/in-use.json`.
+
+The boards follow one run: they get each model that it accepts. A pin holds them at one model meanwhile.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+from neurofed.errors import CheckpointError, ConfigError, NeuroFedError, RunNotFoundError, StorageError
+from neurofed.events.log import fold_beginning
+from neurofed.events.summary import is_over
+from neurofed.in_use import describe_missing
+from neurofed.spec import require_run_id
+from neurofed.standing import is_standing
+from neurofed.storage.files import write_atomically
+from neurofed.storage.text_files import read_json
+from neurofed.v1.control_pb2 import ModelInUse, RunEntry, RunSpec
+from neurofed.v1.monitor_pb2 import Snapshot
+from server.rounds.checkpoint import Checkpoint, CheckpointStore
+from server.rounds.lineage import Lineage
+from server.rounds.versions import load_versions, require_version
+from server.runs.index import EVENTS_FILE
+
+_LOG = logging.getLogger(__name__)
+IN_USE_FILE: Final = "in-use.json"
+_VERSION: Final = 1
+_KEEP_RUNS: Final = 50
+
+
+@dataclass(frozen=True, slots=True)
+class RunModel:
+    """A model of a run.
+
+    Attributes:
+        run_id: the run.
+        begun_unix_s: when the run was submitted. It distinguishes runs with the same name.
+        round_number: the round that made the model.
+    """
+
+    run_id: str
+    begun_unix_s: float
+    round_number: int
+
+    def is_of(self, run: Snapshot | RunEntry) -> bool:
+        """Whether a run has made this model."""
+        return (self.run_id, self.begun_unix_s) == (run.run_id, run.started_unix_s)
+
+
+@dataclass(frozen=True, slots=True)
+class DataChoice:
+    """The choice for one data name.
+
+    Attributes:
+        followed: the newest model of the run that the boards follow.
+        standing: whether that is a standing run.
+        chosen_unix_s: when the user chose that run; 0 if it has taken over by itself.
+        pinned: the model that the boards keep instead.
+        runs: the last runs that have trained on the data, oldest first.
+    """
+
+    followed: RunModel
+    standing: bool
+    chosen_unix_s: float = 0.0
+    pinned: RunModel | None = None
+    runs: tuple[str, ...] = ()
+
+    @property
+    def model(self) -> RunModel:
+        """The model in use."""
+        return self.pinned or self.followed
+
+
+class ModelsInUse:
+    """The model in use for each data name. Runs without private data have the empty name. Thread-safe.
+
+    Args:
+        folder: folder that holds the runs.
+        list_runs: returns the runs, in the order of their submission.
+        stored: whether the choices outlast this process. Those of an aggregator for a single run do not.
+    """
+
+    def __init__(self, folder: Path, list_runs: Callable[[], Iterable[RunEntry]], *, stored: bool = True) -> None:
+        self._folder, self._list_runs = folder, list_runs
+        self._path = folder / IN_USE_FILE if stored else None
+        self._lock = threading.RLock()
+        self._saved = _read_choices(self._path) if self._path else {}
+        self._choices = dict(self._saved)
+        if self._saved:
+            self._check_choices()
+        elif stored:
+            self._choose_from_runs()
+        self._save_or_warn()
+
+    def list_models(self) -> dict[str, RunModel]:
+        """The models in use by data name, in the order in which the names got their first model."""
+        with self._lock:
+            return {data: choice.model for data, choice in self._choices.items()}
+
+    def follows(self, run: Snapshot) -> bool:
+        """Whether boards may predict with the models in the tasks of a run."""
+        choice = self._choices.get(run.spec.data)
+        return choice is None or (choice.pinned is None and choice.followed.is_of(run))
+
+    def entries(self) -> list[ModelInUse]:
+        """The choices, as the control service and the page show them."""
+        known = {run.run_id: run for run in self._list_runs()}
+        with self._lock:
+            choices = dict(self._choices)
+        return [
+            ModelInUse(
+                data=data,
+                run_id=choice.model.run_id,
+                round=choice.model.round_number,
+                pinned=choice.pinned is not None,
+                followed_run_id=choice.followed.run_id,
+                followed_round=choice.followed.round_number,
+                missing=self._find_run(choice.model) is None,
+                run_ids=[name for name in reversed(choice.runs) if name in known and (self._folder / name).is_dir()],
+            )
+            for data, choice in choices.items()
+        ]
+
+    def observe(self, run: Snapshot, last_round: int, model_round: int) -> None:
+        """Take note of a run's checkpoint after `last_round`, which has the model of `model_round`."""
+        data, model = run.spec.data, RunModel(run.run_id, run.started_unix_s, model_round)
+        with self._lock:
+            choice = self._choices.get(data)
+            if choice and choice.followed.is_of(run):
+                self._choices[data] = replace(choice, followed=model)
+            elif model_round and (choice is None or self._takes_over(run, last_round, choice)):
+                self._choices[data] = _follow(choice, run, model)
+                _LOG.info("%s: the boards follow run %s%s", _format_data(data), run.run_id, _describe_pin(choice))
+            elif choice and last_round >= run.spec.rounds:
+                kept = f"{_format_data(data)}: the boards keep the model of run {choice.model.run_id}"
+                _LOG.info("%s; `neurofed use %s` gives them that of the new run", kept, run.run_id)
+            if data in self._choices:
+                self._choices[data] = _add_run(self._choices[data], run.run_id)
+            self._save_or_warn()
+
+    def follow(self, run: Snapshot) -> None:
+        """Let the boards follow a run, and end a pin.
+
+        Raises:
+            CheckpointError: if the run has no trained model.
+            StorageError: if the choice cannot be stored. It is then unchanged.
+        """
+        with self._lock:
+            model = _require_trained(run, self._open_checkpoints(run.run_id).newest())
+            choice = _follow(self._choices.get(run.spec.data), run, model)
+            self._change(run.spec.data, replace(choice, chosen_unix_s=time.time(), pinned=None))
+
+    def pin(self, run: Snapshot, model_round: int) -> None:
+        """Hold the boards at one model of a run, and keep its checkpoint.
+
+        Raises:
+            CheckpointError: if this model is not stored, or not trained.
+            StorageError: if the choice cannot be stored. It is then unchanged.
+        """
+        store = self._open_checkpoints(run.run_id)
+        checkpoint = require_version(load_versions(store), model_round)
+        model = _require_trained(run, checkpoint)
+        with self._lock:
+            store.pin(checkpoint)
+            choice = self._choices.get(run.spec.data) or _follow(None, run, _require_trained(run, store.newest()))
+            self._change(run.spec.data, replace(_add_run(choice, run.run_id), pinned=model))
+
+    def unpin(self, name: str) -> None:
+        """End the pin of a data name, or of a run's model.
+
+        Raises:
+            RunNotFoundError: if there is no such pin.
+            StorageError: if the choice cannot be stored. It is then unchanged.
+        """
+        with self._lock:
+            pins = {data: choice.pinned.run_id for data, choice in self._choices.items() if choice.pinned}
+            data = name if name in pins else next((data for data, run_id in pins.items() if run_id == name), None)
+            if data is None:
+                pinned = ", ".join(data or run_id for data, run_id in pins.items()) or "none"
+                raise RunNotFoundError(f"no model is pinned for {name!r} (pinned: {pinned}); see `neurofed use`")
+            self._change(data, replace(self._choices[data], pinned=None))
+
+    def _takes_over(self, run: Snapshot, last_round: int, choice: DataChoice) -> bool:
+        """Whether a run replaces the one that the boards follow."""
+        if not _is_ready(run.spec, last_round):
+            return False
+        if (current := self._find_run(choice.followed)) is None:
+            return True
+        is_newer = run.started_unix_s > max(choice.followed.begun_unix_s, choice.chosen_unix_s)
+        still_stands = choice.standing and not is_over(current.state)
+        if is_standing(run.spec):
+            return is_newer or not (choice.chosen_unix_s or still_stands)
+        return is_newer and not still_stands
+
+    def _find_run(self, model: RunModel) -> RunEntry | None:
+        """The run of a model; None if its folder was deleted or renamed."""
+        if not (self._folder / model.run_id / EVENTS_FILE).exists():
+            return None
+        return next((run for run in self._list_runs() if model.is_of(run)), None)
+
+    def _open_checkpoints(self, run_id: str) -> CheckpointStore:
+        return CheckpointStore(self._folder / run_id / "checkpoints")
+
+    def _check_choices(self) -> None:
+        """Take up what has happened to the runs while no aggregator ran."""
+        for data, choice in self._choices.items():
+            if self._find_run(choice.model) is None:
+                _LOG.warning("%s: %s", _format_data(data), describe_missing(choice.model.run_id))
+            if self._find_run(choice.followed) and (newest := self._read_newest(choice.followed.run_id)):
+                followed = replace(choice.followed, round_number=newest.model_round)
+                self._choices[data] = replace(choice, followed=followed)
+
+    def _choose_from_runs(self) -> None:
+        """Choose without a stored choice: the newest standing run, else the newest finished run, else any."""
+        ranked: dict[str, list[tuple[tuple[bool, bool], Snapshot]]] = {}
+        for entry in self._list_runs():
+            try:
+                run = fold_beginning(self._folder / entry.run_id / EVENTS_FILE)
+            except NeuroFedError:  # the list of runs has logged the reason
+                continue
+            if entry.round:
+                is_ready = _is_ready(run.spec, entry.round)
+                rank = is_ready and is_standing(run.spec) and not is_over(entry.state), is_ready
+                ranked.setdefault(run.spec.data, []).append((rank, run))
+        for data, runs in ranked.items():
+            for _, run in sorted(runs, key=lambda pair: (pair[0], pair[1].started_unix_s), reverse=True):
+                if (newest := self._read_newest(run.run_id)) and newest.model_round:
+                    names = tuple(run.run_id for _, run in runs[-_KEEP_RUNS:])
+                    self._choices[data] = replace(_follow(None, run, _require_trained(run, newest)), runs=names)
+                    _LOG.info("%s: no choice was stored, so the boards follow run %s", _format_data(data), run.run_id)
+                    break
+
+    def _read_newest(self, run_id: str) -> Checkpoint | None:
+        try:
+            return self._open_checkpoints(run_id).newest()
+        except CheckpointError as error:
+            _LOG.warning("run %s has no model for the boards: %s", run_id, error)
+            return None
+
+    def _change(self, data: str, choice: DataChoice) -> None:
+        """Store a choice of the user, and release the checkpoint of an earlier pin."""
+        earlier, choices = self._choices.get(data), {**self._choices, data: choice}
+        self._save(choices)
+        self._choices = choices
+        if earlier and (released := earlier.pinned):
+            kept = choice.pinned.round_number if choice.pinned and choice.pinned.run_id == released.run_id else None
+            self._open_checkpoints(released.run_id).unpin(kept)
+        _LOG.info("%s: the boards follow run %s%s", _format_data(data), choice.followed.run_id, _describe_pin(choice))
+
+    def _save(self, choices: dict[str, DataChoice]) -> None:
+        if self._path and choices != self._saved:
+            rows = [{"data": data, **asdict(choice)} for data, choice in choices.items()]
+            write_atomically(self._path, json.dumps({"version": _VERSION, "choices": rows}, indent=1).encode())
+            self._saved = dict(choices)
+
+    def _save_or_warn(self) -> None:
+        try:
+            self._save(self._choices)
+        except StorageError as error:
+            _LOG.warning("the model in use is not stored until the next checkpoint: %s", error)
+
+
+def _format_data(data: str) -> str:
+    return f"data {data}" if data else "no private data"
+
+
+def _describe_pin(choice: DataChoice | None) -> str:
+    pinned = choice.pinned if choice else None
+    return f" once {pinned.run_id}@{pinned.round_number} is no longer pinned" if pinned else ""
+
+
+def _is_ready(run: RunSpec, last_round: int) -> bool:
+    """Whether a run has trained all its rounds, or a standing run its first burst."""
+    return last_round >= run.rounds or (is_standing(run) and last_round >= (run.warm_up or run.burst or 1))
+
+
+def _follow(earlier: DataChoice | None, run: Snapshot, model: RunModel) -> DataChoice:
+    pinned, runs = (earlier.pinned, earlier.runs) if earlier else (None, ())
+    return _add_run(DataChoice(model, is_standing(run.spec), pinned=pinned, runs=runs), run.run_id)
+
+
+def _add_run(choice: DataChoice, run_id: str) -> DataChoice:
+    return choice if run_id in choice.runs else replace(choice, runs=(*choice.runs, run_id)[-_KEEP_RUNS:])
+
+
+def _require_trained(run: Snapshot, checkpoint: Checkpoint | None) -> RunModel:
+    """The model of a checkpoint. That of round 0 is trained only if it came from another run, with its last layer."""
+    if checkpoint is None or not (checkpoint.model_round or run.spec.initial) or Lineage.is_untrained(checkpoint):
+        raise CheckpointError(f"this model of run {run.run_id!r} is not trained: wait until a round has made one")
+    return RunModel(run.run_id, run.started_unix_s, checkpoint.model_round)
+
+
+def _read_choices(path: Path) -> dict[str, DataChoice]:
+    """The stored choices. A damaged file has none, and is set aside."""
+    if not path.exists():
+        return {}
+    try:
+        stored = read_json(path)
+        if stored["version"] != _VERSION:
+            raise ValueError(f"its version is {stored['version']!r}")
+        return {str(row["data"]): _parse_choice(row) for row in stored["choices"]}
+    except (ConfigError, KeyError, TypeError, ValueError) as error:
+        _LOG.warning("cannot read %s (%s), so its pins are lost: see `neurofed use`", path, error)
+        try:
+            path.replace(path.with_name(f"{path.name}.damaged"))
+        except OSError as failure:
+            _LOG.warning("cannot set %s aside: %s", path, failure.strerror)
+        return {}
+
+
+def _parse_choice(row: dict[str, Any]) -> DataChoice:
+    def parse_model(model: dict[str, Any]) -> RunModel:
+        return RunModel(require_run_id(model["run_id"]), float(model["begun_unix_s"]), int(model["round_number"]))
+
+    followed, pinned = parse_model(row["followed"]), parse_model(row["pinned"]) if row["pinned"] else None
+    runs = tuple(map(require_run_id, row["runs"]))
+    return DataChoice(followed, bool(row["standing"]), float(row["chosen_unix_s"]), pinned, runs)
