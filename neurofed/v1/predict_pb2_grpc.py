@@ -40,6 +40,11 @@ class PredictServiceStub:
                 request_serializer=neurofed_dot_v1_dot_predict__pb2.PredictRequest.SerializeToString,
                 response_deserializer=neurofed_dot_v1_dot_predict__pb2.PredictResponse.FromString,
                 _registered_method=True)
+        self.DescribeModel = channel.unary_unary(
+                '/neurofed.v1.PredictService/DescribeModel',
+                request_serializer=neurofed_dot_v1_dot_predict__pb2.DescribeModelRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_predict__pb2.DescribeModelResponse.FromString,
+                _registered_method=True)
 
 
 class PredictServiceServicer:
@@ -54,6 +59,13 @@ class PredictServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DescribeModel(self, request, context):
+        """DescribeModel says what the model reads, so that a camera knows whether to send images or clips.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_PredictServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -61,6 +73,11 @@ def add_PredictServiceServicer_to_server(servicer, server):
                     servicer.Predict,
                     request_deserializer=neurofed_dot_v1_dot_predict__pb2.PredictRequest.FromString,
                     response_serializer=neurofed_dot_v1_dot_predict__pb2.PredictResponse.SerializeToString,
+            ),
+            'DescribeModel': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeModel,
+                    request_deserializer=neurofed_dot_v1_dot_predict__pb2.DescribeModelRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_predict__pb2.DescribeModelResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -91,6 +108,33 @@ class PredictService:
             '/neurofed.v1.PredictService/Predict',
             neurofed_dot_v1_dot_predict__pb2.PredictRequest.SerializeToString,
             neurofed_dot_v1_dot_predict__pb2.PredictResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeModel(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.PredictService/DescribeModel',
+            neurofed_dot_v1_dot_predict__pb2.DescribeModelRequest.SerializeToString,
+            neurofed_dot_v1_dot_predict__pb2.DescribeModelResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -37,6 +37,8 @@ class PredictServiceStub:
     """Predict applies the model to a file. UNAVAILABLE: the worker has no model yet, or is busy. INVALID_ARGUMENT: the
     file cannot be read. RESOURCE_EXHAUSTED: it is larger than 32 MiB. NOT_FOUND: the worker has no model of this name.
     """
+    DescribeModel: _grpc.UnaryUnaryMultiCallable[_predict_pb2.DescribeModelRequest, _predict_pb2.DescribeModelResponse]
+    """DescribeModel says what the model reads, so that a camera knows whether to send images or clips."""
 
 @_typing.type_check_only
 class PredictServiceAsyncStub(PredictServiceStub):
@@ -47,6 +49,8 @@ class PredictServiceAsyncStub(PredictServiceStub):
     """Predict applies the model to a file. UNAVAILABLE: the worker has no model yet, or is busy. INVALID_ARGUMENT: the
     file cannot be read. RESOURCE_EXHAUSTED: it is larger than 32 MiB. NOT_FOUND: the worker has no model of this name.
     """
+    DescribeModel: _aio.UnaryUnaryMultiCallable[_predict_pb2.DescribeModelRequest, _predict_pb2.DescribeModelResponse]  # type: ignore[assignment]
+    """DescribeModel says what the model reads, so that a camera knows whether to send images or clips."""
 
 class PredictServiceServicer(metaclass=_abc_1.ABCMeta):
     """PredictService runs on a worker with `--serve`, and answers with the model in use."""
@@ -60,5 +64,13 @@ class PredictServiceServicer(metaclass=_abc_1.ABCMeta):
         """Predict applies the model to a file. UNAVAILABLE: the worker has no model yet, or is busy. INVALID_ARGUMENT: the
         file cannot be read. RESOURCE_EXHAUSTED: it is larger than 32 MiB. NOT_FOUND: the worker has no model of this name.
         """
+
+    @_abc_1.abstractmethod
+    def DescribeModel(
+        self,
+        request: _predict_pb2.DescribeModelRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_predict_pb2.DescribeModelResponse, _abc.Awaitable[_predict_pb2.DescribeModelResponse]]:
+        """DescribeModel says what the model reads, so that a camera knows whether to send images or clips."""
 
 def add_PredictServiceServicer_to_server(servicer: PredictServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -15,11 +15,17 @@ from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.credentials import Credentials
 from neurofed.security.options import Security, is_loopback
-from neurofed.v1.predict_pb2 import ClassScore, PredictRequest, PredictResponse
+from neurofed.v1.predict_pb2 import (
+    ClassScore,
+    DescribeModelRequest,
+    DescribeModelResponse,
+    PredictRequest,
+    PredictResponse,
+)
 from neurofed.v1.predict_pb2_grpc import PredictServiceServicer, add_PredictServiceServicer_to_server
 from worker.serving import GRPC_OPTIONS, MAX_BYTES, MAX_REQUESTS, http
 from worker.serving.model import ServedModel
-from worker.serving.requests import TOO_LARGE, RequestError, Upload, check_ending
+from worker.serving.requests import TOO_LARGE, RequestError, Upload, check_ending, find_model
 
 _LOG = logging.getLogger(__name__)
 _LAST_PORT = 65535
@@ -35,6 +41,15 @@ _STATUS_CODES = {
 class _PredictService(PredictServiceServicer):
     def __init__(self, model: ServedModel) -> None:
         self._model = model
+
+    def DescribeModel(self, request: DescribeModelRequest, context: grpc.ServicerContext) -> DescribeModelResponse:  # noqa: N802
+        try:
+            predictor = find_model(self._model, request.model).predictor
+        except RequestError as error:
+            if error.status == HTTPStatus.NOT_FOUND:
+                context.abort(grpc.StatusCode.NOT_FOUND, str(error))
+            return DescribeModelResponse(missing_reason=str(error))
+        return DescribeModelResponse(endings=sorted(predictor.reading.endings), clip_s=predictor.clip_s)
 
     def Predict(self, request: PredictRequest, context: grpc.ServicerContext) -> PredictResponse:  # noqa: N802
         if len(content := request.content) > MAX_BYTES:

@@ -26,6 +26,7 @@ from typing import NamedTuple
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.text_files import read_lines
 from workloads.data.private.folders import format_file_names, list_files
+from workloads.data.private.walk import UNLABELLED_MARK
 from workloads.data.videos import ENDINGS, find_video
 from workloads.notices import warn_once
 from workloads.own_data import may_be_data
@@ -156,7 +157,7 @@ def _list_classes(root: Path) -> tuple[str, ...]:
 
 def _has_clips(folder: Path) -> bool:
     files = (path.name for path in folder.iterdir() if path.suffix.lower() in ENDINGS)
-    return may_be_data(folder.name) and any(map(may_be_data, files))
+    return may_be_data(folder.name) and not (folder / UNLABELLED_MARK).exists() and any(map(may_be_data, files))
 
 
 def _locate_clip(path: Path, classes: tuple[str, ...], group: str, where: str = "") -> Clip:

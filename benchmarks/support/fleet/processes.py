@@ -29,7 +29,7 @@ _GRACE_S = 30.0
 """Longer than a worker needs to start, so that a round waits for a worker that was killed."""
 
 
-_LEASH = ("setpriv", "--pdeathsig", "KILL") if shutil.which("setpriv") else ()
+LEASH = ("setpriv", "--pdeathsig", "KILL") if shutil.which("setpriv") else ()
 """`--parent-pid` would do the same, but an aggregator with a parent does not continue unfinished runs."""
 
 
@@ -46,7 +46,7 @@ class ChildProcess:
         self.log = log
         with log.open("ab") as file:
             self._process = subprocess.Popen(
-                [*_LEASH, sys.executable, "-m", *arguments],
+                [*LEASH, sys.executable, "-m", *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=file,
                 stderr=subprocess.STDOUT,

@@ -13,6 +13,7 @@ import click
 from neurofed.api.run_folder import find_model, load_latest_checkpoint
 from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, out_option
+from neurofed.cli.predict.camera_options import refuse_addresses
 from neurofed.cli.predict.timeline import format_picture_suffix, format_span, print_timeline, window_option
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import write_atomically
@@ -25,7 +26,7 @@ _CAPTION_WORKLOAD = "video-captioning"
 
 
 @click.command()
-@click.argument("video", metavar="VIDEO")
+@click.argument("video", metavar="VIDEO", callback=refuse_addresses)
 @click.option("--run", "run_id", required=True, metavar="RUN", help="Run of video-captioning, or RUN@best.")
 @out_option
 @click.option(

@@ -1,4 +1,4 @@
-"""`neurofed predict`: apply a trained model to files."""
+"""`neurofed predict`: apply a trained model to files or a camera."""
 
 from __future__ import annotations
 
@@ -16,8 +16,15 @@ from neurofed.api.run_folder import find_model
 from neurofed.cli import numbers
 from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, model_options, out_option, security_options
-from neurofed.cli.predict.timeline import format_picture_suffix, format_span, print_timeline, window_option
-from neurofed.cli.predict.watch import read_file_versions, reload_model_before_each, watch_files
+from neurofed.cli.predict.camera_options import camera_options, find_camera, refuse_addresses
+from neurofed.cli.predict.timeline import (
+    format_answer,
+    format_picture_suffix,
+    format_span,
+    print_timeline,
+    window_option,
+)
+from neurofed.cli.predict.watch import FileVersions, read_file_versions, reload_model_before_each, watch_files
 from neurofed.errors import ConfigError, DataError
 from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
@@ -28,13 +35,14 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.argument("files", nargs=-1, metavar="[FILE_OR_FOLDER]...", type=click.Path(path_type=Path))
+@click.argument("files", nargs=-1, metavar="[FILE_OR_FOLDER]... | CAMERA", type=click.Path())
 @model_options
 @click.option("--worker", default="", metavar="HOST:PORT", help="Ask a worker with --serve, at its gRPC port.")
 @security_options
 @click.option(
     "--watch",
-    type=click.Path(path_type=Path),
+    type=click.Path(),
+    callback=refuse_addresses,
     metavar="FOLDER",
     help="Also take the files that arrive in FOLDER, until Ctrl-C.",
 )
@@ -55,20 +63,26 @@ if TYPE_CHECKING:
     metavar="FOLDER",
     help="Write the spatial and temporal attention for each video or window to FOLDER. For models of tclsta.",
 )
+@camera_options
 @out_option
 @json_option
 def predict(
-    files: tuple[Path, ...],
+    files: tuple[str, ...],
     run_id: str,
     model: str,
     worker: str,
     security: Security,
     output: Path,
-    watch: Path | None,
+    watch: str | None,
     attention: Path | None,
     top: int,
     window_s: float | None,
     chip: str,
+    camera_file: str | None,
+    every_s: float | None,
+    keep: Path | None,
+    keep_max: int,
+    keep_below: float,
     out: Path,
     as_json: bool,
 ) -> None:
@@ -78,25 +92,51 @@ def predict(
     a folder, it takes all files that the model can read. With --json, each line is a JSON object.
 
     A long video gets a timeline: a line for each stretch with the same answer, or with --json for each window.
+
+    CAMERA is rtsp://USER:PASSWORD@HOST:PORT/PATH or /dev/video0. It gets a line for each change of the answer, or with
+    --json for each answer, until Ctrl-C.
     """
     exit_with_reader("neurofed: predict has stopped, because its output was closed")
-    if not files and not watch:
-        raise click.UsageError("no input: give a file, a folder, or --watch FOLDER")
-    if sum(map(bool, (run_id, model, worker))) != 1:
+    camera = find_camera(files, camera_file)
+    if not files and not watch and not camera:
+        raise click.UsageError("no input: give a file, a folder, a camera, or --watch FOLDER")
+    if (sources := sum(map(bool, (run_id, model, worker)))) > 1 or not (sources or (camera and keep)):
         raise click.UsageError("give exactly one of --run RUN, --model FILE and --worker HOST:PORT")
     if worker:
-        _refuse_local_options(chip, attention, window_s)
-    if watch and not watch.is_dir():
-        raise ConfigError(f"--watch: there is no folder {watch}")
-    from neurofed.api.predicting import expand_paths, list_files
+        _refuse_local_options(chip, attention, None if camera else window_s)
+    if camera:
+        from neurofed.cli.predict.camera import CameraOptions, CameraWatcher
+        from neurofed.cli.predict.camera_models import LocalModel, WorkerModel
 
-    known = read_file_versions(list_files(watch)) if watch else {}  # files may arrive while the model is loaded
+        options = CameraOptions(window_s, every_s, keep, keep_max, keep_below, top, as_json)
+        local = LocalModel(run_id, model, out, chip) if run_id or model else None
+        CameraWatcher(camera, WorkerModel(worker, security, top) if worker else local, options).run()
+        return
+    folder = Path(watch) if watch else None
+    if folder and not folder.is_dir():
+        raise ConfigError(f"--watch: there is no folder {folder}")
+    from neurofed.api.predicting import list_files
+
+    known = read_file_versions(list_files(folder)) if folder else {}  # files may arrive while the model is loaded
     source = (
         _make_remote_source(worker, security, top)
         if worker
         else _make_local_source(run_id, model, out, chip, window_s, bool(attention))
     )
     printer = PredictionPrinter(top, attention or output, as_json=as_json)
+    _predict_files(map(Path, files), folder, known, source, printer)
+
+
+def _predict_files(
+    files: Iterable[Path],
+    watch: Path | None,
+    known: FileVersions,
+    source: _PredictionSource,
+    printer: PredictionPrinter,
+) -> None:
+    """Print the predictions of the files, and then of those in `watch` that are not `known`."""
+    from neurofed.api.predicting import expand_paths
+
     paths = list(expand_paths(files, source.endings))
     known = {**known, **read_file_versions(paths)}
     for path in paths:
@@ -215,9 +255,7 @@ class PredictionPrinter:
         click.echo(json.dumps(view))
 
     def _print_text(self, prediction: Prediction, picture: str) -> None:
-        best = ", ".join(f"{label} {units.percent(confidence)}" for label, confidence in prediction.scores[: self._top])
-        if prediction.unknown:
-            best = f"unknown (unlike the training data); nearest: {best}"
+        best = format_answer(prediction, self._top) if prediction.scores else ""
         subject = f"{prediction.file} {span}" if (span := format_span(prediction)) else prediction.file
         line = f"{subject}: {prediction.error or best or picture or prediction.caption}"
         line += f" ({picture})" if best and picture else ""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from neurofed import units
 from neurofed.cli import numbers
 
 if TYPE_CHECKING:
@@ -20,7 +21,7 @@ window_option = click.option(
     type=numbers.FloatRange(0.1, math.inf),
     metavar="SECONDS",
     help="Give each video a timeline of windows of this length; inf gives one answer for the whole video. Default: "
-    "windows as long as the model's clips, for videos that are more than three times as long.",
+    "windows as long as the model's clips, for a camera and for videos that are more than three times as long.",
 )
 
 
@@ -59,6 +60,12 @@ def print_timeline(
                 progress.show(f"{_format_time(window.end_s)} of {_format_time(window.video_s)}")
     finally:  # also after Ctrl-C
         flush()
+
+
+def format_answer(prediction: Prediction, top: int) -> str:
+    """The `top` best classes with their confidence, or the caption."""
+    best = ", ".join(f"{label} {units.percent(confidence)}" for label, confidence in prediction.scores[:top])
+    return f"unknown (unlike the training data); nearest: {best}" if prediction.unknown else best or prediction.caption
 
 
 def format_span(window: Prediction) -> str:

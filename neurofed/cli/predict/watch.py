@@ -96,24 +96,37 @@ def _read_versions(paths: Iterable[Path]) -> FileVersions:
     return versions
 
 
-def reload_model_before_each(
-    files: Iterable[Path], predictor: Predictor, folder: Path, choice: ModelChoice = None
-) -> Iterator[Path]:
-    """Before each file, load the newest model of a run that may still be training.
+class RunFollower:
+    """Loads the newest model of a run that may still be training.
 
     Args:
-        files: the files.
         predictor: gets the model. It keeps the one that it has while no other can be read.
         folder: folder of the run.
         choice: which model; the best one changes too.
     """
-    used, seen_log = -1, None
-    for file in files:
-        log = read_file_versions([folder / EVENTS_FILE])
-        if choice is None or log != seen_log:  # a choice needs the log, which can be long
+
+    def __init__(self, predictor: Predictor, folder: Path, choice: ModelChoice = None) -> None:
+        self._predictor, self._folder, self._choice = predictor, folder, choice
+        self._loaded_round: int | None = None
+        self._seen_log: FileVersions | None = None
+
+    def reload(self) -> int | None:
+        """Load the model if it has changed. Returns its round; None if this has not loaded any."""
+        log = read_file_versions([self._folder / EVENTS_FILE])
+        if self._choice is None or log != self._seen_log:  # a choice needs the log, which can be long
             with suppress(CheckpointError):
-                newest, seen_log = load_latest_checkpoint(folder, choice), log
-                if newest.model_round != used:
-                    predictor.load_weights(newest.model)
-                    used = newest.model_round
+                newest, self._seen_log = load_latest_checkpoint(self._folder, self._choice), log
+                if newest.model_round != self._loaded_round:
+                    self._predictor.load_weights(newest.model)
+                    self._loaded_round = newest.model_round
+        return self._loaded_round
+
+
+def reload_model_before_each(
+    files: Iterable[Path], predictor: Predictor, folder: Path, choice: ModelChoice = None
+) -> Iterator[Path]:
+    """Before each file, load the newest model of a run. The other arguments are those of `RunFollower`."""
+    follower = RunFollower(predictor, folder, choice)
+    for file in files:
+        follower.reload()
         yield file

@@ -23,6 +23,9 @@ _SYSTEM_NAMES: Final = frozenset(
 _PARTIAL_ENDINGS: Final = (".part", ".partial", ".filepart", ".tmp", ".crdownload", ".download")
 _EVENT_LOG: Final = "events.jsonl"
 """With the folder `checkpoints`, it marks the folder of a run, whose images are not examples."""
+UNLABELLED_MARK: Final = ".neurofed-unlabelled"
+"""It marks a folder in which a camera keeps frames. Inside the data, such a folder is not a class."""
+_UNLABELLED: Final = f"it has a camera's unlabelled frames (marked by the file {UNLABELLED_MARK})"
 
 
 class Reason(StrEnum):
@@ -99,6 +102,8 @@ def walk_folder(folder: Path) -> FolderTree:
                 tree.left_out[f"{inner}/" if is_folder else inner] = LeftOut(Reason.SYSTEM)
             elif not is_folder:
                 tree.files.append(inner)
+            elif os.path.lexists(f"{entry.path}/{UNLABELLED_MARK}"):
+                tree.left_out[f"{inner}/"] = LeftOut(Reason.UNUSED_FOLDER, _UNLABELLED)
             elif entry.is_symlink() and _leads_back(entry.path, real, folder):
                 tree.left_out[f"{inner}/"] = LeftOut(Reason.LINK, "it leads to a folder that contains it")
             else:

@@ -1,0 +1,121 @@
+"""The models that answer for a camera: a worker's model in use, that of a run or a file, or none."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Collection
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+import grpc
+
+from neurofed.api.predicting import load_model
+from neurofed.api.run_folder import find_model
+from neurofed.cli.imports import pause_garbage_collection
+from neurofed.cli.predict import remote
+from neurofed.cli.predict.watch import RunFollower
+from neurofed.errors import ConfigError, UnreachableError
+from neurofed.events.summary import one_line
+from neurofed.security.options import Security
+from neurofed.storage.files import convert_write_errors
+from neurofed.v1.predict_pb2 import DescribeModelRequest, PredictRequest
+from neurofed.v1.predict_pb2_grpc import PredictServiceStub
+from workloads.prediction import Prediction
+
+if TYPE_CHECKING:
+    from workloads.data.camera.snapshots import Snapshot
+
+_DESCRIBE_TIMEOUT_S: Final = 10.0
+_PREDICT_TIMEOUT_S: Final = 120.0
+
+
+class ModelInput(NamedTuple):
+    """The endings of the files that a model reads, and the length of its clips. Without a model, the reason."""
+
+    endings: Collection[str] = ()
+    clip_s: float | None = None
+    missing_reason: str = ""
+
+
+class ModelAnswer(NamedTuple):
+    """A prediction, the chip whose cost it has, and the run and round of its model."""
+
+    prediction: Prediction
+    chip: str = ""
+    run: str = ""
+    round_number: int = 0
+
+
+class CameraModel(Protocol):
+    """A model that may be replaced between two calls. Errors are `NeuroFedError`."""
+
+    def describe_input(self) -> ModelInput:
+        """What the current model reads."""
+
+    def predict(self, snapshot: Snapshot) -> ModelAnswer:
+        """Apply the current model."""
+
+
+class WorkerModel:
+    """The model in use of the worker at the gRPC port `address`, by its `name` or the default. This needs no torch."""
+
+    def __init__(self, address: str, security: Security, top: int, name: str = "") -> None:
+        self._address, self._security, self._top, self._name = address, security, min(top, 2**31), name
+        self._channel = remote.open_channel(address, security)
+
+    def describe_input(self) -> ModelInput:
+        """See `CameraModel`."""
+        request = DescribeModelRequest(model=self._name)
+        try:
+            answer = PredictServiceStub(self._channel).DescribeModel(request, timeout=_DESCRIBE_TIMEOUT_S)
+        except grpc.RpcError as error:
+            if error.code() == grpc.StatusCode.UNIMPLEMENTED:
+                raise ConfigError(
+                    f"--worker: {self._address} cannot answer for a camera: name a worker's gRPC port, and upgrade it"
+                ) from None
+            raise self._reopen_after(error) from None
+        return ModelInput(frozenset(answer.endings), answer.clip_s or None, one_line(answer.missing_reason))
+
+    def predict(self, snapshot: Snapshot) -> ModelAnswer:
+        """See `CameraModel`."""
+        request = PredictRequest(content=snapshot.content, ending=snapshot.ending, top=self._top, model=self._name)
+        try:
+            answer = PredictServiceStub(self._channel).Predict(request, timeout=_PREDICT_TIMEOUT_S)
+        except grpc.RpcError as error:
+            raise self._reopen_after(error) from None
+        prediction = remote.read_response(answer, Path())
+        return ModelAnswer(prediction, one_line(answer.chip), one_line(answer.run_id), answer.round)
+
+    def _reopen_after(self, error: grpc.RpcError) -> UnreachableError:
+        """A new channel connects at once, and reads certificates that have been renewed."""
+        self._channel.close()
+        self._channel = remote.open_channel(self._address, self._security)
+        return remote.convert_error(error, self._address)
+
+
+class LocalModel:
+    """The newest model of a run, or that of a file. Arguments and errors are those of `neurofed.predict`."""
+
+    def __init__(self, run: str, model: str, out: Path, chip: str) -> None:
+        with pause_garbage_collection():
+            trained = load_model(run, model, out)
+            self._predictor = trained.predictor(chip)
+        self._run, self._round_number = trained.run, trained.round_number
+        self._follower = RunFollower(self._predictor, *find_model(out, run)) if run else None
+
+    def describe_input(self) -> ModelInput:
+        """See `CameraModel`."""
+        return ModelInput(self._predictor.reading.endings, self._predictor.clip_s)
+
+    def predict(self, snapshot: Snapshot) -> ModelAnswer:
+        """See `CameraModel`."""
+        if self._follower and (loaded := self._follower.reload()) is not None:
+            self._round_number = loaded
+        with (
+            convert_write_errors(Path(tempfile.gettempdir())),
+            tempfile.NamedTemporaryFile(prefix="neurofed-", suffix=snapshot.ending) as file,
+        ):
+            file.write(snapshot.content)
+            file.flush()
+            prediction = self._predictor.predict(Path(file.name))
+        return ModelAnswer(prediction, self._predictor.chip.name, self._run, self._round_number)

@@ -1,0 +1,164 @@
+"""One connection to a camera, whose frames do not fall behind."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import threading
+import time
+from collections.abc import Generator, Iterator
+from typing import Any, Final, NamedTuple
+
+from neurofed.errors import AccessError, LinkError, NeuroFedError
+from workloads.data.camera.address import CameraAddress
+from workloads.data.video_stream import MAX_PIXELS, import_av
+
+STALL_S: Final = 10.0
+"""A camera that sends nothing for this time has stalled."""
+MAX_BACKLOG_S: Final = 1.0
+"""A decoder that is further behind skips to the next key frame."""
+_KEY_FRAME_STALLS: Final = 3
+"""The wait for a frame that can be decoded, in multiples of `STALL_S`. Key frames can be over 10 s apart."""
+_MAX_BACKLOG_BYTES: Final = 64 << 20
+_POLL_S: Final = 0.01
+_OPTIONS: Final = {
+    # UDP loses packets while a board is busy. With sound, a stream whose video has stalled would seem alive.
+    "rtsp": {"rtsp_transport": "tcp", "allowed_media_types": "video", "analyzeduration": "500000"},
+    # AVFMT_FLAG_NONBLOCK, which has no name as an option. No time limit can end a blocking read of a device.
+    "v4l2": {"fflags": "4"},
+}
+
+
+class LiveFrame(NamedTuple):
+    """A frame of PyAV, the `time.monotonic` of its arrival, and the width of a pixel over its height."""
+
+    frame: Any
+    arrived_s: float
+    pixel_aspect: float = 1.0
+
+
+class PacketBacklog:
+    """Packets on their way from the receiving thread to the decoder. The first one is a key frame.
+
+    Attributes:
+        is_closed: whether packets are no longer taken.
+    """
+
+    def __init__(self) -> None:
+        self.is_closed = False
+        self._packets = collections.deque[tuple[Any, float]]()
+        self._bytes, self._needs_key = 0, True
+        self._error: Exception | None = None
+        self._changed = threading.Condition()
+
+    def put(self, packet: Any, arrived_s: float) -> None:
+        """Add a packet. Older ones are dropped if the decoder is behind and can go on without them."""
+        with self._changed:
+            is_behind = bool(self._packets) and arrived_s - self._packets[0][1] > MAX_BACKLOG_S
+            if (is_behind and packet.is_keyframe) or self._bytes > _MAX_BACKLOG_BYTES:
+                self._packets.clear()
+                self._bytes, self._needs_key = 0, True
+            self._needs_key = self._needs_key and not packet.is_keyframe
+            if not self._needs_key:
+                self._packets.append((packet, arrived_s))
+                self._bytes += packet.size
+                self._changed.notify()
+
+    def take(self, timeout_s: float) -> tuple[Any, float] | None:
+        """The oldest packet with its time of arrival, or None if there is none in time. Raises the error of `close`."""
+        with self._changed:
+            self._changed.wait_for(lambda: self._packets or self.is_closed, timeout_s)
+            if self._error:
+                raise self._error
+            if not self._packets:
+                return None
+            self._bytes -= self._packets[0][0].size
+            return self._packets.popleft()
+
+    def close(self, error: Exception | None = None) -> None:
+        """End the stream, with the reason for the decoder."""
+        with self._changed:
+            self.is_closed, self._error = True, error
+            self._changed.notify()
+
+
+def read_frames(address: CameraAddress, stop: threading.Event, stall_s: float) -> Generator[LiveFrame, None, None]:
+    """Connect, and decode frames until `stop` is set.
+
+    Raises:
+        AccessError: if the camera refuses the user or password, or the device may not be opened.
+        LinkError: if the camera cannot be reached, ends its stream, or stalls.
+    """
+    av = import_av()
+    av.logging.set_level(None)  # FFmpeg's messages have the address
+    options = {**_OPTIONS[address.format], "fpsprobesize": "0", "max_pixels": str(MAX_PIXELS)}
+    try:
+        with av.open(
+            address.url, format=address.format, options=options, timeout=stall_s, metadata_errors="ignore"
+        ) as container:
+            stream = next(iter(container.streams.video), None)
+            if stream is None or stream.codec_context is None:
+                raise LinkError("it sends no video that FFmpeg can decode: choose H.264 in its settings")
+            stream.codec_context.options = {"max_pixels": str(MAX_PIXELS)}
+            backlog = PacketBacklog()
+            receiver = threading.Thread(target=_receive, args=(container, stream, backlog, stall_s), daemon=True)
+            pixel_aspect = float(stream.sample_aspect_ratio or 1)
+            receiver.start()
+            try:
+                for frame, arrived_s in _decode(stream.codec_context, backlog, stop, _KEY_FRAME_STALLS * stall_s):
+                    yield LiveFrame(frame, arrived_s, pixel_aspect)
+            finally:
+                backlog.close()
+                receiver.join()  # it uses the container
+    except (av.error.FFmpegError, OSError, ValueError) as error:
+        raise _convert_error(error, stall_s) from None
+
+
+def _receive(container: Any, stream: Any, backlog: PacketBacklog, stall_s: float) -> None:
+    """Read packets as they arrive, so that none wait in the system's buffers, where their age is not known."""
+    arrived_s = time.monotonic()
+    try:
+        while not backlog.is_closed:
+            if time.monotonic() - arrived_s > stall_s:
+                raise TimeoutError
+            with contextlib.suppress(BlockingIOError):  # a device has no frame yet
+                for packet in container.demux(stream):
+                    if backlog.is_closed:
+                        return
+                    if packet.size:
+                        backlog.put(packet, arrived_s := time.monotonic())
+                raise TimeoutError if time.monotonic() - arrived_s > stall_s else LinkError("it has ended its stream")
+            time.sleep(_POLL_S)
+    except Exception as error:  # the decoder's thread raises it
+        backlog.close(error)
+
+
+def _decode(decoder: Any, backlog: PacketBacklog, stop: threading.Event, limit_s: float) -> Iterator[tuple[Any, float]]:
+    av, decoded_s = import_av(), time.monotonic()
+    while not stop.is_set():
+        if time.monotonic() - decoded_s > limit_s:
+            raise LinkError(f"it has sent no usable frame for {limit_s:g} s: shorten its key frame interval")
+        if not (taken := backlog.take(timeout_s=0.5)):
+            continue
+        packet, arrived_s = taken
+        try:
+            frames = decoder.decode(packet)
+        except av.error.FFmpegError:  # the next key frame repairs the damage
+            continue
+        for frame in frames:
+            yield frame, arrived_s
+            decoded_s = time.monotonic()
+
+
+def _convert_error(error: Exception, stall_s: float) -> NeuroFedError:
+    """An error without the address, which PyAV puts into the text of its own."""
+    errors = import_av().error
+    if isinstance(error, errors.HTTPUnauthorizedError | errors.HTTPForbiddenError):
+        return AccessError("it refuses the user or the password: correct them in its address")
+    if isinstance(error, PermissionError):
+        return AccessError("this user may not open it: join the group `video`")
+    if isinstance(error, TimeoutError | errors.ExitError):
+        return LinkError(f"it has sent nothing for {stall_s:g} s")
+    if isinstance(error, errors.HTTPNotFoundError):
+        return LinkError("it has no stream at this path")
+    return LinkError(getattr(error, "strerror", None) or type(error).__name__)

@@ -1,0 +1,113 @@
+"""A camera that is read in the background, and reconnects by itself."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import threading
+from typing import Final, Self
+
+from neurofed.errors import AccessError, LinkError
+from workloads.data.camera.address import CameraAddress
+from workloads.data.camera.connection import STALL_S, LiveFrame, read_frames
+from workloads.data.camera.snapshots import IMAGE_ENDING, ClipBuffer, JpegEncoder, Snapshot
+
+_FIRST_RETRY_S: Final = 0.25
+_MAX_RETRY_S: Final = 4.0
+_REFUSED_RETRY_S: Final = 60.0
+"""Cameras lock an account after a few wrong passwords in a short time."""
+_CLOSE_S: Final = 1.0
+
+
+class LiveCamera:
+    """Holds the newest frame, or the newest clip. It is a context manager, and reads while it is entered.
+
+    Args:
+        address: the camera.
+        stall_s: it reconnects after this time without data.
+
+    Attributes:
+        problem: why no frames arrive; empty while they do, and during the first attempt.
+
+    Raises:
+        ConfigError: if PyAV is not installed.
+    """
+
+    def __init__(self, address: CameraAddress, stall_s: float = STALL_S) -> None:
+        self.problem = ""
+        self._address, self._stall_s, self._encoder = address, stall_s, JpegEncoder()
+        self._newest: LiveFrame | None = None
+        self._clip: ClipBuffer | None = None
+        self._taken_s = -math.inf
+        self._failure: Exception | None = None
+        self._changed, self._stop = threading.Event(), threading.Event()
+        self._reader = threading.Thread(target=self._read_forever, name="camera", daemon=True)
+
+    def __enter__(self) -> Self:
+        self._reader.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stop.set()
+        self._reader.join(_CLOSE_S)
+
+    def take(self, window_s: float | None, timeout_s: float) -> Snapshot | None:
+        """The newest frame as an image, or a clip that ends with it. None if there is no new one in time.
+
+        Args:
+            window_s: length of the clip; None for an image. After a change, the first clip takes this long.
+            timeout_s: longest wait for the next frame.
+
+        Raises:
+            AccessError: if the camera refuses access, and has never sent a frame.
+        """
+        if window_s != (self._clip and self._clip.window_s):
+            self._clip = ClipBuffer(window_s) if window_s else None
+        self._changed.clear()
+        if not (snapshot := self._make_snapshot()) and self._changed.wait(timeout_s):
+            snapshot = self._make_snapshot()
+        if self._failure:
+            raise self._failure
+        if snapshot:
+            self._taken_s = snapshot.arrived_s
+        return snapshot
+
+    def _make_snapshot(self) -> Snapshot | None:
+        if self._clip:
+            return self._clip.take(self._taken_s)
+        if (live := self._newest) and live.arrived_s > self._taken_s:
+            return Snapshot(self._encoder.encode(live), IMAGE_ENDING, live.arrived_s)
+        return None
+
+    def _read_forever(self) -> None:
+        try:
+            self._read_and_reconnect()
+        except Exception as error:  # `take` raises it
+            self._failure = error
+            self._changed.set()
+
+    def _read_and_reconnect(self) -> None:
+        retry_s, has_worked = _FIRST_RETRY_S, False
+        while not self._stop.is_set():
+            try:
+                with contextlib.closing(read_frames(self._address, self._stop, self._stall_s)) as frames:
+                    for live in frames:
+                        if clip := self._clip:
+                            clip.add(live)
+                        self._newest, self.problem, retry_s, has_worked = live, "", _FIRST_RETRY_S, True
+                        self._changed.set()
+            except AccessError as error:
+                if not has_worked:
+                    raise AccessError(f"camera {self._address.name}: {error}") from None
+                self._forget_frames(str(error))
+                self._stop.wait(_REFUSED_RETRY_S)
+            except LinkError as error:
+                self._forget_frames(str(error))
+                self._stop.wait(retry_s)
+                retry_s = min(2 * retry_s, _MAX_RETRY_S)
+
+    def _forget_frames(self, problem: str) -> None:
+        if clip := self._clip:
+            clip.clear()
+        self._newest, self.problem = None, problem
+        self._changed.set()

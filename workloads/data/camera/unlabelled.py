@@ -1,0 +1,100 @@
+"""A folder in which a camera keeps images or clips until their owner labels them."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import secrets
+import tempfile
+from datetime import datetime
+from pathlib import Path
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from neurofed.errors import ConfigError, DataError
+from neurofed.storage.files import convert_write_errors, make_folder, write_atomically
+from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING, Snapshot
+from workloads.data.private.walk import UNLABELLED_MARK, may_be_data
+from workloads.data.transforms import SquareReader
+from workloads.data.videos import read_frames
+
+_MARK_TEXT: Final = b"`neurofed predict --keep` fills this folder. With this file, the folder is not a class.\n"
+_THUMBNAIL_SIDE: Final = 32
+_THUMBNAIL_FRAMES: Final = 4
+_NOISE_LEVELS: Final = 24
+_MAX_CHANGED_SHARE: Final = 0.004
+"""Two files are near duplicates if at most this share of their thumbnails' values differ by more than the noise."""
+_REMEMBERED: Final = 500
+"""Number of the newest files with which a new one is compared, also after they were moved or deleted."""
+
+
+class UnlabelledFolder:
+    """Adds files up to a limit, but no near duplicates. It never deletes or replaces a file.
+
+    Args:
+        folder: a new or empty folder, or one that was used in this way before.
+        max_files: no file is added while the folder has so many.
+
+    Raises:
+        ConfigError: if the folder has other content. It may be a class, which the mark would take out of training.
+        StorageError: if it cannot be written.
+    """
+
+    def __init__(self, folder: Path, max_files: int) -> None:
+        self.folder, self.max_files = folder, max_files
+        make_folder(folder)
+        names = self._list_names()
+        if names and not (folder / UNLABELLED_MARK).exists():
+            raise ConfigError(f"--keep: {folder} already has files: name a new folder, such as one beside the classes")
+        write_atomically(folder / UNLABELLED_MARK, _MARK_TEXT)
+        self._thumbnails = collections.deque[NDArray[np.uint8]](maxlen=_REMEMBERED)
+        for path in (folder / name for name in sorted(names)[-_REMEMBERED:]):
+            if path.suffix in (IMAGE_ENDING, CLIP_ENDING):
+                with contextlib.suppress(DataError):
+                    self._thumbnails.append(_read_thumbnail(path))
+
+    def is_full(self) -> bool:
+        """Whether files have to be moved away before more are added. Errors are those of `add`."""
+        return len(self._list_names()) >= self.max_files
+
+    def add(self, snapshot: Snapshot, taken: datetime) -> Path | None:
+        """Write a file, and return its path. None if the folder is full, or has had a near duplicate.
+
+        Raises:
+            StorageError: if the file cannot be written.
+        """
+        if self.is_full():
+            return None
+        with convert_write_errors(self.folder), tempfile.NamedTemporaryFile(suffix=snapshot.ending) as file:
+            file.write(snapshot.content)
+            file.flush()
+            thumbnail = _read_thumbnail(Path(file.name))
+        if any(_is_near_duplicate(thumbnail, known) for known in self._thumbnails):
+            return None
+        if not (self.folder / UNLABELLED_MARK).exists():  # the owner has deleted or renamed the folder
+            write_atomically(self.folder / UNLABELLED_MARK, _MARK_TEXT)
+        # Files of several cameras meet in the classes, and a board's clock may jump back: the time alone is not unique.
+        path = self.folder / f"{taken:%Y%m%dT%H%M%S}-{secrets.token_hex(4)}{snapshot.ending}"
+        write_atomically(path, snapshot.content)
+        self._thumbnails.append(thumbnail)
+        return path
+
+    def _list_names(self) -> list[str]:
+        with convert_write_errors(self.folder):
+            paths = self.folder.iterdir() if self.folder.exists() else ()
+            return [path.name for path in paths if may_be_data(path.name)]
+
+
+def _read_thumbnail(path: Path) -> NDArray[np.uint8]:
+    if path.suffix == CLIP_ENDING:
+        return read_frames(path, _THUMBNAIL_FRAMES, _THUMBNAIL_SIDE, colour=True)
+    return SquareReader(_THUMBNAIL_SIDE, "stretch")(path)
+
+
+def _is_near_duplicate(first: NDArray[np.uint8], second: NDArray[np.uint8]) -> bool:
+    if first.shape != second.shape:
+        return False
+    changed = np.count_nonzero(np.maximum(first, second) - np.minimum(first, second) > _NOISE_LEVELS)
+    return bool(changed <= _MAX_CHANGED_SHARE * first.size)
