@@ -14,7 +14,7 @@ from neurofed.api.run_folder import find_model
 from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.predict import remote
 from neurofed.cli.predict.watch import RunFollower
-from neurofed.errors import ConfigError, UnreachableError
+from neurofed.errors import ConfigError, UnknownNameError, UnreachableError
 from neurofed.events.summary import one_line
 from neurofed.security.options import Security
 from neurofed.storage.files import convert_write_errors
@@ -73,6 +73,8 @@ class WorkerModel:
                 raise ConfigError(
                     f"--worker: {self._address} cannot answer for a camera: name a worker's gRPC port, and upgrade it"
                 ) from None
+            if error.code() == grpc.StatusCode.NOT_FOUND:
+                raise UnknownNameError(one_line(error.details() or "no reason")) from None
             raise self._reopen_after(error) from None
         return ModelInput(frozenset(answer.endings), answer.clip_s or None, one_line(answer.missing_reason))
 

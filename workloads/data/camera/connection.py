@@ -117,17 +117,22 @@ def read_frames(address: CameraAddress, stop: threading.Event, stall_s: float) -
 def _receive(container: Any, stream: Any, backlog: PacketBacklog, stall_s: float) -> None:
     """Read packets as they arrive, so that none wait in the system's buffers, where their age is not known."""
     arrived_s = time.monotonic()
+
+    def check_stall() -> None:
+        if time.monotonic() - arrived_s >= stall_s:
+            raise TimeoutError
+
     try:
         while not backlog.is_closed:
-            if time.monotonic() - arrived_s > stall_s:
-                raise TimeoutError
             with contextlib.suppress(BlockingIOError):  # a device has no frame yet
                 for packet in container.demux(stream):
+                    check_stall()  # at its time limit, FFmpeg first returns the old frame that it has held back
                     if backlog.is_closed:
                         return
                     if packet.size:
                         backlog.put(packet, arrived_s := time.monotonic())
-                raise TimeoutError if time.monotonic() - arrived_s > stall_s else LinkError("it has ended its stream")
+                raise LinkError("it has ended its stream")
+            check_stall()
             time.sleep(_POLL_S)
     except Exception as error:  # the decoder's thread raises it
         backlog.close(error)
