@@ -18,13 +18,15 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 from starlette.types import Message, Receive, Scope, Send
 
-from neurofed.errors import ConfigError, NeuroFedError, RunNotFoundError, RunStateError, StorageError
+from neurofed.errors import CheckpointError, ConfigError, NeuroFedError, RunNotFoundError, RunStateError, StorageError
 from neurofed.events.summary import run_entry_to_dict
+from neurofed.in_use import model_entry_to_dict, model_in_use_to_dict
+from neurofed.report.data import headline
 from neurofed.revision import version
 from neurofed.security.identity import Role
 from neurofed.spec import DEFAULT_PORT
 from server.fleet.service import FleetService
-from server.rounds import samples
+from server.rounds import samples, versions
 from server.runs.queue import RunManager
 from server.runs.services import DRAIN_REASON
 from server.runs.subscription import STALL_S
@@ -45,7 +47,13 @@ _COOKIE_PATH: Final = re.compile(r"/[!-:<-~]{0,1000}")
 """Printable ASCII without a semicolon."""
 _REJOIN_S: Final = 30.0
 """After this time, the workers have joined a restarted aggregator again."""
-_STATUS_CODES: Final = {ConfigError: 400, RunNotFoundError: 404, RunStateError: 409, StorageError: 507}
+_STATUS_CODES: Final = {
+    ConfigError: 400,
+    RunNotFoundError: 404,
+    RunStateError: 409,
+    CheckpointError: 409,
+    StorageError: 507,
+}
 _LOCAL_ENDPOINT: Final = JoinEndpoint(f"127.0.0.1:{DEFAULT_PORT}")
 
 
@@ -78,6 +86,9 @@ def build_app(
         Route("/api/runs/{run_id}/classes", handlers.classes),
         Route("/api/runs/{run_id}/report", handlers.report),
         Route("/api/runs/{run_id}/model", handlers.model),
+        Route("/api/runs/{run_id}/models", handlers.list_models),
+        Route("/api/runs/{run_id}/use", handlers.choose_model, methods=["POST"]),
+        Route("/api/models/unpin", handlers.unpin_model, methods=["POST"]),
         Route("/api/runs/{run_id}/{action:str}", handlers.control, methods=["POST"]),
         Route("/api/workers", handlers.list_workers),
         Route("/api/workers/{name}/drain", handlers.drain, methods=["POST"]),
@@ -187,7 +198,8 @@ class _Handlers:
         run = (await self._feeds.get(run_id)).snapshot if run_id else None
         settled = time.monotonic() - self._started_s > _REJOIN_S
         active_alerts = find_alerts(boards, run, self._folder, settled=settled)
-        return JSONResponse({"boards": boards, "attention": active_alerts})
+        models = [model_in_use_to_dict(model) for model in await asyncio.to_thread(self._runs.list_models_in_use)]
+        return JSONResponse({"boards": boards, "attention": active_alerts, "models": models})
 
     async def snapshot(self, request: Request) -> Response:
         """The current state of a run."""
@@ -230,6 +242,26 @@ class _Handlers:
             raise HTTPException(403, "downloading a model needs a token with the role operator")
         feed = await self._feeds.get(request.path_params["run_id"])
         return await self._exporter.export(feed.run)
+
+    async def list_models(self, request: Request) -> Response:
+        """The stored models of a run."""
+        feed = await self._feeds.get(request.path_params["run_id"])
+        snapshot = await asyncio.to_thread(lambda: feed.run.snapshot)
+        stored = await asyncio.to_thread(versions.list_versions, feed.run.checkpoints, snapshot)
+        return JSONResponse({"headline": headline(snapshot), "models": list(map(model_entry_to_dict, stored))})
+
+    async def choose_model(self, request: Request) -> Response:
+        """Let the boards follow a run, or pin its model of a round."""
+        text = request.query_params.get("round")
+        if text is not None and not re.fullmatch(r"[0-9]{1,9}", text):
+            raise ConfigError(f"round: expected the number of a round, got {text[:40]!r}")
+        await asyncio.to_thread(self._runs.choose_model, request.path_params["run_id"], int(text) if text else None)
+        return JSONResponse({"done": True})
+
+    async def unpin_model(self, request: Request) -> Response:
+        """End the pin of a data name."""
+        await asyncio.to_thread(self._runs.unpin_model, request.query_params.get("data", ""))
+        return JSONResponse({"done": True})
 
     async def control(self, request: Request) -> Response:
         """Pause, resume or stop a run."""

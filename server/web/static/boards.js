@@ -2,6 +2,7 @@
 
 import { at, h, marked, redraw, show, text } from "./dom.js";
 import { bytes, count, duration, MISSING } from "./format.js";
+import { nameOf } from "./models.js";
 import { GLYPHS } from "./state.js";
 
 const COLUMNS = [
@@ -10,6 +11,7 @@ const COLUMNS = [
   ["temperature", (one) => (one.temperature_c === null ? MISSING : `${Math.round(one.temperature_c)} °C${one.rested_s ? `, paused ${duration(one.rested_s)} in all` : ""}`)],
   ["memory", (one) => (one.rss_bytes ? bytes(one.rss_bytes) : MISSING)],
   ["data", (one) => Object.entries(one.data).map(([name, examples]) => (examples ? `${name} (${count(examples)})` : name)).join(", ") || MISSING],
+  ["model", (one) => models(one)],
 ];
 
 /** Draw the table. boards: as `api/workers` returns them. ask: asks a worker to leave, or the aggregator to forget it; null for viewers. */
@@ -41,6 +43,13 @@ function table(names, rows, ask) {
 }
 
 const button = ([label, act], name) => h("button", { type: "button", class: "ghost small", onclick: () => act(name), "aria-label": `${label} ${name}` }, label);
+
+/** The models with which a board answers, the default first. */
+function models({ serves, models: held }) {
+  if (!serves) return MISSING;
+  if (!held) return "not reported: update the board";
+  return held.map((model) => (held.length > 1 ? `${model.data}: ${nameOf(model)}` : nameOf(model))).join(", ") || "none yet";
+}
 
 /** The time since a worker's last message, in steps that seldom change. */
 function seen({ connected, heartbeat_age_s: age }) {

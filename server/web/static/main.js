@@ -11,6 +11,7 @@ import { amount, BALANCED, duration, number, onAxis, quality, scaleOf } from "./
 import { compare, drawRuns } from "./history.js";
 import { offerInvitation } from "./invite.js";
 import { drawLog, redrawLog } from "./log.js";
+import { drawModels } from "./models.js";
 import { drawOwnData, inUse, until, waitsFor } from "./own.js";
 import { offerStart } from "./start.js";
 import { finished, rangeOf, referencesOf, RunState } from "./state.js";
@@ -161,6 +162,7 @@ async function look() {
   drawAttention(fleet.attention);
   offerInvitation(fleet.boards, role === "operator");
   offerStart(fleet.boards, role === "operator", (name) => { toast(`${name} is in the queue.`); choose(""); });
+  drawModels(fleet.models, fleet.boards, role === "operator" ? (words) => { toast(words); lookNow(); } : null);
   drawBoards(fleet.boards, role === "operator" ? { drain: ["Drain", drain], forget: ["Forget", forget] } : null);
   if (chosen && !runs.some((run) => run.run_id === chosen)) {
     toast(`This aggregator has no run ${chosen}.`);

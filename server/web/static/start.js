@@ -31,8 +31,17 @@ async function open() {
       return;
     }
   }
-  redraw(field("workload"), workloads.map((one) => one.name), () => workloads.map((one) => h("option", { selected: one.name === "video-classification" }, one.name)));
+  const suggested = suggestWorkload();
+  redraw(field("workload"), [workloads.map((one) => one.name), suggested], () => workloads.map((one) => h("option", { selected: one.name === suggested }, one.name)));
   choosePreset();
+}
+
+/** If all boards offer data, a workload that reads them; else that of generated videos. */
+function suggestWorkload() {
+  const reads = (name, board) => Object.values(board.data_kinds).some((kind) => !kind || workloads.find((one) => one.name === name)?.presets.small?.data_kinds.includes(kind));
+  const readers = (name) => boards.filter((board) => reads(name, board)).length;
+  const [best] = ["image-classification", "tclsta", ...workloads.map((one) => one.name)].sort((a, b) => readers(b) - readers(a));
+  return readers(best) && boards.every((board) => Object.keys(board.data).length) ? best : "video-classification";
 }
 
 const workload = () => workloads.find((one) => one.name === field("workload").value);

@@ -1,0 +1,71 @@
+// The model in use for each data name, and the dialog that chooses another one.
+
+import { get, ofRun, post } from "./api.js";
+import { at, h, redraw, show, text } from "./dom.js";
+import { quality } from "./format.js";
+
+const FOLLOW = "";
+let changed = () => {};
+
+/** A model as the command line names it. */
+export const nameOf = ({ run, round }) => `${run}@${round}`;
+
+/** A line for each data name that a board predicts with. then: called with a message after a change; null for viewers. */
+export function drawModels(models, boards, then) {
+  const serving = boards.filter((board) => board.serves);
+  const shown = serving.length ? models.filter(({ data }) => data || serving.some((board) => !Object.keys(board.data).length)) : [];
+  changed = then;
+  show(at("in-use"), shown.length > 0);
+  redraw(at("in-use"), [shown, Boolean(then)], () => shown.map(line));
+}
+
+function line(model) {
+  const { data, run, round, pinned, missing, followed } = model, subject = data || "boards without private data";
+  const button = (label, onclick) => h("button", { type: "button", class: "small", "aria-label": `${label} the model for ${subject}`, onclick }, label);
+  const pin = () => send(ofRun(run, `use?round=${round}`), `${nameOf(model)} is pinned.`);
+  const unpin = () => send(`api/models/unpin?data=${encodeURIComponent(data)}`, `The boards follow run ${followed.run}.`);
+  const remark = missing ? h("span", { class: "warn" }, "Its run’s folder is missing, so it reaches no further boards.")
+    : h("span", { class: "soft" }, pinned ? `without the pin: ${nameOf(followed)}` : "the newest model of this run");
+  return h("li", {}, h("span", {}, `Model in use for ${subject}: `, h("strong", {}, nameOf(model))), pinned ? h("span", { class: "pill paused" }, "pinned") : null, remark,
+    changed ? h("span", { class: "do" }, pinned ? button("Unpin", unpin) : missing ? null : button("Pin", pin), model.runs.length ? button("Choose", () => open(model, subject)) : null) : null);
+}
+
+const send = (path, done) => post(path).then(() => changed(done), (error) => changed(error.message));
+
+function open(model, subject) {
+  text(at("choose-title"), `Model for ${subject}`);
+  at("choose-run").replaceChildren(...model.runs.map((name) => h("option", { selected: name === model.run }, name)));
+  at("choose-run").onchange = () => listRounds(model);
+  at("choose").showModal();
+  listRounds(model);
+}
+
+async function listRounds(model) {
+  const run = at("choose-run").value;
+  text(at("choose-error"), "");
+  at("choose-round").replaceChildren();
+  try {
+    const { headline, models } = await get(ofRun(run, "models"));
+    if (run !== at("choose-run").value) return;
+    const label = ({ round, best, metrics }) => [`Pin round ${round}`, headline in metrics && `${headline} ${quality(headline)(metrics[headline])}`, best && "best"].filter(Boolean).join(", ");
+    at("choose-round").replaceChildren(h("option", { value: FOLLOW }, "Follow its newest model"),
+      ...models.map((one) => h("option", { value: one.round, selected: model.pinned && run === model.run && one.round === model.round }, label(one))));
+  } catch (error) {
+    text(at("choose-error"), error.message);
+  }
+}
+
+at("choose-close").onclick = () => at("choose").close();
+
+at("choose-form").onsubmit = async (event) => {
+  event.preventDefault();
+  const run = at("choose-run").value, round = at("choose-round").value;
+  if (!at("choose-round").length) return;
+  try {
+    await post(ofRun(run, round === FOLLOW ? "use" : `use?round=${round}`));
+    at("choose").close();
+    changed(round === FOLLOW ? `The boards follow run ${run}.` : `${nameOf({ run, round })} is pinned.`);
+  } catch (error) {
+    text(at("choose-error"), error.message);
+  }
+};

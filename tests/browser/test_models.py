@@ -1,0 +1,57 @@
+"""The page shows the model of each board, and an operator changes it there."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+import pytest
+import support_pictures
+from support_browser import OPERATOR, VIEWER, Look, guarded
+from support_processes import fork
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+def test_a_model_is_pinned_and_released_on_the_page(look: Look, tmp_path: Path, pictures: Path) -> None:
+    support_pictures.pictures(tmp_path / "photos", "blue red", 10)
+    with guarded(tmp_path) as url, contextlib.ExitStack() as closing:
+        address = (tmp_path / "address").read_text().splitlines()[0]
+        options = ("--name", "gate", "--state-dir", "state", "--data", "camera=photos", "--serve", "0")
+        board = fork("worker", "join", address, *options, folder=tmp_path, output=tmp_path / "board.log")
+        closing.callback(board.wait)
+        closing.callback(board.kill)
+        page, viewer = look.at(url), look.at(url)
+        for each, token in ((page, OPERATOR), (viewer, VIEWER)):
+            closing.callback(each.context.close)
+            each.get_by_label("Token").fill(token)
+            each.keyboard.press("Enter")
+        cell, line = page.locator("#boards-table td[data-label=model]"), page.locator("#in-use li")
+        cell.filter(has_text="none yet").wait_for()
+        viewer.locator("#boards-table").wait_for()
+        look.complaints.clear()  # the requests before the login
+
+        page.get_by_role("button", name="New run").first.click()
+        page.get_by_label("Preset").select_option("tiny")
+        assert page.locator("#start-workload").input_value() == "image-classification"
+        assert page.locator("#start-data").input_value() == "camera"
+        page.get_by_role("button", name="Start", exact=True).click()
+        run = page.get_by_role("alert").filter(has_text="is in the queue").inner_text().split()[0]
+        line.filter(has_text=f"Model in use for camera: {run}@2").wait_for()
+
+        page.get_by_role("button", name="Choose the model for camera").click()
+        page.locator("#choose-round").select_option("1")
+        page.screenshot(path=pictures / "choose-model.png")
+        page.get_by_role("button", name="Use", exact=True).click()
+        cell.filter(has_text=f"{run}@1").wait_for()
+        for width in (1280, 390):
+            page.set_viewport_size({"width": width, "height": 900})
+            page.locator("#boards").screenshot(path=pictures / f"models-{width}.png")
+            assert page.evaluate("document.documentElement.scrollWidth") <= width
+        viewer.locator("#in-use").filter(has_text=f"without the pin: {run}@2").wait_for()
+        assert viewer.locator("#in-use button").count() == 0
+        assert viewer.request.post(f"{url.rstrip('/')}/api/models/unpin", headers={"X-NeuroFed": "1"}).status == 403
+
+        page.get_by_role("button", name="Unpin the model for camera").click()
+        page.get_by_role("button", name="Pin the model for camera", exact=True).click()
+        line.filter(has_text=f"camera: {run}@2").filter(has_text="pinned").wait_for()

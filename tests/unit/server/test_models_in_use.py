@@ -1,0 +1,180 @@
+"""Which run the boards follow, and what is stored of that."""
+
+from __future__ import annotations
+
+import shutil
+import time
+
+import numpy as np
+import pytest
+
+from neurofed.errors import CheckpointError, StorageError
+from neurofed.events.log import EventLog, fold_log
+from neurofed.v1 import monitor_pb2 as m
+from neurofed.v1.control_pb2 import RunSpec, RunState
+from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
+from server.rounds.versions import load_version
+from server.runs.index import make_entry
+from server.runs.models_in_use import IN_USE_FILE, ModelsInUse
+
+STANDING = {"every_s": 60, "burst": 2, "rounds": 99}
+
+
+class RunsFolder:
+    """Writes runs as an aggregator does, and shows their checkpoints to `ModelsInUse`."""
+
+    def __init__(self, folder):
+        self.folder = folder
+        self.restart()
+
+    def restart(self, **options):
+        self.in_use = ModelsInUse(self.folder, self._list_runs, **options)
+
+    def _list_runs(self):
+        entries = [make_entry(fold_log(path), None) for path in self.folder.glob("*/events.jsonl")]
+        return sorted(entries, key=lambda entry: entry.started_unix_s)
+
+    def read(self, name):
+        return fold_log(self.folder / name / "events.jsonl")
+
+    def emit(self, name, *payloads):
+        with EventLog(self.folder / name / "events.jsonl") as log:
+            for payload in payloads:
+                log.emit(payload)
+
+    def submit(self, name, trained=0, **options):
+        (self.folder / name).mkdir()
+        time.sleep(0.002)  # runs are told apart by the time of their submission
+        self.emit(name, m.RunSubmitted(run_id=name, spec=RunSpec(**{"data": "camera", "rounds": 2, **options})))
+        self.train(name, trained)
+
+    def train(self, name, rounds, model_round=None):
+        for _ in range(rounds):
+            number = len(self.read(name).rounds) + 1
+            model, state = (number, {}) if model_round is None else (model_round, {MODEL_ROUND_KEY: model_round})
+            store = CheckpointStore(self.folder / name / "checkpoints")
+            store.save(Checkpoint(number, {"weight": np.array([model])}, state))
+            self.emit(name, m.RoundStarted(round=number), m.CheckpointWritten(round=number))
+            self.in_use.observe(self.read(name), number, model)
+
+    def stop(self, name):
+        self.emit(name, m.RunFinished(state=RunState.RUN_STATE_STOPPED))
+
+    @property
+    def model(self):
+        model = self.in_use.list_models().get("camera")
+        return model and f"{model.run_id}@{model.round_number}"
+
+
+@pytest.fixture
+def runs(tmp_path):
+    return RunsFolder(tmp_path)
+
+
+def test_the_first_run_is_used_at_once_and_a_later_one_when_it_is_finished(runs):
+    runs.submit("first", 1)
+    runs.submit("later", 1)
+    assert (runs.model, runs.in_use.follows(runs.read("later"))) == ("first@1", False)
+    runs.train("later", 1)
+    runs.train("first", 1)
+    runs.submit("other", 2, data="audio")
+    runs.submit("generated", 2, data="")
+    assert runs.model == "later@2"
+
+
+def test_refused_and_untrained_models_are_never_used(runs):
+    runs.submit("door", 1, rounds=3)
+    runs.train("door", 2, model_round=1)
+    runs.submit("refused", initial="door")
+    runs.train("refused", 2, model_round=0)
+    assert runs.model == "door@1"
+    with pytest.raises(CheckpointError, match="round 3 is not stored"):
+        runs.in_use.pin(runs.read("door"), 3)
+    runs.submit("queued")
+    with pytest.raises(CheckpointError, match="not trained"):
+        runs.in_use.follow(runs.read("queued"))
+
+
+def test_a_standing_run_yields_only_to_a_later_one_until_it_ends(runs):
+    runs.submit("old", 2, **STANDING)
+    runs.submit("experiment", 2)
+    runs.submit("new", 1, **STANDING)
+    assert runs.model == "old@2"
+    runs.train("new", 1)
+    runs.train("old", 2)
+    assert runs.model == "new@2"
+    runs.stop("new")
+    assert runs.model == "new@2"
+    runs.train("old", 1)
+    assert runs.model == "old@5"
+    runs.stop("old")
+    runs.submit("last", 2)
+    assert runs.model == "last@2"
+
+
+def test_a_choice_holds_against_earlier_runs_also_after_a_restart(runs):
+    runs.submit("door", 2)
+    runs.submit("yard", 2, **STANDING)
+    runs.in_use.follow(runs.read("door"))
+    runs.restart()
+    runs.train("yard", 2)
+    assert runs.model == "door@2"
+    runs.submit("later", 2)
+    assert runs.model == "later@2"
+
+
+def test_a_pinned_model_is_kept_while_its_run_trains(runs):
+    runs.submit("yard", 2, **STANDING)
+    runs.train("yard", 1, model_round=2)
+    for model_round in (1, 2):
+        runs.in_use.pin(runs.read("yard"), model_round)
+    runs.train("yard", 5)
+    runs.restart()
+    assert (runs.model, runs.in_use.follows(runs.read("yard"))) == ("yard@2", False)
+    assert load_version(runs.folder / "yard", 2).model["weight"] == [2]
+    assert [path.name for path in runs.folder.glob("yard/**/pinned-*")] == ["pinned-000002.safetensors"]
+    runs.in_use.unpin("yard")
+    assert runs.model == "yard@8"
+
+
+def test_a_new_run_with_the_name_of_a_deleted_one_is_another_run(runs, caplog):
+    runs.submit("door", 2)
+    shutil.rmtree(runs.folder / "door")
+    runs.restart()
+    assert "the folder of run door is missing" in caplog.text
+    runs.submit("door", 1, rounds=3)
+    assert (runs.model, runs.in_use.entries()[0].missing) == ("door@2", True)
+    runs.train("door", 2)
+    assert (runs.model, runs.in_use.entries()[0].missing) == ("door@3", False)
+
+
+@pytest.mark.parametrize("content", [None, "", "[]", '{"version": 1, "choices": [{"data": "camera"}]}'])
+def test_without_a_readable_file_the_runs_decide(runs, content):
+    runs.submit("older", 2)
+    runs.submit("door", 2)
+    runs.submit("unfinished", 1)
+    runs.submit("standing", 2, **STANDING, data="audio")
+    runs.submit("experiment", 2, data="audio")
+    before, path = runs.in_use.entries(), runs.folder / IN_USE_FILE
+    path.unlink() if content is None else path.write_text(content)
+    runs.restart()
+    assert runs.in_use.entries() == before
+    assert path.with_suffix(".json.damaged").exists() == (content is not None)
+
+
+def test_an_aggregator_for_one_run_leaves_the_choice_alone(runs):
+    runs.submit("door", 2)
+    runs.restart(stored=False)
+    runs.submit("local", 2)
+    runs.restart()
+    assert runs.model == "door@2"
+
+
+def test_a_choice_that_cannot_be_stored_is_not_made_and_training_goes_on(runs):
+    runs.submit("door", 1)
+    (runs.folder / IN_USE_FILE).unlink()
+    (runs.folder / IN_USE_FILE).mkdir()
+    with pytest.raises(StorageError):
+        runs.in_use.pin(runs.read("door"), 1)
+    runs.train("door", 1)
+    assert runs.model == "door@2"
