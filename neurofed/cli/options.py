@@ -125,7 +125,7 @@ def model_options(function: F) -> F:
     model = click.option(
         "--model",
         default="",
-        type=click.Path(dir_okay=False),
+        type=click.Path(),
         metavar="FILE",
         help="Use a model file of `neurofed export RUN --model FILE`.",
     )

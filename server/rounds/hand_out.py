@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from flwr.app import ConfigRecord, RecordDict
 
-from neurofed import flower
+from neurofed import flower, metrics
 from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATE, HAND_OUT, MODEL_ROUND, PURPOSE, STATE_ROUND
 from neurofed.v1.fleet_pb2 import Task
 from neurofed.v1.monitor_pb2 import Snapshot
@@ -17,9 +17,12 @@ from server.rounds.lineage import Lineage
 
 
 def create_hand_outs(
-    run: Snapshot, checkpoint: Checkpoint, workers: Iterable[Worker]
+    run: Snapshot, checkpoint: Checkpoint, workers: Iterable[Worker], clip_s: float | None
 ) -> Iterator[tuple[Worker, Task, SharedBlob]]:
-    """A task with the model of a checkpoint for each worker. All share one blob."""
+    """A task with the model of a checkpoint for each worker. All share one blob.
+
+    `clip_s` is the usual length of the run's videos, which a worker cannot measure without having trained.
+    """
     model, round_number = flower.to_record(checkpoint.model), checkpoint.round_number
     partitions, shared_blob = checkpoint.state.get("parts", {}), None
     common = Lineage.read(run.spec, checkpoint).task_config(run.spec, run.started_unix_s)
@@ -27,6 +30,7 @@ def create_hand_outs(
     for worker in workers:
         config = {
             **common,
+            **({metrics.CLIP_S: clip_s} if clip_s else {}),
             PURPOSE: HAND_OUT,
             MODEL_ROUND: checkpoint.model_round,
             STATE_ROUND: state_rounds.get(worker.name, round_number),

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from neurofed.errors import CheckpointError, NeuroFedError
-from neurofed.events.log import fold_beginning
+from neurofed.events.log import fold_beginning, read_evaluation
 from neurofed.events.summary import one_line
 from neurofed.in_use import describe_missing
 from neurofed.storage import frozen_store
@@ -27,6 +27,7 @@ from server.rounds.hand_out import create_hand_outs
 from server.rounds.versions import load_version
 from server.runs.index import EVENTS_FILE
 from server.runs.models_in_use import ModelsInUse, RunModel
+from workloads.prediction.timeline import read_clip_s
 
 _LOG = logging.getLogger(__name__)
 _STALL_S = 60.0
@@ -123,8 +124,14 @@ class ModelDistributor:
             raise CheckpointError(f"{folder} has no checkpoints")
         return checkpoint
 
+    def _read_clip_s(self, run: Snapshot, checkpoint: Checkpoint) -> float | None:
+        """The length of a run's videos. Only the snapshot of an open run has rounds."""
+        events = self._folder / run.run_id / EVENTS_FILE
+        scores = [view.metrics for view in run.rounds] or [read_evaluation(events, checkpoint.model_round).metrics]
+        return next(filter(None, map(read_clip_s, reversed(scores))), None)
+
     def _send(self, run: Snapshot, checkpoint: Checkpoint, workers: list[Worker]) -> None:
-        for worker, task, shared_blob in create_hand_outs(run, checkpoint, workers):
+        for worker, task, shared_blob in create_hand_outs(run, checkpoint, workers, self._read_clip_s(run, checkpoint)):
             assignment = Assignment(task, shared_blob, partial(self._end_task, worker.name, run.spec.data))
             self._open[worker.name] = assignment
             self._fleet.assign(worker.node_id, assignment)

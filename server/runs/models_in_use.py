@@ -137,7 +137,7 @@ class ModelsInUse:
                 self._choices[data] = replace(choice, followed=model)
             elif model_round and (choice is None or self._takes_over(run, last_round, choice)):
                 self._choices[data] = _follow(choice, run, model)
-                _LOG.info("%s: the boards follow run %s%s", _format_data(data), run.run_id, _describe_pin(choice))
+                _LOG.info("%s", _describe_choice(data, self._choices[data]))
             elif choice and last_round >= run.spec.rounds:
                 kept = f"{_format_data(data)}: the boards keep the model of run {choice.model.run_id}"
                 _LOG.info("%s; `neurofed use %s` gives them that of the new run", kept, run.run_id)
@@ -252,7 +252,7 @@ class ModelsInUse:
         if earlier and (released := earlier.pinned):
             kept = choice.pinned.round_number if choice.pinned and choice.pinned.run_id == released.run_id else None
             self._open_checkpoints(released.run_id).unpin(kept)
-        _LOG.info("%s: the boards follow run %s%s", _format_data(data), choice.followed.run_id, _describe_pin(choice))
+        _LOG.info("%s", _describe_choice(data, choice))
 
     def _save(self, choices: dict[str, DataChoice]) -> None:
         if self._path and choices != self._saved:
@@ -271,9 +271,9 @@ def _format_data(data: str) -> str:
     return f"data {data}" if data else "no private data"
 
 
-def _describe_pin(choice: DataChoice | None) -> str:
-    pinned = choice.pinned if choice else None
-    return f" once {pinned.run_id}@{pinned.round_number} is no longer pinned" if pinned else ""
+def _describe_choice(data: str, choice: DataChoice) -> str:
+    pin = f"{choice.pinned.run_id}@{choice.pinned.round_number} is pinned; without the pin, " if choice.pinned else ""
+    return f"{_format_data(data)}: {pin}the boards follow run {choice.followed.run_id}"
 
 
 def _is_ready(run: RunSpec, last_round: int) -> bool:

@@ -74,6 +74,9 @@ def test_the_model_in_use_changes_only_when_it_should(federation: Any) -> None:
     assert [board.ask(name) for name in ("", "camera", "door", "audio", "trial")] == ["door@2"] * 3 + [503, 404]
     federation.train(*IMAGES, "--data", "audio", "--rounds", "1", run_id="bell", workers=1)
     assert [board.ask(name) for name in ("", "audio", "bell")] == ["door@2", "bell@1", "bell@1"]
+    predict = ("predict", str(board.picture), "--worker", board.grpc, "--json", "--model")
+    assert json.loads(federation.command(*predict, "audio").stdout)["model"] == {"run": "bell", "round": 1}
+    assert "use one of: camera (run door), audio (run bell)" in federation.command(*predict, "trial").stderr
 
     # A run on the same data that is not finished; a pin reaches the board between its rounds
     submit("long", "--rounds", "100000")

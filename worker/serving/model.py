@@ -22,6 +22,7 @@ from workloads import registry
 from workloads.prediction import Prediction, model_file
 from workloads.prediction.model_file import TrainedModel
 from workloads.prediction.predictor import Predictor
+from workloads.prediction.timeline import read_clip_s
 
 __all__ = ["MODEL_FILE", "ModelAtWork", "ModelInfo", "ServedModel"]
 
@@ -178,7 +179,8 @@ class ServedModel:
         run, trainer = model.trainer.run, model.trainer
         try:
             described = (run.workload, registry.resolve_settings(run), run.preset, run.seed, trainer.chip.name)
-            scores = {metrics.CLIP_S: clip_s} if (clip_s := trainer.task.measure_clip_s()) else {}
+            clip_s = trainer.task.measure_clip_s() or read_clip_s(model.config)
+            scores = {metrics.CLIP_S: clip_s} if clip_s else {}
             trained = TrainedModel(
                 *described, model.weights, model.run, model.round_number, scores=scores, data=run.data
             )

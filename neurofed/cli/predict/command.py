@@ -37,7 +37,12 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("files", nargs=-1, metavar="[FILE_OR_FOLDER]... | CAMERA", type=click.Path())
 @model_options
-@click.option("--worker", default="", metavar="HOST:PORT", help="Ask a worker with --serve, at its gRPC port.")
+@click.option(
+    "--worker",
+    default="",
+    metavar="HOST:PORT",
+    help="Ask a worker with --serve, at its gRPC port. --model then names one of its models, by data or by run.",
+)
 @security_options
 @click.option(
     "--watch",
@@ -100,7 +105,7 @@ def predict(
     camera = find_camera(files, camera_file)
     if not files and not watch and not camera:
         raise click.UsageError("no input: give a file, a folder, a camera, or --watch FOLDER")
-    if (sources := sum(map(bool, (run_id, model, worker)))) > 1 or not (sources or (camera and keep)):
+    if (sources := sum(map(bool, (run_id, worker or model)))) > 1 or not (sources or (camera and keep)):
         raise click.UsageError("give exactly one of --run RUN, --model FILE and --worker HOST:PORT")
     if worker:
         _refuse_local_options(chip, attention, None if camera else window_s)
@@ -109,8 +114,8 @@ def predict(
         from neurofed.cli.predict.camera_models import LocalModel, WorkerModel
 
         options = CameraOptions(window_s, every_s, keep, keep_max, keep_below, top, as_json)
-        local = LocalModel(run_id, model, out, chip) if run_id or model else None
-        CameraWatcher(camera, WorkerModel(worker, security, top) if worker else local, options).run()
+        local = LocalModel(run_id, model, out, chip) if (run_id or model) and not worker else None
+        CameraWatcher(camera, WorkerModel(worker, security, top, model) if worker else local, options).run()
         return
     folder = Path(watch) if watch else None
     if folder and not folder.is_dir():
@@ -119,7 +124,7 @@ def predict(
 
     known = read_file_versions(list_files(folder)) if folder else {}  # files may arrive while the model is loaded
     source = (
-        _make_remote_source(worker, security, top)
+        _make_remote_source(worker, security, top, model)
         if worker
         else _make_local_source(run_id, model, out, chip, window_s, bool(attention))
     )
@@ -194,12 +199,20 @@ def _make_local_source(
     )
 
 
-def _make_remote_source(address: str, security: Security, top: int) -> _PredictionSource:
-    from neurofed.cli.predict.remote import request_prediction
+def _make_remote_source(address: str, security: Security, top: int, model: str) -> _PredictionSource:
+    from neurofed.cli.predict.remote import WorkerPrediction, request_prediction
     from workloads.own_data import KINDS
 
+    announced = ""
+
     def request(file: Path) -> tuple[list[Prediction], str]:
-        prediction, chip = request_prediction(address, security, file, top)
+        nonlocal announced
+        prediction, chip = request_prediction(address, security, file, top, model)
+        if isinstance(prediction, WorkerPrediction) and announced != (
+            used := f"{prediction.run}@{prediction.round_number}"
+        ):
+            announced = used
+            click.echo(f"the worker predicts with the model {used}", err=True)
         return [prediction], chip
 
     return _PredictionSource(frozenset().union(*KINDS.values()), request)

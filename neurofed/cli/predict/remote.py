@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 import grpc
 
-from neurofed.errors import UnreachableError
+from neurofed.errors import UnknownNameError, UnreachableError, VersionMismatchError
 from neurofed.events.summary import one_line
 from neurofed.link import channels
 from neurofed.link.addresses import split_address
@@ -22,10 +23,26 @@ _TIMEOUT_S = 600.0
 _BAD_FILE_CODES = (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.RESOURCE_EXHAUSTED)
 
 
-def request_prediction(address: str, security: Security, file: Path, top: int) -> tuple[Prediction, str]:
-    """The prediction of a file, and the name of the worker's chip.
+@dataclass(frozen=True, slots=True)
+class WorkerPrediction(Prediction):
+    """A prediction of a worker, with the run and the round of the model that made it."""
+
+    run: str = ""
+    round_number: int = 0
+
+    def view(self, chip: str, top: int = 1) -> dict[str, Any]:
+        """The prediction for JSON, as the worker's HTTP port has it."""
+        return {**Prediction.view(self, chip, top), "model": {"run": self.run, "round": self.round_number}}
+
+
+def request_prediction(
+    address: str, security: Security, file: Path, top: int, model: str = ""
+) -> tuple[Prediction, str]:
+    """The prediction of a file, and the name of the worker's chip. `model` is a data name or a run, or the default.
 
     Raises:
+        UnknownNameError: if the worker has no model of this name.
+        VersionMismatchError: if it is too old to choose one.
         UnreachableError: if the worker does not answer, or has no model.
     """
     try:
@@ -33,14 +50,18 @@ def request_prediction(address: str, security: Security, file: Path, top: int) -
             content = opened.read(MAX_BYTES + 1)  # enough for the worker to refuse it
     except OSError as error:
         return Prediction(file, (), describe_read_error(file, error)), ""
-    request = PredictRequest(content=content, ending=one_line(file.suffix), top=min(top, 2**31))
+    request = PredictRequest(content=content, ending=one_line(file.suffix), top=min(top, 2**31), model=model)
     try:
         with open_channel(address, security) as channel:
             answer = PredictServiceStub(channel).Predict(request, timeout=_TIMEOUT_S)
     except grpc.RpcError as error:
         if error.code() in _BAD_FILE_CODES:
             return Prediction(file, (), one_line(error.details() or "no reason")), ""
+        if error.code() == grpc.StatusCode.NOT_FOUND:
+            raise UnknownNameError(one_line(error.details() or "no reason")) from None
         raise convert_error(error, address) from None
+    if model not in ("", answer.data, answer.run_id):
+        raise VersionMismatchError(f"the worker at {address} is too old to choose a model: update it, or omit --model")
     return read_response(answer, file), one_line(answer.chip)
 
 
@@ -60,6 +81,7 @@ def convert_error(error: grpc.RpcError, address: str) -> UnreachableError:
 def read_response(answer: PredictResponse, file: Path) -> Prediction:
     """A worker's answer for a file."""
     scores = tuple((one_line(entry.name), entry.confidence) for entry in answer.classes)
-    prediction = Prediction(file, scores, "", answer.time_s, answer.energy_j, one_line(answer.caption), answer.png)
+    values = (answer.time_s, answer.energy_j, one_line(answer.caption), answer.png)
+    prediction = WorkerPrediction(file, scores, "", *values, run=one_line(answer.run_id), round_number=answer.round)
     unknown_score = answer.unknown_score if answer.HasField("unknown_score") else None
     return replace(prediction, warning=one_line(answer.warning), unknown_score=unknown_score)

@@ -10,6 +10,7 @@ import ssl
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
@@ -26,12 +27,17 @@ from neurofed.errors import AddressInUseError, ConfigError, UnreachableError
 from neurofed.link.addresses import split_address
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
+from neurofed.v1.monitor_pb2 import Snapshot
+from server.rounds.checkpoint import Checkpoint
+from server.rounds.hand_out import create_hand_outs
 from worker import serving
 from worker.client_app import build_app
 from worker.serving import connections, ports, requests
 from worker.serving.model import ServedModel
+from worker.trainer import ReceivedModel, Trainer
 from workloads import registry
 from workloads.parameters import state_arrays
+from workloads.prediction import model_file
 from workloads.prediction.predictor import Predictor
 
 SETTINGS = {"data": "own", "classes": "blue,red"}
@@ -122,6 +128,22 @@ def test_a_video_that_is_much_longer_than_the_workers_clips_gets_a_warning(tmp_p
     for served in (model, ServedModel(tmp_path)):  # also after a restart
         assert served.predict(clip)[0].warning == ""
         assert "a long video (4 s)" in served.predict(film(tmp_path / "long.avi", frames))[0].warning
+
+
+def test_a_hand_out_brings_the_length_of_the_clips():
+    need("av", "video")
+    need("cv2", "video")
+    run, model = run_of("tclsta"), ServedModel(data_names=["camera"])
+    run.data = "camera"
+    task = registry.load(run.workload).prepare(registry.resolve_settings(run), run.seed)
+    checkpoint = Checkpoint(1, state_arrays(task.build_model()), {})
+    ((_, hand_out, _),) = create_hand_outs(Snapshot(run_id="r", spec=run), checkpoint, [SimpleNamespace(name="a")], 2.5)
+    config = {
+        key: getattr(value, value.WhichOneof("kind"))
+        for key, value in hand_out.content.configs["config"].values.items()
+    }
+    model.update(ReceivedModel("r", 1, config, Trainer(config, spec.DEFAULT_CHIP), checkpoint.model))
+    assert model.find("camera").predictor.clip_s == 2.5
 
 
 def test_training_has_the_same_bits_without_predictions(board):
@@ -298,10 +320,9 @@ def test_a_model_that_reads_no_files_is_trained_all_the_same(tmp_path, monkeypat
 
 def test_grpc_has_the_same_answer_and_reasons(board, tmp_path):
     expected, used = board.model.predict(board.picture)
-    assert remote.request_prediction(board.address, Security(), board.picture, 2) == (
-        expected,
-        used.predictor.chip.name,
-    )
+    prediction, chip = remote.request_prediction(board.address, Security(), board.picture, 2, "camera")
+    assert (prediction.scores, chip) == (expected.scores, used.predictor.chip.name)
+    assert prediction.view(chip) == {**expected.view(chip), "model": {"run": "garden", "round": 1}}
     for name, size, reason in (
         ("a.avi", 1, "cannot read this file ending"),
         ("a.png", serving.MAX_BYTES + 9, "larger than 32 MiB"),
@@ -327,6 +348,21 @@ def test_a_restarted_worker_answers_without_the_aggregator(board, tmp_path):
     assert (prediction, used.run, used.round_number) == (board.model.predict(board.picture)[0], "garden", 1)
     (tmp_path / "model.safetensors").write_bytes(b"damaged")
     assert ServedModel(tmp_path).in_use is None
+
+
+def test_the_stored_default_stays_it_until_its_data_are_gone(board, tmp_path):
+    stored = model_file.read(board.folder / "model.safetensors")
+    model_file.write(replace(stored, data=None), tmp_path / "model.safetensors")  # as 0.2.0 wrote it
+    model_file.write(replace(stored, run="bell", data="audio"), tmp_path / "model-audio.safetensors")
+    (tmp_path / "garden" / "data-camera").mkdir(parents=True)
+
+    def list_models(*data_names):
+        return [(model.data, model.run_id) for model in ServedModel(tmp_path, data_names).list_models()]
+
+    assert list_models("audio", "camera") == [("camera", "garden"), ("audio", "bell")]
+    model_file.write(stored, tmp_path / "model.safetensors")
+    assert list_models("renamed") == [("camera", "garden")]
+    assert list_models("audio") == list_models("camera", "audio") == [("audio", "bell")]
 
 
 def test_other_machines_need_tls(board):
