@@ -104,7 +104,7 @@ class ServedModel:
     def list_models(self) -> list[BoardModel]:
         """The models for a heartbeat, the default first."""
         models = (held.newest for held in self._models.values())
-        return [BoardModel(data=model.data, run_id=model.run, round=model.round_number) for model in models]
+        return [BoardModel(data=model.data or "", run_id=model.run, round=model.round_number) for model in models]
 
     def find(self, name: str = "") -> ModelInfo:
         """The model of a data name, or else of a run. Without a name, the default one.
