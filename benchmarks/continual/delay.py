@@ -54,6 +54,7 @@ def _measure_rows(
         run_spec("image-classification", data="camera", workers=1, rounds=1000, seed=seed, local_steps=40), name
     )
     fleet.wait_for(name, "checkpoint_written")
+    client.choose_model(name)  # so that each round replaces the board's model
     for state in ("training", "idle") * (1 if quick else 2):
         kind = "run_paused" if state == "idle" else "task_progress"
         seen = fleet.count(name, kind)

@@ -99,6 +99,23 @@ def test_a_relay_passes_the_file_on_and_a_board_keeps_it_once_for_all_its_models
     assert (federation.folder / "board" / "model.safetensors").stat().st_size < 100_000
 
 
+@pytest.mark.slow
+def test_a_board_that_joins_a_restarted_aggregator_gets_the_model_in_use_with_its_file(federation, on_machine):
+    on_machine("aggregator")
+    server = federation.start_server("--out", "runs")
+    federation.start_workers(1)
+    _submit(federation, "r", "--workers", "1")
+    digest = federation.report("r")["frozen_files"][0]["sha256"]
+    server.kill()
+    server.wait()
+    on_machine("another aggregator")
+    federation.start_server("--out", "runs", listen=federation.address)
+    on_machine("board")
+    federation.start("worker", "join", federation.address, "--name", "late", "--state-dir", "late", "--serve", "0")
+    federation.wait_until((federation.folder / "late" / "model.safetensors").exists, "the model")
+    assert (federation.folder / "late" / "frozen" / digest).exists()
+
+
 def test_a_worker_that_cannot_fetch_files_is_refused_by_name(federation, on_machine):
     federation.start_server("--out", "runs")
     with ScriptedWorker(federation.address, "old-board") as old:
