@@ -23,7 +23,7 @@ x-server-image: &server-image
     args: {TORCH_BACKEND: "${NEUROFED_TORCH_BACKEND:-cpu}", EXTRAS: "${NEUROFED_EXTRAS:-}"}
 
 services:
-  # Makes the certificates that are missing, hands each to whom it is for, and ends
+  # Makes the certificates that are missing or due, hands each to whom it is for, and ends. Only it has the CA's key
   provision:
     <<: [*process, *server-image]
     command: [provision]
@@ -31,6 +31,7 @@ services:
     healthcheck: {disable: true}
     environment:
       NEUROFED_WORKERS: "${NEUROFED_WORKERS:-5}"
+      NEUROFED_WORKER_DAYS: "${NEUROFED_WORKER_DAYS:-365}"
       NEUROFED_HOSTS: "${NEUROFED_HOSTS:-}"
     volumes:
       - pki:/pki
@@ -98,7 +99,7 @@ services:
       NEUROFED_METRICS: 0.0.0.0:9051
       NEUROFED_CROSSOVER: "${NEUROFED_CROSSOVER:-0.5}"
     volumes:
-      - worker-state:/state
+      - worker-state:/state # also takes the renewed certificate
       - worker-tls:/tls:ro
 
   # Commands for the aggregator: docker compose run --rm cli submit|runs|monitor|stop ...

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import functools
 import re
-from collections.abc import Container, Iterable, Mapping
-from typing import Any, Final, TypeAlias
+from collections.abc import Container, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from neurofed.revision import commit, version
+
+if TYPE_CHECKING:
+    from neurofed.security.expiry import CertificateExpiry
 
 MAX_LABELS: Final = 64
 """Most series of one metric whose labels come from other machines."""
@@ -34,6 +37,16 @@ def counter(name: str, about: str, values: Samples, labels: Iterable[str] = ()) 
 def build_info(name: str) -> Metric:
     """Version and commit of this process."""
     return gauge(name, "Version and commit of this process.", [((version(), commit()), 1)], ("version", "commit"))
+
+
+def certificate_metrics(expiries: Sequence[CertificateExpiry]) -> list[Metric]:
+    """When certificates expire, and which of them need care."""
+    ends = [((one.role, one.name), one.expires.timestamp()) for one in expiries]
+    near = [((one.role, one.name), one.is_near) for one in expiries]
+    return [
+        gauge("certificate_expiry_timestamp_seconds", "When a certificate expires.", ends, ("role", "name")),
+        gauge("certificate_expiring", "1 in the last 30 days of a certificate, and after.", near, ("role", "name")),
+    ]
 
 
 def limit_series(values: Mapping[LabelValues, float]) -> list[tuple[LabelValues, float]]:

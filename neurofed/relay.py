@@ -7,16 +7,16 @@ import contextlib
 import logging
 import os
 import signal
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import grpc
 
 from neurofed import flower
-from neurofed.errors import StoppedError
+from neurofed.errors import ConfigError, StoppedError
 from neurofed.link import channels
 from neurofed.link.addresses import split_address
-from neurofed.security.options import Security
+from neurofed.security.options import RENEWED_FOLDER, Security
 from neurofed.storage.files import write_atomically
 from neurofed.transport.buffers import Rope
 from neurofed.v1 import records_pb2
@@ -25,6 +25,7 @@ from server.fleet.service import FleetService
 from server.relay_app import Relay
 from worker.fleet_client import FleetClient, WorkerIdentity
 from worker.jobs import RunningTask, TaskCancelled
+from worker.state import default_folder
 from workloads import registry
 
 _SHUTDOWN_GRACE_S = 5.0
@@ -69,19 +70,22 @@ def main(options: RelayOptions) -> None:
 
 async def _serve(options: RelayOptions) -> None:
     access = AggregatorPorts(options.listen, options.listen_security)
-    fleet = FleetService()
+    fleet = FleetService(certificates=access.certificates)
+    access.log_expiries(fleet)
     server = grpc.aio.server(interceptors=access.interceptors, options=channels.OPTIONS)
     fleet.add_to(server)
     address = access.open(server)
     await server.start()
     if options.address_file:
         write_atomically(options.address_file, address.encode())
-    execute = _RelayExecutor(fleet, options)
+    execute, security = _RelayExecutor(fleet, options), options.security
+    with contextlib.suppress(ConfigError):  # without a home folder, only the given files can be renewed
+        security = replace(security, renewed=default_folder(options.name) / RENEWED_FOLDER)
     client = FleetClient(
         options.address,
         WorkerIdentity(options.name, "", 0, tuple(registry.available())),
         execute,
-        credentials=options.security.credentials(split_address(options.address)[0]),
+        credentials=security.credentials(split_address(options.address)[0]),
         still_wanted=lambda: not options.parent_pid or os.getppid() == options.parent_pid,
         offers=execute.relay.offers,
     )

@@ -12,9 +12,13 @@ from neurofed.errors import ConfigError
 from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
 from neurofed.security.options import REVOKED_FILE, Security
+from neurofed.security.revocation import RevocationList
 from neurofed.v1.enrol_pb2_grpc import add_EnrolServiceServicer_to_server
+from server.fleet.certificates import FleetCertificates
+from server.fleet.service import FleetService
 
 _LOG = logging.getLogger(__name__)
+_DAY_S = 86400.0
 
 
 class AggregatorPorts:
@@ -24,6 +28,9 @@ class AggregatorPorts:
         listen: `HOST:PORT` of the main port; port 0 picks a free port.
         security: certificate files; without them, the port has no TLS and no access control.
         revoked: the list of revoked certificates; None uses the one in the folder of the certificate files.
+
+    Attributes:
+        certificates: renews the certificates of workers; None without TLS.
 
     Raises:
         AddressInUseError: if the port is taken.
@@ -37,13 +44,13 @@ class AggregatorPorts:
         self._tasks: set[asyncio.Task[None]] = set()
         self._enrolment: grpc.aio.Server | None = None
         self.interceptors: list[grpc.aio.ServerInterceptor] = []
-        if self._credentials:
-            from neurofed.security.guard import AccessGuard
-            from neurofed.security.revocation import RevocationList
-
-            guard = AccessGuard(RevocationList(revoked or (security.folder and security.folder / REVOKED_FILE)))
-            self.interceptors.append(guard)
-            self._tasks.add(asyncio.get_running_loop().create_task(guard.watch()))
+        self.certificates: FleetCertificates | None = None
+        if self._credentials and self._credentials.files:
+            folder = security.folder or self._credentials.files[0].parent
+            revocations = RevocationList(revoked or folder / REVOKED_FILE)
+            self.certificates = FleetCertificates(self._credentials, folder, revocations)
+            self.interceptors.append(self.certificates.guard)
+            self._tasks.add(asyncio.get_running_loop().create_task(self.certificates.guard.watch()))
         channels.require_free_port(self._host, self._port)
 
     def open(self, server: grpc.aio.Server) -> str:
@@ -54,6 +61,18 @@ class AggregatorPorts:
         else:
             self._port = server.add_insecure_port(target)
         return join_address(self._host, self._port)
+
+    def log_expiries(self, fleet: FleetService) -> None:
+        """From now on, warn once a day of certificates that expire soon. A relay has no page that could."""
+
+        async def warn_daily() -> None:
+            while True:
+                for expiry in fleet.list_expiries():
+                    if expiry.is_near:
+                        _LOG.warning("the certificate of %s ends at %s: renew it", expiry, expiry.expires)
+                await asyncio.sleep(_DAY_S)
+
+        self._tasks.add(asyncio.get_running_loop().create_task(warn_daily()))
 
     async def open_enrolment(self, folder: Path, listen: str | None) -> None:
         """Open a separate port where workers without a certificate can enrol.

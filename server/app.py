@@ -102,7 +102,10 @@ async def serve(options: ServerOptions) -> None:
     for signal_number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(signal_number, stopped.set)
     roster_file = None if options.parent_pid else options.out / ROSTER_FILE  # workers of a single run end with it
-    fleet = FleetService(grace_s=options.grace_s, folder=options.out, roster_file=roster_file)
+    fleet = FleetService(
+        grace_s=options.grace_s, folder=options.out, roster_file=roster_file, certificates=ports.certificates
+    )
+    ports.log_expiries(fleet)
     fleet.workers_return = not options.parent_pid
     runs = RunManager(options.out, fleet, options.data, single_run=bool(options.parent_pid))
     if not options.parent_pid:  # an aggregator for a single run does not continue other runs

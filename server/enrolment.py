@@ -48,12 +48,14 @@ class EnrolService(EnrolServiceServicer):
         """Sign a worker's key. Only key and name are taken from its request."""
         try:
             name, key = _read_request(request.csr)
-            self._ca.tokens.redeem(request.token, name, _key_fingerprint(key))
+            is_first_use = self._ca.tokens.redeem(request.token, name, _key_fingerprint(key))
         except (DataError, TokenError) as error:
             _LOG.warning("enrolment from %s refused: %s", context.peer(), error)
             code = grpc.StatusCode.INVALID_ARGUMENT if isinstance(error, DataError) else grpc.StatusCode.UNAUTHENTICATED
             await context.abort(code, str(error))
-        certificate = self._ca.issue(Role.WORKER, name, key)
+        # A used token repeats its answer. A new certificate would undo a revocation
+        earlier = [] if is_first_use else [one for one in self._ca.read_issued() if one.public_key() == key]
+        certificate = earlier[-1] if earlier else self._ca.issue(Role.WORKER, name, key)
         _LOG.info("enrolled worker %s from %s, certificate %s", name, context.peer(), get_serial(certificate))
         return enrol_pb2.EnrolResponse(certificate=cert_pem(certificate))
 

@@ -8,12 +8,13 @@ import logging
 import os
 import signal
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
 
 from neurofed.link.addresses import split_address
-from neurofed.security.options import Security
+from neurofed.link.enrolment import Enrolment
+from neurofed.security.options import RENEWED_FOLDER, Security
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.telemetry.live import trace_work
 from neurofed.v1.fleet_pb2 import BoardModel, Heartbeat
@@ -44,6 +45,7 @@ class WorkerOptions:
         give_up_after_s: how long to try to reach the aggregator; None: forever.
         parent_pid: the worker ends when this process is no longer its parent; 0: it ignores its parent.
         security: certificates and key for the connection.
+        enrolment: exchanges a fresh join token for a certificate; None without a token file.
         metrics: `HOST:PORT` at which Prometheus can read metrics; None: no metrics.
         max_temperature_c: training pauses while the board is hotter than this, in degrees Celsius; None: no limit.
         memory_limit_mib: limit of the process's data, in MiB; None: no limit.
@@ -64,6 +66,7 @@ class WorkerOptions:
     give_up_after_s: float | None = None
     parent_pid: int = 0
     security: Security = field(default_factory=Security)
+    enrolment: Enrolment | None = None
     metrics: str | None = None
     max_temperature_c: float | None = None
     memory_limit_mib: int | None = None
@@ -82,7 +85,10 @@ def main(options: WorkerOptions) -> None:
     """
     memory.reuse_heap()
     hours, state_dir = TrainingHours.parse(options.hours), options.state_dir or default_folder(options.name)
-    credentials = options.security.credentials(split_address(options.address)[0])
+    # Predictions do not wait for a valid certificate
+    security = replace(options.security, renewed=state_dir / RENEWED_FOLDER, check_dates=not options.serve)
+    options = replace(options, security=security)
+    credentials = security.credentials(split_address(options.address)[0])
     import torch
 
     from workloads.optimizers import spare_compiler
@@ -118,7 +124,7 @@ def main(options: WorkerOptions) -> None:
     if options.metrics is not None:
         from worker.prometheus import WorkerCollector, serve
 
-        collector = WorkerCollector()
+        collector = WorkerCollector(credentials)
         execute = collector.observe(execute)
         serve(collector, options.metrics, options.security)
     client = FleetClient(
@@ -126,6 +132,7 @@ def main(options: WorkerOptions) -> None:
         identity,
         execute,
         credentials=credentials,
+        enrolment=options.enrolment,
         give_up_after_s=options.give_up_after_s,
         still_wanted=lambda: not options.parent_pid or os.getppid() == options.parent_pid,
         heartbeat=lambda: _make_heartbeat(cooling, hours, list_models()),
@@ -157,7 +164,7 @@ def _start_serving(
     from worker.serving.ports import serve
 
     model = ServedModel(state_dir, tuple(options.data))
-    security = Security(options.serve_tls_dir) if options.serve_tls_dir else options.security
+    security = Security(options.serve_tls_dir, check_dates=False) if options.serve_tls_dir else options.security
     closing.callback(serve(model, options.serve, security).server.stop, None)
 
     def rest(wanted: Callable[[], bool]) -> None:

@@ -11,17 +11,27 @@ import contextlib
 import logging
 import random
 import secrets
+import threading
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import grpc
 
-from neurofed.errors import DamagedError, DataError, LeftFederationError, UnreachableError
+from neurofed.errors import (
+    DamagedError,
+    DataError,
+    LeftFederationError,
+    LinkError,
+    SecurityError,
+    UnreachableError,
+    UntrustedError,
+)
 from neurofed.health import touch_health_file
 from neurofed.link import channels
+from neurofed.link.renewal import renew_when_due
 from neurofed.revision import version
 from neurofed.sdnotify import notify
 from neurofed.storage.frozen_store import FrozenStore
@@ -37,10 +47,15 @@ from worker.frozen_files import fetch_files
 from worker.jobs import Execute, FinishedTask, RunningTask, TaskCancelled, TaskRunner
 
 if TYPE_CHECKING:
+    from neurofed.link.enrolment import Enrolment
     from neurofed.security.credentials import Credentials
 
 _LOG = logging.getLogger(__name__)
 _BACKOFF_S = (0.2, 10.0)
+_REFUSED_BACKOFF_S = 30.0
+"""The longest pause after a refusal, which a person usually has to repair."""
+_FILES_INTERVAL_S = 10.0
+"""How often a connected worker looks for a fresh token and for a replaced certificate."""
 _TICK_S = 0.2
 _JOIN_TIMEOUT_S = 10.0
 _LEAVE_S = 2.0
@@ -85,6 +100,7 @@ class _Stream:
         outbox: frames and chunks to be sent.
         announced_task_id: id of the task announced last on this stream. Only the result of this task may be sent on it.
         incoming: this task, until its blob has arrived.
+        has_old_certificate: True if the worker has closed the stream, to connect with a new certificate.
     """
 
     node_id: int
@@ -93,6 +109,7 @@ class _Stream:
     outbox: Outbox[bytes] = field(default_factory=Outbox)
     announced_task_id: str = ""
     incoming: fleet_pb2.Task | None = None
+    has_old_certificate: bool = False
 
     def send(self, frame: fleet_pb2.WorkRequest) -> None:
         """Send a frame. It goes before waiting chunks."""
@@ -120,6 +137,7 @@ class FleetClient:
         identity: how the worker introduces itself.
         execute: does a task, in a thread. If it raises an exception, the aggregator gets an error.
         credentials: certificates and key; None: an unencrypted connection.
+        enrolment: exchanges a fresh join token for a certificate; None without a token file.
         give_up_after_s: how long to try to reach the aggregator; None: forever.
         still_wanted: called regularly. If it returns False, the worker ends.
         heartbeat: creates a heartbeat.
@@ -134,6 +152,7 @@ class FleetClient:
         execute: Execute,
         *,
         credentials: Credentials | None = None,
+        enrolment: Enrolment | None = None,
         give_up_after_s: float | None = None,
         still_wanted: Callable[[], bool] = lambda: True,
         heartbeat: Callable[[], fleet_pb2.Heartbeat] = board.heartbeat,
@@ -143,6 +162,7 @@ class FleetClient:
         self._address, self._identity, self._credentials = address, identity, credentials
         self._give_up_after_s, self._still_wanted = give_up_after_s, still_wanted
         self._heartbeat, self._offers = heartbeat, offers
+        self._enrolment, self._enrolling = enrolment, threading.Lock()
         self._offered: Sequence[fleet_pb2.DataOffer] = ()
         self._jobs = TaskRunner(execute, self._offer, self._fetch_files)
         self._frozen_store = frozen_store
@@ -155,32 +175,47 @@ class FleetClient:
     async def serve(self) -> None:
         """Join the aggregator and do its tasks until it drains this worker.
 
+        A worker that answers predictions treats a refusal like an absent aggregator, so that its predictions go on.
+
         Raises:
             LinkError: if the aggregator refuses this worker, or cannot be reached for `give_up_after_s`.
+            SecurityError: if a certificate is not accepted.
         """
-        backoff_s, unreachable_since = _BACKOFF_S[0], time.monotonic()
+        backoff_s, unreachable_since, last_problem = _BACKOFF_S[0], time.monotonic(), ""
         notify(READY="1")
         try:
             while self._still_wanted() and not self._leaving:
+                status, longest_s = f"no aggregator at {self._address}", _BACKOFF_S[1]
+                credentials = self._credentials = self._credentials and self._credentials.reload()
                 try:
-                    async with channels.aio_channel(self._address, self._credentials) as channel:
+                    async with channels.aio_channel(self._address, credentials) as channel:
                         joined = await self._join(FleetServiceStub(channel))
                         _LOG.info("%s joined the aggregator at %s", self._identity.name, self._address)
                         notify(STATUS=f"joined {self._address} as {self._identity.name}")
-                        backoff_s = _BACKOFF_S[0]
+                        backoff_s, last_problem = _BACKOFF_S[0], ""
                         await self._work(channel, joined)
                         unreachable_since = time.monotonic()
                 except LeftFederationError:
                     break
-                except UnreachableError:
-                    timeout_s = self._give_up_after_s
-                    if timeout_s is not None and time.monotonic() - unreachable_since > timeout_s:
+                except (LinkError, SecurityError) as error:
+                    refused, timeout_s = not isinstance(error, UnreachableError), self._give_up_after_s
+                    timed_out = timeout_s is not None and time.monotonic() - unreachable_since > timeout_s
+                    if timed_out or (refused and not self._identity.serves):
                         raise
+                    if refused:
+                        status, longest_s = f"refused by {self._address}", _REFUSED_BACKOFF_S
+                    if type(error).__name__ != last_problem:
+                        _LOG.log(logging.WARNING if refused else logging.INFO, "cannot join: %s", error)
+                    last_problem = type(error).__name__
+                    notify(WATCHDOG="1")
+                    await self._use_fresh_token()
+                if credentials and credentials.reload() != credentials:
+                    continue
                 pause_s = backoff_s * random.uniform(0.5, 1.0)  # noqa: S311 (spreads reconnects, no secret)
-                _LOG.info("no aggregator at %s, trying again in %.1f s", self._address, pause_s)
-                notify(STATUS=f"no aggregator at {self._address}", WATCHDOG="1")
+                _LOG.info("%s, trying again in %.1f s", status, pause_s)
+                notify(STATUS=status, WATCHDOG="1")
                 await asyncio.sleep(pause_s)
-                backoff_s = min(2 * backoff_s, _BACKOFF_S[1])
+                backoff_s = min(2 * backoff_s, longest_s)
         finally:
             notify(STOPPING="1")
             self._jobs.abandon()  # the process can only end after the task's thread, which now ends at its next step
@@ -225,7 +260,10 @@ class FleetClient:
         try:
             response: fleet_pb2.JoinResponse = await stub.Join(request, timeout=_JOIN_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
-            raise channels.as_error(error, self._address, self._credentials) from None
+            reason = await asyncio.to_thread(channels.as_error, error, self._address, self._credentials)
+            if isinstance(reason, UntrustedError) and self._credentials:
+                self._credentials.require_valid_now()
+            raise reason from None
         protocol.check(response)
         if self._offered and protocol.OWN_DATA not in response.capabilities:
             _LOG.warning(
@@ -247,6 +285,8 @@ class FleetClient:
         stream.send(fleet_pb2.WorkRequest(hello=fleet_pb2.Hello(session=joined.session)))
         reports = self._report(call, stream, joined.heartbeat_s)
         background_tasks = [asyncio.create_task(_write(call, stream)), asyncio.create_task(reports)]
+        if self._credentials and self._credentials.source:
+            background_tasks.append(asyncio.create_task(self._end_on_new_certificate(call, stream, self._credentials)))
         try:
             async for frame in call:
                 self._handle(stream, frame)
@@ -254,6 +294,9 @@ class FleetClient:
             # The aggregator may have refused the session, because it restarted or another worker took this worker's
             # name. The next join shows the reason
             _LOG.warning("the stream to %s broke: %s", self._address, error.details())
+        except asyncio.CancelledError:
+            if not stream.has_old_certificate or cast("asyncio.Task[None]", asyncio.current_task()).cancelling():
+                raise
         except DataError as error:
             _LOG.warning("closing the stream to %s: %s", self._address, error)
         finally:
@@ -262,6 +305,29 @@ class FleetClient:
                 background_task.cancel()
             await asyncio.gather(*background_tasks, return_exceptions=True)
             call.cancel()
+
+    async def _end_on_new_certificate(self, call: Any, stream: _Stream, credentials: Credentials) -> None:
+        """Close the stream when there is a new certificate, because a connection keeps the one that it began with."""
+        renewal = asyncio.create_task(renew_when_due(stream.channel, credentials))
+        try:
+            while credentials.reload() == credentials:
+                done, _ = await asyncio.wait([renewal], timeout=_FILES_INTERVAL_S)
+                if done:
+                    break
+                await self._use_fresh_token()
+        finally:
+            renewal.cancel()
+        stream.has_old_certificate = True
+        call.cancel()
+
+    async def _use_fresh_token(self) -> None:
+        def enrol(enrolment: Enrolment) -> None:
+            with self._enrolling:  # the thread of a cancelled call may still run
+                if name := enrolment.use_fresh_token():
+                    self._identity = replace(self._identity, name=name)
+
+        if self._enrolment:
+            await asyncio.to_thread(enrol, self._enrolment)
 
     async def _report(self, call: Any, stream: _Stream, interval_s: float) -> None:
         """Send a heartbeat every `interval_s`, and progress as soon as there is some."""

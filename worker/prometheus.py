@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import logging
+import socket
+import ssl
 import threading
 from collections import Counter
 from collections.abc import Iterator
+from wsgiref.simple_server import WSGIRequestHandler
 
-from prometheus_client import start_http_server
+from prometheus_client import make_wsgi_app
 from prometheus_client.core import Metric
+from prometheus_client.exposition import ThreadingWSGIServer
 from prometheus_client.process_collector import ProcessCollector
 from prometheus_client.registry import Collector, CollectorRegistry
 
 from neurofed import metrics
 from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
-from neurofed.prometheus import build_info, counter, gauge, limit_series, split_paths
-from neurofed.security.options import CA_FILE, Security
+from neurofed.prometheus import build_info, certificate_metrics, counter, gauge, limit_series, split_paths
+from neurofed.security.credentials import Credentials
+from neurofed.security.expiry import list_own_expiries
+from neurofed.security.options import Security
 from neurofed.transport.record_names import EVALUATE
 from neurofed.v1 import records_pb2
 from worker import board
@@ -29,7 +35,8 @@ _SUMMED_METRICS = (metrics.STEPS, metrics.TRAIN_S, metrics.ENERGY_J, metrics.DRA
 class WorkerCollector(Collector):
     """Counts a worker's tasks, and adds up the metrics of their results."""
 
-    def __init__(self) -> None:
+    def __init__(self, credentials: Credentials | None = None) -> None:
+        self._credentials = credentials
         self._lock = threading.Lock()
         self._outcomes = Counter[str]()
         self._sums: dict[str, float] = {}
@@ -65,6 +72,7 @@ class WorkerCollector(Collector):
         with self._lock:
             outcomes, sums, last = dict(self._outcomes), dict(self._sums), dict(self._last)
         yield build_info("worker_build_info")
+        yield from certificate_metrics(list_own_expiries(self._credentials) if self._credentials else [])
         yield gauge("worker_busy", "1 while a task is on the chip.", self._running)
         ended = [((outcome,), outcomes.get(outcome, 0)) for outcome in ("done", "failed", "withdrawn")]
         yield counter("worker_tasks", "Tasks ended.", ended, ("outcome",))
@@ -105,6 +113,21 @@ def _cost_counters(sums: dict[str, float]) -> Iterator[Metric]:
     yield counter("worker_engine_cycles", "Busy core-cycles of the emulated engines, modelled.", cycles, ("engine",))
 
 
+class _QuietHandler(WSGIRequestHandler):
+    def log_message(self, *_: object, **__: object) -> None:
+        """Log no request."""
+
+
+class _MetricsServer(ThreadingWSGIServer):
+    """Prometheus' server with our TLS context, which follows a renewed certificate."""
+
+    def __init__(self, host: str, port: int, tls: ssl.SSLContext | None) -> None:
+        self.address_family = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0][0]
+        super().__init__((host, port), _QuietHandler)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
+
+
 def serve(collector: WorkerCollector, listen: str, security: Security) -> str:
     """Start a background thread that serves the metrics.
 
@@ -128,16 +151,9 @@ def serve(collector: WorkerCollector, listen: str, security: Security) -> str:
     registry = CollectorRegistry()
     registry.register(collector)
     ProcessCollector(registry=registry)
-    cert, key = credentials.files if credentials and credentials.files else (None, None)
-    server, _ = start_http_server(
-        port,
-        host,
-        registry,
-        certfile=str(cert) if cert else None,
-        keyfile=str(key) if key else None,
-        client_cafile=str(security.ca or (security.folder and security.folder / CA_FILE)) if cert else None,
-        client_auth_required=cert is not None,
-    )
-    url = f"{'https' if cert else 'http'}://{join_address(host, server.server_port)}/metrics"
+    server = _MetricsServer(host, port, credentials.for_https(require_client=True) if credentials else None)
+    server.set_app(make_wsgi_app(registry))
+    threading.Thread(target=server.serve_forever, name="metrics", daemon=True).start()
+    url = f"{'https' if credentials else 'http'}://{join_address(host, server.server_port)}/metrics"
     _LOG.info("metrics at %s", url)
     return url

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Prints the secrets of a federation for `kubectl apply -f -`, from the folder that `neurofed provision init` made.
-# The authority's key stays in that folder. For monitoring, put lines `operator TOKEN` and `viewer TOKEN` into http/tokens.
+# The authority's key stays in that folder; the aggregator gets the issuer's, with which it renews the workers.
+# For monitoring, put lines `operator TOKEN` and `viewer TOKEN` into http/tokens.
 set -eu
 
 pki=${1:?expected the folder that neurofed provision made}

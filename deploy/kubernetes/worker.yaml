@@ -80,7 +80,7 @@ spec:
             requests: {cpu: 500m, memory: 384Mi}
             limits: {memory: 1Gi}
           volumeMounts:
-            - {name: state, mountPath: /state}
+            - {name: state, mountPath: /state} # also takes the renewed certificate, so the secret need not change
             - {name: tls, mountPath: /tls, readOnly: true}
             - {name: scratch, mountPath: /tmp}
       volumes:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -12,7 +12,7 @@ import click
 
 from neurofed.cli.options import json_option, security_options
 from neurofed.errors import ConfigError, UnfitError
-from neurofed.security.options import Security
+from neurofed.security.options import RENEWED_FOLDER, Security
 from neurofed.storage.folders import state_home
 
 if TYPE_CHECKING:
@@ -78,7 +78,8 @@ def _run_checks(
     yield machine.check_memory()
     yield _check_state_folder(state_dir)
     yield link.check_clock(references)
-    yield link.check_certificate(security.folder)
+    security = replace(security, renewed=state_dir and state_dir / RENEWED_FOLDER)
+    yield link.check_certificate(security.folder, renewed=security.renewed)
     if listen:
         yield link.check_listen(listen)
     if address:

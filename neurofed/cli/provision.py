@@ -21,7 +21,10 @@ _HOSTS_OPTION = click.option(
     "--host", "hosts", multiple=True, help="Host name or IP address of the aggregator; repeatable."
 )
 _DAYS_OPTION = click.option(
-    "--days", type=click.IntRange(1, 3650), default=365, show_default=True, help="Days until the certificates expire."
+    "--days",
+    type=numbers.FloatRange(0, 3650, min_open=True),
+    help="Days until the certificates expire. Default: 365 for workers, which renew theirs, and for named users; for "
+    "servers, `operator` and `viewer` as long as the CA, which lasts ten years.",
 )
 
 
@@ -36,7 +39,7 @@ def provision() -> None:
 @click.option("--worker", "workers", multiple=True, metavar="NAME", help="Worker that gets a certificate; repeatable.")
 @_DAYS_OPTION
 @json_option
-def init(folder: Path, hosts: tuple[str, ...], workers: tuple[str, ...], days: int, as_json: bool) -> None:
+def init(folder: Path, hosts: tuple[str, ...], workers: tuple[str, ...], days: float | None, as_json: bool) -> None:
     """Create a CA and certificates in FOLDER.
 
     The server, an operator, a viewer and each --worker get a folder for --tls-dir.
@@ -52,18 +55,45 @@ def init(folder: Path, hosts: tuple[str, ...], workers: tuple[str, ...], days: i
 @click.argument("names", nargs=-1)
 @_HOSTS_OPTION
 @click.option("--renew", is_flag=True, help="Replace the certificate in an existing folder, and keep its key.")
+@click.option("--relay", is_flag=True, help="For the role server: also let it renew the certificates of its workers.")
 @_DAYS_OPTION
 @json_option
 def issue(
-    folder: Path, role: str, names: tuple[str, ...], hosts: tuple[str, ...], renew: bool, days: int, as_json: bool
+    folder: Path,
+    role: str,
+    names: tuple[str, ...],
+    hosts: tuple[str, ...],
+    renew: bool,
+    relay: bool,
+    days: float | None,
+    as_json: bool,
 ) -> None:
     """Create a --tls-dir folder for each of NAMES, with the given role. Without NAMES, the name is the role."""
     from neurofed.security.identity import Role
     from neurofed.security.pki import Pki
 
     pki = Pki(folder)
-    made = [pki.issue(Role(role), name, hosts, renew=renew, days=days) for name in names or (role,)]
-    click.echo(json.dumps({"folders": [str(path) for path in made]}) if as_json else "\n".join(map(str, made)))
+    made = [pki.issue(Role(role), name, hosts, renew=renew, days=days, relay=relay) for name in names or (role,)]
+    _print_folders(made, as_json)
+
+
+@provision.command()
+@_FOLDER_ARGUMENT
+@_DAYS_OPTION
+@json_option
+def renew(folder: Path, days: float | None, as_json: bool) -> None:
+    """Renew the CA and the certificates that are due, and print the changed folders. All keys stay.
+
+    A FOLDER of an earlier version gets the issuer, with which the aggregator renews its workers' certificates.
+    """
+    from neurofed.security.pki import Pki
+
+    _print_folders(Pki(folder).renew(days), as_json)
+
+
+def _print_folders(folders: list[Path], as_json: bool) -> None:
+    names = [str(path) for path in folders]
+    click.echo(json.dumps({"folders": names}) if as_json else "\n".join(names) or "no certificate is due")
 
 
 @provision.command()
@@ -92,7 +122,7 @@ def token(folder: Path, name: str, hours: float, file: Path | None, as_json: boo
 @click.argument("names", nargs=-1, required=True, metavar="NAME|SERIAL...")
 @json_option
 def revoke(folder: Path, names: tuple[str, ...], as_json: bool) -> None:
-    """Revoke certificates by name or serial number. The aggregator closes their open connections."""
+    """Revoke certificates and their renewals by name or serial number. The aggregator closes their connections."""
     from neurofed.security.pki import Pki
 
     found = Pki(folder).revoke(names)
@@ -106,7 +136,7 @@ def revoke(folder: Path, names: tuple[str, ...], as_json: bool) -> None:
 @_FOLDER_ARGUMENT
 @json_option
 def list_certificates(folder: Path, as_json: bool) -> None:
-    """List the issued certificates and their state."""
+    """List the certificates that the CA has signed. Renewals of workers are in the aggregator's /metrics."""
     from neurofed.security.pki import Pki
 
     _print_certificates(Pki(folder), as_json)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-import socket
 from pathlib import Path
 from typing import Any
 
@@ -105,7 +103,9 @@ def worker() -> None:
 @worker.command()
 @click.argument("address")
 @click.option(
-    "--name", default=None, help="Name of this worker. Default: the name in its certificate, else the host name."
+    "--name",
+    default=None,
+    help="Name of this worker. Default: the name in its certificate, else the host name at its first start.",
 )
 @click.option("--chip", default=spec.DEFAULT_CHIP, show_default=True, help="Chip to emulate if the run names none.")
 @click.option("--threads", type=numbers.THREADS, default=1, show_default=True, help="CPU threads for training.")
@@ -115,7 +115,7 @@ def worker() -> None:
     "--token-file",
     type=click.Path(path_type=Path),
     envvar="NEUROFED_TOKEN_FILE",
-    help="File with a join token. If --tls-dir has no certificate yet, the worker gets one for the token.",
+    help="File with a join token. The worker exchanges each fresh token for a key and a certificate in --tls-dir.",
 )
 @click.option("--enrol-address", default=None, help="HOST:PORT for enrolment. Default: the port after ADDRESS.")
 @click.option(
@@ -182,28 +182,25 @@ def join(
     enrol_address: str | None,
     **options: Any,
 ) -> None:
-    """Join the aggregator at ADDRESS (HOST:PORT) and train for it."""
+    """Join the aggregator at ADDRESS (HOST:PORT) and train for it.
+
+    Behind an HTTP proxy, set NEUROFED_PROXY=http://HOST:PORT.
+    """
+    enrolment = None
     if token_file is not None:
-        _enrol(security, token_file, enrol_address or _increment_port(options["address"]), options["give_up_after_s"])
-    name = name or security.read_certificate_name() or _get_default_worker_name()
+        if security.folder is None:
+            raise ConfigError("--token-file needs --tls-dir, the folder for the certificate")
+        from neurofed.link.enrolment import Enrolment
+
+        enrolment = Enrolment(enrol_address or _increment_port(options["address"]), token_file, security.folder)
+        enrolment.prepare(options["give_up_after_s"], accept_expired=bool(options["serve"]))
     from worker.app import WorkerOptions, main
+    from worker.default_name import load_default_name
 
-    main(WorkerOptions(name=name, security=security, **options))
-
-
-def _enrol(security: Security, token_file: Path, address: str, give_up_after_s: float | None) -> None:
-    if security.folder is None:
-        raise ConfigError("--token-file needs --tls-dir, the folder for the certificate")
-    from neurofed.link.enrolment import enrol
-
-    enrol(address, token_file, security.folder, give_up_after_s)
+    name = name or security.read_certificate_name() or load_default_name(options["state_dir"])
+    main(WorkerOptions(name=name, security=security, enrolment=enrolment, **options))
 
 
 def _increment_port(address: str) -> str:
-
     host, port = split_address(address)
     return join_address(host, port + 1)
-
-
-def _get_default_worker_name() -> str:
-    return re.sub(r"[^A-Za-z0-9._-]", "-", socket.gethostname())[:64].lstrip("._-") or "worker"

@@ -14,7 +14,8 @@ from neurofed.doctor.finding import Finding, failure, ok, warning
 from neurofed.errors import NeuroFedError
 from neurofed.link import channels
 from neurofed.link.addresses import split_address
-from neurofed.security.options import CERT_FILE, Security
+from neurofed.link.proxy import describe_route, find_proxy, open_connection
+from neurofed.security.options import CA_FILE, CERT_FILE, KEY_FILE, Security
 from neurofed.units import duration
 
 _TIMEOUT_S = 5.0
@@ -40,6 +41,8 @@ def check_name(address: str) -> Finding:
     """Check that the aggregator's name has an IP address."""
     try:
         host, port = split_address(address)
+        if proxy := find_proxy(host):  # it resolves the aggregator's name
+            host, port = proxy.host, proxy.port
         found = sorted({str(info[4][0]) for info in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)})
     except NeuroFedError as error:
         return failure("name", str(error))
@@ -53,8 +56,10 @@ def check_name(address: str) -> Finding:
 
 def check_port(address: str) -> Finding:
     """Check that the aggregator's port accepts connections."""
+    host, port = split_address(address)
+    address += describe_route(host)
     try:
-        with socket.create_connection(split_address(address), _TIMEOUT_S):
+        with open_connection(host, port, _TIMEOUT_S):
             return ok("port", f"{address} answers")
     except OSError as error:
         reason = "no answer" if isinstance(error, TimeoutError) else (error.strerror or error)
@@ -76,20 +81,24 @@ def check_trust(address: str, security: Security) -> Finding:
     return ok("trust", f"the aggregator accepts {name!r}" if name else "the aggregator answers without TLS")
 
 
-def check_certificate(folder: Path | None, now: datetime | None = None) -> Finding:
+def check_certificate(folder: Path | None, now: datetime | None = None, renewed: Path | None = None) -> Finding:
     """Check that the certificate is valid now.
 
     Args:
         folder: the `--tls-dir`; None if there is none.
         now: the current time; None reads the clock.
+        renewed: the folder for renewed certificates, see `Security`.
     """
     if folder is None:
         return ok("certificate", "no certificate is used")
-    from neurofed.security.credentials import read_certificate
+    from neurofed.security.credentials import CredentialFiles
+    from neurofed.security.expiry import read_expiry
 
     now = now or datetime.now(UTC)
     try:
-        certificate = read_certificate(folder / CERT_FILE)
+        certificate = (
+            CredentialFiles(folder / CA_FILE, folder / CERT_FILE, folder / KEY_FILE, renewed).load().certificate
+        )
     except NeuroFedError as error:
         return failure("certificate", str(error))
     begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
@@ -105,7 +114,7 @@ def check_certificate(folder: Path | None, now: datetime | None = None) -> Findi
             f"the certificate expired on {end:%F}: renew it with `neurofed provision issue --renew`, or set this "
             "machine's clock if it is ahead",
         )
-    if (left := end - now).days < 14:
+    if (left := end - now) < read_expiry(certificate).notice:
         return warning("certificate", f"expires in {left.days} days: renew it with `neurofed provision issue --renew`")
     return ok("certificate", f"valid until {end:%F}")
 

@@ -12,6 +12,7 @@ import grpc
 from neurofed import errors
 from neurofed.errors import ConfigError, LinkError, NeuroFedError
 from neurofed.link.addresses import join_address, split_address
+from neurofed.link.proxy import describe_route, find_proxy
 
 if TYPE_CHECKING:
     from neurofed.security.credentials import Credentials
@@ -31,7 +32,6 @@ OPTIONS: tuple[tuple[str, Any], ...] = (
     ("grpc.max_reconnect_backoff_ms", 5_000),
     ("grpc.http2.bdp_probe", 0),
     ("grpc.so_reuseport", 0),
-    ("grpc.enable_http_proxy", 0),
 )
 """Without bandwidth probing, HTTP/2 buffers only the current message; the fleet protocol has its own flow control.
 Without SO_REUSEPORT, a second aggregator on the same port fails instead of taking half of the workers."""
@@ -59,7 +59,7 @@ def channel(
     Raises:
         ConfigError: if the address is malformed.
     """
-    target = join_address(*split_address(address))
+    target, options = _route(address, options)
     if credentials is None:
         return grpc.insecure_channel(target, options=options)
     return grpc.secure_channel(target, credentials.for_client(), options=options)
@@ -67,10 +67,18 @@ def channel(
 
 def aio_channel(address: str, credentials: Credentials | None = None) -> grpc.aio.Channel:
     """The same for calls in an event loop."""
-    target = join_address(*split_address(address))
+    target, options = _route(address, OPTIONS)
     if credentials is None:
-        return grpc.aio.insecure_channel(target, options=OPTIONS)
-    return grpc.aio.secure_channel(target, credentials.for_client(), options=OPTIONS)
+        return grpc.aio.insecure_channel(target, options=options)
+    return grpc.aio.secure_channel(target, credentials.for_client(), options=options)
+
+
+def _route(address: str, options: Sequence[tuple[str, Any]]) -> tuple[str, list[tuple[str, Any]]]:
+    """The target of a channel, and its options with those for the proxy."""
+    host, port = split_address(address)
+    proxy = find_proxy(host)
+    route = ("grpc.http_proxy", proxy.url) if proxy else ("grpc.enable_http_proxy", 0)
+    return join_address(host, port), [*options, route]
 
 
 def require_free_port(host: str, port: int, option: str = "--listen") -> None:
@@ -105,7 +113,7 @@ def as_error(error: grpc.RpcError, address: str, credentials: Credentials | None
     if kind := errors.by_exit_code(exit_code) or _ERRORS_BY_STATUS.get(code):
         return kind(details or kind.__doc__)
     host, port = split_address(address)
-    where = join_address(host, port)  # with the default port, if it was left out
+    where = join_address(host, port) + describe_route(host)  # with the default port, if it was left out
     if code == grpc.StatusCode.DEADLINE_EXCEEDED:
         return errors.UnreachableError(
             f"the aggregator at {where} did not answer in time: check the network, and try again"

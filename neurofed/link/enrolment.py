@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import logging
 import time
 from datetime import UTC, datetime
@@ -12,54 +13,114 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
 
-from neurofed.errors import CredentialsError, UnreachableError
+from neurofed.errors import CredentialsError, NeuroFedError, TokenError, UnreachableError
 from neurofed.link import channels
 from neurofed.security.ca import PrivateKey, key_pem, new_key
 from neurofed.security.credentials import Credentials, read_certificate, read_key
 from neurofed.security.identity import Role, build_subject, identify_peer
 from neurofed.security.options import CA_FILE, CERT_FILE, KEY_FILE
-from neurofed.security.private import write_private
+from neurofed.security.private import read_file, write_private
 from neurofed.security.tokens import JoinToken
+from neurofed.storage.files import convert_write_errors
 from neurofed.v1 import enrol_pb2
 from neurofed.v1.enrol_pb2_grpc import EnrolServiceStub
 
 _LOG = logging.getLogger(__name__)
 _TIMEOUT_S = 20.0
 _RETRY_DELAY_S = 2.0
+_NEXT_KEY_FILE = "next.key"
+"""The key for a fresh token, until its certificate has arrived. The old key may be revoked, or a copy of another."""
+_USED_TOKEN_FILE = "token.sha256"  # noqa: S105 (the name of a file)
+"""The hash of the last token that the worker has used, or that the aggregator has refused."""
 
 
-def enrol(address: str, token_file: Path, folder: Path, give_up_after_s: float | None = None) -> None:
-    """Get a certificate for a join token, and store it with its key. A valid certificate in the folder is kept.
-
-    The key is written first and the certificate last. So after an interruption, the next call uses the same key, for
-    which the token is still valid.
+class Enrolment:
+    """A worker's use of its token file. A fresh token replaces key and certificate, also before these expire.
 
     Args:
         address: `HOST:PORT` where the aggregator enrols workers.
-        token_file: file with the token.
+        token_file: file with the token. It may appear or change while the worker runs.
         folder: folder for key and certificates.
-        give_up_after_s: how long to try to reach the aggregator; None means without limit.
-
-    Raises:
-        SecurityError: if the token, the aggregator or its answer is not valid.
-        UnreachableError: if the aggregator does not answer in time.
     """
-    if (folder / CERT_FILE).exists():
-        # Replace only an expired certificate. If it is not valid yet, the clock is wrong, and a new one would not help.
-        expired = read_certificate(folder / CERT_FILE).not_valid_after_utc < datetime.now(UTC)
-        if not expired or not token_file.exists():
-            return
-        _LOG.info("the certificate in %s has expired: requesting a new one with the join token", folder)
-    token = JoinToken.read(token_file)
-    key = _read_or_create_key(folder / KEY_FILE)
-    csr = x509.CertificateSigningRequestBuilder().subject_name(build_subject(Role.WORKER, token.name))
-    request = enrol_pb2.EnrolRequest(
-        token=token.secret, csr=csr.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.DER)
-    )
-    certificate = _verify_certificate(_request_with_retries(address, token, request, give_up_after_s), token, key)
-    write_private(folder / CA_FILE, token.ca.encode())
-    write_private(folder / CERT_FILE, certificate)
-    _LOG.info("enrolled as %s: the certificate is in %s", token.name, folder)
+
+    def __init__(self, address: str, token_file: Path, folder: Path) -> None:
+        self._address, self._token_file, self._folder = address, token_file, folder
+        self._last_problem = ""
+
+    def prepare(self, give_up_after_s: float | None = None, *, accept_expired: bool = False) -> None:
+        """Get a certificate before the worker starts. Only a worker without a usable one waits for the aggregator.
+
+        Args:
+            give_up_after_s: how long to try to reach the aggregator; None means without limit.
+            accept_expired: whether the worker can start with an expired certificate.
+
+        Raises:
+            SecurityError: if the token, the aggregator or its answer is not valid.
+            UnreachableError: if the aggregator does not answer in time.
+        """
+        if (self._folder / CERT_FILE).exists():
+            self._adopt_next_key()
+            expired = read_certificate(self._folder / CERT_FILE).not_valid_after_utc < datetime.now(UTC)
+            if accept_expired or not expired or not self._token_file.exists():
+                self.use_fresh_token()
+                return
+            _LOG.info("the certificate in %s has expired: requesting a new one with the join token", self._folder)
+        self._enrol(JoinToken.read(self._token_file), give_up_after_s)
+
+    def use_fresh_token(self) -> str | None:
+        """If the file has an unused token, try once to get a certificate for it. A failure is only logged.
+
+        Returns:
+            The name in the new certificate; None if there is no new one.
+        """
+        try:
+            token = JoinToken.read(self._token_file) if self._token_file.exists() else None
+            if token is None or self._has_used(token):
+                return None
+            try:
+                self._enrol(token, give_up_after_s=0)
+            except TokenError:
+                self._mark_used(token)
+                raise
+        except NeuroFedError as error:
+            if str(error) != self._last_problem:
+                _LOG.warning("the join token is not used, and the certificate stays: %s", error)
+            self._last_problem = str(error)
+            return None
+        return token.name
+
+    def _enrol(self, token: JoinToken, give_up_after_s: float | None) -> None:
+        """The key is written first. So after an interruption, the next try has the key for which the token is valid."""
+        key = _read_or_create_key(self._folder / (_NEXT_KEY_FILE if (self._folder / CERT_FILE).exists() else KEY_FILE))
+        csr = x509.CertificateSigningRequestBuilder().subject_name(build_subject(Role.WORKER, token.name))
+        request = enrol_pb2.EnrolRequest(
+            token=token.secret, csr=csr.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.DER)
+        )
+        answer = _request_with_retries(self._address, token, request, give_up_after_s)
+        certificate = _verify_certificate(answer, token, key)
+        write_private(self._folder / CA_FILE, token.ca.encode())
+        write_private(self._folder / CERT_FILE, certificate)
+        self._adopt_next_key()
+        self._mark_used(token)
+        _LOG.info("enrolled as %s: the certificate is in %s", token.name, self._folder)
+
+    def _adopt_next_key(self) -> None:
+        """Replace the key if the certificate is for the next one."""
+        path = self._folder / _NEXT_KEY_FILE
+        if path.exists() and read_key(path).public_key() == read_certificate(self._folder / CERT_FILE).public_key():
+            with convert_write_errors(path):
+                path.replace(self._folder / KEY_FILE)
+
+    def _has_used(self, token: JoinToken) -> bool:
+        path = self._folder / _USED_TOKEN_FILE
+        return path.exists() and read_file(path, "the hash of a join token") == _hash_token(token)
+
+    def _mark_used(self, token: JoinToken) -> None:
+        write_private(self._folder / _USED_TOKEN_FILE, _hash_token(token))
+
+
+def _hash_token(token: JoinToken) -> bytes:
+    return hashlib.sha256(token.secret.encode()).hexdigest().encode()
 
 
 def _read_or_create_key(path: Path) -> PrivateKey:

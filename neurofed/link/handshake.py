@@ -6,12 +6,12 @@ library, which gives the reason.
 
 from __future__ import annotations
 
-import socket
 import ssl
 from typing import TYPE_CHECKING
 
 from neurofed.errors import UntrustedError
 from neurofed.link.addresses import join_address
+from neurofed.link.proxy import open_connection
 
 if TYPE_CHECKING:
     from neurofed.security.credentials import Credentials
@@ -25,7 +25,7 @@ _WRONG_HOST_REMEDY = (
 )
 _REMEDIES = {
     9: "compare the clocks of both machines, as one may be behind",
-    10: "renew it with `neurofed provision issue --renew`, or set the clock of this machine",
+    10: "renew it with `neurofed provision renew`, or set the clock of this machine",
     62: _WRONG_HOST_REMEDY,
     64: _WRONG_HOST_REMEDY,
 }
@@ -60,7 +60,7 @@ def _probe_without_certificate(host: str, port: int, where: str) -> UntrustedErr
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # only the start of a handshake is sent
     context.set_alpn_protocols(["h2"])
     try:
-        with socket.create_connection((host, port), _TIMEOUT_S) as connection, context.wrap_socket(connection):
+        with open_connection(host, port, _TIMEOUT_S) as connection, context.wrap_socket(connection):
             return UntrustedError(f"the aggregator at {where} requires TLS: use --tls-dir, or --token-file")
     except ssl.SSLError:
         return None
@@ -73,7 +73,7 @@ def _probe_with_certificate(host: str, port: int, where: str, credentials: Crede
         context.load_cert_chain(*credentials.files)
     try:
         with (
-            socket.create_connection((host, port), _TIMEOUT_S) as connection,
+            open_connection(host, port, _TIMEOUT_S) as connection,
             context.wrap_socket(connection, server_hostname=host) as secured,
         ):
             if _is_answered(secured):

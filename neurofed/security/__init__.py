@@ -3,12 +3,13 @@
     options      the user's certificate files, and the rule when TLS is required
     credentials  reads and checks certificates and keys for gRPC
     identity     role and name of a caller, from its certificate
-    ca           signs certificates
+    ca           signs certificates: the authority, and the issuer that renews those of workers
+    expiry       when certificates expire, for alerts and metrics
     pki          the folder of `neurofed provision`
     tokens       one-time join tokens: the worker's file and the aggregator's store
     guard        the aggregator's check of every call
     revocation   the list of revoked certificates
 
-A worker exchanges its token for a certificate in `neurofed.link.enrolment`.
+A worker exchanges its token for a certificate in `neurofed.link.enrolment`, and renews it in `neurofed.link.renewal`.
 `docs/explanation/security.md` describes the protection and its limits.
 """

@@ -1,4 +1,8 @@
-"""The certificate authority: creates keys, and signs certificates."""
+"""The certificate authority: creates keys, and signs certificates.
+
+The authority signs the first certificate of each holder, and an issuer. The aggregator gets the issuer's key, and
+renews the certificates of workers with it. TLS accepts nothing else that the issuer signs.
+"""
 
 from __future__ import annotations
 
@@ -8,16 +12,18 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from neurofed.security.identity import Role, build_subject
+from neurofed.security.identity import Peer, Role, build_renewed_subject, build_role_prefix, build_subject
 
 CA_DAYS = 3650
 LEAF_DAYS = 365
 _CLOCK_SKEW_MARGIN = timedelta(minutes=5)
 """Certificates are valid from this time before their creation, because a board's clock may be behind."""
+_DAY = timedelta(days=1)
 
 PublicKey = ec.EllipticCurvePublicKey
 PrivateKey = ec.EllipticCurvePrivateKey
@@ -45,12 +51,40 @@ def fingerprint(certificate: x509.Certificate) -> str:
     return f"sha256:{certificate.fingerprint(hashes.SHA256()).hex()}"
 
 
+def get_issue_time(certificate: x509.Certificate) -> datetime:
+    """When a certificate was signed."""
+    return certificate.not_valid_before_utc + _CLOCK_SKEW_MARGIN
+
+
+def get_lifetime(certificate: x509.Certificate) -> timedelta:
+    """The time from a certificate's signing to its expiry."""
+    return certificate.not_valid_after_utc - get_issue_time(certificate)
+
+
+def is_signed_by(certificate: x509.Certificate, signer: x509.Certificate) -> bool:
+    """Whether a certificate has the signature of another one's key."""
+    try:
+        certificate.verify_directly_issued_by(signer)
+    except (ValueError, TypeError, InvalidSignature):
+        return False
+    return True
+
+
+def accepts_issuer(authority: x509.Certificate, issuer: x509.Certificate) -> bool:
+    """Whether TLS accepts an issuer below an authority. Authorities of earlier versions allow none."""
+    try:
+        constraints = authority.extensions.get_extension_for_class(x509.BasicConstraints).value
+    except x509.ExtensionNotFound:
+        return False
+    return constraints.path_length != 0 and is_signed_by(issuer, authority)
+
+
 @dataclass(frozen=True, slots=True)
 class CertificateAuthority:
-    """A certificate authority.
+    """A certificate authority, or its issuer.
 
     Attributes:
-        certificate: the CA certificate, which all parties trust.
+        certificate: the CA certificate, which all parties trust, or the issuer's.
         key: the key that signs certificates.
     """
 
@@ -58,19 +92,38 @@ class CertificateAuthority:
     key: PrivateKey
 
     @classmethod
-    def create(cls, days: int = CA_DAYS) -> CertificateAuthority:
-        """A new authority. It can sign certificates, but no further authorities."""
-        key = new_key()
+    def create(cls, days: float = CA_DAYS, key: PrivateKey | None = None) -> CertificateAuthority:
+        """A new authority. With the `key` of an earlier one, both certificates verify what either has signed."""
+        key = key or new_key()
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "neurofed CA")])
         builder = (
             _start_certificate(subject, subject, key.public_key(), days)
-            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+            .add_extension(x509.BasicConstraints(ca=True, path_length=1), critical=True)
             .add_extension(_build_key_usage(signs_certificates=True), critical=True)
         )
         return cls(builder.sign(key, hashes.SHA256()), key)
 
+    @property
+    def days_left(self) -> float:
+        """Days until the certificate expires."""
+        return (self.certificate.not_valid_after_utc - datetime.now(UTC)) / _DAY
+
+    def create_issuer(self, key: PrivateKey) -> CertificateAuthority:
+        """An issuer that lasts as long as this authority. It can sign only clients, and only with the role worker."""
+        subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "neurofed issuer of workers")])
+        only_workers = x509.NameConstraints([x509.DirectoryName(build_role_prefix(Role.WORKER))], None)
+        builder = (
+            _start_certificate(subject, self.certificate.subject, key.public_key(), self.days_left)
+            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+            .add_extension(_build_key_usage(signs_certificates=True), critical=True)
+            .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False)
+            .add_extension(only_workers, critical=True)
+            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()), critical=False)
+        )
+        return CertificateAuthority(builder.sign(self.key, hashes.SHA256()), key)
+
     def issue(
-        self, role: Role, name: str, key: PublicKey, hosts: Sequence[str] = (), days: int = LEAF_DAYS
+        self, role: Role, name: str, key: PublicKey, hosts: Sequence[str] = (), days: float = LEAF_DAYS
     ) -> x509.Certificate:
         """Sign a certificate.
 
@@ -85,9 +138,18 @@ class CertificateAuthority:
             The certificate.
         """
         usage = ExtendedKeyUsageOID.SERVER_AUTH if role is Role.SERVER else ExtendedKeyUsageOID.CLIENT_AUTH
+        return self._sign(build_subject(role, name), usage, key, hosts, days)
+
+    def renew(self, peer: Peer, key: PublicKey, lifetime: timedelta) -> x509.Certificate:
+        """Sign the next certificate of a worker."""
+        return self._sign(build_renewed_subject(peer), ExtendedKeyUsageOID.CLIENT_AUTH, key, (), lifetime / _DAY)
+
+    def _sign(
+        self, subject: x509.Name, usage: x509.ObjectIdentifier, key: PublicKey, hosts: Sequence[str], days: float
+    ) -> x509.Certificate:
         authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
         builder = (
-            _start_certificate(build_subject(role, name), self.certificate.subject, key, days)
+            _start_certificate(subject, self.certificate.subject, key, days)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_build_key_usage(signs_certificates=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage([usage]), critical=False)
@@ -99,7 +161,7 @@ class CertificateAuthority:
         return builder.sign(self.key, hashes.SHA256())
 
 
-def _start_certificate(subject: x509.Name, issuer: x509.Name, key: PublicKey, days: int) -> x509.CertificateBuilder:
+def _start_certificate(subject: x509.Name, issuer: x509.Name, key: PublicKey, days: float) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
     return (
         x509.CertificateBuilder()

@@ -46,9 +46,13 @@ class AccessGuard(grpc.aio.ServerInterceptor):
 
     Args:
         revoked: the revoked certificates.
+
+    Attributes:
+        users: the operators and viewers, by role and name, with the certificate of their last call.
     """
 
     def __init__(self, revoked: RevocationList) -> None:
+        self.users: dict[tuple[str, str], Peer] = {}
         self._revoked = revoked
         self._open: set[_OpenCall] = set()
 
@@ -112,12 +116,15 @@ class AccessGuard(grpc.aio.ServerInterceptor):
         if refusal or peer is None:
             _LOG.warning("refused a call of %s from %s: %s", service, context.peer(), refusal)
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, refusal)
+        if peer.role is not Role.WORKER:
+            self.users[peer.role, peer.name] = peer
         return peer
 
     def _check_validity(self, peer: Peer) -> str:
         """Why a certificate is not valid; empty if it is valid."""
-        if peer.serial in self._revoked:
-            return f"the certificate {peer.serial} of {peer} is revoked: ask the operator for a new one"
+        if self._revoked.covers(peer):
+            serial = peer.first_serial or peer.serial
+            return f"the certificate {serial} of {peer} is revoked: ask the operator for a new one"
         if peer.expired:
             return f"the certificate {peer.serial} of {peer} has expired: ask the operator to renew it"
         return ""

@@ -35,12 +35,14 @@ class Peer:
         name: its name.
         serial: number of its certificate, in hexadecimal.
         expires: when the certificate expires.
+        first_serial: number of the certificate that the authority signed, if this one is a renewal of it.
     """
 
     role: Role
     name: str
     serial: str
     expires: datetime
+    first_serial: str = ""
 
     def __str__(self) -> str:
         return f"{self.role} {self.name!r}"
@@ -56,15 +58,25 @@ def get_serial(certificate: x509.Certificate) -> str:
     return f"{certificate.serial_number:x}"
 
 
-def build_subject(role: Role, name: str) -> x509.Name:
-    """The subject of a certificate with role and name."""
+def build_role_prefix(role: Role) -> x509.Name:
+    """The start of all subjects with a role."""
     return x509.Name(
         [
             x509.NameAttribute(NameOID.ORGANIZATION_NAME, "neurofed"),
             x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, role),
-            x509.NameAttribute(NameOID.COMMON_NAME, name),
         ]
     )
+
+
+def build_subject(role: Role, name: str) -> x509.Name:
+    """The subject of a certificate with role and name."""
+    return x509.Name([*build_role_prefix(role), x509.NameAttribute(NameOID.COMMON_NAME, name)])
+
+
+def build_renewed_subject(peer: Peer) -> x509.Name:
+    """The subject of a renewed certificate. It names the first certificate, so that revoking that one covers it."""
+    first = x509.NameAttribute(NameOID.SERIAL_NUMBER, peer.first_serial or peer.serial)
+    return x509.Name([*build_subject(peer.role, peer.name), first])
 
 
 def read_hosts(pem: bytes) -> list[str]:
@@ -85,18 +97,25 @@ def identify_peer(certificate: x509.Certificate) -> Peer | None:
     name = str(names[0].value)
     if not NAME_PATTERN.fullmatch(name):
         return None
-    return Peer(Role(str(units[0].value)), name, get_serial(certificate), certificate.not_valid_after_utc)
+    first = next((str(entry.value) for entry in certificate.subject.get_attributes_for_oid(NameOID.SERIAL_NUMBER)), "")
+    return Peer(Role(str(units[0].value)), name, get_serial(certificate), certificate.not_valid_after_utc, first)
 
 
 @lru_cache(maxsize=1024)
-def _identify_peer_in_pem(pem: bytes) -> Peer | None:
-    return identify_peer(x509.load_pem_x509_certificate(pem))
+def _parse_certificate(pem: bytes) -> x509.Certificate:
+    return x509.load_pem_x509_certificate(pem)
+
+
+def read_caller_certificate(context: grpc.aio.ServicerContext[Any, Any]) -> x509.Certificate | None:
+    """The caller's certificate; None without TLS. The handshake has proved that the caller has its key."""
+    pem = next(iter(context.auth_context().get("x509_pem_cert", ())), None)
+    return _parse_certificate(pem) if pem else None
 
 
 def identify_caller(context: grpc.aio.ServicerContext[Any, Any]) -> Peer | None:
     """The caller; None without TLS, and if its certificate has no valid role and name."""
-    pem = next(iter(context.auth_context().get("x509_pem_cert", ())), None)
-    return _identify_peer_in_pem(pem) if pem else None
+    certificate = read_caller_certificate(context)
+    return identify_peer(certificate) if certificate else None
 
 
 async def require_name(context: grpc.aio.ServicerContext[Any, Any], name: str) -> None:

@@ -17,6 +17,10 @@ _LOG = logging.getLogger(__name__)
 
 CA_FILE, CERT_FILE, KEY_FILE, REVOKED_FILE = "ca.crt", "tls.crt", "tls.key", "revoked.txt"
 """Names of the files in a folder of credentials."""
+ISSUER_CERT_FILE, ISSUER_KEY_FILE, HOLDERS_FILE = "issuer.crt", "issuer.key", "holders.crt"
+"""In an aggregator's folder: the issuer that renews workers, and the certificates of other servers and of users."""
+RENEWED_FOLDER = ".certificates"
+"""In a worker's state folder: renewed certificates, if the given files cannot be replaced."""
 NETWORK_VARIABLES = (
     *("NEUROFED_TLS_DIR", "NEUROFED_TLS_CA", "NEUROFED_TLS_CERT", "NEUROFED_TLS_KEY", "NEUROFED_TLS_REVOKED"),
     *("NEUROFED_INSECURE", "NEUROFED_TOKEN_FILE", "NEUROFED_ENROL_DIR"),
@@ -37,6 +41,8 @@ class Security:
         key: its private key.
         insecure: allow connections without TLS to other machines.
         folder_option: name of the option for `folder`.
+        renewed: folder for renewed certificates that cannot replace the given files.
+        check_dates: refuse a certificate that is not valid now.
     """
 
     folder: Path | None = None
@@ -45,6 +51,8 @@ class Security:
     key: Path | None = None
     insecure: bool = False
     folder_option: str = "--tls-dir"
+    renewed: Path | None = None
+    check_dates: bool = True
 
     def credentials(self, host: str) -> Credentials | None:
         """The credentials for connections with `host`.
@@ -102,12 +110,15 @@ class Security:
         return {option: given or (self.folder and self.folder / name) for option, (given, name) in names.items()}
 
     def _load(self, files: dict[str, Path | None]) -> Credentials:
-        from neurofed.security.credentials import load
+        from neurofed.security.credentials import CredentialFiles
 
         found = {option: path for option, path in files.items() if path}
         if missing := [option for option in files if option not in found]:
             raise ConfigError(f"TLS also needs {' and '.join(missing)}: add what is missing, or use --tls-dir")
-        return load(found["--tls-ca"], found["--tls-cert"], found["--tls-key"])
+        credentials = CredentialFiles(found["--tls-ca"], found["--tls-cert"], found["--tls-key"], self.renewed).load()
+        if self.check_dates:
+            credentials.require_valid_now()
+        return credentials
 
 
 def is_loopback(host: str) -> bool:

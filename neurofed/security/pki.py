@@ -1,7 +1,7 @@
 """The folder of `neurofed provision`: an authority, and a folder of credentials for each party.
 
 ca/               the authority, the issued certificates and the join tokens; keep it where certificates are made
-server/           the aggregator's --tls-dir, with the list of revoked certificates
+server/           the aggregator's --tls-dir, with the issuer, and the list of revoked certificates
 worker-NAME/      a worker's --tls-dir
 operator/ viewer/ the --tls-dir of users who start runs, and of users who watch them
 """
@@ -12,16 +12,37 @@ import ipaddress
 import re
 import tempfile
 from collections.abc import Iterable, Sequence
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import cast
 
 from cryptography import x509
 
 from neurofed.errors import ConfigError, CredentialsError
-from neurofed.security.ca import LEAF_DAYS, CertificateAuthority, PublicKey, cert_pem, fingerprint, key_pem, new_key
+from neurofed.security.ca import (
+    CA_DAYS,
+    LEAF_DAYS,
+    CertificateAuthority,
+    PublicKey,
+    accepts_issuer,
+    cert_pem,
+    fingerprint,
+    get_lifetime,
+    is_signed_by,
+    key_pem,
+    new_key,
+)
 from neurofed.security.credentials import read_certificate, read_key
 from neurofed.security.identity import NAME_PATTERN, Peer, Role, get_serial, identify_peer, read_hosts
-from neurofed.security.options import CA_FILE, CERT_FILE, KEY_FILE, REVOKED_FILE
+from neurofed.security.options import (
+    CA_FILE,
+    CERT_FILE,
+    HOLDERS_FILE,
+    ISSUER_CERT_FILE,
+    ISSUER_KEY_FILE,
+    KEY_FILE,
+    REVOKED_FILE,
+)
 from neurofed.security.private import make_folder, write_private
 from neurofed.security.revocation import read_serials
 from neurofed.security.tokens import TokenStore
@@ -29,6 +50,8 @@ from neurofed.storage.files import convert_write_errors
 from neurofed.storage.text_files import read_text
 
 CA_KEY_FILE = "ca.key"
+_RENEW_WITHIN_DAYS = 365
+"""`Pki.renew` replaces a long-lived certificate that has less time left."""
 _HOST_PATTERN = re.compile(
     r"(?=.{1,253}$)[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?(\.[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?)*"
 )
@@ -47,7 +70,7 @@ class CaFolder:
     """
 
     def __init__(self, folder: Path) -> None:
-        self._issued = folder / "issued"
+        self._folder, self._issued = folder, folder / "issued"
         self.tokens = TokenStore(folder / "tokens")
         self._authority = CertificateAuthority(read_certificate(folder / CA_FILE), read_key(folder / CA_KEY_FILE))
 
@@ -61,8 +84,18 @@ class CaFolder:
         """SHA-256 of the authority's certificate."""
         return fingerprint(self._authority.certificate)
 
+    @property
+    def authority(self) -> CertificateAuthority:
+        """Its certificate and key."""
+        return self._authority
+
+    def extend(self) -> None:
+        """Sign the authority's certificate again, for the same key. All certificates stay valid."""
+        self._authority = CertificateAuthority.create(CA_DAYS, self._authority.key)
+        write_private(self._folder / CA_FILE, self.pem)
+
     def issue(
-        self, role: Role, name: str, key: PublicKey, hosts: Sequence[str] = (), days: int = LEAF_DAYS
+        self, role: Role, name: str, key: PublicKey, hosts: Sequence[str] = (), days: float = LEAF_DAYS
     ) -> x509.Certificate:
         """Sign a certificate, and keep a copy for a later revocation; see `Authority.issue`."""
         certificate = self._authority.issue(role, name, key, hosts, days)
@@ -71,8 +104,12 @@ class CaFolder:
 
     def list_issued(self) -> list[Peer]:
         """The holders of all certificates, by role, name and time."""
-        peers = (identify_peer(read_certificate(path)) for path in self._issued.glob("*.crt"))
+        peers = map(identify_peer, self.read_issued())
         return sorted((p for p in peers if p), key=lambda p: (p.role, p.name, p.expires, p.serial))
+
+    def read_issued(self) -> list[x509.Certificate]:
+        """All certificates, the oldest first."""
+        return sorted(map(read_certificate, self._issued.glob("*.crt")), key=lambda one: one.not_valid_before_utc)
 
 
 class Pki:
@@ -90,14 +127,14 @@ class Pki:
         self.ca = CaFolder(root / "ca")
 
     @classmethod
-    def create(cls, root: Path, hosts: Sequence[str], workers: Iterable[str], days: int = LEAF_DAYS) -> Pki:
+    def create(cls, root: Path, hosts: Sequence[str], workers: Iterable[str], days: float | None = None) -> Pki:
         """Create an authority, and certificates for a server, an operator, a viewer and the workers.
 
         Args:
             root: the new folder. After an error it does not exist.
             hosts: host names and IP addresses of the aggregator, besides the loopback ones.
             workers: names of the workers.
-            days: how long the certificates are valid.
+            days: how long the certificates are valid; see `issue`.
 
         Returns:
             An object for the folder.
@@ -132,7 +169,14 @@ class Pki:
         return self._root / (role if name == role and role is not Role.WORKER else f"{role}-{name}")
 
     def issue(
-        self, role: Role, name: str, hosts: Sequence[str] = (), *, renew: bool = False, days: int = LEAF_DAYS
+        self,
+        role: Role,
+        name: str,
+        hosts: Sequence[str] = (),
+        *,
+        renew: bool = False,
+        days: float | None = None,
+        relay: bool = False,
     ) -> Path:
         """Make a folder of credentials, or renew the certificate in an existing one for the same key.
 
@@ -142,13 +186,16 @@ class Pki:
             hosts: host names and IP addresses of a server, besides the loopback addresses. A renewed certificate
                 without `hosts` keeps the old ones.
             renew: replace the certificate in an existing folder.
-            days: how long the certificate is valid.
+            days: how long the certificate is valid. None means a year for workers, which renew it, and for named users;
+                for servers, `operator` and `viewer`, it means as long as the authority.
+            relay: give a server an issuer, as the one named `server` has.
 
         Returns:
             The folder.
 
         Raises:
-            ConfigError: if a name or host is not valid, or if there is a certificate without `renew`, or none with it.
+            ConfigError: if a name or host is not valid, or if there is a certificate without `renew`, or none or a
+                revoked one with it.
         """
         _require_valid_name(name)
         folder = self.folder_of(role, name)
@@ -159,14 +206,103 @@ class Pki:
             raise ConfigError(f"{folder} already has a certificate: renew it with --renew")
         if hosts and role is not Role.SERVER:
             raise ConfigError(f"--host is only for the role server, not for {role}: remove it")
+        if relay and role is not Role.SERVER:
+            raise ConfigError(f"--relay is only for the role server, not for {role}: remove it")
+        old = identify_peer(read_certificate(folder / CERT_FILE)) if renew else None
+        if old and {old.serial, old.first_serial} & self.list_revoked():
+            raise ConfigError(
+                f"the certificate in {folder} is revoked: delete the folder, and issue one with a new key"
+            )
+        if days is None:
+            days = self.ca.authority.days_left if _is_long_lived(role, name) else LEAF_DAYS
         if role is Role.SERVER:
             hosts = _choose_server_hosts(hosts, folder / CERT_FILE)
         key = read_key(folder / KEY_FILE) if renew else new_key()
+        if role is Role.SERVER and (relay or (name == role and not renew)):
+            self._write_issuer(folder)
         certificate = self.ca.issue(role, name, key.public_key(), hosts, days)
         write_private(folder / CA_FILE, self.ca.pem)
         write_private(folder / KEY_FILE, key_pem(key))
         write_private(folder / CERT_FILE, cert_pem(certificate))
+        if role is not Role.WORKER:
+            self._write_holders()
         return folder
+
+    def renew(self, days: float | None = None) -> list[Path]:
+        """Renew what is due, for the same keys. A folder of an earlier version gets its issuer.
+
+        The authority and the certificates that last as long are due in their last year, and a worker's certificate in
+        the second half of its lifetime. Revoked certificates and those of named users stay as they are.
+
+        Args:
+            days: how long the certificates of servers, `operator` and `viewer` are valid; None: as the authority.
+
+        Returns:
+            The folders that have changed.
+
+        Raises:
+            ConfigError: if the aggregator's folder is missing.
+        """
+        aggregator, changed = self.folder_of(Role.SERVER, Role.SERVER), []
+        if not (aggregator / CERT_FILE).exists():
+            raise ConfigError(f"{aggregator} has no certificate: copy the aggregator's --tls-dir there")
+        if self.ca.authority.days_left < _RENEW_WITHIN_DAYS or not self._has_current_issuer(aggregator):
+            self.ca.extend()
+            changed.append(self._root / "ca")
+        for folder, peer, certificate in self._list_holders():
+            before = _read_public_files(folder)
+            write_private(folder / CA_FILE, self.ca.pem)
+            renews_workers = folder == aggregator or (folder / ISSUER_KEY_FILE).exists()
+            if renews_workers and not self._has_current_issuer(folder):
+                self._write_issuer(folder)
+            days_left = (peer.expires - datetime.now(UTC)) / timedelta(days=1)
+            lifetime_days = get_lifetime(certificate) / timedelta(days=1)
+            if peer.role is Role.WORKER and days_left < lifetime_days / 2:
+                self._sign_again(folder, peer, certificate, lifetime_days)
+            elif _is_long_lived(peer.role, peer.name) and days_left < _RENEW_WITHIN_DAYS:
+                self._sign_again(folder, peer, certificate, self.ca.authority.days_left if days is None else days)
+            if _read_public_files(folder) != before:
+                changed.append(folder)
+        self._write_holders()
+        return changed
+
+    def _sign_again(self, folder: Path, peer: Peer, certificate: x509.Certificate, days: float) -> None:
+        """Renew a certificate. This needs no private key, which may have been moved to its holder."""
+        key, hosts = cast(PublicKey, certificate.public_key()), read_hosts(cert_pem(certificate))
+        write_private(folder / CERT_FILE, cert_pem(self.ca.issue(peer.role, peer.name, key, hosts, days)))
+
+    def _list_holders(self) -> list[tuple[Path, Peer, x509.Certificate]]:
+        """The folders of credentials, without those whose key had a certificate that is revoked."""
+        revoked = self.list_revoked()
+        revoked_keys = [one.public_key() for one in self.ca.read_issued() if get_serial(one) in revoked]
+        found = [(path.parent, read_certificate(path)) for path in sorted(self._root.glob(f"*/{CERT_FILE}"))]
+        return [
+            (folder, peer, certificate)
+            for folder, certificate in found
+            if (peer := identify_peer(certificate))
+            and is_signed_by(certificate, self.ca.authority.certificate)  # not a worker's own renewal
+            and certificate.public_key() not in revoked_keys
+        ]
+
+    def _has_current_issuer(self, folder: Path) -> bool:
+        """Whether a folder has an issuer that the authority accepts, and that lasts as long."""
+        if not (folder / ISSUER_CERT_FILE).exists() or not (folder / ISSUER_KEY_FILE).exists():
+            return False
+        authority, issuer = self.ca.authority.certificate, read_certificate(folder / ISSUER_CERT_FILE)
+        gap = authority.not_valid_after_utc - issuer.not_valid_after_utc
+        return accepts_issuer(authority, issuer) and gap < timedelta(days=1)
+
+    def _write_issuer(self, folder: Path) -> None:
+        """Create an issuer, or renew the folder's for the same key."""
+        path = folder / ISSUER_KEY_FILE
+        issuer = self.ca.authority.create_issuer(read_key(path) if path.exists() else new_key())
+        write_private(path, key_pem(issuer.key))
+        write_private(folder / ISSUER_CERT_FILE, cert_pem(issuer.certificate))
+
+    def _write_holders(self) -> None:
+        """Give the aggregator the certificates of servers and users, so that it can warn before they expire."""
+        pems = [cert_pem(certificate) for _, peer, certificate in self._list_holders() if peer.role is not Role.WORKER]
+        write_private(self.folder_of(Role.SERVER, Role.SERVER) / HOLDERS_FILE, b"".join(pems))
 
     def token(self, name: str, lifetime: timedelta, path: Path) -> None:
         """Create a join token for a worker, and write it to a file.
@@ -212,6 +348,15 @@ class Pki:
         """The serial numbers on the server's list."""
         path = self._root / "server" / REVOKED_FILE
         return read_serials(path) if path.exists() else frozenset()
+
+
+def _is_long_lived(role: Role, name: str) -> bool:
+    """Whether a certificate lasts as long as the authority: the federation needs it, and it cannot renew itself."""
+    return role is Role.SERVER or (role is not Role.WORKER and name == role)
+
+
+def _read_public_files(folder: Path) -> list[bytes]:
+    return [path.read_bytes() for path in sorted(folder.glob("*.crt")) if path.name != HOLDERS_FILE]
 
 
 def _require_valid_name(name: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
+from collections.abc import Iterable
 from pathlib import Path
 
 from neurofed.errors import CredentialsError
@@ -46,6 +47,18 @@ def read_file(path: Path, description: str, *, secret: bool = False) -> bytes:
             return file.read(_MAX_BYTES)
     except OSError as error:
         raise CredentialsError(f"cannot read {description} from {path}: {error.strerror or error}") from None
+
+
+def stat_files(paths: Iterable[Path]) -> list[tuple[int, ...] | None]:
+    """A value that changes when one of the files does. A missing file is None in it."""
+    states: list[tuple[int, ...] | None] = []
+    for path in paths:
+        try:
+            state = path.stat()
+            states.append((state.st_ctime_ns, state.st_mtime_ns, state.st_size, state.st_ino))
+        except OSError:
+            states.append(None)
+    return states
 
 
 def read_secret(path: Path, description: str) -> bytes:

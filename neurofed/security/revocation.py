@@ -7,6 +7,8 @@ import re
 from pathlib import Path
 
 from neurofed.errors import CredentialsError
+from neurofed.security.identity import Peer
+from neurofed.security.private import stat_files
 from neurofed.storage.text_files import read_lines
 
 _LOG = logging.getLogger(__name__)
@@ -36,12 +38,12 @@ class RevocationList:
             self._reload()
         return serial in self._serials
 
+    def covers(self, peer: Peer) -> bool:
+        """Whether a certificate is revoked, or the one whose renewal it is."""
+        return peer.serial in self or peer.first_serial in self
+
     def _stat_file(self) -> tuple[int, ...] | None:
-        try:
-            stat = self._path.stat() if self._path else None
-        except OSError:
-            return None
-        return (stat.st_mtime_ns, stat.st_size, stat.st_ino) if stat else None
+        return stat_files([self._path])[0] if self._path else None
 
     def _reload(self) -> None:
         """Read the changed file. If it cannot be read, the old list stays valid."""

@@ -67,13 +67,16 @@ class TokenStore:
         self._write(self._path(token.secret), {"name": name, "expires": expires, "used_by": ""})
         return token
 
-    def redeem(self, secret: str, name: str, key: str) -> None:
+    def redeem(self, secret: str, name: str, key: str) -> bool:
         """Use a token. After that it is valid only for the same key.
 
         Args:
             secret: the token's secret.
             name: name of the worker that uses it.
             key: fingerprint of the worker's public key.
+
+        Returns:
+            True at its first use.
 
         Raises:
             TokenError: if the token is not valid.
@@ -95,6 +98,7 @@ class TokenStore:
             )
         if not entry["used_by"]:
             self._write(path, {**entry, "used_by": key})
+        return not entry["used_by"]
 
     def _path(self, secret: str) -> Path:
         return self._folder / f"{hashlib.sha256(secret.encode()).hexdigest()}.json"

@@ -20,6 +20,53 @@ else:
 DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
+class RenewCertificateRequest(_message.Message):
+    """RenewCertificateRequest is empty: the TLS handshake has shown the certificate, and proved that the caller has its key."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RenewCertificateRequest: _TypeAlias = RenewCertificateRequest  # noqa: Y015
+
+@_typing.final
+class RenewCertificateResponse(_message.Message):
+    """RenewCertificateResponse has a new certificate, or the time until one is due."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CHAIN_FIELD_NUMBER: _builtins.int
+    AUTHORITY_FIELD_NUMBER: _builtins.int
+    DUE_IN_S_FIELD_NUMBER: _builtins.int
+    chain: _builtins.bytes
+    """chain has the new certificate and then its issuer, in PEM; empty if none is due. The worker connects again with it."""
+    authority: _builtins.bytes
+    """authority is the newest certificate of the CA, in PEM. Its key is the one that the worker already trusts."""
+    due_in_s: _builtins.float
+    """due_in_s is the time until a certificate is due, in seconds."""
+    def __init__(
+        self,
+        *,
+        chain: _builtins.bytes = ...,
+        authority: _builtins.bytes = ...,
+        due_in_s: _builtins.float = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["authority", b"authority", "chain", b"chain", "due_in_s", b"due_in_s"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RenewCertificateResponse: _TypeAlias = RenewCertificateResponse  # noqa: Y015
+
+@_typing.final
 class JoinRequest(_message.Message):
     """JoinRequest describes a worker and what it supports."""
 

@@ -55,6 +55,11 @@ class FleetServiceStub:
                 request_serializer=neurofed_dot_v1_dot_fleet__pb2.ReadFrozenFileRequest.SerializeToString,
                 response_deserializer=neurofed_dot_v1_dot_fleet__pb2.ReadFrozenFileResponse.FromString,
                 _registered_method=True)
+        self.RenewCertificate = channel.unary_unary(
+                '/neurofed.v1.FleetService/RenewCertificate',
+                request_serializer=neurofed_dot_v1_dot_fleet__pb2.RenewCertificateRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_fleet__pb2.RenewCertificateResponse.FromString,
+                _registered_method=True)
 
 
 class FleetServiceServicer:
@@ -92,6 +97,14 @@ class FleetServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RenewCertificate(self, request, context):
+        """RenewCertificate signs the next certificate for the name and the key in the caller's certificate, if one is due.
+        UNIMPLEMENTED: the aggregator cannot renew certificates.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_FleetServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -109,6 +122,11 @@ def add_FleetServiceServicer_to_server(servicer, server):
                     servicer.ReadFrozenFile,
                     request_deserializer=neurofed_dot_v1_dot_fleet__pb2.ReadFrozenFileRequest.FromString,
                     response_serializer=neurofed_dot_v1_dot_fleet__pb2.ReadFrozenFileResponse.SerializeToString,
+            ),
+            'RenewCertificate': grpc.unary_unary_rpc_method_handler(
+                    servicer.RenewCertificate,
+                    request_deserializer=neurofed_dot_v1_dot_fleet__pb2.RenewCertificateRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_fleet__pb2.RenewCertificateResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -198,6 +216,33 @@ class FleetService:
             '/neurofed.v1.FleetService/ReadFrozenFile',
             neurofed_dot_v1_dot_fleet__pb2.ReadFrozenFileRequest.SerializeToString,
             neurofed_dot_v1_dot_fleet__pb2.ReadFrozenFileResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RenewCertificate(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.FleetService/RenewCertificate',
+            neurofed_dot_v1_dot_fleet__pb2.RenewCertificateRequest.SerializeToString,
+            neurofed_dot_v1_dot_fleet__pb2.RenewCertificateResponse.FromString,
             options,
             channel_credentials,
             insecure,

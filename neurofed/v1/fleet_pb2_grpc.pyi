@@ -53,6 +53,10 @@ class FleetServiceStub:
     names. UNAUTHENTICATED: the worker has to join again. NOT_FOUND: the task does not name the file, or the aggregator
     has lost it. OUT_OF_RANGE: the offset is outside the file. RESOURCE_EXHAUSTED: the worker has read it too often.
     """
+    RenewCertificate: _grpc.UnaryUnaryMultiCallable[_fleet_pb2.RenewCertificateRequest, _fleet_pb2.RenewCertificateResponse]
+    """RenewCertificate signs the next certificate for the name and the key in the caller's certificate, if one is due.
+    UNIMPLEMENTED: the aggregator cannot renew certificates.
+    """
 
 @_typing.type_check_only
 class FleetServiceAsyncStub(FleetServiceStub):
@@ -78,6 +82,10 @@ class FleetServiceAsyncStub(FleetServiceStub):
     """ReadFrozenFile returns a piece of a frozen file, such as a pretrained backbone, that the worker's current task
     names. UNAUTHENTICATED: the worker has to join again. NOT_FOUND: the task does not name the file, or the aggregator
     has lost it. OUT_OF_RANGE: the offset is outside the file. RESOURCE_EXHAUSTED: the worker has read it too often.
+    """
+    RenewCertificate: _aio.UnaryUnaryMultiCallable[_fleet_pb2.RenewCertificateRequest, _fleet_pb2.RenewCertificateResponse]  # type: ignore[assignment]
+    """RenewCertificate signs the next certificate for the name and the key in the caller's certificate, if one is due.
+    UNIMPLEMENTED: the aggregator cannot renew certificates.
     """
 
 class FleetServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -119,6 +127,16 @@ class FleetServiceServicer(metaclass=_abc_1.ABCMeta):
         """ReadFrozenFile returns a piece of a frozen file, such as a pretrained backbone, that the worker's current task
         names. UNAUTHENTICATED: the worker has to join again. NOT_FOUND: the task does not name the file, or the aggregator
         has lost it. OUT_OF_RANGE: the offset is outside the file. RESOURCE_EXHAUSTED: the worker has read it too often.
+        """
+
+    @_abc_1.abstractmethod
+    def RenewCertificate(
+        self,
+        request: _fleet_pb2.RenewCertificateRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_fleet_pb2.RenewCertificateResponse, _abc.Awaitable[_fleet_pb2.RenewCertificateResponse]]:
+        """RenewCertificate signs the next certificate for the name and the key in the caller's certificate, if one is due.
+        UNIMPLEMENTED: the aggregator cannot renew certificates.
         """
 
 def add_FleetServiceServicer_to_server(servicer: FleetServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

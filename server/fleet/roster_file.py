@@ -9,7 +9,10 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+from cryptography import x509
+
 from neurofed.errors import ConfigError, StorageError
+from neurofed.security.ca import cert_pem
 from neurofed.storage.files import write_atomically
 from neurofed.storage.text_files import read_json
 from server.fleet.uploads import UploadReceiver
@@ -50,6 +53,7 @@ def encode_roster(workers: Iterable[Worker]) -> bytes:
             "device": worker.device,
             "left": worker.leaving or worker.draining,
             "seen_unix_s": round(worker.last_seen_s + offset_s),
+            "certificate": cert_pem(worker.certificate).decode() if worker.certificate else "",
         }
         for worker in workers
     }
@@ -77,4 +81,5 @@ def _parse_worker(name: str, row: dict[str, Any], uploads: Path | None) -> Worke
         lost=True,
         draining=bool(row["left"]),
         last_seen_s=time.monotonic() - away_s,
+        certificate=x509.load_pem_x509_certificate(row["certificate"].encode()) if row.get("certificate") else None,
     )

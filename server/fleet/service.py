@@ -21,13 +21,15 @@ from google.protobuf.message import Message as Payload
 from grpc import StatusCode
 
 from neurofed import own_data, spec
-from neurofed.errors import DamagedError, DataError, VersionMismatchError
+from neurofed.errors import CredentialsError, DamagedError, DataError, VersionMismatchError
 from neurofed.revision import version
-from neurofed.security.identity import require_name
+from neurofed.security.expiry import CertificateExpiry
+from neurofed.security.identity import identify_peer, read_caller_certificate, require_name
 from neurofed.transport import protocol
 from neurofed.transport.framing import Frame, read_frame
 from neurofed.v1 import fleet_pb2, monitor_pb2
 from neurofed.v1.fleet_pb2_grpc import FleetServiceServicer
+from server.fleet.certificates import FleetCertificates
 from server.fleet.flow_control import FlowControl
 from server.fleet.frozen_files import send_piece
 from server.fleet.quarantine import Quarantine
@@ -52,6 +54,8 @@ busy machine.
 GRACE_S = 5.0
 """A worker that does not reconnect within this time is lost, and its task fails."""
 _MAX_TEXT_CHARS = 200
+_SIGN_OF_LIFE_S = 8.0
+"""How long a join waits to hear from a worker of the same name: over `HEARTBEAT_S`, and below the join's limit."""
 
 
 def _ignore(_: Payload) -> None:
@@ -68,6 +72,7 @@ class FleetService(FleetServiceServicer):
         grace_s: the time in which a worker must reconnect. After it, the worker is lost and its task fails.
         folder: the folder for uploads that are not aggregated yet. With None, they are kept in memory.
         roster_file: the file in which the workers are remembered for the next aggregator; None for no file.
+        certificates: renews the workers' certificates; None without TLS.
 
     Attributes:
         absence_s: the same time for a worker that has announced the end of its process. The active run sets it.
@@ -75,7 +80,12 @@ class FleetService(FleetServiceServicer):
     """
 
     def __init__(
-        self, *, grace_s: float = GRACE_S, folder: Path | None = None, roster_file: Path | None = None
+        self,
+        *,
+        grace_s: float = GRACE_S,
+        folder: Path | None = None,
+        roster_file: Path | None = None,
+        certificates: FleetCertificates | None = None,
     ) -> None:
         self.emit: Emit = _ignore
         self.quarantine = Quarantine("", _ignore)
@@ -84,7 +94,7 @@ class FleetService(FleetServiceServicer):
         self.workers_return = True
         self._loop = asyncio.get_running_loop()
         self._grace_s, self._folder, self._flow_control = grace_s, folder, FlowControl()
-        self._roster_file, self._saving = roster_file, False
+        self._roster_file, self._saving, self._certificates = roster_file, False, certificates
         self._workers: dict[str, Worker] = load_roster(roster_file, folder) if roster_file else {}
 
     def add_to(self, server: grpc.aio.Server) -> None:
@@ -97,6 +107,11 @@ class FleetService(FleetServiceServicer):
                 self.Join,
                 request_deserializer=fleet_pb2.JoinRequest.FromString,
                 response_serializer=fleet_pb2.JoinResponse.SerializeToString,
+            ),
+            "RenewCertificate": grpc.unary_unary_rpc_method_handler(
+                self.RenewCertificate,
+                request_deserializer=fleet_pb2.RenewCertificateRequest.FromString,
+                response_serializer=fleet_pb2.RenewCertificateResponse.SerializeToString,
             ),
             "Work": grpc.stream_stream_rpc_method_handler(self.Work, request_deserializer=_READ_FRAME),
             "ReadFrozenFile": grpc.unary_unary_rpc_method_handler(
@@ -121,6 +136,11 @@ class FleetService(FleetServiceServicer):
         """All workers that have ever joined, as `neurofed workers` and the web page show them."""
         reasons = self.quarantine.reasons
         return [worker.entry(reasons.get(worker.name, "")) for worker in self.roster()]
+
+    def list_expiries(self) -> list[CertificateExpiry]:
+        """When the federation's certificates expire, the earliest first; empty without TLS."""
+        shown = [worker.certificate for worker in self.roster() if worker.certificate]
+        return self._certificates.list_expiries(shown) if self._certificates else []
 
     def await_change(self, limit_s: float = 0.2) -> None:
         """Wait until a worker joins, is lost or changes its data offers, but at most `limit_s` seconds."""
@@ -158,17 +178,15 @@ class FleetService(FleetServiceServicer):
         known = self._workers.get(request.name)
         if known is None and len(self._workers) >= spec.MAX_WORKERS:
             await context.abort(StatusCode.RESOURCE_EXHAUSTED, f"too many workers (at most {spec.MAX_WORKERS})")
-        if known and known.connected and known.instance != request.instance:
-            await context.abort(
-                StatusCode.ALREADY_EXISTS,
-                f"a worker named {request.name!r} is already connected; choose another --name",
-            )
+        if known:
+            await self._require_free_name(known, request.instance, context)
         try:
             offers = own_data.validate_offers(request.data)
         except DataError as error:
             await context.abort(StatusCode.INVALID_ARGUMENT, str(error))
         worker = self._admit(request)
         worker.data, worker.capabilities = offers, agreement.capabilities
+        worker.certificate = read_caller_certificate(context)
         return fleet_pb2.JoinResponse(
             session=worker.session,
             node_id=worker.node_id,
@@ -206,6 +224,41 @@ class FleetService(FleetServiceServicer):
         """Send a piece of a frozen file. `fleet.proto` describes the call."""
         worker = await self._find_session(request.session, context)
         return await send_piece(worker, request, context, self._flow_control, self.emit)
+
+    async def RenewCertificate(  # noqa: N802
+        self, request: fleet_pb2.RenewCertificateRequest, context: Context
+    ) -> fleet_pb2.RenewCertificateResponse:
+        """Sign a worker's next certificate. `fleet.proto` describes the call."""
+        certificate = read_caller_certificate(context)
+        if self._certificates is None or certificate is None or (peer := identify_peer(certificate)) is None:
+            await context.abort(StatusCode.UNIMPLEMENTED, "the aggregator does not use certificates")
+        try:
+            return self._certificates.renew(peer, certificate)
+        except CredentialsError as error:
+            _LOG.warning("the certificate of %s is not renewed: %s", peer, error)
+            await context.abort(StatusCode.UNIMPLEMENTED, str(error))
+
+    async def _require_free_name(
+        self, known: Worker, instance: str, context: grpc.aio.ServicerContext[object, object]
+    ) -> None:
+        """End a join if another process has the name. After a power cut, the old connection only seems to be open."""
+        heard_s, deadline_s = known.last_seen_s, self._loop.time() + _SIGN_OF_LIFE_S
+        while known.connected and known.instance != instance:
+            if known.last_seen_s != heard_s:
+                taken = f"a worker named {known.name!r} is already connected"
+                remedy = (
+                    "each board needs a certificate of its own, also after a copy of an SD card: make a token with "
+                    "`neurofed provision token FOLDER NEW_NAME`, and start the second board with it as --token-file"
+                    if read_caller_certificate(context)
+                    else "choose another --name"
+                )
+                if known.refused_instance != instance:
+                    known.refused_instance = instance
+                    _LOG.warning("refused a second worker from %s, because %s; %s", context.peer(), taken, remedy)
+                await context.abort(StatusCode.ALREADY_EXISTS, f"{taken}; {remedy}")
+            if self._loop.time() > deadline_s:
+                await context.abort(StatusCode.UNAVAILABLE, f"the old connection of {known.name!r} is not closed yet")
+            await asyncio.sleep(0.1)
 
     async def _serve(self, worker: Worker, stream: WorkStream) -> None:
         """Handle a worker's frames until it ends the stream or opens another one."""

@@ -10,6 +10,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePath
 
+from cryptography import x509
+
 from neuro_engine.chip import Chip, available
 from neurofed.errors import StorageError
 from neurofed.events.summary import one_line
@@ -147,6 +149,8 @@ class Worker:
         serves_data: the data names whose models it wants; empty if it has no private data, or is of an older version.
         last_progress_s: the time of its last `TaskProgress` event.
         reconnect_timer: a timer. It marks the worker as lost if the worker does not reconnect in time.
+        certificate: the certificate with which it last joined; None without TLS.
+        refused_instance: the last other process that wanted its name, so that the log has one line for each.
     """
 
     name: str
@@ -172,6 +176,8 @@ class Worker:
     serves_data: tuple[str, ...] = ()
     last_progress_s: float = 0.0
     reconnect_timer: asyncio.TimerHandle | None = None
+    certificate: x509.Certificate | None = None
+    refused_instance: str = ""
 
     @property
     def connected(self) -> bool:

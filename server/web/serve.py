@@ -77,7 +77,7 @@ class WebServer:
                 "write a file with a line `operator TOKEN` and mode 600"
             )
         self._tokens = read_tokens(token_file) if token_file else {}
-        self._files = credentials.files if credentials else None
+        self._tls = credentials.for_https(require_client=False) if credentials else None
         channels.require_free_port(self._host, port, "--http")
         self._socket = _listen(self._host, port)
         self._task: asyncio.Task[None] | None = None
@@ -87,7 +87,7 @@ class WebServer:
     def url(self) -> str:
         """The address of the web page."""
         address = join_address(self._host, self._socket.getsockname()[1])
-        return f"{'https' if self._files else 'http'}://{address}/"
+        return f"{'https' if self._tls else 'http'}://{address}/"
 
     def start(self, runs: RunManager, fleet: FleetService, folder: Path, endpoint: JoinEndpoint) -> None:
         """Start to serve. Call this in the event loop.
@@ -113,9 +113,9 @@ class WebServer:
             proxy_headers=False,
             limit_concurrency=_MAX_CONNECTIONS,
             timeout_graceful_shutdown=_GRACE_S,
-            ssl_certfile=self._files[0] if self._files else None,
-            ssl_keyfile=self._files[1] if self._files else None,
         )
+        config.load()
+        config.ssl = self._tls  # uvicorn's own context would keep the first certificate
         self._server = _Server(config)
         self._task = asyncio.get_running_loop().create_task(self._server.serve([self._socket]))
         _LOG.info("the web page is at %s", self.url)

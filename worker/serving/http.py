@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import ssl
 from collections.abc import Callable
 from email.utils import formatdate
 from http import HTTPStatus
@@ -161,11 +160,6 @@ def _build_app(model: ServedModel) -> Starlette:
 
 def start(model: ServedModel, host: str, port: int, credentials: Credentials | None) -> str:
     """Answer in a background thread. Returns the URL of the port."""
-    tls = None
-    if credentials and credentials.files:
-        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        tls.load_cert_chain(*credentials.files)
-        tls.load_verify_locations(cadata=credentials.ca.decode())
-        tls.verify_mode = ssl.CERT_REQUIRED
+    tls = credentials.for_https(require_client=True) if credentials else None
     port = connections.serve_in_thread(_build_app(model), host, port, tls)
     return f"{'https' if tls else 'http'}://{join_address(host, port)}"
