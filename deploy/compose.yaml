@@ -31,7 +31,6 @@ services:
     healthcheck: {disable: true}
     environment:
       NEUROFED_WORKERS: "${NEUROFED_WORKERS:-5}"
-      NEUROFED_WORKER_DAYS: "${NEUROFED_WORKER_DAYS:-365}"
       NEUROFED_HOSTS: "${NEUROFED_HOSTS:-}"
     volumes:
       - pki:/pki

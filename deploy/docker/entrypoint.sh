@@ -8,7 +8,7 @@
 #   page        prints the address of the aggregator's page on the host (NEUROFED_PAGE), and the operator's token
 #   workers     who has joined the aggregator at NEUROFED_WORKERS_ADDRESS or, without, that of this container
 #   provision   certificates for NEUROFED_WORKERS workers in /pki; other containers find theirs in what is /handout here.
-#               It renews what is due. Those of new workers last NEUROFED_WORKER_DAYS, and so do their renewals.
+#               It also renews those that are due.
 #               With words: neurofed provision WORD there, and hand out again. Example: provision revoke worker-3
 set -eu
 
@@ -61,7 +61,7 @@ provision() {
   for number in $(seq "${NEUROFED_WORKERS:-5}"); do
     [ -d "$pki/worker-worker-$number" ] || set -- "$@" "worker-$number"
   done
-  [ $# = 0 ] || neurofed provision issue $pki worker "$@" --days "${NEUROFED_WORKER_DAYS:-365}"
+  [ $# = 0 ] || neurofed provision issue $pki worker "$@"
   if [ ! -e $pki/http/tokens ]; then
     mkdir $pki/http
     python -c 'from secrets import token_hex as t; print(f"operator {t(24)}\nviewer {t(24)}")' >$pki/http/tokens

@@ -219,6 +219,27 @@ tests:
               summary: The run failed
               action: Its reason is at the page and in `neurofed runs`; `neurofed resume` goes on from the last checkpoint.
 
+  - name: a certificate that expires, as the aggregator and its worker report it
+    interval: 1m
+    input_series:
+      - series: 'neurofed_certificate_expiring{instance="a", role="worker", name="w"}'
+        values: "1x10 0x10"
+      - series: 'neurofed_certificate_expiring{instance="w", role="worker", name="w"}'
+        values: "1x10 0x10"
+      - series: 'neurofed_certificate_expiring{instance="a", role="authority", name="ca"}'
+        values: "0x20"
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: NeuroFedCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, role: worker, name: w}
+            exp_annotations:
+              summary: "A certificate has expired, or will within 30 days: worker w"
+              action: "A worker renews its own while it is connected; if it does not, see its log. For the others, run `neurofed provision renew`. See docs/how-to/secure-a-federation.md."
+      - eval_time: 15m
+        alertname: NeuroFedCertificateExpiring
+        exp_alerts: []
+
   - name: joules per accuracy point, and operations skipped
     interval: 5s
     input_series:

@@ -74,7 +74,7 @@ class ClusterLayout:
             "image": self.server_image,
             "command": ["provision"],
             "healthcheck": {"test": ["NONE"]},
-            "environment": {"NEUROFED_WORKERS": str(self.workers), "NEUROFED_WORKER_DAYS": "365"},
+            "environment": {"NEUROFED_WORKERS": str(self.workers)},
             "volumes": self._mounts(
                 {
                     "pki": "/pki",

@@ -138,14 +138,21 @@ class CertificateAuthority:
             The certificate.
         """
         usage = ExtendedKeyUsageOID.SERVER_AUTH if role is Role.SERVER else ExtendedKeyUsageOID.CLIENT_AUTH
-        return self._sign(build_subject(role, name), usage, key, hosts, days)
+        return self._sign(build_subject(role, name), usage, key, [*map(_host_to_general_name, hosts)], days)
 
     def renew(self, peer: Peer, key: PublicKey, lifetime: timedelta) -> x509.Certificate:
         """Sign the next certificate of a worker."""
-        return self._sign(build_renewed_subject(peer), ExtendedKeyUsageOID.CLIENT_AUTH, key, (), lifetime / _DAY)
+        # Below name constraints, gRPC refuses a certificate without an alternative name
+        names = [x509.UniformResourceIdentifier(f"urn:neurofed:worker:{peer.name}")]
+        return self._sign(build_renewed_subject(peer), ExtendedKeyUsageOID.CLIENT_AUTH, key, names, lifetime / _DAY)
 
     def _sign(
-        self, subject: x509.Name, usage: x509.ObjectIdentifier, key: PublicKey, hosts: Sequence[str], days: float
+        self,
+        subject: x509.Name,
+        usage: x509.ObjectIdentifier,
+        key: PublicKey,
+        names: Sequence[x509.GeneralName],
+        days: float,
     ) -> x509.Certificate:
         authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
         builder = (
@@ -155,9 +162,8 @@ class CertificateAuthority:
             .add_extension(x509.ExtendedKeyUsage([usage]), critical=False)
             .add_extension(authority, critical=False)
         )
-        if hosts:
-            names = x509.SubjectAlternativeName([_host_to_general_name(host) for host in hosts])
-            builder = builder.add_extension(names, critical=False)
+        if names:
+            builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         return builder.sign(self.key, hashes.SHA256())
 
 

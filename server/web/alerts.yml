@@ -39,6 +39,13 @@ groups:
         annotations:
           summary: "Too hot: {{ $labels.worker }}"
           action: "Cool the board. Until then it computes more slowly, or pauses."
+      - alert: NeuroFedCertificateExpiring
+        expr: max by (role, name) (neurofed_certificate_expiring) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate has expired, or will within 30 days: {{ printf `%s %s` $labels.role $labels.name }}"
+          action: "A worker renews its own while it is connected; if it does not, see its log. For the others, run `neurofed provision renew`. See docs/how-to/secure-a-federation.md."
       - alert: NeuroFedWorkerVersion
         expr: neurofed_worker_other_version == 1
         for: 5m

@@ -197,7 +197,7 @@ class _Handlers:
         boards, run_id = self._feeds.boards(), self._feeds.active()
         run = (await self._feeds.get(run_id)).snapshot if run_id else None
         settled = time.monotonic() - self._started_s > _REJOIN_S
-        active_alerts = find_alerts(boards, run, self._folder, settled=settled)
+        active_alerts = find_alerts(boards, run, self._folder, settled=settled, expiries=self._feeds.list_expiries())
         models = [model_in_use_to_dict(model) for model in await asyncio.to_thread(self._runs.list_models_in_use)]
         return JSONResponse({"boards": boards, "attention": active_alerts, "models": models})
 

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from neurofed import units
 from neurofed.report.data import JsonObject
 from neurofed.revision import commit, version
+from neurofed.security.expiry import CertificateExpiry
 from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import Snapshot
 
@@ -48,7 +49,12 @@ def load_alerts() -> dict[str, Alert]:
 
 
 def find_alerts(
-    boards: Sequence[JsonObject], run: Snapshot | None, folder: Path, *, settled: bool = True
+    boards: Sequence[JsonObject],
+    run: Snapshot | None,
+    folder: Path,
+    *,
+    settled: bool = True,
+    expiries: Sequence[CertificateExpiry] = (),
 ) -> list[JsonObject]:
     """What needs care, the most urgent first.
 
@@ -57,6 +63,7 @@ def find_alerts(
         run: the active run, or else the newest; None if there is none.
         folder: folder that holds the runs.
         settled: False just after the start of the aggregator, while the workers are on their way back.
+        expiries: when the certificates expire.
     """
     if not settled:
         boards = [board for board in boards if board["connected"]]
@@ -65,6 +72,7 @@ def find_alerts(
         if run
         else [*_board_alerts(boards), *_disk_alerts(folder)]
     )
+    found += _certificate_alerts(expiries)
     lines = [
         {
             "alert": name,
@@ -124,6 +132,12 @@ def _run_alerts(run: Snapshot) -> Iterator[tuple[str, str]]:
         yield "NeuroFedRunFailed", ""
     if missing := count_missing_workers(run):
         yield "NeuroFedRunWaits", str(missing)
+
+
+def _certificate_alerts(expiries: Sequence[CertificateExpiry]) -> Iterator[tuple[str, str]]:
+    if near := [f"{expiry} ({expiry.expires:%F})" for expiry in expiries if expiry.is_near]:
+        more = f" and {len(near) - _MAX_NAMES} more" if len(near) > _MAX_NAMES else ""
+        yield "NeuroFedCertificateExpiring", ", ".join(near[:_MAX_NAMES]) + more
 
 
 def _disk_alerts(folder: Path) -> Iterator[tuple[str, str]]:

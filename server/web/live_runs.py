@@ -9,6 +9,7 @@ from neurofed.errors import RunNotFoundError
 from neurofed.events.log import read_tail
 from neurofed.events.summary import is_over
 from neurofed.report.data import JsonObject
+from neurofed.security.expiry import CertificateExpiry
 from neurofed.v1.control_pb2 import RunEntry, RunState
 from neurofed.v1.monitor_pb2 import Event
 from server.fleet.service import FleetService
@@ -65,6 +66,10 @@ class Feeds:
             self._feeds[run_id] = feed  # as the newest
             self._close_idle()
             return feed
+
+    def list_expiries(self) -> list[CertificateExpiry]:
+        """When the federation's certificates expire."""
+        return self._fleet.list_expiries()
 
     def boards(self) -> list[JsonObject]:
         """The current state of the workers' processes and boards."""

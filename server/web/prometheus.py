@@ -18,7 +18,7 @@ from prometheus_client.registry import Collector, CollectorRegistry
 
 from neurofed.events.summary import run_state_name
 from neurofed.metrics import COST_PARTS
-from neurofed.prometheus import LabelValues, build_info, counter, gauge, limit_series, split_paths
+from neurofed.prometheus import LabelValues, build_info, certificate_metrics, counter, gauge, limit_series, split_paths
 from neurofed.report.data import JsonObject
 from neurofed.report.quality import WARNING_TITLES
 from neurofed.v1.control_pb2 import RunState
@@ -63,6 +63,7 @@ class _RunCollector(Collector):
         yield gauge("disk_free_bytes", "Free space on the disk of the runs, measured.", disk.free)
         yield gauge("disk_size_bytes", "Size of the disk of the runs, measured.", disk.total)
         yield gauge("viewers", "Viewers of the web page.", self._feeds.viewers)
+        yield from certificate_metrics(self._feeds.list_expiries())
         yield from _board_metrics(self._feeds.boards())
         if self._feed:
             state = self._feed.full_state()

@@ -5,8 +5,11 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import ssl
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from datetime import timedelta
+from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +19,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from benchmarks.support.fleet.processes import free_port
 from neurofed.link import channels
 from neurofed.security.ca import new_key
 from neurofed.security.credentials import Credentials
@@ -269,3 +273,37 @@ def test_the_enrolment_port_gives_a_worker_its_certificate_and_nothing_else(
         with pytest.raises(grpc.RpcError) as other:
             FleetServiceStub(channel).Join(fleet_pb2.JoinRequest(name="worker-9"), timeout=20)
         assert other.value.code() is grpc.StatusCode.UNIMPLEMENTED
+
+
+@pytest.mark.slow
+def test_ports_of_a_worker_stay_open_through_expiry_renewal_and_revocation(
+    federation: Any, root: Path, pki: Pki
+) -> None:
+    _start(federation)
+    pki.issue(Role.WORKER, "worker-0", renew=True, days=0)
+    port, metrics_port, folder = free_port(), free_port(), root / "worker-worker-0"
+    ports = ("--serve", str(port), "--metrics", str(metrics_port), "--state-dir", "state")
+    worker = federation.start("worker", "join", federation.address, "--tls-dir", str(folder), *ports)
+    viewer = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    viewer.check_hostname, viewer.verify_mode = False, ssl.CERT_NONE  # a worker's certificate names no host
+    viewer.load_cert_chain(root / "viewer/tls.crt", root / "viewer/tls.key")
+
+    def read_ports(expected_log: str) -> tuple[x509.Certificate, str]:
+        federation.wait_until(lambda: expected_log in federation.log_of(worker), expected_log)
+        with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as predictions:
+            predictions.request("GET", "/health")
+            assert json.load(predictions.getresponse())
+        with closing(HTTPSConnection("127.0.0.1", metrics_port, timeout=60, context=viewer)) as metrics:
+            metrics.request("GET", "/metrics")
+            shown = x509.load_der_x509_certificate(metrics.sock.getpeercert(binary_form=True))
+            return shown, metrics.getresponse().read().decode()
+
+    _, text = read_ports("expired at")
+    assert 'neurofed_certificate_expiring{name="worker-0",role="worker"} 1.0' in text
+    assert 'neurofed_certificate_expiring{name="ca",role="authority"} 0.0' in text
+    pki.issue(Role.WORKER, "worker-0", renew=True, days=15 / 86400)
+    assert "issuer" in read_ports("renewed the certificate")[0].issuer.rfc4514_string()
+    pki.revoke(["worker-0"])
+    federation.wait_until(lambda: federation.log_of(worker).count("cannot join") > 1, "the refusal")
+    read_ports("is revoked")
+    assert worker.poll() is None

@@ -4,6 +4,7 @@ import asyncio
 import json
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import grpc
 import numpy as np
@@ -106,12 +107,27 @@ def test_a_name_is_one_process_until_its_stream_ends(aggregator, join):
     first = join()
     aggregator.wait_until(lambda: aggregator.fleet.roster()[0].connected)
     with ScriptedWorker(aggregator.address, "w") as other:
-        with pytest.raises(grpc.RpcError) as refused:
-            other.join(instance="another")
-        assert refused.value.code() == grpc.StatusCode.ALREADY_EXISTS
+        with ThreadPoolExecutor(1) as thread:
+            joining = thread.submit(other.join, instance="another")
+            while wait([joining], timeout=0.05).not_done:
+                first.send(heartbeat=fleet_pb2.Heartbeat())
+        assert joining.exception().code() == grpc.StatusCode.ALREADY_EXISTS
         first.cut()
         aggregator.wait_until(lambda: not aggregator.fleet.roster()[0].connected)
         assert other.join(instance="another").session
+
+
+def test_a_restarted_worker_gets_its_name_when_its_half_open_connection_ends(aggregator, join, monkeypatch):
+    monkeypatch.setattr("server.fleet.service.SILENCE_S", 3.0)
+    join()  # it says nothing more, as after a power cut
+    aggregator.wait_until(lambda: aggregator.fleet.roster()[0].connected)
+    with ScriptedWorker(aggregator.address, "w") as restarted:
+        with monkeypatch.context() as patch:
+            patch.setattr("server.fleet.service._SIGN_OF_LIFE_S", 0.0)
+            with pytest.raises(grpc.RpcError) as too_early:
+                restarted.join(instance="restarted")
+        assert too_early.value.code() == grpc.StatusCode.UNAVAILABLE, "every version tries again after this"
+        assert restarted.join(instance="restarted").session
 
 
 def test_a_worker_that_joins_and_opens_no_stream_is_given_up(aggregator):

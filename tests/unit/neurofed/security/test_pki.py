@@ -73,7 +73,7 @@ def test_a_worker_can_neither_pose_as_the_aggregator_nor_sign_others(root: Path)
     assert not worker.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
     assert not worker.extensions.get_extension_for_class(x509.KeyUsage).value.key_cert_sign
     authority = read_certificate(root / "ca" / "ca.crt")
-    assert authority.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length == 0
+    assert authority.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length == 1, "only the issuer"
 
 
 def test_a_folder_with_something_in_it_is_left_alone(root: Path) -> None:
