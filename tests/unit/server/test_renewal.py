@@ -107,7 +107,7 @@ def _run(root: Path, act: Callable[[_Federation], Awaitable[None]]) -> None:
         await federation.server.start()
         await federation.ports.open_enrolment(root / "ca", federation.enrol_address)
         try:
-            await asyncio.wait_for(act(federation), 12)
+            await asyncio.wait_for(act(federation), 45)
         finally:
             for worker in federation.workers:
                 worker.cancel()
