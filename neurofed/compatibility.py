@@ -31,6 +31,7 @@ class RunSetup:
         takes_turns: whether the codec lets each worker send other elements.
         threshold: the fewest workers that secure aggregation needs.
         baselines: whether each worker is also trained alone, and one model on all data.
+        has_classes: whether the workload takes its classes from the workers' folders.
     """
 
     engine: Literal["fleet", "simulation", "flower"] = "fleet"
@@ -38,6 +39,7 @@ class RunSetup:
     takes_turns: bool = False
     threshold: int = 0
     baselines: bool = False
+    has_classes: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +116,15 @@ CONFLICTS: Final = (
              "--max-drop-metric chooses what --max-drop compares: add --max-drop, such as 0.02"),
     Conflict(lambda run, _: run.burst and not is_standing(run),
              "--burst is the number of rounds between two waits: add --new-examples or --every-s"),
+    Conflict(lambda run, _: run.new_classes and not (run.data and is_standing(run)),
+             "--new-classes adds the workers' classes between two bursts: add --data, and --new-examples or --every-s"),
+    Conflict(lambda run, setup: run.new_classes and not setup.has_classes,
+             "--new-classes needs a workload whose examples are in folders of classes, not {run.workload}: leave it "
+             "out"),
+    Conflict(lambda run, _: run.new_classes and run.workload == "tclsta" and run.preset == "pretrained"
+             and run.settings.get("start") != "random",
+             "--new-classes would switch off the linear heads of tclsta's preset pretrained, and lose the old classes: "
+             "leave it out, and start another run for a new class"),
     Conflict(lambda run, _: run.warm_up and not (run.late_layers or run.replay or is_standing(run)),
              "--warm-up has no effect without --late-layers, --replay, --new-examples or --every-s", refused=False),
     Conflict(lambda run, _: run.late_layers and not (run.initial or run.warm_up),

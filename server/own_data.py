@@ -90,10 +90,14 @@ def merge_offers(name: str, workers: Iterable[DataOwner]) -> DataOffer:
     return DataOffer(name=name, kind=kind, deleted=deleted, examples=counts[kind], classes=sorted(classes))
 
 
+def takes_classes(run: RunSpec) -> bool:
+    """Whether the classes of a run can be those of the workers' folders."""
+    return _get_layout(run).by_class and hasattr(registry.resolve_settings(run), CLASSES_SETTING)
+
+
 def lacks_classes(run: RunSpec) -> bool:
     """Whether a run needs class names that are not in its settings."""
-    settings = registry.resolve_settings(run)
-    return _get_layout(run).by_class and hasattr(settings, CLASSES_SETTING) and not run.settings.get(CLASSES_SETTING)
+    return takes_classes(run) and not run.settings.get(CLASSES_SETTING)
 
 
 def agree_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> DataAgreed:
@@ -108,6 +112,7 @@ def agree_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> DataAgreed:
     agreed = DataAgreed(name=run.data, offers=Participants(run.data).count_examples(workers))
     if not lacks_classes(run):
         agreed.classes.extend(parse_class_names(run.settings.get(CLASSES_SETTING, "")))
+        agreed.excluded_classes.extend(find_new_classes(agreed, workers)[:MAX_CLASSES])
         return agreed
     owners: dict[str, list[str]] = defaultdict(list)
     for worker in workers:
@@ -123,6 +128,20 @@ def agree_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> DataAgreed:
     agreed.classes.extend(sorted(owners))
     agreed.settings[CLASSES_SETTING] = format_class_names(sorted(owners))
     return agreed
+
+
+def find_new_classes(agreed: DataAgreed, workers: Iterable[DataOwner]) -> list[str]:
+    """The workers' classes that a run neither has nor has left out from its start, sorted."""
+    if not agreed.classes:
+        return []
+    offered = {name for worker in workers if agreed.name in worker.data for name in worker.data[agreed.name].classes}
+    return sorted(set(map(create_class_matcher(agreed.classes), offered)) - {*agreed.classes, *agreed.excluded_classes})
+
+
+def select_addable_classes(known: Collection[str], new: Collection[str]) -> list[str]:
+    """The new classes that a run can add. A name that differs from another only in case or spaces is a mistake."""
+    similar = {name for names in find_similar_names((*known, *new)) for name in names} if new else ()
+    return [name for name in new if name not in similar][: max(0, MAX_CLASSES - len(known))]
 
 
 def _require_distinct(owners: Mapping[str, list[str]]) -> None:

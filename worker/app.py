@@ -7,7 +7,7 @@ import contextlib
 import logging
 import os
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
@@ -15,9 +15,10 @@ from pathlib import Path
 from neurofed.link.addresses import split_address
 from neurofed.link.enrolment import Enrolment
 from neurofed.security.options import RENEWED_FOLDER, Security
+from neurofed.storage.disk import measure_disk
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.telemetry.live import trace_work
-from neurofed.v1.fleet_pb2 import BoardModel, Heartbeat
+from neurofed.v1.fleet_pb2 import BoardModel, Heartbeat, WorkerStorage
 from worker import board, memory
 from worker.board import Cooling
 from worker.client_app import create_executor, ignore_model
@@ -135,7 +136,7 @@ def main(options: WorkerOptions) -> None:
         enrolment=options.enrolment,
         give_up_after_s=options.give_up_after_s,
         still_wanted=lambda: not options.parent_pid or os.getppid() == options.parent_pid,
-        heartbeat=lambda: _make_heartbeat(cooling, hours, list_models()),
+        heartbeat=lambda: _make_heartbeat(cooling, hours, list_models(), _describe_storage(state_dir, options.data)),
         offers=lambda: watch.offers,
         frozen_store=FrozenStore(state_dir),
     )
@@ -143,11 +144,19 @@ def main(options: WorkerOptions) -> None:
         asyncio.run(_serve_until_signal(client))
 
 
-def _make_heartbeat(cooling: Cooling, hours: TrainingHours, models: list[BoardModel]) -> Heartbeat:
+def _make_heartbeat(
+    cooling: Cooling, hours: TrainingHours, models: list[BoardModel], storage: WorkerStorage
+) -> Heartbeat:
     heartbeat = board.heartbeat(rested_s=cooling.rested_s)
     heartbeat.duty.too_hot, heartbeat.duty.outside_hours = cooling.too_hot, not hours.allow(datetime.now().time())
     heartbeat.models.extend(models)
+    heartbeat.storage.CopyFrom(storage)
     return heartbeat
+
+
+def _describe_storage(state_dir: Path, data_names: Iterable[str]) -> WorkerStorage:
+    disk = measure_disk(state_dir)
+    return WorkerStorage(free_bytes=disk.free_bytes, size_bytes=disk.size_bytes, data_names=data_names)
 
 
 def _start_serving(

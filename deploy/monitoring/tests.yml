@@ -192,7 +192,7 @@ tests:
           - exp_labels: {severity: warning, instance: full}
             exp_annotations: &disk
               summary: The disk of the runs is nearly full, or will be within four hours
-              action: A full disk ends the run; what is checkpointed is kept.
+              action: Free space. With a full disk, a standing run waits and other runs fail. Their checkpoints are kept.
           - exp_labels: {severity: warning, instance: filling}
             exp_annotations: *disk
 
@@ -239,6 +239,70 @@ tests:
       - eval_time: 15m
         alertname: NeuroFedCertificateExpiring
         exp_alerts: []
+
+  - name: each cause of stopped learning is reported, until it is gone
+    interval: 1m
+    input_series:
+      - series: 'neurofed_worker_disk_free_bytes{instance="a", worker="w0"}'
+        values: "9e9 9e9 0 0 0 9e9 9e9"
+      - series: 'neurofed_worker_disk_size_bytes{instance="a", worker="w0"}'
+        values: "1e10x6"
+      - series: 'neurofed_worker_missed_rounds{instance="a", worker="w0"}'
+        values: "0 1 2 3 4 0 0"
+      - series: 'neurofed_standing_run_stalled{instance="a", run_id="yard"}'
+        values: "0 0 1 1 1 0 0"
+      - series: 'neurofed_standing_run_stalled{instance="a", run_id="gate"}'
+        values: "0x6"
+      - series: 'neurofed_standing_run_folder_lost{instance="a", run_id="yard", worker="w0"}'
+        values: "_ _ 1 1 1 stale"
+      - series: 'neurofed_standing_run_class_unused{instance="a", run_id="yard", class="horse"}'
+        values: "_ _ 1 1 1 stale"
+    alert_rule_test:
+      - {eval_time: 1m, alertname: NeuroFedWorkerDiskFull, exp_alerts: []}
+      - eval_time: 4m
+        alertname: NeuroFedWorkerDiskFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, worker: w0}
+            exp_annotations:
+              summary: "The disk is full, or nearly: w0"
+              action: "Free space on the disk of the board's `--state-dir`. With a full disk, it cannot train."
+      - {eval_time: 6m, alertname: NeuroFedWorkerDiskFull, exp_alerts: []}
+      - {eval_time: 1m, alertname: NeuroFedWorkerMissesRounds, exp_alerts: []}
+      - eval_time: 4m
+        alertname: NeuroFedWorkerMissesRounds
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, worker: w0}
+            exp_annotations:
+              summary: "Misses round after round: w0"
+              action: "Its log has the cause. The alert ends with its next update."
+      - {eval_time: 6m, alertname: NeuroFedWorkerMissesRounds, exp_alerts: []}
+      - {eval_time: 1m, alertname: NeuroFedStandingRunStalled, exp_alerts: []}
+      - eval_time: 4m
+        alertname: NeuroFedStandingRunStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, run_id: yard}
+            exp_annotations:
+              summary: "The standing run yard cannot train"
+              action: "Remove the cause that the page names. The run then continues by itself."
+      - {eval_time: 6m, alertname: NeuroFedStandingRunStalled, exp_alerts: []}
+      - {eval_time: 1m, alertname: NeuroFedFolderLost, exp_alerts: []}
+      - eval_time: 4m
+        alertname: NeuroFedFolderLost
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, run_id: yard, worker: w0}
+            exp_annotations:
+              summary: "The data folder of run yard is gone or empty: w0"
+              action: "Mount or restore the folder. The board's log names it."
+      - {eval_time: 6m, alertname: NeuroFedFolderLost, exp_alerts: []}
+      - {eval_time: 1m, alertname: NeuroFedClassNotLearned, exp_alerts: []}
+      - eval_time: 4m
+        alertname: NeuroFedClassNotLearned
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, run_id: yard, class: horse}
+            exp_annotations:
+              summary: "The run yard leaves out a new class: horse"
+              action: "If the name is a mistake, rename the folder. Otherwise stop the run, and start one with `--new-classes`."
+      - {eval_time: 6m, alertname: NeuroFedClassNotLearned, exp_alerts: []}
 
   - name: joules per accuracy point, and operations skipped
     interval: 5s

@@ -44,6 +44,7 @@ class MoreOptions(TypedDict, total=False):
     max_drop_metric: str
     late_layers: int
     replay: int
+    new_classes: bool
     trace: bool
     scale_work: bool
 

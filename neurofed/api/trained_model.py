@@ -50,8 +50,9 @@ def load_from_run(run: str, out: Path) -> TrainedModel:
     )
     chips = [worker.chip for worker in snapshot.workers if worker.chip]
     chip = snapshot.spec.chip or next(iter(chips), "")
-    settings = registry.resolve_settings(snapshot.spec)
-    run_spec = snapshot.spec
+    lineage = Lineage.read(snapshot.spec, checkpoint)
+    run_spec = lineage.set_classes(snapshot.spec)
+    settings = registry.resolve_settings(run_spec)
     return TrainedModel(
         run_spec.workload,
         settings,
@@ -62,7 +63,7 @@ def load_from_run(run: str, out: Path) -> TrainedModel:
         snapshot.run_id,
         checkpoint.model_round,
         scores=_read_scores(events, checkpoint.model_round),
-        privacy_spent=Lineage.read(snapshot.spec, checkpoint).privacy_spent(snapshot.spec, checkpoint),
+        privacy_spent=lineage.privacy_spent(run_spec, checkpoint),
         selected=selected,
     )
 

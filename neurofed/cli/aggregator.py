@@ -78,7 +78,8 @@ def runs(address: str, security: Security, as_json: bool) -> None:
         click.echo(json.dumps(table))
     for row in table if not as_json else []:
         line = f"{row['run_id']}  {row['state']:<9}  round {row['round']}/{row['rounds']}  {row['workload']}"
-        click.echo(f"{line}  {one_line(str(row['reason']))}".rstrip())
+        remarks = (row["waits"] and f"continues by itself, waits {row['waits']}", row["reason"])
+        click.echo(f"{line}  {one_line('; '.join(filter(None, remarks)))}".rstrip())
     if not table and not as_json:
         click.echo("no runs yet: `neurofed submit` queues one", err=True)
 

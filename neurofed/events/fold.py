@@ -272,6 +272,9 @@ def _on_baseline_evaluated(snapshot: Snapshot, event: monitor_pb2.BaselineEvalua
 
 
 def _on_data_agreed(snapshot: Snapshot, event: monitor_pb2.DataAgreed) -> None:
+    if snapshot.HasField("data") and (added := event.classes[len(snapshot.data.classes) :]):
+        _add_note(snapshot, f"{_format_round_prefix(snapshot)}new classes", ", ".join(added))
+        forget_best_rounds(snapshot, 0)  # scores with fewer classes cannot be compared
     snapshot.data.CopyFrom(event)
     snapshot.spec.settings.update(event.settings)
 
@@ -297,6 +300,7 @@ def _on_checkpoint_written(snapshot: Snapshot, event: monitor_pb2.CheckpointWrit
     view = _find_round(snapshot, event.round)
     if view is not None:
         view.checkpointed = True
+    snapshot.fault, snapshot.failed_attempts = "", 0
     if event.HasField("model_round"):  # the new model was refused, and an older one stays in use
         snapshot.models_refused += 1
         forget_best_rounds(snapshot, event.round)  # older versions do not mark its scores as refused
@@ -323,6 +327,10 @@ def _on_run_paused(snapshot: Snapshot, event: monitor_pb2.RunPaused) -> None:
     snapshot.state = control_pb2.RUN_STATE_PAUSED
     _set_wait_condition(snapshot, event)
     waits = format_wait_condition(event)
+    if event.fault:
+        snapshot.fault = event.fault
+        snapshot.failed_attempts += 1
+        _add_note(snapshot, "the round will be repeated", event.fault)
     _add_note(snapshot, _format_round_prefix(snapshot) + (f"waiting {waits}" if waits else "paused"))
 
 
@@ -349,6 +357,7 @@ def _mark_active(snapshot: Snapshot, state: control_pb2.RunState.ValueType) -> N
 
 def _on_run_finished(snapshot: Snapshot, event: monitor_pb2.RunFinished) -> None:
     _set_wait_condition(snapshot, monitor_pb2.RunPaused())
+    snapshot.fault, snapshot.failed_attempts = "", 0
     snapshot.state = event.state
     snapshot.reason = event.reason
     snapshot.exit_code = event.exit_code

@@ -86,7 +86,8 @@ def fold_beginning(path: Path) -> Snapshot:
 
 def fold_rounds(path: Path) -> Snapshot:
     """A run with only the scores and checkpoints of its rounds. Other lines are not parsed, which is much faster."""
-    kinds = (b'"run_submitted": {', b'"round_started": {', b'"model_evaluated": {', b'"checkpoint_written": {')
+    names = ("run_submitted", "data_agreed", "round_started", "model_evaluated", "checkpoint_written")
+    kinds = [f'"{name}": {{'.encode() for name in names]
     lines = enumerate(_read_complete_lines(path), start=1)
     return fold_all(_parse_event(line, path, n) for n, line in lines if any(kind in line for kind in kinds))
 
@@ -176,8 +177,8 @@ class EventLog:
 
         Args:
             payload: one of the messages of `Event.payload`, such as `RoundStarted`.
-            must_write: if False, subscribers and snapshot get the event even if the disk fails. Use this only for the
-                last event of a process, because the next process cannot read it.
+            must_write: if False, subscribers and snapshot get the event even if the disk fails. It is then written
+                before the next event, and is lost if the process ends first.
 
         Returns:
             The numbered event.
@@ -195,7 +196,9 @@ class EventLog:
             target.SetInParent()
             target.CopyFrom(payload)
             try:
-                self._append(to_json_line(event).encode() + b"\n", durable=field in _SYNCED_EVENTS)
+                lines = "".join(f"{to_json_line(one)}\n" for one in (*self._unwritten, event))
+                self._append(lines.encode(), durable=field in _SYNCED_EVENTS)
+                self._unwritten.clear()
             except StorageError as error:
                 if must_write:
                     raise

@@ -108,6 +108,8 @@ def run_entry_to_dict(entry: RunEntry) -> dict[str, Any]:
         "rounds": entry.rounds,
         "workload": entry.workload,
         "reason": entry.reason,
+        "standing": entry.standing,
+        "waits": entry.waits,
         "started_unix_s": entry.started_unix_s,
         "headline": entry.headline,
         "score": entry.score if entry.HasField("score") else None,

@@ -205,6 +205,7 @@ class RunSpec(_message.Message):
     EVERY_S_FIELD_NUMBER: _builtins.int
     BURST_FIELD_NUMBER: _builtins.int
     MAX_DROP_METRIC_FIELD_NUMBER: _builtins.int
+    NEW_CLASSES_FIELD_NUMBER: _builtins.int
     workload: _builtins.str
     """workload names an installed workload."""
     preset: _builtins.str
@@ -283,6 +284,8 @@ class RunSpec(_message.Message):
     """max_drop_metric is what max_drop compares: `accuracy` or `balanced-accuracy`. Empty means the latter if the workload
     balances its classes.
     """
+    new_classes: _builtins.bool
+    """new_classes lets a standing run add the classes that appear on the workers, at the start of a burst."""
     @_builtins.property
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """settings are the workload's own settings, such as `carry_state`, as text."""
@@ -342,10 +345,11 @@ class RunSpec(_message.Message):
         every_s: _builtins.float = ...,
         burst: _builtins.int = ...,
         max_drop_metric: _builtins.str = ...,
+        new_classes: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["buffer", b"buffer", "burst", b"burst", "chip", b"chip", "codec", b"codec", "codec_settings", b"codec_settings", "data", b"data", "equal_weights", b"equal_weights", "every_s", b"every_s", "initial", b"initial", "join_timeout_s", b"join_timeout_s", "late_layers", b"late_layers", "local_steps", b"local_steps", "max_drop", b"max_drop", "max_drop_metric", b"max_drop_metric", "max_staleness", b"max_staleness", "min_workers", b"min_workers", "new_examples", b"new_examples", "preset", b"preset", "privacy", b"privacy", "privacy_settings", b"privacy_settings", "replay", b"replay", "round_timeout_s", b"round_timeout_s", "rounds", b"rounds", "scale_work", b"scale_work", "seed", b"seed", "selection", b"selection", "selection_settings", b"selection_settings", "settings", b"settings", "stall_timeout_s", b"stall_timeout_s", "strategy", b"strategy", "strategy_settings", b"strategy_settings", "trace", b"trace", "updates", b"updates", "warm_up", b"warm_up", "workers", b"workers", "workload", b"workload"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["buffer", b"buffer", "burst", b"burst", "chip", b"chip", "codec", b"codec", "codec_settings", b"codec_settings", "data", b"data", "equal_weights", b"equal_weights", "every_s", b"every_s", "initial", b"initial", "join_timeout_s", b"join_timeout_s", "late_layers", b"late_layers", "local_steps", b"local_steps", "max_drop", b"max_drop", "max_drop_metric", b"max_drop_metric", "max_staleness", b"max_staleness", "min_workers", b"min_workers", "new_classes", b"new_classes", "new_examples", b"new_examples", "preset", b"preset", "privacy", b"privacy", "privacy_settings", b"privacy_settings", "replay", b"replay", "round_timeout_s", b"round_timeout_s", "rounds", b"rounds", "scale_work", b"scale_work", "seed", b"seed", "selection", b"selection", "selection_settings", b"selection_settings", "settings", b"settings", "stall_timeout_s", b"stall_timeout_s", "strategy", b"strategy", "strategy_settings", b"strategy_settings", "trace", b"trace", "updates", b"updates", "warm_up", b"warm_up", "workers", b"workers", "workload", b"workload"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -482,6 +486,8 @@ class RunEntry(_message.Message):
     HEADLINE_FIELD_NUMBER: _builtins.int
     SCORE_FIELD_NUMBER: _builtins.int
     ENERGY_J_FIELD_NUMBER: _builtins.int
+    STANDING_FIELD_NUMBER: _builtins.int
+    WAITS_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     state: Global___RunState.ValueType
@@ -502,6 +508,10 @@ class RunEntry(_message.Message):
     """score is the value of the main metric after the last evaluation, measured."""
     energy_j: _builtins.float
     """energy_j is the energy of all workers so far, modelled."""
+    standing: _builtins.bool
+    """standing is true for a standing run that has not ended."""
+    waits: _builtins.str
+    """waits is what a paused run waits for, such as `until the workers have 40 examples`; empty if for the user."""
     def __init__(
         self,
         *,
@@ -515,10 +525,12 @@ class RunEntry(_message.Message):
         headline: _builtins.str = ...,
         score: _builtins.float | None = ...,
         energy_j: _builtins.float | None = ...,
+        standing: _builtins.bool = ...,
+        waits: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_energy_j", b"_energy_j", "_score", b"_score", "energy_j", b"energy_j", "score", b"score"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_energy_j", b"_energy_j", "_score", b"_score", "energy_j", b"energy_j", "headline", b"headline", "reason", b"reason", "round", b"round", "rounds", b"rounds", "run_id", b"run_id", "score", b"score", "started_unix_s", b"started_unix_s", "state", b"state", "workload", b"workload"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_energy_j", b"_energy_j", "_score", b"_score", "energy_j", b"energy_j", "headline", b"headline", "reason", b"reason", "round", b"round", "rounds", b"rounds", "run_id", b"run_id", "score", b"score", "standing", b"standing", "started_unix_s", b"started_unix_s", "state", b"state", "waits", b"waits", "workload", b"workload"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__energy_j: _TypeAlias = _typing.Literal["energy_j"]  # noqa: Y015
     _WhichOneofArgType__energy_j: _TypeAlias = _typing.Literal["_energy_j", b"_energy_j"]  # noqa: Y015

@@ -463,6 +463,7 @@ class Heartbeat(_message.Message):
     DATA_FIELD_NUMBER: _builtins.int
     LEAVING_FIELD_NUMBER: _builtins.int
     DUTY_FIELD_NUMBER: _builtins.int
+    STORAGE_FIELD_NUMBER: _builtins.int
     MODELS_FIELD_NUMBER: _builtins.int
     cpu_s: _builtins.float
     """cpu_s is the CPU time that the process has used so far, in seconds."""
@@ -485,6 +486,10 @@ class Heartbeat(_message.Message):
         """duty has the reasons why the worker cannot start to train now."""
 
     @_builtins.property
+    def storage(self) -> Global___WorkerStorage:
+        """storage describes the worker's disk and folders. Relays and older workers leave it out."""
+
+    @_builtins.property
     def models(self) -> _containers.RepeatedCompositeFieldContainer[Global___BoardModel]:
         """models are those with which the worker answers predictions. The first answers if the caller names none."""
 
@@ -498,17 +503,50 @@ class Heartbeat(_message.Message):
         data: Global___DataOffers | None = ...,
         leaving: _builtins.bool = ...,
         duty: Global___Duty | None = ...,
+        storage: Global___WorkerStorage | None = ...,
         models: _abc.Iterable[Global___BoardModel] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "data", b"data", "duty", b"duty", "temperature_c", b"temperature_c"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "data", b"data", "duty", b"duty", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "leaving", b"leaving", "models", b"models", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "temperature_c", b"temperature_c"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "cpu_s", b"cpu_s", "data", b"data", "duty", b"duty", "leaving", b"leaving", "models", b"models", "rested_s", b"rested_s", "rss_bytes", b"rss_bytes", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__temperature_c) -> _WhichOneofReturnType__temperature_c | None: ...
 
 Global___Heartbeat: _TypeAlias = Heartbeat  # noqa: Y015
+
+@_typing.final
+class WorkerStorage(_message.Message):
+    """WorkerStorage describes where a worker keeps its state and its data."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FREE_BYTES_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    DATA_NAMES_FIELD_NUMBER: _builtins.int
+    free_bytes: _builtins.int
+    """free_bytes is the free space on the disk of its state folder."""
+    size_bytes: _builtins.int
+    """size_bytes is the size of that disk; 0 if it is not known."""
+    @_builtins.property
+    def data_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """data_names are the names of all its data folders, also of those that are missing or empty."""
+
+    def __init__(
+        self,
+        *,
+        free_bytes: _builtins.int = ...,
+        size_bytes: _builtins.int = ...,
+        data_names: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data_names", b"data_names", "free_bytes", b"free_bytes", "size_bytes", b"size_bytes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WorkerStorage: _TypeAlias = WorkerStorage  # noqa: Y015
 
 @_typing.final
 class BoardModel(_message.Message):

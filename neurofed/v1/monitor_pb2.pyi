@@ -244,6 +244,7 @@ class WorkerEntry(_message.Message):
     SERVES_FIELD_NUMBER: _builtins.int
     REPORTS_MODELS_FIELD_NUMBER: _builtins.int
     MODELS_FIELD_NUMBER: _builtins.int
+    STORAGE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name identifies the worker."""
     state: Global___WorkerState.ValueType
@@ -284,6 +285,10 @@ class WorkerEntry(_message.Message):
     def models(self) -> _containers.RepeatedCompositeFieldContainer[_fleet_pb2.BoardModel]:
         """models are those with which it answers, as of its last heartbeat. The first answers if the caller names none."""
 
+    @_builtins.property
+    def storage(self) -> _fleet_pb2.WorkerStorage:
+        """storage is as in the worker's last heartbeat."""
+
     def __init__(
         self,
         *,
@@ -305,10 +310,11 @@ class WorkerEntry(_message.Message):
         serves: _builtins.bool = ...,
         reports_models: _builtins.bool = ...,
         models: _abc.Iterable[_fleet_pb2.BoardModel] | None = ...,
+        storage: _fleet_pb2.WorkerStorage | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "temperature_c", b"temperature_c"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "storage", b"storage", "temperature_c", b"temperature_c"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "heartbeat_age_s", b"heartbeat_age_s", "leaving", b"leaving", "models", b"models", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "reports_models", b"reports_models", "rested_s", b"rested_s", "resting", b"resting", "rss_bytes", b"rss_bytes", "serves", b"serves", "state", b"state", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c", "chip", b"chip", "cpu_s", b"cpu_s", "data", b"data", "device", b"device", "heartbeat_age_s", b"heartbeat_age_s", "leaving", b"leaving", "models", b"models", "name", b"name", "outside_hours", b"outside_hours", "quarantined", b"quarantined", "reports_models", b"reports_models", "rested_s", b"rested_s", "resting", b"resting", "rss_bytes", b"rss_bytes", "serves", b"serves", "state", b"state", "storage", b"storage", "temperature_c", b"temperature_c", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__temperature_c: _TypeAlias = _typing.Literal["temperature_c"]  # noqa: Y015
     _WhichOneofArgType__temperature_c: _TypeAlias = _typing.Literal["_temperature_c", b"_temperature_c"]  # noqa: Y015
@@ -1422,22 +1428,26 @@ class RunPaused(_message.Message):
     UNTIL_EXAMPLES_FIELD_NUMBER: _builtins.int
     UNTIL_UNIX_S_FIELD_NUMBER: _builtins.int
     UNTIL_WORKERS_FIELD_NUMBER: _builtins.int
+    FAULT_FIELD_NUMBER: _builtins.int
     until_examples: _builtins.int
     """until_examples is the number of examples that the workers must have had, with deleted ones."""
     until_unix_s: _builtins.float
     """until_unix_s is the earliest time to continue, in seconds since 1970."""
     until_workers: _builtins.int
     """until_workers is the number of workers that must be ready to train."""
+    fault: _builtins.str
+    """fault is the error after which a standing run waits, in one line. The run then tries again."""
     def __init__(
         self,
         *,
         until_examples: _builtins.int = ...,
         until_unix_s: _builtins.float = ...,
         until_workers: _builtins.int = ...,
+        fault: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fault", b"fault", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1790,11 +1800,12 @@ class DataAgreed(_message.Message):
     CLASSES_FIELD_NUMBER: _builtins.int
     OFFERS_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
+    EXCLUDED_CLASSES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name is the name of the data on all workers."""
     @_builtins.property
     def classes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """classes are the names of the classes, sorted. They do not change during the run."""
+        """classes are the names of the classes. With `new_classes`, the event is repeated with more names at the end."""
 
     @_builtins.property
     def offers(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
@@ -1804,6 +1815,10 @@ class DataAgreed(_message.Message):
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """settings are the workload's settings that follow from the data."""
 
+    @_builtins.property
+    def excluded_classes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """excluded_classes are those that the workers had at the start, and that the run's settings leave out."""
+
     def __init__(
         self,
         *,
@@ -1811,10 +1826,11 @@ class DataAgreed(_message.Message):
         classes: _abc.Iterable[_builtins.str] | None = ...,
         offers: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        excluded_classes: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "name", b"name", "offers", b"offers", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "excluded_classes", b"excluded_classes", "name", b"name", "offers", b"offers", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1956,6 +1972,8 @@ class Snapshot(_message.Message):
     FROZEN_FILES_FIELD_NUMBER: _builtins.int
     FROZEN_BYTES_DOWN_FIELD_NUMBER: _builtins.int
     SUMS_ROUND_FIELD_NUMBER: _builtins.int
+    FAULT_FIELD_NUMBER: _builtins.int
+    FAILED_ATTEMPTS_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     version: _builtins.str
@@ -1996,6 +2014,10 @@ class Snapshot(_message.Message):
     """confusion_round is the round of its model."""
     frozen_bytes_down: _builtins.int
     """frozen_bytes_down is the size of all messages with frozen files, measured. No round includes it."""
+    fault: _builtins.str
+    """fault is the last error of a standing run, until the run has saved another round."""
+    failed_attempts: _builtins.int
+    """failed_attempts is the number of such errors since the last saved round."""
     @_builtins.property
     def spec(self) -> _control_pb2.RunSpec:
         """spec describes the run."""
@@ -2111,10 +2133,12 @@ class Snapshot(_message.Message):
         frozen_files: _abc.Iterable[Global___FrozenFilePinned] | None = ...,
         frozen_bytes_down: _builtins.int = ...,
         sums_round: Global___RoundView | None = ...,
+        fault: _builtins.str = ...,
+        failed_attempts: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["baselines", b"baselines", "burst", b"burst", "data", b"data", "samples", b"samples", "spec", b"spec", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "classes", b"classes", "commit", b"commit", "confusion", b"confusion", "confusion_round", b"confusion_round", "data", b"data", "exit_code", b"exit_code", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "initial_metrics", b"initial_metrics", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "reason", b"reason", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "classes", b"classes", "commit", b"commit", "confusion", b"confusion", "confusion_round", b"confusion_round", "data", b"data", "exit_code", b"exit_code", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "initial_metrics", b"initial_metrics", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "reason", b"reason", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

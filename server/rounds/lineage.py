@@ -1,4 +1,4 @@
-"""What a later run must know about a model besides its weights. Checkpoints have it, and it never changes in a run."""
+"""What later runs must know of a model besides its weights. Checkpoints have it. Only its classes change in a run."""
 
 from __future__ import annotations
 
@@ -11,10 +11,12 @@ from neurofed import spec
 from neurofed.errors import ConfigError
 from neurofed.transport.record_names import BEGUN, FROZEN_FILE
 from neurofed.v1.control_pb2 import RunSpec
+from server.own_data import CLASSES_SETTING
 from server.privacy import resolve_protection
 from server.privacy.central import ROUNDS_KEY, DPSettings
-from server.rounds.checkpoint import Checkpoint
+from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint
 from workloads import frozen, registry
+from workloads.own_data import format_class_names
 
 _STATE_KEY: Final = "lineage"
 UNKNOWN_DATA: Final = "*"
@@ -86,8 +88,24 @@ class Lineage:
         )
         return {**self.inherited_privacy, get_data_key(run): spent}
 
+    def set_classes(self, run: RunSpec) -> RunSpec:
+        """The run with the classes of this model. A run with `new_classes` has models with fewer and with more."""
+        if not (run.new_classes and self.classes):
+            return run
+        changed = RunSpec()
+        changed.CopyFrom(run)
+        changed.settings[CLASSES_SETTING] = format_class_names(self.classes)
+        return changed
+
+    @staticmethod
+    def select_state(run_state: Mapping[str, Any], chosen: Checkpoint) -> dict[str, Any]:
+        """The state of a run's newest checkpoint, for a checkpoint with the model of `chosen` in place of its own."""
+        lineage = {_STATE_KEY: chosen.state[_STATE_KEY]} if _STATE_KEY in chosen.state else {}
+        return {**run_state, **lineage, MODEL_ROUND_KEY: chosen.model_round}
+
     def task_config(self, run: RunSpec, begun_unix_s: float) -> dict[str, Any]:
         """The configuration that each task of the run carries."""
+        run = self.set_classes(run)
         files = {FROZEN_FILE + name: sha for name, sha in frozen.list_digests(registry.resolve_settings(run)).items()}
         # Workers predict with the model of round 0 only if the run has `initial`
         return {

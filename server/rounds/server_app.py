@@ -39,6 +39,7 @@ from server.rounds.initial import load_initial, transfer_weights
 from server.rounds.lineage import Lineage
 from server.rounds.loop import LoopHooks, RoundLoop
 from server.rounds.model_exchange import ModelExchange
+from server.rounds.new_classes import extend_checkpoint, require_extensible
 from server.rounds.pinning import pin_files
 from server.rounds.samples import publish_samples
 from server.rounds.secagg_strategy import SecAggStrategy
@@ -138,6 +139,8 @@ def _create_loop(
     )
     is_new = start is None
     start = start or _create_first_checkpoint(run, task, network, rounds, services)
+    has_new_classes = run.new_classes and Lineage.read(run, start).classes != task.classes
+    start = extend_checkpoint(run, start, task, network) if has_new_classes else start
     lineage = Lineage.read(run, start)
     personal, constant = personal_names(task, network), _find_constant_names(task, network)
     shared = omit_tensors(start.model, personal | constant)
@@ -175,6 +178,8 @@ def _create_loop(
         strategy.start_from(shared)
         start = replace(start, state={**strategy.state, **start.state}, memory=strategy.arrays)
         services.checkpoints.save(start)
+    elif has_new_classes:
+        strategy.start_from(shared)
     release(network)
     device.place(network)
     has_test_data = services.test_folder or not run.data
@@ -194,6 +199,10 @@ def _create_first_checkpoint(
     task.calibrate(network)
     model: Model = state_arrays(network)
     lineage, state = Lineage(task.classes), {}
+    if run.new_classes:
+        require_extensible(run, model, task.classes)
+        if task.sum_sizes(network):
+            notes.append("--new-classes has no second round of sums: after a new class, nothing is marked as unknown")
     if run.initial:
         initial = load_initial(services.checkpoints.folder.parents[1], run.initial)
         initial = replace(initial, weights=task.upgrade_weights(initial.weights))

@@ -12,8 +12,9 @@ from neurofed.v1.control_pb2 import ModelEntry
 from neurofed.v1.monitor_pb2 import ModelChosen, Snapshot
 from server.aggregation import rule
 from server.privacy.central import roll_back_memory
-from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
+from server.rounds.checkpoint import Checkpoint, CheckpointStore
 from server.rounds.downloads import SENT_PREFIX
+from server.rounds.lineage import Lineage
 
 
 def load_versions(store: CheckpointStore) -> dict[int, Checkpoint]:
@@ -56,7 +57,7 @@ def load_version(folder: Path, choice: ModelChoice = None) -> Checkpoint | None:
     if model_round is None:
         raise CheckpointError(f"{folder} has no best model, because no round has a score: leave out @{BEST}")
     chosen = newest if model_round == newest.model_round else require_version(load_versions(store), model_round)
-    return Checkpoint(newest.round_number, chosen.model, {**newest.state, MODEL_ROUND_KEY: model_round}, newest.memory)
+    return Checkpoint(newest.round_number, chosen.model, Lineage.select_state(newest.state, chosen), newest.memory)
 
 
 def read_best_round(folder: Path, last_round: int) -> int | None:
@@ -109,5 +110,5 @@ def roll_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = F
     sent = {name: array for name, array in newest.memory.items() if name.startswith(SENT_PREFIX)}
     older = {name: array for name, array in chosen.memory.items() if not name.startswith(SENT_PREFIX)}
     memory = newest.memory if keep_memory else {**roll_back_memory(older, newest.memory), **sent}
-    state = {**newest.state, MODEL_ROUND_KEY: model_round}
+    state = Lineage.select_state(newest.state, chosen)
     store.replace(Checkpoint(newest.round_number, chosen.model, state, memory))

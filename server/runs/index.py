@@ -21,6 +21,7 @@ from neurofed.errors import DataError
 from neurofed.events.log import fold_log
 from neurofed.events.summary import energy_j, is_finished, is_over, run_state_name
 from neurofed.report.data import headline
+from neurofed.standing import format_wait_condition, is_standing
 from neurofed.storage.files import make_folder
 from neurofed.v1.control_pb2 import RunEntry, RunState
 from neurofed.v1.monitor_pb2 import Snapshot
@@ -160,11 +161,14 @@ def make_entry(snapshot: Snapshot, energy: float | None) -> RunEntry:
         round=max((view.round for view in snapshot.rounds if view.checkpointed), default=0),
         rounds=snapshot.spec.rounds,
         workload=snapshot.spec.workload,
-        reason=snapshot.reason,
+        reason=snapshot.reason or snapshot.fault,
         started_unix_s=snapshot.started_unix_s,
         headline=name,
         score=latest.get(name),
         energy_j=energy,
+        # These need no columns, because the log of an unfinished run is read at each start
+        standing=is_standing(snapshot.spec) and not is_over(snapshot.state),
+        waits=format_wait_condition(snapshot),
     )
 
 

@@ -37,12 +37,18 @@ def await_workers(wanted: int, timeout_s: float, joined: Callable[[], Names], pa
 
 
 def await_run(
-    log: EventLog, spec: RunSpec, joined: Callable[[], Names], pause: Callable[[], object], *, begun: bool = False
+    log: EventLog,
+    spec: RunSpec,
+    joined: Callable[[], Names],
+    pause: Callable[[], object],
+    *,
+    begun: bool = False,
+    without_data: Callable[[], Names] = list,
 ) -> None:
     """Wait for the workers of a run, and record in the log which have joined.
 
     A run that has begun waits without limit for as many workers as it needs, unless the user has chosen a limit: its
-    workers may be away for maintenance.
+    workers may be away for maintenance. A standing run does not wait for the workers that `without_data` names.
 
     Raises:
         NotEnoughWorkersError: if too few have joined after `join_timeout_s`.
@@ -58,9 +64,10 @@ def await_run(
         return names
 
     enough = spec.min_workers or spec.workers
-    names = await_workers(spec.workers, spec.join_timeout_s, log_joined, pause)
     if begun and is_standing(spec):
+        await_workers(spec.workers, spec.join_timeout_s, lambda: [*log_joined(), *without_data()], pause)
         return  # it trains with those that are there, or waits for them without blocking the queue
+    names = await_workers(spec.workers, spec.join_timeout_s, log_joined, pause)
     if begun and spec.join_timeout_s == run_spec.DEFAULT_JOIN_TIMEOUT_S:
         names = await_workers(enough, math.inf, log_joined, pause)
     if len(names) < enough:

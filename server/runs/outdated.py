@@ -23,6 +23,7 @@ _REQUIREMENTS: Final[tuple[tuple[str, Callable[[RunSpec], object], str], ...]] =
         lambda run: run.strategy == "scaffold" and (run.updates or run.buffer),
         "keeps SCAFFOLD's control of updates that come too late",
     ),
+    (FROZEN_FILES, lambda run: run.new_classes and run.strategy == "scaffold", "cannot add a class to its control"),
     (ROUND_STATE, lambda run: is_masked(run) and run.equal_weights, "ignores --equal-weights"),
     (ROUND_STATE, lambda run: is_masked(run) and run.data, "reports metrics that show its number of examples"),
     (

@@ -36,6 +36,7 @@ from server.fleet.service import FleetService
 from server.rounds.initial import check_initial, store_model_file
 from server.rounds.versions import choose_version
 from server.runs import validation
+from server.runs.health import StandingRunHealth
 from server.runs.index import EVENTS_FILE, RunStore, make_entry
 from server.runs.model_distribution import ModelDistributor
 from server.runs.models_in_use import ModelsInUse
@@ -158,7 +159,7 @@ class RunManager:
                 try:
                     run = self._open(run_id)
                     if run.log.state != RunState.RUN_STATE_PAUSED:
-                        run.resume(training=False)
+                        run.resume_after_restart()
                 except NeuroFedError as error:
                     _LOG.warning("cannot continue run %s: %s", run_id, error)
             self._changed.notify_all()
@@ -273,6 +274,11 @@ class RunManager:
         now = make_entry(*training.log.summary()) if training else RunEntry()
         return [now if row.entry.run_id == now.run_id else row.entry for row in reversed(self._store.rows())]
 
+    def assess_standing_runs(self) -> list[StandingRunHealth]:
+        """The health of each standing run that has not ended, in the order of submission."""
+        runs = (self._runs.get(row.entry.run_id) for row in self._store.rows() if row.entry.standing)
+        return [run.assess_health(self._fleet) for run in runs if run]
+
     def close(self, *, stop: bool) -> None:
         """Stop training, close all logs, and wait for the thread.
 
@@ -355,21 +361,12 @@ class RunManager:
     def _handle_idle(self) -> None:
         """Continue the runs whose wait is over. If there is none, hand out the models in use, and wait a little."""
         waiting = [run for run in self._runs.values() if run.is_waiting]
-        awake = [run for run in waiting if self._resume_if_due(run)]
+        awake = [run for run in waiting if run.resume_if_due(self._fleet)]
         if awake:
             return
         self._distributor.distribute()
         due_s = [left_s for run in waiting if (left_s := run.recent_snapshot.until_unix_s - time.time()) > 0]
         self._changed.wait(min([_POLL_S, *due_s]))
-
-    def _resume_if_due(self, run: Run) -> bool:
-        """Continue a run if its wait is over. A full disk or a missing workload must not end the queue's thread."""
-        try:
-            if run.is_wait_over(self._fleet):
-                run.resume(training=False)
-        except NeuroFedError as error:
-            _LOG.warning("cannot continue run %s: %s", run.run_id, error)
-        return not run.is_waiting
 
 
 def _describe_event(event: monitor_pb2.Event) -> str:
@@ -382,7 +379,8 @@ def _describe_event(event: monitor_pb2.Event) -> str:
         case "run_started":
             return f"begins with round {event.run_started.first_round}"
         case "run_paused":
-            return f"rests {format_wait_condition(event.run_paused)}".rstrip()
+            wait = event.run_paused
+            return f"rests {format_wait_condition(wait)}".rstrip() + (f", after: {wait.fault}" if wait.fault else "")
         case "run_finished":
             end = event.run_finished
             state = run_state_name(end.state)

@@ -11,8 +11,11 @@ from __future__ import annotations
 import logging
 import math
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 
@@ -25,6 +28,7 @@ from neurofed.events.summary import is_finished, is_over
 from neurofed.report import write_report
 from neurofed.standing import format_wait_condition
 from neurofed.storage import frozen_store
+from neurofed.storage.disk import measure_disk
 from neurofed.storage.files import make_folder
 from neurofed.telemetry.live import trace_run
 from neurofed.transport import heap
@@ -38,11 +42,12 @@ from server.rounds.evaluation import BackgroundThread
 from server.rounds.grid import FleetGrid
 from server.rounds.pinning import pin_files
 from server.rounds.server_app import AppServices, run_app
+from server.runs.health import StandingRunHealth, list_without_data
 from server.runs.index import EVENTS_FILE
 from server.runs.joining import await_run, describe_device_change
 from server.runs.model_distribution import ModelDistributor
 from server.runs.run_data import RunDataTracker
-from server.runs.waiting import WaitPolicy
+from server.runs.waiting import WaitPolicy, plan_retry
 
 _LOG = logging.getLogger(__name__)
 _REPORTED_ROUNDS = 32
@@ -51,6 +56,10 @@ _REPORTED_ROUNDS = 32
 
 class _PausedError(Exception):
     """Leaves the rounds of a run that pauses. This is not a failure."""
+
+
+class _ClassesAddedError(Exception):
+    """Leaves the rounds of a run, which start again with a larger model. This is not a failure."""
 
 
 class Run:
@@ -75,6 +84,7 @@ class Run:
         self._stop_requested = threading.Event()
         self._suspended = False
         self._storage_error: StorageError | None = None
+        self._resume_error = ""
         self._grid: FleetGrid | None = None
         self._test_folders = tests
         self._data_tracker: RunDataTracker | None = None
@@ -142,6 +152,34 @@ class Run:
         if self.log.state == RunState.RUN_STATE_PAUSING:
             self.log.emit(monitor_pb2.RunPaused())
 
+    def resume_after_restart(self) -> None:
+        """Queue a run that an earlier aggregator was training. If the disk is full, a standing run waits for space."""
+        try:
+            self.resume(training=False)
+        except StorageError as error:
+            if not self._wait_after(error):
+                raise
+
+    def resume_if_due(self, fleet: FleetService) -> bool:
+        """Continue a waiting run if all that it waits for is there. Returns whether it has stopped waiting."""
+        problem = ""
+        try:
+            if self._get_wait_policy(fleet).is_over(self.recent_snapshot):
+                self.resume(training=False)
+        except NeuroFedError as error:  # a broken disk or a missing workload must not end the queue's thread
+            if (problem := str(error)) != self._resume_error:
+                _LOG.warning("cannot continue run %s: %s", self.run_id, problem)
+        self._resume_error = problem
+        return not self.is_waiting
+
+    def assess_health(self, fleet: FleetService) -> StandingRunHealth:
+        """What keeps a standing run from learning."""
+        try:
+            health = self._get_wait_policy(fleet).assess_health(self.recent_snapshot)
+        except NeuroFedError as error:  # its workload is gone
+            return StandingRunHealth(self.recent_snapshot, str(error))
+        return replace(health, obstacle=health.obstacle or self._resume_error) if self.is_waiting else health
+
     def stop(self) -> None:
         """Stop a run that is training."""
         self._stop_requested.set()
@@ -191,6 +229,8 @@ class Run:
             distributor: gives the boards their models in use between the rounds.
         """
         fleet.emit, self._distributor = self._record_event, distributor
+        self._storage_error, self._resume_error = None, ""
+        self._evaluation_thread = BackgroundThread()  # that of a failed attempt would raise its error again
         try:
             finished_event = self._run_to_end(lambda: self._train_on(fleet, run_number))
         finally:
@@ -217,12 +257,11 @@ class Run:
         while True:
             try:
                 return self._train_while_quorum(fleet, run_number)
+            except _ClassesAddedError:
+                continue
             except NotEnoughWorkersError as error:
-                if wait := self._get_wait_policy(fleet).plan_wait_after_failure(self.recent_snapshot):
-                    self.log.emit(monitor_pb2.RunNoted(text=f"the round will be repeated: {error}"))
-                    self._wait(wait)
                 away = [w.name for w in fleet.roster() if w.leaving and not w.connected]
-                if not away or not fleet.workers_return:
+                if not away or not fleet.workers_return or plan_retry(self.recent_snapshot, error, time.time()):
                     raise
                 self.log.emit(monitor_pb2.RunNoted(text=f"rests until {', '.join(away)} are back: {error}"))
 
@@ -248,7 +287,7 @@ class Run:
         # A checkpoint has only the failures of complete rounds.
         self._grid.quarantine.restore({w.name: w.quarantined for w in snapshot.workers if w.quarantined})
         self._handle_requests()
-        self._before_round(wait_policy)
+        self._before_round(wait_policy, data)
         run_app(self.services, self._grid, self.recent_snapshot.spec, run_number)
 
     def _run_to_end(self, work: Callable[[], None]) -> RunFinished | None:
@@ -266,6 +305,9 @@ class Run:
 
     def _create_finished_event(self, error: NeuroFedError) -> RunFinished | None:
         error = self._storage_error or error
+        wanted = self._suspended or not self._stop_requested.is_set()
+        if wanted and not isinstance(error, StoppedError) and self._wait_after(error):
+            return None
         stopped = isinstance(error, StoppedError)
         if stopped and self._suspended:
             return None
@@ -275,8 +317,19 @@ class Run:
             exit_code=error.exit_code,
         )
 
+    def _wait_after(self, error: NeuroFedError) -> bool:
+        """Let a standing run try again later, even if the disk does not take this event. False if it has to fail."""
+        with self._lock:
+            if wait := plan_retry(self.recent_snapshot, error, time.time()):
+                if self.log.state == RunState.RUN_STATE_PAUSING:
+                    wait.ClearField("until_unix_s")
+                self.log.emit(wait, must_write=False)
+        return wait is not None
+
     def _handle_requests(self) -> None:
-        """Between rounds, stop, suspend or pause the run if requested."""
+        """Between rounds, stop, suspend or pause the run if requested, or if its log has lost an event."""
+        if self._storage_error:
+            raise self._storage_error
         if self._stop_requested.is_set():
             raise StoppedError("the run was stopped")
         if self.log.state != RunState.RUN_STATE_PAUSING:
@@ -290,15 +343,19 @@ class Run:
     def _after_round(self) -> None:
         """After a round, stop, suspend or pause the run if requested, or wait until the next one is due."""
         self._handle_requests()
-        if self._wait_policy:
+        if self._wait_policy and self._data_tracker:
             self._wait(self._wait_policy.plan_wait_after_round(self.recent_snapshot))
-            self._before_round(self._wait_policy)
+            self._before_round(self._wait_policy, self._data_tracker)
 
-    def _before_round(self, wait_policy: WaitPolicy) -> None:
+    def _before_round(self, wait_policy: WaitPolicy, data: RunDataTracker) -> None:
         recent = self.recent_snapshot
         self._wait(wait_policy.plan_wait_for_workers(recent))
         if burst := wait_policy.create_burst_event(recent):
+            self._evaluation_thread.wait()  # the last scores belong to the classes so far
+            added = data.add_new_classes()  # only here, so that a repeated round has the same classes
             self.log.emit(burst)
+            if added:
+                raise _ClassesAddedError
         if self._distributor:
             self._distributor.distribute_before_round(recent, lambda: not self.stopping)
 
@@ -311,16 +368,13 @@ class Run:
                 self.log.emit(wait)
             raise _PausedError
 
-    def is_wait_over(self, fleet: FleetService) -> bool:
-        """Whether all that the run waits for is there."""
-        return self._get_wait_policy(fleet).is_over(self.recent_snapshot)
-
     def _get_wait_policy(self, fleet: FleetService) -> WaitPolicy:
-        self._wait_policy = self._wait_policy or WaitPolicy(self.recent_snapshot.spec, fleet.roster)
+        disk = partial(measure_disk, self.folder)
+        self._wait_policy = self._wait_policy or WaitPolicy(self.recent_snapshot.spec, fleet.roster, disk=disk)
         return self._wait_policy
 
     def _record_event(self, payload: Payload) -> None:
-        """Record an event of the workers. A full disk ends the run, but must not break the workers' connections."""
+        """Record an event of the workers. A full disk ends the round, but must not break the workers' connections."""
         try:
             if self._data_tracker:
                 self._data_tracker.annotate_event(payload)
@@ -329,7 +383,8 @@ class Run:
             self.log.emit(payload)
         except StorageError as error:
             self._storage_error = self._storage_error or error
-            self.stop()
+            if self._grid:
+                self._grid.stop()
 
     def _await_workers(self, fleet: FleetService, data: RunDataTracker) -> None:
         """Wait for the run's workers, and record in the log which have joined."""
@@ -341,11 +396,14 @@ class Run:
                 self._distributor.distribute()
             return [w.name for w in fleet.workers() if w.connected and data.takes_part(w)]
 
+        def without_data() -> list[str]:
+            return [worker.name for worker in list_without_data(recent, data.participants, fleet.workers())]
+
         recent = self.recent_snapshot
         before = _get_devices(recent) if recent.rounds else {}
         begun = fleet.workers_return and recent.parameters > 0
         try:
-            await_run(self.log, recent.spec, joined, fleet.await_change, begun=begun)
+            await_run(self.log, recent.spec, joined, fleet.await_change, begun=begun, without_data=without_data)
         except NotEnoughWorkersError as error:
             raise NotEnoughWorkersError("; ".join([str(error), *data.note_refused()[:3]])) from None
         for worker in fleet.workers():

@@ -11,8 +11,17 @@ from neurofed.v1 import monitor_pb2
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.fleet.service import FleetService
 from server.fleet.workers import Worker
-from server.own_data import Participants, advise_on_data, agree_on_data
+from server.own_data import (
+    CLASSES_SETTING,
+    Participants,
+    advise_on_data,
+    agree_on_data,
+    find_new_classes,
+    select_addable_classes,
+)
 from server.runs.outdated import describe_outdated, is_refused
+from server.runs.waiting import list_members
+from workloads.own_data import format_class_names
 
 
 class RunDataTracker:
@@ -58,6 +67,18 @@ class RunDataTracker:
         self._log.emit(agree_on_data(snapshot.spec, members))
         for text in advise_on_data(snapshot.spec, members):
             self._log.emit(monitor_pb2.RunNoted(text=text))
+
+    def add_new_classes(self) -> bool:
+        """With `new_classes`, add the classes that have appeared on the workers. Returns whether there are any."""
+        if not self._run.new_classes:
+            return False
+        snapshot, _ = self._log.summary()
+        agreed, members = snapshot.data, list_members(snapshot, self.participants, self._fleet.roster())
+        if added := select_addable_classes(agreed.classes, find_new_classes(agreed, members)):
+            agreed.classes.extend(added)
+            agreed.settings[CLASSES_SETTING] = format_class_names(agreed.classes)
+            self._log.emit(agreed)
+        return bool(added)
 
     def annotate_event(self, payload: Payload) -> None:
         """Add data to an event: whether a worker lacks the run's data, and whether a repeated round has other files."""

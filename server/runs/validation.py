@@ -12,6 +12,7 @@ from neurofed.compatibility import RunSetup, require_compatible
 from neurofed.errors import ConfigError, UnknownChipError, nearest
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import BUILT_IN, rule
+from server.own_data import takes_classes
 from server.privacy import SecAggSettings, find_protection, resolve_protection
 from server.rounds.selection import ALL, find_selection
 from workloads import registry
@@ -44,7 +45,8 @@ def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup())
     if shortage := describe_shortage(settings, calibrates=True):
         raise ConfigError(shortage)
     takes_turns = choose(run.codec or spec.CODECS[0], spec.settings_of(run, "codec"), run.workers).up.turns > 1
-    require_compatible(run, replace(setup, takes_turns=takes_turns))  # before the noise, which needs an extra
+    setup = replace(setup, takes_turns=takes_turns, has_classes=takes_classes(run))
+    require_compatible(run, setup)  # before the noise, which needs an extra
     if isinstance(protection := resolve_protection(run, run.rounds or settings.rounds), SecAggSettings):
         require_compatible(run, replace(setup, threshold=protection.threshold))
     if run.chip and not run.chip.lower().endswith(".toml") and run.chip not in available():

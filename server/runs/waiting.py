@@ -6,18 +6,24 @@ All that it remembers is in the run's log, so a wait survives restarts.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from neurofed import spec
+from neurofed.errors import NeuroFedError, StorageError
+from neurofed.events.summary import one_line
 from neurofed.standing import ends_burst, format_wait_condition, is_standing
-from neurofed.v1.control_pb2 import RunSpec
+from neurofed.storage.disk import DiskSpace
+from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.monitor_pb2 import BurstStarted, RunPaused, Snapshot
 from server.fleet.workers import Worker
-from server.own_data import Participants
+from server.own_data import Participants, find_new_classes, select_addable_classes
+from server.runs.health import StandingRunHealth, expects_folder, list_without_data
 
 _FIRST_RETRY_S: Final = 5.0
 _LAST_RETRY_S: Final = 3600.0
+_MODELS_PER_ROUND: Final = 2
+"""A burst writes at least a checkpoint, and a copy of it that is kept."""
 
 
 class WaitPolicy:
@@ -27,18 +33,23 @@ class WaitPolicy:
         run: the run.
         roster: returns all workers that have ever joined.
         clock: returns the time, in seconds since 1970.
+        disk: measures the disk of the run's folder.
     """
 
     def __init__(
-        self, run: RunSpec, roster: Callable[[], Sequence[Worker]], clock: Callable[[], float] = time.time
+        self,
+        run: RunSpec,
+        roster: Callable[[], Sequence[Worker]],
+        clock: Callable[[], float] = time.time,
+        disk: Callable[[], DiskSpace] = DiskSpace,
     ) -> None:
-        self._run, self._roster, self._clock = run, roster, clock
+        self._run, self._roster, self._clock, self._disk = run, roster, clock, disk
         self._participants = Participants.from_run(run)
 
     def may_train(self, worker: Worker) -> bool:
-        """Whether a board allows training now. In a run that does not stand, a hot board pauses within its task."""
+        """Whether a board can train now. Only a standing run waits for one that is hot, or whose disk is full."""
         duty = worker.heartbeat.duty
-        return not duty.outside_hours and not (duty.too_hot and is_standing(self._run))
+        return not duty.outside_hours and not ((duty.too_hot or not _has_room(worker)) and is_standing(self._run))
 
     def plan_wait_after_round(self, snapshot: Snapshot) -> RunPaused | None:
         """The wait after the newest round; None if the next one is due."""
@@ -58,19 +69,13 @@ class WaitPolicy:
         may_wait = len(present) >= quorum or (is_standing(self._run) and _find_last_checkpoint(snapshot) > 0)
         return RunPaused(until_workers=quorum) if may_wait and sum(map(self.may_train, present)) < quorum else None
 
-    def plan_wait_after_failure(self, snapshot: Snapshot) -> RunPaused | None:
-        """The wait after a round with too few updates. It doubles with each attempt. None if the run has to fail."""
-        if not is_standing(self._run) or not (last_round := _find_last_checkpoint(snapshot)):
-            return None
-        attempts = min(sum(view.round > last_round for view in snapshot.undone), 20)
-        return RunPaused(until_unix_s=self._clock() + min(_FIRST_RETRY_S * 2**attempts, _LAST_RETRY_S))
-
     def is_over(self, snapshot: Snapshot) -> bool:
         """Whether all that a waiting run needs is there."""
         # Logs of older versions have no bursts. All examples are new then, and `until_examples` is their total.
         needed = snapshot.until_examples - sum(snapshot.burst.examples.values())
         return (
             self._count_new_examples(snapshot) >= needed
+            and self._has_room(snapshot)
             and self._clock() >= snapshot.until_unix_s
             and sum(map(self.may_train, self._list_present(snapshot))) >= snapshot.until_workers
         )
@@ -84,10 +89,27 @@ class WaitPolicy:
         examples = {**snapshot.burst.examples, **self._count_examples(snapshot)}
         return BurstStarted(round=last_round + 1, examples=examples)
 
+    def assess_health(self, snapshot: Snapshot) -> StandingRunHealth:
+        """What keeps a standing run from learning."""
+        present, quorum = self._list_present(snapshot), spec.quorum(self._run)
+        able, obstacle = sum(map(_has_room, present)), snapshot.fault
+        if snapshot.state == RunState.RUN_STATE_PAUSED and not format_wait_condition(snapshot):
+            obstacle = ""
+        elif not self._has_room(snapshot):
+            obstacle = "the aggregator's disk is full"
+        elif able < quorum and (_find_last_checkpoint(snapshot) or snapshot.until_workers):
+            obstacle = f"{able} of the workers can train, and a round needs {quorum}"
+        lacking = list_without_data(snapshot, self._participants, self._roster())
+        new = find_new_classes(snapshot.data, present)
+        added = set(select_addable_classes(snapshot.data.classes, new) if self._run.new_classes else ())
+        lost_folders = [worker.name for worker in lacking if expects_folder(worker, self._run.data)]
+        return StandingRunHealth(snapshot, obstacle, lost_folders, [name for name in new if name not in added])
+
+    def _has_room(self, snapshot: Snapshot) -> bool:
+        return self._disk().has_room(_MODELS_PER_ROUND * snapshot.model_bytes)
+
     def _list_present(self, snapshot: Snapshot) -> list[Worker]:
-        quarantined = {worker.name for worker in snapshot.workers if worker.quarantined}
-        members = filter(self._participants.include, self._roster())
-        return [worker for worker in members if not (worker.lost or worker.draining or worker.name in quarantined)]
+        return list_members(snapshot, self._participants, self._roster())
 
     def _count_examples(self, snapshot: Snapshot) -> dict[str, int]:
         """The examples so far of each board that can train now. Those of the others stay new until they can."""
@@ -97,6 +119,28 @@ class WaitPolicy:
     def _count_new_examples(self, snapshot: Snapshot) -> int:
         before = snapshot.burst.examples
         return sum(max(0, count - before.get(name, 0)) for name, count in self._count_examples(snapshot).items())
+
+
+def plan_retry(snapshot: Snapshot, error: NeuroFedError, now_s: float) -> RunPaused | None:
+    """The wait of a standing run after an error. It doubles with each attempt. None if the run has to fail.
+
+    Before the first round is saved, an error is likely to be one of the run's settings, which no wait corrects.
+    """
+    if not is_standing(snapshot.spec) or not (_find_last_checkpoint(snapshot) or isinstance(error, StorageError)):
+        return None
+    wait_s = min(_FIRST_RETRY_S * 2 ** min(snapshot.failed_attempts, 20), _LAST_RETRY_S)
+    return RunPaused(until_unix_s=now_s + wait_s, fault=one_line(str(error)))
+
+
+def list_members(snapshot: Snapshot, participants: Participants, roster: Iterable[Worker]) -> list[Worker]:
+    """The workers that are there, have the run's data, and are not in quarantine."""
+    quarantined = {worker.name for worker in snapshot.workers if worker.quarantined}
+    members = filter(participants.include, roster)
+    return [worker for worker in members if not (worker.lost or worker.draining or worker.name in quarantined)]
+
+
+def _has_room(worker: Worker) -> bool:
+    return DiskSpace(worker.heartbeat.storage.free_bytes, worker.heartbeat.storage.size_bytes).has_room()
 
 
 def _find_last_checkpoint(snapshot: Snapshot) -> int:

@@ -53,6 +53,42 @@ groups:
         annotations:
           summary: "Another version than the aggregator's: {{ $labels.worker }}"
           action: "Install the aggregator's version on the board, as docs/how-to/run-a-worker-on-an-edge-board.md shows."
+      - alert: NeuroFedWorkerDiskFull
+        expr: >-
+          neurofed_worker_disk_free_bytes / neurofed_worker_disk_size_bytes < 0.05
+          or neurofed_worker_disk_free_bytes < 2 ^ 20
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk is full, or nearly: {{ $labels.worker }}"
+          action: "Free space on the disk of the board's `--state-dir`. With a full disk, it cannot train."
+      - alert: NeuroFedWorkerMissesRounds
+        expr: neurofed_worker_missed_rounds >= 2
+        labels: {severity: warning}
+        annotations:
+          summary: "Misses round after round: {{ $labels.worker }}"
+          action: "Its log has the cause. The alert ends with its next update."
+      - alert: NeuroFedStandingRunStalled
+        expr: neurofed_standing_run_stalled == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The standing run {{ $labels.run_id }} cannot train"
+          action: "Remove the cause that the page names. The run then continues by itself."
+      - alert: NeuroFedFolderLost
+        expr: neurofed_standing_run_folder_lost == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The data folder of run {{ $labels.run_id }} is gone or empty: {{ $labels.worker }}"
+          action: "Mount or restore the folder. The board's log names it."
+      - alert: NeuroFedClassNotLearned
+        expr: neurofed_standing_run_class_unused == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The run {{ $labels.run_id }} leaves out a new class: {{ $labels.class }}"
+          action: "If the name is a mistake, rename the folder. Otherwise stop the run, and start one with `--new-classes`."
       - alert: NeuroFedRunWaits
         expr: neurofed_run_missing_workers > 0
         for: 1m
@@ -98,4 +134,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of the runs is nearly full, or will be within four hours"
-          action: "A full disk ends the run; what is checkpointed is kept."
+          action: "Free space. With a full disk, a standing run waits and other runs fail. Their checkpoints are kept."

@@ -147,10 +147,11 @@ class _Handlers:
         return PlainTextResponse("ok\n")
 
     async def metrics(self, request: Request) -> Response:
-        """The metrics of the active run in Prometheus' format."""
+        """The metrics of the active run and of all standing runs, in Prometheus' format."""
         run_id = self._feeds.active()
         feed = await self._feeds.get(run_id) if run_id else None
-        body, media_type = exposition(feed, self._feeds, self._folder, request.headers.get("accept", ""))
+        standing = await asyncio.to_thread(self._runs.assess_standing_runs)
+        body, media_type = exposition(feed, self._feeds, self._folder, request.headers.get("accept", ""), standing)
         return Response(body, media_type=media_type)
 
     async def session(self, request: Request) -> Response:
@@ -190,14 +191,17 @@ class _Handlers:
     async def submit(self, request: Request) -> Response:
         """Queue a run, as `neurofed submit` does."""
         run = read_spec(await _read_body(request, _MAX_SPEC_BYTES))
-        return JSONResponse({"run_id": (await asyncio.to_thread(self._runs.submit, run)).run_id})
+        queued = await asyncio.to_thread(self._runs.submit, run, request.query_params.get("run_id", ""))
+        return JSONResponse({"run_id": queued.run_id})
 
     async def list_workers(self, _: Request) -> Response:
         """The workers with their processes and boards, and what needs care."""
         boards, run_id = self._feeds.boards(), self._feeds.active()
         run = (await self._feeds.get(run_id)).snapshot if run_id else None
         settled = time.monotonic() - self._started_s > _REJOIN_S
-        active_alerts = find_alerts(boards, run, self._folder, settled=settled, expiries=self._feeds.list_expiries())
+        standing = await asyncio.to_thread(self._runs.assess_standing_runs)
+        expiries = self._feeds.list_expiries()
+        active_alerts = find_alerts(boards, run, self._folder, standing, settled=settled, expiries=expiries)
         models = [model_in_use_to_dict(model) for model in await asyncio.to_thread(self._runs.list_models_in_use)]
         return JSONResponse({"boards": boards, "attention": active_alerts, "models": models})
 

@@ -1,4 +1,4 @@
-"""What needs care in the fleet: the alerts of `load_alerts.yml` that the aggregator can judge by itself.
+"""What needs care in the fleet: the alerts of `alerts.yml` that the aggregator can judge by itself.
 
 Prometheus reads the same file, so the page and the alerts have the same words.
 """
@@ -8,18 +8,21 @@ from __future__ import annotations
 import functools
 import json
 import re
-import shutil
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from neurofed import units
+from neurofed.events.summary import is_over, one_line
 from neurofed.report.data import JsonObject
 from neurofed.revision import commit, version
 from neurofed.security.expiry import CertificateExpiry
+from neurofed.standing import is_standing
+from neurofed.storage.disk import DiskSpace, measure_disk
 from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import Snapshot
+from server.runs.health import MissedRounds, StandingRunHealth, count_missed_rounds
 
 ALERTS_FILE: Final = Path(__file__).with_name("alerts.yml")
 _ALERT_PATTERN: Final = re.compile(
@@ -27,7 +30,7 @@ _ALERT_PATTERN: Final = re.compile(
 )
 _PLACEHOLDER: Final = re.compile(r"{{.*?}}")
 _MAX_NAMES: Final = 5
-_LOST_S, _HOT_C, _SILENT_S, _MIN_FREE_FRACTION = 15.0, 80.0, 300.0, 0.05
+_LOST_S, _HOT_C, _SILENT_S, _MIN_FREE_FRACTION, _MISSED_ROUNDS = 15.0, 80.0, 300.0, 0.05, 2
 """The limits of the alerts."""
 _AWAY_S: Final = 600.0
 """Time for the maintenance of a board that has left in an orderly way."""
@@ -48,10 +51,19 @@ def load_alerts() -> dict[str, Alert]:
     return {name: Alert(severity, json.loads(summary), json.loads(action)) for name, severity, summary, action in found}
 
 
+class Finding(NamedTuple):
+    """An alert that applies: its name, the values of its summary's places in their order, and a reason for the page."""
+
+    alert: str
+    values: Sequence[str] = ()
+    detail: str = ""
+
+
 def find_alerts(
     boards: Sequence[JsonObject],
     run: Snapshot | None,
     folder: Path,
+    standing: Sequence[StandingRunHealth] = (),
     *,
     settled: bool = True,
     expiries: Sequence[CertificateExpiry] = (),
@@ -62,28 +74,45 @@ def find_alerts(
         boards: the workers, see `board_view`.
         run: the active run, or else the newest; None if there is none.
         folder: folder that holds the runs.
+        standing: the standing runs.
         settled: False just after the start of the aggregator, while the workers are on their way back.
         expiries: when the certificates expire.
     """
+    absent = [board for board in boards if not board["connected"]]
     if not settled:
         boards = [board for board in boards if board["connected"]]
-    found = (
-        [*_run_alerts(run), *_board_alerts(boards), *_disk_alerts(folder)]
-        if run
-        else [*_board_alerts(boards), *_disk_alerts(folder)]
-    )
-    found += _certificate_alerts(expiries)
-    lines = [
-        {
-            "alert": name,
-            "severity": alert.severity,
-            "summary": _PLACEHOLDER.sub(subject, alert.summary),
-            "action": alert.action,
-        }
-        for name, subject in found
-        for alert in [load_alerts()[name]]
+    simple = [
+        *(_run_alerts(run) if run else ()),
+        *_board_alerts(boards, list_quarantined(standing)),
+        *_disk_alerts(folder),
+        *_certificate_alerts(expiries),
     ]
-    return sorted(lines, key=lambda line: line["severity"] != "critical")
+    found = [
+        *(Finding(name, [subject]) for name, subject in simple),
+        *_missed_round_alerts(find_missed_rounds(boards, run, standing)),
+        *(finding for health in standing for finding in _standing_alerts(health, settled=settled or not absent)),
+    ]
+    return sorted(map(_describe_finding, found), key=lambda line: line["severity"] != "critical")
+
+
+def _describe_finding(finding: Finding) -> JsonObject:
+    alert, values = load_alerts()[finding.alert], iter(finding.values)
+    summary = _PLACEHOLDER.sub(lambda _: next(values), alert.summary)
+    return {"alert": finding.alert, **alert._asdict(), "summary": summary, "detail": finding.detail}
+
+
+def find_missed_rounds(
+    boards: Sequence[JsonObject], run: Snapshot | None, standing: Sequence[StandingRunHealth]
+) -> dict[str, MissedRounds]:
+    """The rounds that each board has missed in a row, in the active run or a standing one, unless it has ended."""
+    active = [run] if run and not is_over(run.state) else []
+    missed = count_missed_rounds([*active, *(health.snapshot for health in standing)])
+    return {board["name"]: missed.get(board["name"], MissedRounds(0, "")) for board in boards}
+
+
+def list_quarantined(standing: Sequence[StandingRunHealth]) -> set[str]:
+    """The workers that a standing run has in quarantine. The fleet knows only those of the last run that trained."""
+    return {worker.name for health in standing for worker in health.snapshot.workers if worker.quarantined}
 
 
 def has_other_version(board: JsonObject) -> bool:
@@ -94,29 +123,56 @@ def has_other_version(board: JsonObject) -> bool:
 
 
 def count_missing_workers(run: Snapshot) -> int:
-    """The number of workers that a waiting run lacks."""
+    """The number of workers that a waiting run lacks. A standing run that has begun trains without them."""
+    if is_standing(run.spec) and run.model_since_unix_s:
+        return 0
     present = sum(worker.present for worker in run.workers)
     return max(0, run.spec.workers - present) if run.state == RunState.RUN_STATE_WAITING else 0
 
 
-def _board_alerts(boards: Sequence[JsonObject]) -> Iterator[tuple[str, str]]:
+def _board_alerts(boards: Sequence[JsonObject], quarantined: Collection[str]) -> Iterator[tuple[str, str]]:
     found = {
         "NeuroFedWorkerLost": [
             b
             for b in boards
             if not b["connected"] and b["heartbeat_age_s"] > (_AWAY_S if b["condition"] == "away" else _LOST_S)
         ],
-        "NeuroFedQuarantine": [b for b in boards if b["condition"] == "quarantined"],
+        "NeuroFedQuarantine": [b for b in boards if b["condition"] == "quarantined" or b["name"] in quarantined],
         "NeuroFedWorkerHot": [
             b for b in boards if b["connected"] and (b["condition"] == "resting" or (b["temperature_c"] or 0) > _HOT_C)
+        ],
+        "NeuroFedWorkerDiskFull": [
+            b
+            for b in boards
+            if b["disk_size_bytes"] and _is_full(DiskSpace(b["disk_free_bytes"], b["disk_size_bytes"]))
         ],
         "NeuroFedWorkerVersion": [b for b in boards if b["connected"] and has_other_version(b)],
     }
     for alert, concerned in found.items():
         if concerned:
-            names = sorted((board["name"] for board in concerned), key=_natural_sort_key)
-            more = len(names) - _MAX_NAMES
-            yield alert, ", ".join(names[:_MAX_NAMES]) + (f" and {more} more" if more > 0 else "")
+            yield alert, _join_names(board["name"] for board in concerned)
+
+
+def _missed_round_alerts(missed: Mapping[str, MissedRounds]) -> Iterator[Finding]:
+    if names := [name for name in missed if missed[name].rounds >= _MISSED_ROUNDS]:
+        detail = one_line(f"{names[0]}: {missed[names[0]].reason}")
+        yield Finding("NeuroFedWorkerMissesRounds", [_join_names(names)], detail)
+
+
+def _standing_alerts(health: StandingRunHealth, *, settled: bool) -> Iterator[Finding]:
+    run = health.snapshot
+    if health.obstacle and settled:
+        yield Finding("NeuroFedStandingRunStalled", [run.run_id], health.obstacle)
+    if health.lost_folders:
+        yield Finding("NeuroFedFolderLost", [run.run_id, _join_names(health.lost_folders)])
+    if health.unused_classes:
+        yield Finding("NeuroFedClassNotLearned", [run.run_id, _join_names(health.unused_classes)])
+
+
+def _join_names(names: Iterable[str]) -> str:
+    ordered = sorted(names, key=_natural_sort_key)
+    more = len(ordered) - _MAX_NAMES
+    return ", ".join(ordered[:_MAX_NAMES]) + (f" and {more} more" if more > 0 else "")
 
 
 def _natural_sort_key(name: str) -> list[str]:
@@ -141,6 +197,9 @@ def _certificate_alerts(expiries: Sequence[CertificateExpiry]) -> Iterator[tuple
 
 
 def _disk_alerts(folder: Path) -> Iterator[tuple[str, str]]:
-    disk = shutil.disk_usage(folder)
-    if disk.free < _MIN_FREE_FRACTION * disk.total:
+    if _is_full(measure_disk(folder)):
         yield "NeuroFedDiskFilling", ""
+
+
+def _is_full(disk: DiskSpace) -> bool:
+    return disk.free_bytes < _MIN_FREE_FRACTION * disk.size_bytes or not disk.has_room()

@@ -1,13 +1,12 @@
-"""Metrics of the active run for Prometheus, from the same data as the web page.
+"""Metrics of the active run and of the standing runs for Prometheus, from the same data as the web page.
 
-The number of labels is limited. Only one series has the run's name. Counters start at the beginning of each run. They
-never decrease during a run, because they include the cost of interrupted rounds.
+The number of labels is limited. Of the active run's series, only one has its name. Counters start with each run.
+They never decrease during a run, because they include the cost of interrupted rounds.
 """
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -18,11 +17,25 @@ from prometheus_client.registry import Collector, CollectorRegistry
 
 from neurofed.events.summary import run_state_name
 from neurofed.metrics import COST_PARTS
-from neurofed.prometheus import LabelValues, build_info, certificate_metrics, counter, gauge, limit_series, split_paths
+from neurofed.prometheus import (
+    MAX_LABELS,
+    LabelValues,
+    build_info,
+    certificate_metrics,
+    counter,
+    gauge,
+    limit_series,
+    split_paths,
+)
 from neurofed.report.data import JsonObject
 from neurofed.report.quality import WARNING_TITLES
+from neurofed.standing import describe_run_condition
+from neurofed.storage.disk import measure_disk
 from neurofed.v1.control_pb2 import RunState
-from server.web.attention import count_missing_workers, has_other_version
+from neurofed.v1.monitor_pb2 import Snapshot
+from server.runs.health import StandingRunHealth
+from server.runs.index import make_entry
+from server.web.attention import count_missing_workers, find_missed_rounds, has_other_version, list_quarantined
 from server.web.json_views import classes_view, round_view
 from server.web.live_run import Feed
 from server.web.live_runs import Feeds
@@ -31,7 +44,9 @@ BUCKETS_S: Final = (1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3600.0)
 _STATES: Final = tuple(run_state_name(state) for state in RunState.values() if state)
 
 
-def exposition(feed: Feed | None, feeds: Feeds, folder: Path, accept: str) -> tuple[bytes, str]:
+def exposition(
+    feed: Feed | None, feeds: Feeds, folder: Path, accept: str, standing: Sequence[StandingRunHealth] = ()
+) -> tuple[bytes, str]:
     """The metrics as text.
 
     Args:
@@ -39,32 +54,36 @@ def exposition(feed: Feed | None, feeds: Feeds, folder: Path, accept: str) -> tu
         feeds: gives the workers and the number of viewers.
         folder: folder that holds the runs, to measure the free disk space.
         accept: formats that the caller accepts.
+        standing: the standing runs.
 
     Returns:
         The text and its media type.
     """
     registry = CollectorRegistry()
-    registry.register(_RunCollector(feed, feeds, folder))
+    registry.register(_RunCollector(feed, feeds, folder, standing))
     ProcessCollector(registry=registry)
     encode, media_type = choose_encoder(accept)
     return encode(registry), media_type
 
 
 class _RunCollector(Collector):
-    def __init__(self, feed: Feed | None, feeds: Feeds, folder: Path) -> None:
-        self._feed, self._feeds, self._folder = feed, feeds, folder
+    def __init__(self, feed: Feed | None, feeds: Feeds, folder: Path, standing: Sequence[StandingRunHealth]) -> None:
+        self._feed, self._feeds, self._folder, self._standing = feed, feeds, folder, standing
 
     def describe(self) -> list[Metric]:
         return []
 
     def collect(self) -> Iterator[Metric]:
         yield build_info("build_info")
-        disk = shutil.disk_usage(self._folder)
-        yield gauge("disk_free_bytes", "Free space on the disk of the runs, measured.", disk.free)
-        yield gauge("disk_size_bytes", "Size of the disk of the runs, measured.", disk.total)
+        disk = measure_disk(self._folder)
+        yield gauge("disk_free_bytes", "Free space on the disk of the runs, measured.", disk.free_bytes)
+        yield gauge("disk_size_bytes", "Size of the disk of the runs, measured.", disk.size_bytes)
         yield gauge("viewers", "Viewers of the web page.", self._feeds.viewers)
         yield from certificate_metrics(self._feeds.list_expiries())
-        yield from _board_metrics(self._feeds.boards())
+        boards, active = self._feeds.boards(), self._feed.snapshot if self._feed else None
+        yield from _board_metrics(boards)
+        yield from _worker_fault_metrics(boards, active, self._standing)
+        yield from _health_metrics(self._standing)
         if self._feed:
             state = self._feed.full_state()
             rounds = [state["rounds"][round_number] for round_number in sorted(state["rounds"])]
@@ -91,6 +110,8 @@ def _board_metrics(boards: list[JsonObject]) -> Iterator[Metric]:
     yield counter("worker_cpu_seconds", "Processor time of a worker, measured.", column("cpu_s"), ("worker",))
     yield gauge("worker_resident_memory_bytes", "Memory of a worker, measured.", column("rss_bytes"), ("worker",))
     yield gauge("worker_temperature_celsius", "Temperature of a worker's board.", column("temperature_c"), ("worker",))
+    for name, description in (("disk_free_bytes", "Free space on"), ("disk_size_bytes", "Size of")):
+        yield gauge(f"worker_{name}", f"{description} the disk of a worker's state.", column(name), ("worker",))
     resting = [((board["name"],), board["condition"] == "resting") for board in boards]
     yield gauge("worker_resting", "1 while a worker pauses training to cool down.", resting, ("worker",))
     outside = [((board["name"],), board["condition"] == "off-hours") for board in boards]
@@ -99,6 +120,39 @@ def _board_metrics(boards: list[JsonObject]) -> Iterator[Metric]:
     yield gauge("worker_other_version", "1 if a worker's version is not the aggregator's.", other, ("worker",))
     offered = [((board["name"], data), examples) for board in boards for data, examples in board["data"].items()]
     yield gauge("worker_examples", "Examples of a worker, by data set.", offered, ("worker", "data"))
+
+
+def _worker_fault_metrics(
+    boards: list[JsonObject], active: Snapshot | None, standing: Sequence[StandingRunHealth]
+) -> Iterator[Metric]:
+    """The workers' faults in the active run and in the standing ones."""
+    missed = [((name,), found.rounds) for name, found in find_missed_rounds(boards, active, standing).items()]
+    yield gauge("worker_missed_rounds", "Training tasks that a worker has failed in a row.", missed, ("worker",))
+    quarantined = {worker.name: bool(worker.quarantined) for worker in (active.workers if active else ())}
+    quarantined |= {board["name"]: True for board in boards if board["name"] in list_quarantined(standing)}
+    values = [((name,), value) for name, value in quarantined.items()]
+    yield gauge("worker_quarantined", "1 for a worker in quarantine.", values, ("worker",))
+
+
+def _health_metrics(standing: Sequence[StandingRunHealth]) -> Iterator[Metric]:
+    """Each standing run, also while another run is the active one."""
+    runs = {health.snapshot.run_id: health for health in standing}
+    entries = {run_id: make_entry(health.snapshot, None) for run_id, health in runs.items()}
+    info = [((run_id, h.snapshot.spec.data, describe_run_condition(h.snapshot)), 1) for run_id, h in runs.items()]
+    yield gauge("standing_run_info", "1 for each standing run that has not ended.", info, ("run_id", "data", "state"))
+    since = {run_id: health.snapshot.model_since_unix_s or None for run_id, health in runs.items()}
+    for name, description, values in (
+        ("stalled", "1 while a fault keeps it from training.", {n: bool(h.obstacle) for n, h in runs.items()}),
+        ("round", "Its newest saved round.", {run_id: entry.round for run_id, entry in entries.items()}),
+        ("model_since_timestamp_seconds", "When it last accepted a model.", since),
+    ):
+        yield gauge(f"standing_run_{name}", description, [((n,), value) for n, value in values.items()], ("run_id",))
+    scores = [((run_id, entry.headline), entry.score) for run_id, entry in entries.items() if entry.HasField("score")]
+    yield gauge("standing_run_score", "Main score of its newest round, measured.", scores, ("run_id", "metric"))
+    lost = [((run_id, worker), 1) for run_id, health in runs.items() for worker in health.lost_folders]
+    yield gauge("standing_run_folder_lost", "1 for a worker that has lost its data.", lost, ("run_id", "worker"))
+    unused = [((run_id, name), 1) for run_id, health in runs.items() for name in health.unused_classes[:MAX_LABELS]]
+    yield gauge("standing_run_class_unused", "1 for a new class that it does not learn.", unused, ("run_id", "class"))
 
 
 def _run_metrics(run: JsonObject, rounds: list[JsonObject], all_attempts: list[JsonObject]) -> Iterator[Metric]:
@@ -207,8 +261,6 @@ def _worker_metrics(
     )
     refused = [((name,), worker["refused"]) for name, worker in workers.items()]
     yield counter("worker_updates_refused", "Updates that were refused.", refused, label)
-    quarantined = [((name,), bool(worker["quarantined"])) for name, worker in workers.items()]
-    yield gauge("worker_quarantined", "1 for a worker in quarantine.", quarantined, label)
     progress = [((part["name"],), part["step"] / part["steps"]) for part in parts if part["steps"]]
     yield gauge("worker_progress_ratio", "Finished fraction of a worker's steps in this round.", progress, label)
     speed = [((part["name"],), part["steps_per_s"]) for part in parts]

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
+from typing import Any
 
 import numpy as np
 import torch
@@ -28,6 +29,7 @@ from workloads.image_classification.model import FeatureClassifier, PretrainedCl
 from workloads.image_classification.settings import Settings
 from workloads.optimizers import create_optimizer
 from workloads.own_data import Array, OwnData
+from workloads.parameters import state_arrays
 from workloads.prediction import FileInput
 from workloads.pretrained import open_backbone
 from workloads.samples import Sample
@@ -105,6 +107,19 @@ class PretrainedClassification(ClassificationTask[Settings, FeatureClassifier]):
         features = torch.cat([model.compute_features(self.encode(batch)) for batch in batches])
         std = features.std(0)
         model.statistics.calibrate(features.mean(0), (std + std.mean()) / 2)  # a few images give a noisy estimate
+
+    def upgrade_weights(self, weights: Mapping[str, Any]) -> Mapping[str, Any]:
+        """See `BaseTask`. More classes can need more hidden neurons. These are new, and have no effect at first."""
+        new, readout = state_arrays(self.build_model()), "layers.readout.weight"
+        hidden = [name for name in new if name.startswith("layers.hidden.")]
+        if not all(name in weights for name in (readout, *hidden)):
+            return weights
+        if (added := new[readout].shape[1] - weights[readout].shape[1]) <= 0 or any(
+            weights[name].shape[1:] != new[name].shape[1:] for name in hidden
+        ):
+            return weights
+        wider = {name: np.concatenate([weights[name], new[name][-added:]]) for name in hidden}
+        return {**weights, **wider, readout: np.pad(weights[readout], ((0, 0), (0, added)))}
 
     def create_optimizer(self, model: FeatureClassifier, context: RoundContext) -> torch.optim.Optimizer:
         """The optimizer of the settings. A head that no sums have set has further to go, and takes larger steps."""

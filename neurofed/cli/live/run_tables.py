@@ -15,14 +15,14 @@ from rich.text import Text
 
 from neurofed import metrics, units
 from neurofed.cli.console import TextConsole
-from neurofed.events.summary import is_finished, one_line, run_state_name
+from neurofed.events.summary import is_finished, one_line
 from neurofed.report.data import JsonObject, headline, report_data, worker_data
 from neurofed.report.lines import SnapshotChanges, format_round, format_score_range, format_standing_run
 from neurofed.report.own_data import EVALUATED_BY_WORKERS, get_worker_scores
 from neurofed.report.quality import WARNING_TITLES, assess_model, find_warnings
 from neurofed.report.tables import format_references, get_metric_formatter
 from neurofed.scores import format_interval
-from neurofed.standing import format_wait_condition
+from neurofed.standing import describe_run_condition, format_planned_rounds, format_wait_condition
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerRound, WorkerView
 
 _MAX_WORKERS: Final = 10
@@ -44,6 +44,8 @@ STATE_STYLES: Final = {
     "stopped": "yellow",
     "pausing": "yellow",
     "paused": "yellow",
+    "standing": "green",
+    "stalled": "red",
     "quarantine": "red",
 }
 """Colours of the states of runs and workers."""
@@ -204,7 +206,7 @@ def sparkline(values: Sequence[float], width: int = 24) -> str:
 
 
 def _render_title(snapshot: Snapshot) -> Text:
-    spec, state = snapshot.spec, run_state_name(snapshot.state)
+    spec, state = snapshot.spec, describe_run_condition(snapshot)
     text = _make_clipped_text("", "")
     text.append(f"{one_line(spec.workload, 30)} {one_line(spec.preset, 16)}", "bold")
     text.append(f"  {state}", STATE_STYLES.get(state, ""))
@@ -229,7 +231,7 @@ def _render_progress(snapshot: Snapshot) -> RenderableType:
     current = snapshot.rounds[-1].round if snapshot.rounds else 0
     grid = Table.grid(padding=(0, 2, 0, 0))
     grid.add_row(
-        f"round {current} of {snapshot.spec.rounds}",
+        f"round {current}{format_planned_rounds(snapshot.spec, ' of ')}",
         ProgressBar(total=max(1, snapshot.spec.rounds), completed=finished, width=40),
     )
     return grid

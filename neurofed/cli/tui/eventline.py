@@ -76,7 +76,9 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "checkpoint_written": lambda e: f"round {e.round} saved",
     "checkpoint_skipped": lambda e: _append_reason(f"{e.file} is damaged and was skipped", e.reason),
     "pause_requested": lambda e: "will pause at the end of the round",
-    "run_paused": lambda e: f"waits {format_wait_condition(e)}" if format_wait_condition(e) else "paused",
+    "run_paused": lambda e: "; ".join(
+        filter(None, (e.fault, f"waits {wait}" if (wait := format_wait_condition(e)) else "paused"))
+    ),
     "burst_started": lambda e: f"a burst begins with round {e.round}",
     "model_chosen": lambda e: f"the model of round {e.model_round} is in use again",
     "baselines_planned": lambda e: f"training {len(e.steps)} baselines",

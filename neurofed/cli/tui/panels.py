@@ -13,12 +13,12 @@ from rich.text import Text
 from neurofed import metrics, units
 from neurofed.cli.live.run_tables import STATE_STYLES
 from neurofed.cli.tui.run_state import MonitoredRun
-from neurofed.events.summary import is_over, one_line, run_state_name, samples_per_s
+from neurofed.events.summary import is_over, one_line, samples_per_s
 from neurofed.report.data import headline, worker_data
 from neurofed.report.lines import format_standing_run
 from neurofed.report.own_data import get_worker_scores
 from neurofed.report.tables import get_metric_formatter
-from neurofed.standing import format_wait_condition
+from neurofed.standing import describe_run_condition, format_planned_rounds, format_wait_condition
 from neurofed.v1.monitor_pb2 import Snapshot, WorkerRound, WorkerView
 
 _USUAL_HEARTBEAT_S: Final = 8.0
@@ -61,7 +61,7 @@ def columns(snapshot: Snapshot) -> tuple[Column, ...]:
 def render_title(watched: MonitoredRun) -> Text:
     """Name, workload and state of the run."""
     snapshot = watched.snapshot
-    state = run_state_name(snapshot.state)
+    state = describe_run_condition(snapshot)
     text = _make_clipped_text()
     text.append(one_line(snapshot.run_id, 34) or "no run yet", "bold")
     text.append(f"  {one_line(snapshot.spec.workload, 22)} {one_line(snapshot.spec.preset, 12)}  ")
@@ -97,7 +97,7 @@ def render_progress(watched: MonitoredRun) -> Text:
     """The round as text, beside the progress bar."""
     snapshot = watched.snapshot
     current = snapshot.rounds[-1].round if snapshot.rounds else 0
-    return _make_clipped_text(f"round {current}/{snapshot.spec.rounds}")
+    return _make_clipped_text(f"round {current}{format_planned_rounds(snapshot.spec)}")
 
 
 def render_standing(snapshot: Snapshot) -> Text:

@@ -30,7 +30,7 @@ export function drawBoards(boards, ask) {
 /** The strip on top: a line for each thing that needs care; none if all is well. */
 export function drawAttention(lines) {
   show(at("attention"), lines.length > 0);
-  redraw(at("attention-list"), lines, () => lines.map(({ severity, summary, action }) => h("li", { class: severity }, h("strong", {}, summary), h("span", {}, ...marked(action)))));
+  redraw(at("attention-list"), lines, () => lines.map(({ severity, summary, detail, action }) => h("li", { class: severity }, h("strong", {}, summary), detail ? h("span", { class: "detail" }, `${detail}. `) : null, h("span", {}, ...marked(action)))));
 }
 
 function table(names, rows, ask) {

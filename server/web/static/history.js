@@ -4,6 +4,7 @@ import { get, ofRun } from "./api.js";
 import { Chart } from "./charts.js";
 import { at, h, redraw, text } from "./dom.js";
 import { amount, bytes, day, duration, joules, MISSING, number, onAxis, percent, quality, scaleOf } from "./format.js";
+import { conditionOf, entryOf, isEndless } from "./own.js";
 import { byFirst, rangeOf, summed } from "./state.js";
 
 const chosen = new Set();
@@ -18,8 +19,8 @@ export function drawRuns(list, state, open) {
     box.checked = chosen.has(run.run_id);
     const name = h("button", { type: "button", class: "as-link", onclick: () => open(run.run_id) }, run.run_id);
     return h("tr", { class: run.run_id === current ? "current" : "" }, h("td", {}, box),
-      h("th", { scope: "row" }, name), h("td", {}, h("span", { class: `pill ${run.state}` }, run.state)),
-      h("td", { class: "n", "data-label": "rounds" }, `${run.round} / ${run.rounds || MISSING}`), h("td", {}, run.workload),
+      h("th", { scope: "row" }, name), h("td", {}, h("span", { class: `pill ${conditionOf(run)}` }, conditionOf(run))),
+      h("td", { class: "n", "data-label": "rounds" }, isEndless(run.standing, run.rounds) ? `${run.round}` : `${run.round} / ${run.rounds || MISSING}`), h("td", {}, run.workload),
       h("td", { class: "n", "data-label": run.headline || "score" }, run.score === null ? MISSING : quality(run.headline)(run.score), run.headline && run.headline !== "accuracy" ? h("span", { class: "soft metric" }, ` ${run.headline}`) : ""),
       h("td", { class: "n", "data-label": "energy" }, joules(run.energy_j)), h("td", {}, day(run.started_unix_s)), h("td", { class: "soft remark" }, run.reason));
   }));
@@ -27,7 +28,7 @@ export function drawRuns(list, state, open) {
 
 function newest({ run, list }) {
   const saved = list.filter((round) => round.checkpointed).map((round) => round.round);
-  return { state: run.state, reason: run.reason, round: Math.max(0, ...saved), headline: run.headline, score: run.figures.metrics[run.headline] ?? null, energy_j: run.figures.energy_j };
+  return { ...entryOf(run), round: Math.max(0, ...saved), headline: run.headline, score: run.figures.metrics[run.headline] ?? null, energy_j: run.figures.energy_j };
 }
 
 function choose(id, on) {

@@ -12,7 +12,7 @@ import { compare, drawRuns } from "./history.js";
 import { offerInvitation } from "./invite.js";
 import { drawLog, redrawLog } from "./log.js";
 import { drawModels } from "./models.js";
-import { drawOwnData, inUse, until, waitsFor } from "./own.js";
+import { conditionOf, drawOwnData, entryOf, inUse, isEndless, until, waitsFor } from "./own.js";
 import { offerStart } from "./start.js";
 import { finished, rangeOf, referencesOf, RunState } from "./state.js";
 import { drawTiles } from "./tiles.js";
@@ -74,27 +74,28 @@ function makeCharts(name, shown, by, balanced, references) {
 
 function drawHero(run, rounds, done) {
   text(at("run-name"), run.run_id);
-  const pill = at("run-state");
-  pill.className = `pill ${run.state}`;
-  text(pill, run.state);
+  const pill = at("run-state"), entry = entryOf(run), endless = isEndless(run.standing, run.rounds_planned);
+  pill.className = `pill ${conditionOf(entry)}`;
+  text(pill, conditionOf(entry));
   text(at("run-what"), [run.workload, run.preset, `${run.workers_wanted} workers`, run.chips.join(", "), run.strategy, `${run.codec} updates`,
     run.parameters ? `${amount(run.parameters)} parameters` : "", `seed ${run.seed}`].filter(Boolean).join(" · "));
   at("report-link").href = ofRun(run.run_id, "report");
   at("model-link").href = ofRun(run.run_id, "model");
   show(at("model-link"), role === "operator" && rounds.some((round) => round.checkpointed));
-  show(at("run-reason"), Boolean(run.reason));
-  text(at("run-reason"), run.reason);
+  show(at("run-reason"), Boolean(entry.reason));
+  text(at("run-reason"), entry.reason);
   const waits = waitsFor(state);
   show(at("run-waits"), Boolean(waits));
   text(at("run-waits"), waits);
   const planned = run.rounds_planned || rounds.length, now = rounds.at(-1);
   const steps = now && now.wall_s === null && now.workers.length
     ? now.workers.reduce((sum, part) => sum + (part.state === "done" ? 1 : part.steps ? part.step / part.steps : 0), 0) / now.workers.length : 0;
-  const reached = done.length >= planned && planned ? `All ${planned} rounds finished` : `Round ${now?.round ?? 0} of ${planned}`;
+  const reached = done.length >= planned && planned ? `All ${planned} rounds finished` : `Round ${now?.round ?? 0}${endless ? "" : ` of ${planned}`}`;
   text(at("round-words"), [inUse(run), reached].filter(Boolean).join(" · "));
   text(at("run-best"), [run.best && `${run.best.text}.`, run.baselines?.verdict].filter(Boolean).join(" "));
   text(at("time-words"), times(run, done, planned, steps));
   const bar = at("round-bar");
+  show(bar, !endless);
   bar.setAttribute("aria-valuemax", planned);
   bar.setAttribute("aria-valuenow", done.length);
   redraw(bar, [planned, done.length, Math.round(100 * steps)], () => {
@@ -103,10 +104,11 @@ function drawHero(run, rounds, done) {
     part.style.width = `${(100 * steps) / Math.max(1, planned)}%`;
     return [full, part];
   });
-  document.title = `${done.length}/${planned} ${quality(run.headline)(done.at(-1)?.metrics[run.headline] ?? null)} · ${run.run_id}`;
+  document.title = `${done.length}${endless ? "" : `/${planned}`} ${quality(run.headline)(done.at(-1)?.metrics[run.headline] ?? null)} · ${run.run_id}`;
   const may = role === "operator", can = (button, states) => show(at(button), may && states.includes(run.state));
   can("pause", ["waiting", "running", ...(waits ? ["paused"] : [])]);
   can("resume", ["paused", "pausing", "stopped", "failed"]);
+  text(at("resume"), conditionOf(entry) === run.state ? "Resume" : "Train now");
   can("stop", ["waiting", "running", "pausing", "paused"]);
 }
 
@@ -177,7 +179,7 @@ async function look() {
   connection(wanted ? stream : "live"); // the aggregator answers
   redraw(at("pick"), [runs, wanted, chosen], () => [
     h("option", { value: "", selected: !chosen }, `Follow the newest${found.active && !chosen ? `: ${found.active}` : ""}`),
-    ...runs.map((run) => h("option", { value: run.run_id, selected: run.run_id === chosen }, `${run.run_id} (${run.state})`))]);
+    ...runs.map((run) => h("option", { value: run.run_id, selected: run.run_id === chosen }, `${run.run_id} (${conditionOf(run)})`))]);
   at("pick").value = chosen;
   drawRuns(runs, state, choose);
 }

@@ -3,7 +3,7 @@
 import { at, h, redraw, show, text } from "./dom.js";
 import { BALANCED, count, day, MISSING, number, percent, quality } from "./format.js";
 
-const MAX_CLASSES = 10;
+const MAX_CLASSES = 10, ENDLESS_ROUNDS = 10_000;
 
 /** The panel with each worker's examples and its score of the newest model. */
 export function drawOwnData(state) {
@@ -51,9 +51,19 @@ export const until = (wait) => [
   wait.until_workers && `${wait.until_workers} of the workers can train`,
 ].filter(Boolean).join(" and ");
 
+/** A run's state for people. A standing run that continues by itself is `standing`, or after an error `stalled`. */
+export const conditionOf = ({ state, standing, waits, reason }) => (state === "paused" && standing && waits ? (reason ? "stalled" : "standing") : state);
+
+/** The same from the view of a run. */
+export const entryOf = (run) => ({ state: run.state, standing: Boolean(run.standing), waits: until(run), reason: run.reason || run.fault });
+
+/** Whether a standing run is not meant to reach its last round. */
+export const isEndless = (standing, rounds) => Boolean(standing) && rounds >= ENDLESS_ROUNDS;
+
 /** What a run waits for; empty if it waits for nothing. */
 export function waitsFor(state) {
   const { run } = state, sum = (table) => Object.values(table ?? {}).reduce((a, b) => a + b, 0);
+  if (run.fault && run.until_unix_s) return `Tries again by itself, not before ${day(run.until_unix_s)}.`;
   if (!run.until_examples) return until(run) && `Waits until ${until(run)}.`;
   const now = sum(run.standing?.examples_used) + sum(newExamples(state));
   const missing = now ? `${count(Math.max(0, run.until_examples - now))} ` : "", have = now ? `; they have ${count(now)}` : "";

@@ -4,7 +4,7 @@ import { get, post } from "./api.js";
 import { at, h, redraw, show, text } from "./dom.js";
 import { bytes, duration, joules } from "./format.js";
 
-const WAIT_MS = 600;
+const WAIT_MS = 600, MAX_ROUNDS = 1_000_000;
 const FIELDS = ["workload", "preset", "rounds", "workers", "data"];
 const field = (name) => at(`start-${name}`);
 const estimates = new Map();
@@ -68,10 +68,32 @@ function chooseData() {
 }
 
 function chooseWorkers() {
+  chooseSchedule();
   field("workers").value = Math.max(1, (field("data").value ? holders(field("data").value) : boards).length);
   estimateSoon();
 }
 
+/** A standing run trains its rounds again and again. Only private data can bring new examples and classes. */
+function chooseSchedule() {
+  const when = field("when"), own = Boolean(field("data").value);
+  when.querySelector("[value=examples]").disabled = !own;
+  if (!own && when.value === "examples") when.value = "";
+  field("examples").disabled = when.value !== "examples";
+  field("classes").disabled = !(own && when.value);
+  for (const name of ["examples", "classes"]) show(field(name).parentNode, !field(name).disabled);
+  text(field("rounds-label"), when.value ? "Rounds each time" : "Rounds");
+  text(field("cost-label"), when.value ? "Expected cost each time" : "Expected cost");
+}
+
+/** The fields that make a run a standing one. It ends when it is stopped. */
+function standing() {
+  const when = field("when").value;
+  if (!when) return {};
+  const wait = when === "examples" ? { new_examples: Number(field("examples").value) } : { every_s: Number(when) };
+  return { ...wait, burst: Number(field("rounds").value), rounds: MAX_ROUNDS, new_classes: !field("classes").disabled && field("classes").checked };
+}
+
+field("when").onchange = chooseSchedule;
 field("workload").onchange = choosePreset;
 field("preset").onchange = chooseData;
 field("data").onchange = chooseWorkers;
@@ -114,7 +136,8 @@ at("start-form").onsubmit = async (event) => {
   event.preventDefault();
   text(at("start-error"), "");
   try {
-    const { run_id: name } = await post("api/runs", JSON.stringify(chosen()));
+    const { run_id: name } = await post(`api/runs?run_id=${encodeURIComponent(field("name").value)}`, JSON.stringify({ ...chosen(), ...standing() }));
+    field("name").value = "";
     at("start").close();
     started(name);
   } catch (error) {
