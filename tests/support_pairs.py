@@ -170,11 +170,9 @@ def covering_array(seed=0):
     return SimpleNamespace(rows=rows, allowed=allowed, refused=[pair for pair in pairs if not _complete(pair)])
 
 
-@functools.cache
 @mock.patch.object(plugins, "installed", functools.cache(plugins.installed))
-def list_video_backbone_rows(workload):
-    """Rows in which a video workload's preset `pretrained` meets each value of each option that it accepts."""
-    fixed = {"workload": workload, "private data": "yes", "image network": "backbone"}
+def _list_rows_with(fixed):
+    """Rows in which these values meet each value of each other option that they accept."""
     rng, rows = random.Random(0), []
     values = [(factor, level) for factor in FACTORS if factor not in fixed for level in FACTORS[factor]]
     uncovered = [value for value in values if _is_accepted({**_DEFAULTS, **fixed, **dict([value])})]
@@ -185,6 +183,24 @@ def list_video_backbone_rows(workload):
                 chosen[factor] = level
         rows.append({**_DEFAULTS, **chosen})
         uncovered = [value for value in uncovered if value not in rows[-1].items()]
+    return rows
+
+
+@functools.cache
+def list_new_class_rows():
+    """Rows for a standing run with --new-classes, which takes private data with classes, and no baselines."""
+    fixed = {"workload": "image-classification", "private data": "yes", "baselines": "no"}
+    videos = [{**_DEFAULTS, **fixed, "workload": name} for name in ("tclsta", "video-classification")]
+    pretrained = {**_DEFAULTS, **fixed, "image network": "backbone", "replay": "yes"}
+    without_sums = {**videos[0], "image network": "last stage, random head"}
+    return [pretrained, *videos, without_sums, *_list_rows_with(fixed)]
+
+
+@functools.cache
+def list_video_backbone_rows(workload):
+    """Rows in which a video workload's preset `pretrained` meets each value of each option that it accepts."""
+    fixed = {"workload": workload, "private data": "yes", "image network": "backbone"}
+    rows = _list_rows_with(fixed)
     without_sums = {**_DEFAULTS, **fixed, "image network": "last stage, random head"}
     return [*rows, without_sums] if workload == "tclsta" else rows
 

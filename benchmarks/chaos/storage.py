@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-import errno
 import itertools
 import os
-import subprocess
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from pathlib import Path
+from collections.abc import Callable
 from typing import Any
 
 from benchmarks.chaos import skewed
+from benchmarks.support.disks import fill_disk, mount_small_disk
 from benchmarks.support.fleet.kills import ReferenceRun
 from benchmarks.support.fleet.processes import Fleet
 from neurofed.v1.control_pb2 import RunState
 
-_DISK_BYTES = 24 << 20
 _DAMAGES: dict[str, Callable[[bytes], bytes]] = {
     "a bit flipped in the middle": lambda data: (
         data[: len(data) // 2] + bytes([data[len(data) // 2] ^ 16]) + data[len(data) // 2 + 1 :]
@@ -51,7 +47,7 @@ def full_disk(fleet: Fleet, known: ReferenceRun) -> dict[str, Any]:
         return {**row, "skipped": "mounting a small disk needs root"}
     usual = fleet.runs
     small = fleet.folder / "small"
-    with _small_disk(small) as mounted:
+    with mount_small_disk(small) as mounted:
         if not mounted:
             return {**row, "skipped": "no small disk can be mounted here"}
         fleet.use_folder(small)
@@ -59,7 +55,7 @@ def full_disk(fleet: Fleet, known: ReferenceRun) -> dict[str, Any]:
             fleet.submit("full", known.run)
             fleet.wait_for("full", "checkpoint_written", 3)
             ballast = small / "ballast"
-            _fill(ballast)
+            fill_disk(ballast)
             fleet.wait_until(
                 lambda: fleet.listed("full").state == RunState.RUN_STATE_FAILED, "the full disk to be told"
             )
@@ -72,29 +68,6 @@ def full_disk(fleet: Fleet, known: ReferenceRun) -> dict[str, Any]:
         finally:
             fleet.use_folder(usual)
     return row
-
-
-@contextmanager
-def _small_disk(folder: Path) -> Iterator[bool]:
-    folder.mkdir()
-    command = ["mount", "-t", "tmpfs", "-o", f"size={_DISK_BYTES}", "neurofed-chaos", str(folder)]
-    mounted = subprocess.run(command, capture_output=True, check=False).returncode == 0
-    try:
-        yield mounted
-    finally:
-        if mounted:
-            subprocess.run(["umount", str(folder)], check=True)
-
-
-def _fill(ballast: Path) -> None:
-    with ballast.open("wb", buffering=0) as file:
-        for size in (1 << 16, 1):
-            try:
-                while True:
-                    file.write(bytes(size))
-            except OSError as error:
-                if error.errno != errno.ENOSPC:
-                    raise
 
 
 def clock_jumps(fleet: Fleet, known: ReferenceRun) -> dict[str, Any]:

@@ -360,6 +360,19 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"mean_gain_db": "mean", "median_gain_db": "median", "least_gain_db": "worst photo"},
         ),
     ),
+    "board.alerts": (
+        Table(
+            "Faults of a standing run: 1 if the check has passed",
+            "counted",
+            ("fault",),
+            {
+                "page_raises": "page raises",
+                "page_clears": "page clears",
+                "prometheus_raises_and_clears": "Prometheus does both",
+                "trains_afterwards": "trains afterwards",
+            },
+        ),
+    ),
     "board.port": (Table("Requests that are answered, %", "counted", ("variant",), {"answered_percent": "answered"}),),
     "pictures.shipped": (
         Table(

@@ -145,6 +145,6 @@ def test_a_round_without_updates_is_repeated_when_the_board_is_back(federation: 
     _do(federation, "resume", "r")
     federation.wait_for("r", "round_started", 2)
     board.kill()
-    assert federation.wait_for("r", "run_noted").run_noted.text.startswith("the round will be repeated")
+    assert "round 2 needs 1 updates" in federation.wait_for("r", "run_paused", 2).run_paused.fault
     _board(federation, "a")
     assert federation.wait_for("r", "checkpoint_written", 2).checkpoint_written.round == 2

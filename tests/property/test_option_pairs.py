@@ -29,6 +29,7 @@ from support_pairs import (
     REPLAY,
     ROUNDS,
     covering_array,
+    list_new_class_rows,
     list_video_backbone_rows,
     to_run,
 )
@@ -38,16 +39,19 @@ from neurofed import flower, metrics, plugins, spec
 from neurofed.api import trained_model
 from neurofed.compatibility import MEAN_RULES
 from neurofed.local_fleet import LocalData
+from neurofed.revision import version
 from neurofed.simulation.baselines import train_baselines
 from neurofed.storage import state_file
 from neurofed.transport.record_names import EARLY_LAYERS
 from neurofed.v1.control_pb2 import RunSpec, RunState
+from neurofed.v1.monitor_pb2 import DataAgreed, RunSubmitted
 from server.aggregation.exact import ExactSum
 from server.flower_runtime.app import new_run, run_app
 from server.rounds import server_app
 from server.rounds.gate import ScoreComparison
 from server.rounds.grid import BaseGrid, create_received_event
 from server.rounds.loop import RoundLoop
+from server.runs import validation
 from server.runs.run import Run
 from worker.client_app import build_app
 from worker.trainer import Trainer
@@ -59,7 +63,7 @@ from workloads.parameters import load_state
 from workloads.super_resolution.photos import images
 from workloads.task import as_task
 
-QUICK_ROWS, SLOW_GROUPS, VIDEO_GROUPS = 12, 20, 4
+QUICK_ROWS, SLOW_GROUPS, VIDEO_GROUPS, NEW_CLASS_GROUPS = 12, 20, 4, 4
 REFUSED_ROUND = 2
 """With --max-drop, this round's model counts as worse whatever its scores are."""
 _BY_EXAMPLES = (*MEAN_RULES, "scaffold", "tree")
@@ -474,6 +478,63 @@ def test_all_other_rows(group, tmp_path, spy, sources):
 def test_the_video_backbone_meets_each_option(workload, group, tmp_path, spy, sources):
     for index, row in list(enumerate(list_video_backbone_rows(workload)))[group::VIDEO_GROUPS]:
         check_noted_row(row, index, tmp_path, spy, sources)
+
+
+def check_new_class(row, folder, spy, sources):
+    """The run adds a class after round 1. The eleventh class also widens the hidden layer of a backbone's head."""
+    run, tests = prepare(row, folder)
+    if run.initial:
+        shutil.copytree(sources(row, spy)[0], folder / "runs")
+    old = ["right", *(f"unseen-{n}" for n in range(9))]
+    run.every_s, run.new_classes, run.settings["classes"] = 1000, True, ",".join(old)
+    validation.check(run)
+    begun = Run(folder / "runs/pairs", tests)
+    begun.log.emit(RunSubmitted(run_id="pairs", spec=run, version=version()))
+    begun.log.emit(DataAgreed(name=run.data, classes=old))
+    before = train(begun, folder, spy).checkpoints[1]
+
+    def continue_with_new_class():
+        for path in (folder / "runs/pairs/checkpoints").iterdir():
+            path.unlink()
+        shutil.copy(folder / "all-checkpoints/round-000001.safetensors", folder / "runs/pairs/checkpoints")
+        again = Run(folder / "runs/pairs", tests)
+        again.resume(training=False)
+        again.log.emit(
+            DataAgreed(name=run.data, classes=[*old, "left"], settings={"classes": ",".join([*old, "left"])})
+        )
+        return train(again, folder, spy)
+
+    done = continue_with_new_class()
+    last = done.checkpoints[ROUNDS]
+    for name, array in done.first.items():
+        np.testing.assert_equal(array[tuple(map(slice, before.model[name].shape))], before.model[name])
+    assert any(len(array) == len(old) + 1 for array in last.model.values() if array.ndim)
+    assert all(np.isfinite(array).all() for array in last.model.values())
+    assert [view.updates for view in done.snapshot.rounds] == [run.buffer or run.workers] * ROUNDS
+    assert all(best.round > 1 for best in done.snapshot.best_rounds)
+    if run.strategy == "scaffold":
+        assert_control_is_the_mean(run, done, folder)
+    for choice, classes in (("pairs@1", old), ("pairs", [*old, "left"])):
+        if not run.max_drop or choice == "pairs":  # after a refused round, the extended model has the number 1
+            assert list(trained_model.load_from_run(choice, folder / "runs").read_output_names()) == classes
+    repeated = continue_with_new_class().checkpoints[ROUNDS]
+    np.testing.assert_equal((dict(repeated.model), dict(repeated.memory)), (dict(last.model), dict(last.memory)))
+
+
+def test_a_pretrained_head_with_replay_takes_a_new_class(tmp_path, spy, sources):
+    check_new_class(list_new_class_rows()[0], tmp_path, spy, sources)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("group", range(NEW_CLASS_GROUPS))
+def test_a_new_class_meets_each_option(group, tmp_path, spy, sources):
+    for index, row in list(enumerate(list_new_class_rows()))[1 + group :: NEW_CLASS_GROUPS]:
+        try:
+            check_new_class(row, tmp_path / str(index), spy, sources)
+        except Exception as error:
+            error.add_note(f"row {index}: {row}")
+            raise
 
 
 @pytest.mark.parametrize(

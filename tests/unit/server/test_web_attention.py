@@ -12,6 +12,7 @@ import yaml
 from neurofed.revision import version
 from neurofed.v1 import control_pb2 as c
 from neurofed.v1 import monitor_pb2 as m
+from server.runs.health import StandingRunHealth
 from server.web.attention import ALERTS_FILE, find_alerts, load_alerts
 from server.web.json_views import board_view
 
@@ -47,6 +48,7 @@ def test_nothing_when_all_is_well(tmp_path: Path) -> None:
         ({"quarantined": "it sent nonsense"}, "In quarantine: a"),
         ({"temperature_c": 85}, "Too hot: a"),
         ({"resting": True}, "Too hot: a"),
+        ({"storage": {"free_bytes": 4 << 20, "size_bytes": 100 << 20}}, "The disk is full, or nearly: a"),
         ({"version": "0.0.1"}, "Another version than the aggregator's: a"),
     ],
 )
@@ -76,4 +78,25 @@ def test_a_run_that_needs_care_and_the_urgent_first(tmp_path: Path) -> None:
     assert summaries(tmp_path, board(quarantined="x"), run=silent) == [
         "Nothing has happened in the run for 6 min 40 s",
         "In quarantine: a",
+    ]
+
+
+def test_a_board_misses_rounds_until_its_next_update(tmp_path: Path) -> None:
+    run, found = m.Snapshot(state=c.RUN_STATE_PAUSED), []
+    for number, state in enumerate(("FAILED", "DONE", "LOST", "IDLE", "FAILED", "TRAINING", "DONE")):
+        part = m.WorkerRound(name="a", state=f"WORKER_STATE_{state}", reason="no result")
+        run.rounds.add(round=number + 1, workers=[part], started_unix_s=number)
+        found.append([line["detail"] for line in find_alerts([board()], run, tmp_path)])
+    assert found == [[], [], [], [], ["a: no result"], ["a: no result"], []]
+
+
+def test_standing_runs_need_care_beside_a_later_run(tmp_path: Path) -> None:
+    yard = m.Snapshot(run_id="yard", workers=[m.WorkerView(name="b", quarantined="it lied")])
+    standing = [StandingRunHealth(yard, "no space", ["a"], ["\\1", "horse"]), StandingRunHealth(m.Snapshot())]
+    lines = find_alerts([board(), board("b")], m.Snapshot(state=c.RUN_STATE_COMPLETED), tmp_path, standing)
+    assert [(line["summary"], line["detail"]) for line in lines] == [
+        ("The standing run yard cannot train", "no space"),
+        ("In quarantine: b", ""),
+        ("The data folder of run yard is gone or empty: a", ""),
+        ("The run yard leaves out a new class: \\1, horse", ""),
     ]

@@ -1,0 +1,31 @@
+"""Real faults of a standing run raise an alert that clears, and the run goes on: `benchmarks.board.alerts`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from support import need_program
+
+from benchmarks.board import alerts
+from neurofed.events.log import read_events
+
+pytestmark = [pytest.mark.e2e]
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_each_fault_raises_and_clears_an_alert(tmp_path: Path) -> None:
+    need_program("promtool")
+    with alerts.start_federation(tmp_path) as fleet:
+        if fleet is None:
+            pytest.skip("mounting a small disk needs root")
+        rows, recalls = alerts.measure(fleet, quick=True)
+        numbers = [event.seq for event in read_events(fleet.runs / alerts.RUN / "events.jsonl")]
+        metrics = fleet.request("/metrics")
+    assert alerts.count_unhandled(rows) == 0, rows
+    assert list(recalls) == [*sorted(alerts.OLD_CLASSES), alerts.NEW_CLASS]
+    assert min(recalls.values()) >= 0.9
+    assert numbers == list(range(1, len(numbers) + 1)), "the full disk has left no gap in the log"
+    for run_id in (alerts.RUN, alerts.GROWING_RUN):
+        assert f'neurofed_standing_run_stalled{{run_id="{run_id}"}} 0.0' in metrics
