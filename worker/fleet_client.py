@@ -346,7 +346,9 @@ class FleetClient:
                 await asyncio.sleep(_TICK_S)
             else:  # sleep until there is something to do
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(self._jobs.busy.wait(), last_heartbeat_s + interval_s - time.monotonic())
+                    # Python 3.11's `wait_for` would lose a cancellation that comes together with a task
+                    async with asyncio.timeout(last_heartbeat_s + interval_s - time.monotonic()):
+                        await self._jobs.busy.wait()
 
     def _next_heartbeat(self) -> fleet_pb2.Heartbeat:
         """Create a heartbeat. It contains the offered data only if they have changed."""

@@ -52,7 +52,8 @@ class _EventBuffer:
     async def wait(self) -> None:
         """Wait for the next event, up to a time limit."""
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._changed.wait(), _POLL_S)
+            async with asyncio.timeout(_POLL_S):
+                await self._changed.wait()
         self._changed.clear()
 
     def pop_all(self) -> list[Event]:

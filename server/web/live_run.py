@@ -173,7 +173,8 @@ class Feed:
         try:
             while not follow.done():
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(self._event_arrived.wait(), BOARDS_S)
+                    async with asyncio.timeout(BOARDS_S):
+                        await self._event_arrived.wait()
                 self._event_arrived.clear()
                 # More events often follow at once, and go into the same frame.
                 await asyncio.wait({follow}, timeout=PERIOD_S + self.viewers * VIEWER_S)
