@@ -121,7 +121,7 @@ def test_a_run_is_started_from_the_page(look: Look, federation: LocalFleet) -> N
     page.get_by_role("heading", name=f"{name} completed").wait_for()
 
 
-def test_a_new_run_uses_the_boards_data_if_the_workload_can(look: Look, tmp_path: Path) -> None:
+def test_a_new_run_uses_the_boards_data_if_the_workload_can(look: Look, tmp_path: Path, pictures: Path) -> None:
     write_digits(tmp_path / "parts/worker-1", classes=2)
     data, chips = LocalData("signs", tmp_path / "parts"), ("core20_28nm",) * 2
     with LocalFleet("127.0.0.1:0", tmp_path / "runs", tmp_path / "logs", chips, http="0", data=data) as fleet:
@@ -141,7 +141,29 @@ def test_a_new_run_uses_the_boards_data_if_the_workload_can(look: Look, tmp_path
         name = page.get_by_role("alert").filter(has_text="is in the queue").inner_text().split()[0]
         page.get_by_role("heading", name=f"{name} completed").wait_for()
         assert "vcu128" in page.locator("#run-what").inner_text()
+        start_standing_run(page, tmp_path / "parts/worker-1", pictures)
         page.context.close()
+
+
+def start_standing_run(page: Any, folder: Path, pictures: Path) -> None:
+    """A healthy standing run is neither paused nor far from its end. Then its only board loses its folder."""
+    page.get_by_role("button", name="New run").click()
+    page.get_by_label("Preset").select_option("tiny")
+    assert page.get_by_label("Learn new classes").is_hidden()
+    page.locator("#start-when").select_option("examples")
+    page.get_by_role("spinbutton", name="Rounds each time").fill("2")
+    page.get_by_label("Learn new classes").check()
+    page.get_by_role("textbox", name="Name").fill("yard")
+    page.screenshot(path=pictures / "new-standing-run.png")
+    page.get_by_role("button", name="Start", exact=True).click()
+    page.get_by_role("heading", name="yard standing").wait_for()
+    assert page.locator("#round-words").inner_text().endswith("Round 2")
+    assert page.locator("#round-bar").is_hidden()
+    assert "Waits for 100 new examples" in page.locator("#run-waits").inner_text()
+    assert page.locator("#attention").is_hidden()
+    folder.rename(folder.with_name("unmounted"))
+    page.get_by_text("The data folder of run yard is gone or empty: worker-1").wait_for()
+    page.screenshot(path=pictures / "lost-folder.png")
 
 
 def test_a_board_is_added(look: Look, federation: LocalFleet, pictures: Path) -> None:

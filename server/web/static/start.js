@@ -109,7 +109,7 @@ const key = () => JSON.stringify({ ...chosen(), rounds: 0 });
 function estimateSoon() {
   drawEstimate();
   clearTimeout(timer);
-  if (!estimates.has(key()) && field("workers").checkValidity()) timer = setTimeout(estimate, WAIT_MS);
+  if (!field("data").value && !estimates.has(key()) && field("workers").checkValidity()) timer = setTimeout(estimate, WAIT_MS);
 }
 
 async function estimate() {
