@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import time
 
-from neurofed.events.summary import run_state_name
-from neurofed.v1.control_pb2 import RunSpec, RunState
+from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunPaused, Snapshot
 
 _ENDLESS_ROUNDS = 10_000
@@ -30,13 +29,6 @@ def format_wait_condition(wait: RunPaused | Snapshot) -> str:
         f"{wait.until_workers} of the workers can train" if wait.until_workers else "",
     ]
     return f"until {' and '.join(filter(None, parts))}" if any(parts) else ""
-
-
-def describe_run_condition(snapshot: Snapshot) -> str:
-    """A run's state for people. A standing run that continues by itself is `standing`, or after an error `stalled`."""
-    if is_standing(snapshot.spec) and snapshot.state == RunState.RUN_STATE_PAUSED and format_wait_condition(snapshot):
-        return "stalled" if snapshot.fault else "standing"
-    return run_state_name(snapshot.state)
 
 
 def format_planned_rounds(run: RunSpec, separator: str = "/") -> str:

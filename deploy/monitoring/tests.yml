@@ -283,7 +283,7 @@ tests:
           - exp_labels: {severity: critical, instance: a, run_id: yard}
             exp_annotations:
               summary: "The standing run yard cannot train"
-              action: "Remove the cause that the page names. The run then continues by itself."
+              action: "It continues by itself once the cause is gone."
       - {eval_time: 6m, alertname: NeuroFedStandingRunStalled, exp_alerts: []}
       - {eval_time: 1m, alertname: NeuroFedFolderLost, exp_alerts: []}
       - eval_time: 4m

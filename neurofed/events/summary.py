@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from neurofed import metrics
+from neurofed.standing import format_wait_condition, is_standing
 from neurofed.terminal import CONTROLS, decode_names
 from neurofed.v1 import control_pb2
 from neurofed.v1.control_pb2 import RunEntry
@@ -97,6 +98,17 @@ def run_state_name(state: int) -> str:
     """A run's state in one lower-case word, such as `running`."""
     value = control_pb2.RunState.DESCRIPTOR.values_by_number.get(state)
     return value.name.removeprefix("RUN_STATE_").lower() if value else str(state)
+
+
+def describe_run_condition(snapshot: Snapshot) -> str:
+    """A run's state for people. A standing run that continues by itself is `standing`, or after an error `stalled`."""
+    if (
+        is_standing(snapshot.spec)
+        and snapshot.state == control_pb2.RUN_STATE_PAUSED
+        and format_wait_condition(snapshot)
+    ):
+        return "stalled" if snapshot.fault else "standing"
+    return run_state_name(snapshot.state)
 
 
 def run_entry_to_dict(entry: RunEntry) -> dict[str, Any]:

@@ -74,7 +74,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The standing run {{ $labels.run_id }} cannot train"
-          action: "Remove the cause that the page names. The run then continues by itself."
+          action: "It continues by itself once the cause is gone."
       - alert: NeuroFedFolderLost
         expr: neurofed_standing_run_folder_lost == 1
         for: 1m

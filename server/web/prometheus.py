@@ -15,7 +15,7 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.process_collector import ProcessCollector
 from prometheus_client.registry import Collector, CollectorRegistry
 
-from neurofed.events.summary import run_state_name
+from neurofed.events.summary import describe_run_condition, run_state_name
 from neurofed.metrics import COST_PARTS
 from neurofed.prometheus import (
     MAX_LABELS,
@@ -29,7 +29,6 @@ from neurofed.prometheus import (
 )
 from neurofed.report.data import JsonObject
 from neurofed.report.quality import WARNING_TITLES
-from neurofed.standing import describe_run_condition
 from neurofed.storage.disk import measure_disk
 from neurofed.v1.control_pb2 import RunState
 from neurofed.v1.monitor_pb2 import Snapshot
