@@ -190,10 +190,10 @@ def _list_rows_with(fixed):
 def list_new_class_rows():
     """Rows for a standing run with --new-classes, which takes private data with classes, and no baselines."""
     fixed = {"workload": "image-classification", "private data": "yes", "baselines": "no"}
-    videos = [{**_DEFAULTS, **fixed, "workload": name} for name in ("tclsta", "video-classification")]
+    videos = {**_DEFAULTS, **fixed, "workload": "tclsta"}
     pretrained = {**_DEFAULTS, **fixed, "image network": "backbone", "replay": "yes"}
-    without_sums = {**videos[0], "image network": "last stage, random head"}
-    return [pretrained, *videos, without_sums, *_list_rows_with(fixed)]
+    without_sums = {**videos, "image network": "last stage, random head"}
+    return [pretrained, videos, without_sums, *_list_rows_with(fixed)]
 
 
 @functools.cache
