@@ -131,9 +131,8 @@ def choose_window_s(model_input: ModelInput, given_s: float | None) -> float | N
 
 def needs_label(prediction: Prediction, below: float) -> bool:
     """Whether the input is unknown, or the best class is less confident than `below`. A caption has only warnings."""
-    if not prediction.scores:
-        return bool(prediction.warning or prediction.unknown)
-    return bool(prediction.unknown) or prediction.confidence < below or below >= 1
+    is_uncertain = prediction.confidence < below if prediction.scores else bool(prediction.warning)
+    return is_uncertain or bool(prediction.unknown) or below >= 1
 
 
 class CameraPrinter:

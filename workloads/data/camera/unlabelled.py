@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import collections
 import contextlib
 import secrets
 import tempfile
@@ -49,11 +48,11 @@ class UnlabelledFolder:
         if names and not (folder / UNLABELLED_MARK).exists():
             raise ConfigError(f"--keep: {folder} already has files: name a new folder, such as one beside the classes")
         write_atomically(folder / UNLABELLED_MARK, _MARK_TEXT)
-        self._thumbnails = collections.deque[NDArray[np.uint8]](maxlen=_REMEMBERED)
+        self._recent = {ending: _RecentThumbnails() for ending in (IMAGE_ENDING, CLIP_ENDING)}
         for path in (folder / name for name in sorted(names)[-_REMEMBERED:]):
-            if path.suffix in (IMAGE_ENDING, CLIP_ENDING):
+            if path.suffix in self._recent:
                 with contextlib.suppress(DataError):
-                    self._thumbnails.append(_read_thumbnail(path))
+                    self._recent[path.suffix].add(_read_thumbnail(path))
 
     def is_full(self) -> bool:
         """Whether files have to be moved away before more are added. Errors are those of `add`."""
@@ -71,14 +70,14 @@ class UnlabelledFolder:
             file.write(snapshot.content)
             file.flush()
             thumbnail = _read_thumbnail(Path(file.name))
-        if any(_is_near_duplicate(thumbnail, known) for known in self._thumbnails):
+        if self._recent[snapshot.ending].has_near_duplicate(thumbnail):
             return None
         if not (self.folder / UNLABELLED_MARK).exists():  # the owner has deleted or renamed the folder
             write_atomically(self.folder / UNLABELLED_MARK, _MARK_TEXT)
         # Files of several cameras meet in the classes, and a board's clock may jump back: the time alone is not unique.
         path = self.folder / f"{taken:%Y%m%dT%H%M%S}-{secrets.token_hex(4)}{snapshot.ending}"
         write_atomically(path, snapshot.content)
-        self._thumbnails.append(thumbnail)
+        self._recent[snapshot.ending].add(thumbnail)
         return path
 
     def _list_names(self) -> list[str]:
@@ -93,8 +92,19 @@ def _read_thumbnail(path: Path) -> NDArray[np.uint8]:
     return SquareReader(_THUMBNAIL_SIDE, "stretch")(path)
 
 
-def _is_near_duplicate(first: NDArray[np.uint8], second: NDArray[np.uint8]) -> bool:
-    if first.shape != second.shape:
-        return False
-    changed = np.count_nonzero(np.maximum(first, second) - np.minimum(first, second) > _NOISE_LEVELS)
-    return bool(changed <= _MAX_CHANGED_SHARE * first.size)
+class _RecentThumbnails:
+    """The newest thumbnails of one size. They share one array, because single ones would fragment the heap."""
+
+    def __init__(self) -> None:
+        self._rows, self._count = np.empty((0, 0), np.uint8), 0
+
+    def add(self, thumbnail: NDArray[np.uint8]) -> None:
+        if not self._count:
+            self._rows = np.empty((_REMEMBERED, thumbnail.size), np.uint8)
+        self._rows[self._count % _REMEMBERED] = thumbnail.ravel()
+        self._count += 1
+
+    def has_near_duplicate(self, thumbnail: NDArray[np.uint8]) -> bool:
+        values = thumbnail.ravel().astype(np.int16)
+        changed = (np.count_nonzero(np.abs(values - row) > _NOISE_LEVELS) for row in self._rows[: self._count])
+        return any(count <= _MAX_CHANGED_SHARE * values.size for count in changed)
