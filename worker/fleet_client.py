@@ -312,6 +312,9 @@ class FleetClient:
         try:
             while credentials.reload() == credentials:
                 done, _ = await asyncio.wait([renewal], timeout=_FILES_INTERVAL_S)
+                if done and (error := renewal.exception()):
+                    _LOG.error("the certificate is not renewed on this connection", exc_info=error)
+                    return
                 if done:
                     break
                 await self._use_fresh_token()

@@ -62,7 +62,7 @@ class _ComposeProject:
         self.run(*cli, "submit", *task, "--workers", str(len(self.names)), "--run-id", run_id)
         lines = self.run(*cli, "monitor", run_id, "--json").splitlines()
         events = [json.loads(line) for line in lines if line.startswith("{")]
-        return {event["update_received"]["worker"] for event in events if "update_received" in event}
+        return {event["result_received"]["worker"] for event in events if "result_received" in event}
 
     def predict(self, seconds: float) -> list[Row]:
         """Ask each worker for predictions, from the aggregator's container."""

@@ -32,6 +32,7 @@ OPTIONS: tuple[tuple[str, Any], ...] = (
     ("grpc.max_reconnect_backoff_ms", 5_000),
     ("grpc.http2.bdp_probe", 0),
     ("grpc.so_reuseport", 0),
+    ("grpc.enable_http_proxy", 0),
 )
 """Without bandwidth probing, HTTP/2 buffers only the current message; the fleet protocol has its own flow control.
 Without SO_REUSEPORT, a second aggregator on the same port fails instead of taking half of the workers."""
@@ -77,8 +78,8 @@ def _route(address: str, options: Sequence[tuple[str, Any]]) -> tuple[str, list[
     """The target of a channel, and its options with those for the proxy."""
     host, port = split_address(address)
     proxy = find_proxy(host)
-    route = ("grpc.http_proxy", proxy.url) if proxy else ("grpc.enable_http_proxy", 0)
-    return join_address(host, port), [*options, route]
+    route = {"grpc.enable_http_proxy": 1, "grpc.http_proxy": proxy.url} if proxy else {}
+    return join_address(host, port), list((dict(options) | route).items())
 
 
 def require_free_port(host: str, port: int, option: str = "--listen") -> None:

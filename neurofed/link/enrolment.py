@@ -61,7 +61,7 @@ class Enrolment:
         if (self._folder / CERT_FILE).exists():
             self._adopt_next_key()
             expired = read_certificate(self._folder / CERT_FILE).not_valid_after_utc < datetime.now(UTC)
-            if accept_expired or not expired or not self._token_file.exists():
+            if accept_expired or not expired or self._read_unused_token() is None:
                 self.use_fresh_token()
                 return
             _LOG.info("the certificate in %s has expired: requesting a new one with the join token", self._folder)
@@ -74,15 +74,17 @@ class Enrolment:
             The name in the new certificate; None if there is no new one.
         """
         try:
-            token = JoinToken.read(self._token_file) if self._token_file.exists() else None
-            if token is None or self._has_used(token):
+            token = self._read_unused_token()
+            if token is None:
                 return None
+            if token.has_expired:  # the port for enrolment may have been closed since
+                raise TokenError(f"it expired at {token.expires}: create a new one with `neurofed provision token`")
             try:
                 self._enrol(token, give_up_after_s=0)
             except TokenError:
                 self._mark_used(token)
                 raise
-        except NeuroFedError as error:
+        except (NeuroFedError, OSError) as error:
             if str(error) != self._last_problem:
                 _LOG.warning("the join token is not used, and the certificate stays: %s", error)
             self._last_problem = str(error)
@@ -111,9 +113,11 @@ class Enrolment:
             with convert_write_errors(path):
                 path.replace(self._folder / KEY_FILE)
 
-    def _has_used(self, token: JoinToken) -> bool:
-        path = self._folder / _USED_TOKEN_FILE
-        return path.exists() and read_file(path, "the hash of a join token") == _hash_token(token)
+    def _read_unused_token(self) -> JoinToken | None:
+        if not self._token_file.exists():
+            return None
+        token, path = JoinToken.read(self._token_file), self._folder / _USED_TOKEN_FILE
+        return None if path.exists() and read_file(path, "the hash of a join token") == _hash_token(token) else token
 
     def _mark_used(self, token: JoinToken) -> None:
         write_private(self._folder / _USED_TOKEN_FILE, _hash_token(token))

@@ -29,6 +29,14 @@ class JoinToken:
     expires: str
     ca: str
 
+    @property
+    def has_expired(self) -> bool:
+        """Whether it has expired by this machine's clock. The aggregator judges a time that cannot be read."""
+        try:
+            return datetime.now(UTC) > datetime.fromisoformat(self.expires)
+        except (ValueError, TypeError):
+            return False
+
     def write(self, path: Path) -> None:
         """Write the worker's token file."""
         write_private(path, json.dumps(asdict(self), indent=1).encode())

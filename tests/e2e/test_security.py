@@ -307,3 +307,23 @@ def test_ports_of_a_worker_stay_open_through_expiry_renewal_and_revocation(
     federation.wait_until(lambda: federation.log_of(worker).count("cannot join") > 1, "the refusal")
     read_ports("is revoked")
     assert worker.poll() is None
+
+
+@pytest.mark.slow
+def test_a_relay_and_its_worker_renew_and_train_through_it(federation: Any, root: Path, pki: Pki) -> None:
+    _start(federation)
+    pki.issue(Role.SERVER, "hall", relay=True)
+    for name in ("worker-0", "worker-1"):
+        pki.issue(Role.WORKER, name, renew=True, days=24 / 86400)
+    below = f"127.0.0.1:{free_port()}"
+    own = ("--tls-dir", "pki/worker-worker-0", "--listen-tls-dir", "pki/server-hall", "--listen", below)
+    both = [
+        federation.start("relay", federation.address, "--name", "worker-0", "--workers", "1", *own),
+        federation.start("worker", "join", below, "--tls-dir", "pki/worker-worker-1", "--state-dir", "state"),
+    ]
+    for process in both:
+        federation.wait_until(lambda one=process: "renewed the certificate until" in federation.log_of(one), "renewal")
+    operator = ("--address", federation.address, "--tls-dir", "pki/operator")
+    run = ("--preset", "tiny", "--workers", "1", "--rounds", "1", "--local-steps", "1", "--strategy", "tree")
+    assert federation.command("submit", *operator, *run, "--run-id", "tree").returncode == 0
+    assert federation.report("tree")["state"] == "completed"

@@ -223,6 +223,18 @@ def test_a_join_token_beside_the_certificates_is_not_handed_out(
     assert handed == {"worker-worker-1", "worker-worker-2"}
 
 
+def test_provision_gives_an_earlier_federation_its_issuer_and_keeps_the_authoritys_key(
+    tmp_path: Path, entrypoint: Callable[..., subprocess.CompletedProcess[str]]
+) -> None:
+    entrypoint("provision", NEUROFED_WORKERS="1")
+    for path in tmp_path.rglob("issuer.*"):
+        path.unlink()
+    entrypoint("provision", NEUROFED_WORKERS="1")
+    handed = tmp_path / "handout"
+    assert list(handed.rglob("issuer.key")) == [handed / "aggregator" / "server" / "issuer.key"]
+    assert not list(handed.rglob("ca.key"))
+
+
 def test_the_bill_of_materials_names_what_is_in_the_image(tmp_path: Path) -> None:
     need_engine().close()
     file = tmp_path / "worker.cdx.json"

@@ -263,6 +263,16 @@ def test_a_fresh_token_brings_a_new_key_and_readmits_a_serving_worker(
     _run(root, act)
 
 
+def test_an_old_token_beside_a_valid_certificate_calls_nobody(root: Path, caplog: pytest.LogCaptureFixture) -> None:
+    folder, token = root / "worker-board", root.parent / "token"
+    Pki(root).token("board", timedelta(hours=-1), token)
+    enrolment = Enrolment(f"127.0.0.1:{free_port()}", token, folder)
+    enrolment.prepare()
+    assert enrolment.use_fresh_token() is None
+    assert caplog.text.count("the certificate stays: it expired at") == 1
+    assert {path.name for path in folder.iterdir()} == {"ca.crt", "tls.crt", "tls.key"}
+
+
 def test_a_cloned_card_joins_by_the_advice_that_it_gets(root: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def act(federation: _Federation) -> None:
         federation.start(federation.copy_to_board())
