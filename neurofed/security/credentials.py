@@ -13,6 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 import grpc
 from cryptography import x509
@@ -118,10 +119,12 @@ class Credentials:
         def configure(credentials: Credentials) -> grpc.ServerCertificateConfiguration:
             return grpc.ssl_server_certificate_configuration([(credentials.key, credentials.cert)], credentials.ca)
 
+        def fetch_configuration() -> Any:  # None keeps the last one
+            changed = fetch_changed()
+            return configure(changed) if changed else None
+
         fetch_changed = self._watch()
-        return grpc.dynamic_ssl_server_credentials(
-            configure(self), lambda: (changed := fetch_changed()) and configure(changed), require_client
-        )
+        return grpc.dynamic_ssl_server_credentials(configure(self), fetch_configuration, require_client)
 
     def _watch(self) -> Callable[[], Credentials | None]:
         """A function that returns the credentials if they have changed since its last call."""

@@ -295,7 +295,7 @@ def test_ports_of_a_worker_stay_open_through_expiry_renewal_and_revocation(
             assert json.load(predictions.getresponse())
         with closing(HTTPSConnection("127.0.0.1", metrics_port, timeout=60, context=viewer)) as metrics:
             metrics.request("GET", "/metrics")
-            shown = x509.load_der_x509_certificate(metrics.sock.getpeercert(binary_form=True))
+            shown = x509.load_der_x509_certificate(metrics.sock.getpeercert(binary_form=True) or b"")
             return shown, metrics.getresponse().read().decode()
 
     _, text = read_ports("expired at")

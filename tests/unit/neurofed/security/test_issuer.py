@@ -52,7 +52,7 @@ def _serve(credentials: Credentials) -> Iterator[str]:
 
 def _passes_grpc(address: str, client: Credentials) -> bool:
     with channels.channel(address, client) as channel, pytest.raises(grpc.RpcError) as answer:
-        channel.unary_unary("/none/None")(b"", timeout=30)
+        channel.unary_unary("/none/None", bytes, bytes)(b"", timeout=30)
     assert answer.value.code() in (grpc.StatusCode.UNIMPLEMENTED, grpc.StatusCode.UNAVAILABLE)
     return answer.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
