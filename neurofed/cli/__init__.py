@@ -30,7 +30,7 @@ _COMMAND_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
     "Use a trained model": {
         "predict": (
             "neurofed.cli.predict.command",
-            "Classify images, videos or event recordings with a trained model.",
+            "Classify images, videos, event recordings or a camera's stream.",
         ),
         "evaluate": ("neurofed.cli.predict.evaluate", "Score a trained model on a labelled folder."),
         "caption": ("neurofed.cli.predict.caption", "Caption a video with the model of a run."),

@@ -7,19 +7,27 @@ title is a file.
 from __future__ import annotations
 
 import contextlib
+import itertools
+import json
 import os
 import re
+import shutil
 import signal
+import socket
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import pytest
-from support import need
+from support import need, need_program
 
+from benchmarks.support.fleet.link import Link
 from benchmarks.support.fleet.processes import free_port
+from neuro_engine.models.pretrained import DEFAULT_BACKBONE, find_source
+from workloads.data.images import read_image
+from workloads.data.transforms import SquareReader
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -158,6 +166,59 @@ def test_from_snntorch(reader: Reader) -> None:
     need("snntorch", "interop")
     said = reader.follow(page("from-snntorch.md", {"rounds=5": "rounds=2"}))
     assert re.search(r"the run: (\S+), snnTorch: \1\n", said)
+
+
+def test_three_cameras(reader: Reader, port: int) -> None:
+    need("av", "video")
+    need_program("mediamtx")
+    try:
+        find_source(DEFAULT_BACKBONE)
+    except ValueError as error:
+        pytest.skip(f"needs the Hugging Face hub: {error}")
+    (examples := reader.folder / "examples").mkdir()
+    shutil.copy(ROOT / "examples" / "gate_cameras.py", examples)
+    rtsp_port = str(free_port())
+    (examples / "mediamtx.yml").write_text((ROOT / "examples" / "mediamtx.yml").read_text().replace("8554", rtsp_port))
+    reader.environment["PYTHONPATH"] = str(ROOT)
+    with Link(f"localhost:{port}", keeps=True) as link:
+        here = {"127.0.0.1:9050": link.address, "8554": rtsp_port, "80${n}": f"{find_free_hundred()}${{n}}"}
+        commands = "".join(body for kind, _, body in BLOCK.findall(page("three-cameras.md", here)) if kind == "sh")
+        said = reader.follow(f"```sh\n{commands}```")  # in one shell, which has the jobs
+        sent = link.sent_up
+    assert re.search(r"completed +round 2/2", said)
+    report = json.loads((reader.folder / "runs" / "gates" / "report.json").read_text())
+    assert len(report["rounds"][-1]["workers"]) == 3
+    for board in (1, 2, 3):
+        lines = (reader.folder / f"gate-{board}.log").read_text().splitlines()
+        assert lines[0].endswith("unknown (no model)")
+        answers = [answer for line in lines if (answer := line.split()[2]) != "unknown"]
+        assert [answer for answer, _ in itertools.groupby(answers)] == ["open", "closed"]
+
+    frames = sorted(reader.folder.glob("gate-?/*/*.jpg"))
+    assert len(frames) >= 96
+    assert b"closed" in sent  # the names of the classes travel, and can be read here
+    assert not find_frames(frames, sent)
+    assert find_frames(frames[:1], sent + read_image(frames[0]).tobytes())  # the search finds a planted one
+
+
+def find_free_hundred() -> int:
+    """The first digits of free ports that end as those of the boards do."""
+    while True:
+        with contextlib.suppress(OSError), contextlib.ExitStack() as probes:
+            hundred = free_port() // 100
+            for ending in (10, 11, 20, 21, 30, 31):
+                probes.enter_context(socket.socket()).bind(("127.0.0.1", 100 * hundred + ending))
+            return hundred
+
+
+def find_frames(frames: Sequence[Path], traffic: bytes) -> set[Path]:
+    """The frames of which the traffic has the name, a piece of the file, or a row of pixels at either size."""
+    pieces = {}
+    for path in frames:
+        content, images = path.read_bytes(), (read_image(path), SquareReader(128, "stretch")(path))
+        rows = (image[len(image) // 2].tobytes() for image in images)  # it crosses the posts and the bars
+        pieces[path] = (path.stem.encode(), content[len(content) // 2 :][:64], *rows)
+    return {path for path in frames if any(piece in traffic for piece in pieces[path])}
 
 
 def test_every_tutorial_is_followed() -> None:
