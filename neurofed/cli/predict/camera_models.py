@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 import grpc
 
 from neurofed.api.predicting import load_model
-from neurofed.api.run_folder import find_model
 from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.predict import remote
 from neurofed.cli.predict.watch import RunFollower
@@ -103,7 +102,7 @@ class LocalModel:
             trained = load_model(run, model, out)
             self._predictor = trained.predictor(chip)
         self._run, self._round_number = trained.run, trained.round_number
-        self._follower = RunFollower(self._predictor, *find_model(out, run)) if run else None
+        self._follower = RunFollower(self._predictor, run, out) if run else None
 
     def describe_input(self) -> ModelInput:
         """See `CameraModel`."""
@@ -112,7 +111,7 @@ class LocalModel:
     def predict(self, snapshot: Snapshot) -> ModelAnswer:
         """See `CameraModel`."""
         if self._follower and (loaded := self._follower.reload()) is not None:
-            self._round_number = loaded
+            self._predictor, self._round_number = self._follower.predictor, loaded
         with (
             convert_write_errors(Path(tempfile.gettempdir())),
             tempfile.NamedTemporaryFile(prefix="neurofed-", suffix=snapshot.ending) as file,

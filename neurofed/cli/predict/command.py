@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 
 from neurofed import units
-from neurofed.api.run_folder import find_model
 from neurofed.cli import numbers
 from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, model_options, out_option, security_options
@@ -24,7 +23,7 @@ from neurofed.cli.predict.timeline import (
     print_timeline,
     window_option,
 )
-from neurofed.cli.predict.watch import FileVersions, read_file_versions, reload_model_before_each, watch_files
+from neurofed.cli.predict.watch import FileVersions, RunFollower, read_file_versions, watch_files
 from neurofed.errors import ConfigError, DataError
 from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
@@ -192,11 +191,13 @@ def _make_local_source(
     with pause_garbage_collection():
         predictor = open_predictor(run_id, model, out, chip)
     predictor.check_options(window_s, attention=attention)
-    return _PredictionSource(
-        predictor.reading.endings,
-        lambda file: (predictor.predict_timeline(file, window_s, draw=attention), predictor.chip.name),
-        lambda files: reload_model_before_each(files, predictor, *find_model(out, run_id)) if run_id else files,
-    )
+    follower = RunFollower(predictor, run_id, out) if run_id else None
+
+    def predict_file(file: Path) -> tuple[Iterable[Prediction], str]:
+        newest = follower.predictor if follower else predictor
+        return newest.predict_timeline(file, window_s, draw=attention), newest.chip.name
+
+    return _PredictionSource(predictor.reading.endings, predict_file, follower.reload_before_each if follower else iter)
 
 
 def _make_remote_source(address: str, security: Security, top: int, model: str) -> _PredictionSource:

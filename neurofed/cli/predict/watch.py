@@ -10,12 +10,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from neurofed.api.predicting import list_files
-from neurofed.api.run_folder import EVENTS_FILE, load_latest_checkpoint
-from neurofed.best import ModelChoice
-from neurofed.errors import CheckpointError
+from neurofed.api.predicting import list_files, load_model
+from neurofed.api.run_folder import EVENTS_FILE, find_model, load_latest_checkpoint
+from neurofed.errors import CheckpointError, RunNotFoundError
 
 if TYPE_CHECKING:
+    from server.rounds.checkpoint import Checkpoint
     from workloads.prediction.predictor import Predictor
 
 POLL_INTERVAL_S: Final = 1.0
@@ -100,13 +100,17 @@ class RunFollower:
     """Loads the newest model of a run that may still be training.
 
     Args:
-        predictor: gets the model. It keeps the one that it has while no other can be read.
-        folder: folder of the run.
-        choice: which model; the best one changes too.
+        predictor: has a model of the run.
+        run: the run, as in `--run`. With `RUN@best`, the model changes too.
+        out: folder of the runs.
+
+    Attributes:
+        predictor: has the newest model that could be read. It is replaced if the run has taken up a class.
     """
 
-    def __init__(self, predictor: Predictor, folder: Path, choice: ModelChoice = None) -> None:
-        self._predictor, self._folder, self._choice = predictor, folder, choice
+    def __init__(self, predictor: Predictor, run: str, out: Path) -> None:
+        self.predictor, self._run, self._out = predictor, run, out
+        self._folder, self._choice = find_model(out, run)
         self._loaded_round: int | None = None
         self._seen_log: FileVersions | None = None
 
@@ -114,19 +118,24 @@ class RunFollower:
         """Load the model if it has changed. Returns its round; None if this has not loaded any."""
         log = read_file_versions([self._folder / EVENTS_FILE])
         if self._choice is None or log != self._seen_log:  # a choice needs the log, which can be long
-            with suppress(CheckpointError):
+            with suppress(CheckpointError, RunNotFoundError):
                 newest, self._seen_log = load_latest_checkpoint(self._folder, self._choice), log
                 if newest.model_round != self._loaded_round:
-                    self._predictor.load_weights(newest.model)
-                    self._loaded_round = newest.model_round
+                    self._loaded_round = self._load(newest)
         return self._loaded_round
 
+    def reload_before_each(self, files: Iterable[Path]) -> Iterator[Path]:
+        """The same files, with a `reload` before each."""
+        for file in files:
+            self.reload()
+            yield file
 
-def reload_model_before_each(
-    files: Iterable[Path], predictor: Predictor, folder: Path, choice: ModelChoice = None
-) -> Iterator[Path]:
-    """Before each file, load the newest model of a run. The other arguments are those of `RunFollower`."""
-    follower = RunFollower(predictor, folder, choice)
-    for file in files:
-        follower.reload()
-        yield file
+    def _load(self, checkpoint: Checkpoint) -> int:
+        shapes = {name: tuple(tensor.shape) for name, tensor in self.predictor.trained.state_dict().items()}
+        if shapes == {name: array.shape for name, array in checkpoint.model.items()}:
+            self.predictor.load_weights(checkpoint.model)
+            return checkpoint.model_round
+        model = load_model(self._run, "", self._out)
+        rebuilt = model.predictor()
+        rebuilt.chip, self.predictor = self.predictor.chip, rebuilt
+        return model.round_number

@@ -20,13 +20,14 @@ from neurofed.api import trained_model
 from neurofed.api.predicting import open_predictor
 from neurofed.api.run_folder import load_latest_checkpoint
 from neurofed.cli import cli
-from neurofed.cli.predict.watch import reload_model_before_each
+from neurofed.cli.predict.watch import RunFollower
 from neurofed.errors import CheckpointError, ConfigError, DataError, NeuroFedError, RunNotFoundError, UnknownChipError
 from neurofed.events.log import EventLog
 from neurofed.storage import state_file
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import ModelEvaluated
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
+from server.rounds.lineage import Lineage
 from workloads.video_captioning.text.vocabulary import Vocabulary
 
 PICTURES = RunSpec(workload="image-classification", preset="tiny", data="camera", settings={"classes": "blue,red"})
@@ -83,7 +84,7 @@ def test_files_that_cannot_be_read_are_named_and_the_others_done() -> None:
 def test_files_that_arrive_later_get_the_newest_model() -> None:
     folder, file = Path("runs/birds"), Path("new/red/0-000.png")
     predictor = open_predictor("birds", "", Path("runs"))
-    files = reload_model_before_each([file, file, file], predictor, folder)
+    files = RunFollower(predictor, "birds", Path("runs")).reload_before_each([file, file, file])
     first = predictor.predict(next(files))
     weights = {name: np.flip(array) for name, array in load_latest_checkpoint(folder).model.items()}
     CheckpointStore(folder / "checkpoints").save(Checkpoint(2, weights, {}))
@@ -92,6 +93,19 @@ def test_files_that_arrive_later_get_the_newest_model() -> None:
     assert [second] == neurofed.predict(file, run="birds")
     shutil.rmtree(folder)
     assert predictor.predict(next(files)) == second
+
+
+def test_files_that_arrive_later_get_the_classes_that_the_run_has_taken_up() -> None:
+    growing, grown = RunSpec(new_classes=True, every_s=60), RunSpec()
+    growing.MergeFrom(PICTURES)
+    grown.MergeFrom(PICTURES)
+    grown.settings["classes"] = "blue,red,green"
+    folder, file = stored_run(Path("runs"), "growing", growing), Path("new/red/0-000.png")
+    follower = RunFollower(open_predictor("growing", "", Path("runs")), "growing", Path("runs"))
+    weights = load_latest_checkpoint(stored_run(Path("runs"), "grown", grown)).model
+    CheckpointStore(folder / "checkpoints").save(Checkpoint(2, weights, Lineage(("blue", "red", "green")).state))
+    assert follower.reload() == 2
+    assert [follower.predictor.predict(file)] == neurofed.predict(file, run="grown")
 
 
 def test_a_run_is_loaded_without_flower() -> None:
