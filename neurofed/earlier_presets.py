@@ -15,6 +15,8 @@ _EARLIER_VALUES: Final[Mapping[tuple[str, str, tuple[int, int]], Mapping[str, st
         "optimizer": "adam",
         "lr": "1e-4",
         "regression": "1",
+        "truth": "1",
+        "psnr": "0",
         "degradation": "clean",
         "augment": "true",
         "size": "64",

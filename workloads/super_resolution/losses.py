@@ -22,6 +22,8 @@ from workloads.super_resolution.networks.discriminator import Discriminator
 
 Reference: TypeAlias = Literal["teacher", "student"]
 """What score distillation compares phi(q(z)) with: phi(q(z')) as in TAD-SR, or z as in plain score distillation."""
+_ERROR_FLOOR = 0.01
+"""In units of v. A blank patch has almost no error, and would have an unbounded weight in `psnr_loss`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +48,8 @@ class LossWeights:
     """Largest t in score distillation. With little noise, only high frequencies differ."""
     time_aware: bool = True
     """Whether the discriminator gets t."""
+    psnr: Annotated[float, Range(0.0)] = 0.0
+    """log |z - x0|^2 of each patch. Neither paper has this term."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +73,11 @@ class DistillationTargets:
 def regression_loss(z: Tensor, target: Tensor) -> Tensor:
     """Mean squared error, divided by v."""
     return F.mse_loss(z, target) / RESIDUAL_VARIANCE
+
+
+def psnr_loss(z: Tensor, target: Tensor) -> Tensor:
+    """Falls as the patches' mean PSNR rises. In a squared error, the grain of a few patches outweighs all others."""
+    return torch.log1p((z - target).square().mean((1, 2, 3)) / (_ERROR_FLOOR * RESIDUAL_VARIANCE)).mean()
 
 
 def score_distillation_loss(
@@ -171,6 +180,8 @@ def total_loss(
         loss = loss + weights.regression * regression_loss(z, targets.teacher)
     if weights.truth:
         loss = loss + weights.truth * regression_loss(z, targets.truth)
+    if weights.psnr:
+        loss = loss + weights.psnr * psnr_loss(z, targets.truth)
     if weights.distillation:
         t = torch.randint(1, min(weights.small_steps, process.steps) + 1, (len(z),), generator=generator)
         noise = torch.randn(z.shape, generator=generator)

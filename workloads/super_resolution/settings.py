@@ -63,6 +63,8 @@ class Settings(TrainSettings):
     """Weight of the distance from the teacher's result."""
     truth: NonNegative = 0.0
     """Weight of the distance from the original. Useful if the teacher was not trained with this degradation."""
+    psnr: NonNegative = 0.0
+    """Weight of the PSNR against the original. Unlike `truth`, it counts faint and strong detail alike."""
     distillation: NonNegative = 0.0
     """Weight of the high-frequency score distillation."""
     adversarial: NonNegative = 0.0
@@ -110,9 +112,9 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "full": Settings(distillation=1.0, adversarial=0.1),
         "photos": Settings(
             teacher=PHOTOS, student=STUDENTS[4], width=48, blocks=4, bands=True,
-            regression=0.0, truth=1.0, hints=0.0, rate_weight=0.0,
+            regression=0.0, psnr=1.0, hints=0.0, rate_weight=0.0,
             optimizer="muon", lr=1e-2, degradation="some-jpeg", augment=False, size=96, batch_size=1, patches=8,
-            own_patches=1, rounds=12, local_epochs=1,
+            own_patches=1, rounds=20, local_epochs=1,
         ),
         "leaves": Settings(data="leaves"),
         "tiny": Settings(

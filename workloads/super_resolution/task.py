@@ -149,8 +149,9 @@ class SuperResolution(BaseTask[Settings, Student]):
         """The terms of `total_loss`, the penalty on firing rates and, in the first half of the rounds, hints."""
         s, teacher = self.settings, self.teacher
         weights = LossWeights(
-            s.regression, s.truth, s.distillation, s.adversarial, reference=s.reference, time_aware=s.time_aware
-        )
+            s.regression, s.truth, s.distillation, s.adversarial,
+            reference=s.reference, time_aware=s.time_aware, psnr=s.psnr,
+        )  # fmt: skip
         generator = torch.Generator().manual_seed(context.torch_seed(_LOSS_STREAM))
         use_hints = model.hints is not None and 2 * context.round_number <= s.rounds + 1
 

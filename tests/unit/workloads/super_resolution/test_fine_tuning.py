@@ -120,5 +120,6 @@ def test_a_run_of_an_earlier_version_keeps_its_settings():
 
     old = resolve("0.2.0.dev0+g56632f8")
     assert (old.optimizer, old.lr, old.regression, old.truth, old.batch_size) == ("adam", 1e-4, 1, 1, 3)
+    assert old.psnr == 0
     assert (old.degradation, old.augment, old.size, old.patches, old.own_patches) == ("clean", True, 64, 64, 8)
     assert resolve(__version__) == WORKLOAD.settings("photos", {"batch_size": "3"})

@@ -12,6 +12,7 @@ from workloads.super_resolution.losses import (
     LossWeights,
     adversarial_losses,
     consistency_losses,
+    psnr_loss,
     regression_loss,
     score_distillation_loss,
     total_loss,
@@ -130,8 +131,16 @@ def test_terms_are_switched_and_weighted_one_by_one(teacher: UNet) -> None:
     assert value() == 0.0
     assert value(regression=2.0) == pytest.approx(2 * float(regression_loss(z, example.teacher).detach()))
     assert value(truth=3.0) == pytest.approx(3 * float(regression_loss(z, example.truth).detach()))
+    assert value(psnr=3.0) == pytest.approx(3 * float(psnr_loss(z, example.truth).detach()))
     assert value(distillation=2.0) == pytest.approx(2 * value(distillation=1.0))
     assert value(distillation=1.0) != 0.0
     own = 2 * value(adversarial=1.0) - value(adversarial=2.0)  # the discriminator's own loss has no weight
     assert own > 0
     assert value(None, adversarial=1.0) == 0.0
+
+
+def test_a_decibel_lowers_the_psnr_loss_alike_for_faint_and_strong_errors():
+    zero = torch.zeros(1, 48, 2, 2)
+    faint, strong = (psnr_loss(zero + error, zero) - psnr_loss(zero + error / 10**0.05, zero) for error in (0.1, 1.0))
+    assert float(faint) == pytest.approx(float(strong), rel=0.03)
+    assert psnr_loss(zero, zero) == 0
