@@ -237,7 +237,8 @@ OPTIONS: Mapping[str, RunOption] = {option.name: option for option in (
               "Size of each worker's replay memory, in examples of earlier rounds.",
               _COUNT_LIMIT, feature=_CONTINUAL_FEATURE, omit_default=True),
     RunOption("new_classes", False, HelpSection.CONTINUAL,
-              "With --new-examples or --every-s: learn the classes that appear on the workers, and keep the old ones.",
+              "With --new-examples or --every-s: learn the classes that appear on the workers, and keep the old ones. "
+              "It makes workload.balance_classes=true the default.",
               feature="new-classes", omit_default=True),
 
     RunOption("trace", True, HelpSection.COST,

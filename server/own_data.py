@@ -12,6 +12,7 @@ from neurofed import metrics
 from neurofed.compatibility import is_masked
 from neurofed.errors import ConfigError
 from neurofed.own_data import MAX_CLASSES
+from neurofed.settings import key_to_field
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
 from neurofed.v1.monitor_pb2 import DataAgreed
@@ -24,6 +25,7 @@ from workloads.own_data import Layout, OwnData, find_similar_names, format_class
 
 CLASSES_SETTING = "classes"
 """The workload's setting for the classes."""
+_BALANCE_SETTING = "balance_classes"
 NON_IID_ADVICE = "--set workload.optimizer=sgd --set workload.lr=0.02"
 """It beats the default in every non-IID setting of `benchmarks.non_iid`. No aggregation rule does."""
 _NOTED_REASONS = (Reason.UNREADABLE, Reason.CLOSED, Reason.LINK, Reason.NO_LABEL, Reason.BESIDE_CLASSES)
@@ -110,6 +112,8 @@ def agree_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> DataAgreed:
     """
     workers = list(workers)
     agreed = DataAgreed(name=run.data, offers=Participants(run.data).count_examples(workers))
+    if run.new_classes and _may_balance(run):  # else the workers without a new class would unlearn it in each round
+        agreed.settings[_BALANCE_SETTING] = "true"
     if not lacks_classes(run):
         agreed.classes.extend(parse_class_names(run.settings.get(CLASSES_SETTING, "")))
         agreed.excluded_classes.extend(find_new_classes(agreed, workers)[:MAX_CLASSES])
@@ -128,6 +132,18 @@ def agree_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> DataAgreed:
     agreed.classes.extend(sorted(owners))
     agreed.settings[CLASSES_SETTING] = format_class_names(sorted(owners))
     return agreed
+
+
+def _may_balance(run: RunSpec) -> bool:
+    """Whether the user has left `balance_classes` open, and the run's other settings allow it."""
+    balanced = RunSpec()
+    balanced.CopyFrom(run)
+    balanced.settings[_BALANCE_SETTING] = "true"
+    try:
+        registry.resolve_settings(balanced)
+    except ConfigError:
+        return False
+    return _BALANCE_SETTING not in map(key_to_field, run.settings)
 
 
 def find_new_classes(agreed: DataAgreed, workers: Iterable[DataOwner]) -> list[str]:

@@ -154,6 +154,12 @@ def test_runs_that_cannot_add_classes_are_refused(workload, options, advice):
         validation.check(run_spec(workload, data="c", new_classes=True, **options))
 
 
+@pytest.mark.parametrize("given", [{}, {"workload.balance-classes": False}, {"workload.label_smoothing": 0.1}])
+def test_a_run_that_adds_classes_balances_them_unless_its_settings_say_otherwise(given):
+    _, workers, snapshot = after_one_round(every_s=1, new_classes=True, settings={"workload.classes": "a,b", **given})
+    assert dict(agree_on_data(snapshot.spec, workers).settings) == ({} if given else {"balance_classes": "true"})
+
+
 def test_going_back_returns_the_classes_of_that_model(tmp_path):
     store, run = CheckpointStore(tmp_path), RunSpec(new_classes=True, workload="image-classification", preset="tiny")
     for number, classes in ((1, "ab"), (2, "abc")):
