@@ -48,6 +48,7 @@ class Federation:
     def __init__(self, folder: Path) -> None:
         self.folder, self.runs, self.state = folder, folder / "runs", folder / "state"
         self._address, self.url = f"127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
+        self.prediction_ports = {name: free_port() for name in BOARDS}
         self._journal = Journal(self.runs / RUN / "events.jsonl")
         self.processes: dict[str, ChildProcess] = {}
 
@@ -61,7 +62,8 @@ class Federation:
         for colour in OLD_CLASSES:
             write_images(self.folder / name / colour)
         options = ("--name", name, "--state-dir", str(state), "--data", f"camera={self.folder / name}")
-        self._start(name, "worker", "join", self._address, *options, "--data-tells", "counts")
+        more = ("--data-tells", "counts", "--serve", str(self.prediction_ports[name]))
+        self._start(name, "worker", "join", self._address, *options, *more)
 
     def _start(self, name: str, *arguments: str) -> None:
         if name in self.processes:
@@ -69,8 +71,9 @@ class Federation:
         self.processes[name] = ChildProcess(["neurofed", *arguments], self.folder / f"{name}.log", os.environ)
 
     def request(self, path: str, body: Row | None = None) -> str:
-        """The answer of the page's port."""
-        request = urllib.request.Request(self.url + path, body and json.dumps(body).encode(), {"X-NeuroFed": "1"})  # noqa: S310
+        """The answer of the page's port to a GET, or with a body to a POST."""
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(self.url + path, data, {"X-NeuroFed": "1"})  # noqa: S310
         with urllib.request.urlopen(request, timeout=_PATIENCE_S) as answer:  # noqa: S310
             return str(answer.read().decode())
 

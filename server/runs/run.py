@@ -174,6 +174,8 @@ class Run:
 
     def assess_health(self, fleet: FleetService) -> StandingRunHealth:
         """What keeps a standing run from learning."""
+        if self.log.closed and not self.finished:
+            return StandingRunHealth(self.recent_snapshot, "it was given up: see the aggregator's log, and resume it")
         try:
             health = self._get_wait_policy(fleet).assess_health(self.recent_snapshot)
         except NeuroFedError as error:  # its workload is gone

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import urllib.request
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,15 @@ from benchmarks.board import alerts
 from neurofed.events.log import read_events
 
 pytestmark = [pytest.mark.e2e]
+
+
+def _count_served_classes(fleet: alerts.Federation) -> int:
+    """The classes of the growing run's model on a board; 0 if the board answers with another run."""
+    image, port = (fleet.folder / "board-2/red/0.png").read_bytes(), fleet.prediction_ports["board-2"]
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/predict?top=9", image, 60) as reply:
+        answer = reply.read().decode()
+    names = (*alerts.OLD_CLASSES, alerts.NEW_CLASS)
+    return sum(f'"{name}"' in answer for name in names) if f'"{alerts.GROWING_RUN}"' in answer else 0
 
 
 @pytest.mark.slow
@@ -23,6 +33,9 @@ def test_each_fault_raises_and_clears_an_alert(tmp_path: Path) -> None:
         rows, recalls = alerts.measure(fleet, quick=True)
         numbers = [event.seq for event in read_events(fleet.runs / alerts.RUN / "events.jsonl")]
         metrics = fleet.request("/metrics")
+        for choice, classes in (("?round=12", 2), ("", 3)):  # the models before and after the new class
+            fleet.request(f"/api/runs/{alerts.GROWING_RUN}/use{choice}", {})
+            assert alerts.wait_until(lambda n=classes: _count_served_classes(fleet) == n)
     assert alerts.count_unhandled(rows) == 0, rows
     assert list(recalls) == [*sorted(alerts.OLD_CLASSES), alerts.NEW_CLASS]
     assert min(recalls.values()) >= 0.9
