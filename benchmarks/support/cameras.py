@@ -117,7 +117,7 @@ def draw_time(frame: Frame) -> Frame:
 def read_age_s(frame: Frame, now_s: float) -> float:
     """The time from `draw_time` of this frame until the `time.monotonic` `now_s`."""
     bits = frame[:_TIME_ROWS].reshape(_TIME_ROWS, _TIME_BITS, -1).mean((0, 2)) > 127
-    return (round(1000 * now_s) - int(bits @ (1 << np.arange(_TIME_BITS)))) % 2**_TIME_BITS / 1000
+    return (round(1000 * now_s) - int(bits @ (1 << np.arange(_TIME_BITS)))) % (1 << _TIME_BITS) / 1000
 
 
 def wait_for_port(port: int) -> None:

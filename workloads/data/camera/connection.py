@@ -38,14 +38,10 @@ class LiveFrame(NamedTuple):
 
 
 class PacketBacklog:
-    """Packets on their way from the receiving thread to the decoder. The first one is a key frame.
-
-    Attributes:
-        is_closed: whether packets are no longer taken.
-    """
+    """Packets on their way from the receiving thread to the decoder. The first one is a key frame."""
 
     def __init__(self) -> None:
-        self.is_closed = False
+        self._is_closed = False
         self._packets = collections.deque[tuple[Any, float]]()
         self._bytes, self._needs_key = 0, True
         self._error: Exception | None = None
@@ -67,7 +63,7 @@ class PacketBacklog:
     def take(self, timeout_s: float) -> tuple[Any, float] | None:
         """The oldest packet with its time of arrival, or None if there is none in time. Raises the error of `close`."""
         with self._changed:
-            self._changed.wait_for(lambda: self._packets or self.is_closed, timeout_s)
+            self._changed.wait_for(lambda: self._packets or self._is_closed, timeout_s)
             if self._error:
                 raise self._error
             if not self._packets:
@@ -75,10 +71,14 @@ class PacketBacklog:
             self._bytes -= self._packets[0][0].size
             return self._packets.popleft()
 
+    def is_closed(self) -> bool:
+        """Whether packets are no longer taken."""
+        return self._is_closed
+
     def close(self, error: Exception | None = None) -> None:
         """End the stream, with the reason for the decoder."""
         with self._changed:
-            self.is_closed, self._error = True, error
+            self._is_closed, self._error = True, error
             self._changed.notify()
 
 
@@ -123,11 +123,11 @@ def _receive(container: Any, stream: Any, backlog: PacketBacklog, stall_s: float
             raise TimeoutError
 
     try:
-        while not backlog.is_closed:
+        while not backlog.is_closed():
             with contextlib.suppress(BlockingIOError):  # a device has no frame yet
                 for packet in container.demux(stream):
                     check_stall()  # at its time limit, FFmpeg first returns the old frame that it has held back
-                    if backlog.is_closed:
+                    if backlog.is_closed():
                         return
                     if packet.size:
                         backlog.put(packet, arrived_s := time.monotonic())
