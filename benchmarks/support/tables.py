@@ -373,6 +373,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             },
         ),
     ),
+    "board.certificates": (
+        Table(
+            "Predictions through ten lifetimes of certificates",
+            "counted",
+            ("worker",),
+            {"predictions": "asked", "failed": "failed", "certificates": "certificates shown"},
+        ),
+    ),
     "board.port": (Table("Requests that are answered, %", "counted", ("variant",), {"answered_percent": "answered"}),),
     "pictures.shipped": (
         Table(
