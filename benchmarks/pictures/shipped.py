@@ -9,7 +9,6 @@ python -m benchmarks.pictures.shipped [--released FOLDER] [--picture FILE] [--qu
 
 from __future__ import annotations
 
-import json
 import os
 import statistics
 import subprocess
@@ -24,7 +23,6 @@ from pathlib import Path
 import numpy as np
 import torch
 from PIL import Image as Pillow
-from safetensors import safe_open
 
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
@@ -130,15 +128,6 @@ def write_picture(path: Path, enlarger: TiledEnlarger) -> None:
     Pillow.fromarray(np.hstack([left, np.full_like(left[:, :4], 255), right])).save(path, quality=92)
 
 
-def read_training_time() -> Row:
-    """CPU time of the fine-tunings, which their command has measured and stored in the shipped files."""
-    row = {}
-    for scale, name in STUDENTS.items():
-        with safe_open(resolve_path(name, "student"), framework="pt") as file:
-            row[f"x{scale}_cpu_min"] = json.loads(file.metadata()["about"])["cpu_s"] / 60
-    return row
-
-
 def check_targets(rows: Sequence[Row]) -> list[Row]:
     """The targets."""
     noisy = partial(mean_of, rows, f"x4, BSD, {NOISY_JPEG}")
@@ -181,9 +170,8 @@ def main() -> None:
         write_picture(given.picture, x4)
     halved = partial(measure_quality, replace(x4, halve=True), set5, "clean", 0)
     ledger.once({"variant": "x4 halved, Set5, clean", "seed": 0}, halved)
-    ledger.once({"variant": "training", "seed": 0}, read_training_time)
     with tempfile.TemporaryDirectory() as folder:
-        for seed in seeds[:2] if given.released else ():
+        for seed in seeds if given.released else ():
             timing = partial(measure_time, given.released.resolve(), photos[seed:], timed_size, Path(folder))
             ledger.once({"variant": "time", "seed": seed}, timing, alone=True)
     rows = ledger.everything()
