@@ -24,7 +24,7 @@ def _commands() -> Iterator[str]:
             for line in re.findall(
                 r"^(?:\$ )?(?:sudo /opt/neurofed/bin/)?neurofed (.+)$", block.replace("\\\n", " "), re.MULTILINE
             ):
-                yield re.split(r" {3,}| [#>|─]", line)[0]
+                yield re.split(r" {3,}| [#>|─]| 2>", line)[0]
 
 
 def _understand(command: click.Command, context: click.Context) -> None:
