@@ -190,6 +190,7 @@ def test_a_simulated_v4l2_device_is_read_again_after_it_was_unplugged_or_stalled
     subprocess.run(["gcc", "-shared", "-fPIC", "-o", driver, Path(__file__).with_name("fake_v4l2.c")], check=True)
     command = f"-m neurofed predict /dev/video99 --json --window 0.5 --keep {tmp_path / 'new'}".split()
     environment = {**os.environ, "LD_PRELOAD": str(driver), "FAKE_CAMERA": str(control)}
+    environment["MALLOC_PERTURB_"] = "165"  # so that the use of a closed device's buffer crashes
     with start(sys.executable, *command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as predict:
         assert "No such file" in read_until(predict, bool)["error"]
         control.write_text("run")

@@ -116,7 +116,7 @@ def read_frames(address: CameraAddress, stop: threading.Event, stall_s: float) -
 
 def _receive(container: Any, stream: Any, backlog: PacketBacklog, stall_s: float) -> None:
     """Read packets as they arrive, so that none wait in the system's buffers, where their age is not known."""
-    arrived_s = time.monotonic()
+    arrived_s, is_device = time.monotonic(), container.format.name != "rtsp"
 
     def check_stall() -> None:
         if time.monotonic() - arrived_s >= stall_s:
@@ -125,7 +125,7 @@ def _receive(container: Any, stream: Any, backlog: PacketBacklog, stall_s: float
     try:
         while not backlog.is_closed():
             with contextlib.suppress(BlockingIOError):  # a device has no frame yet
-                for packet in container.demux(stream):
+                for packet in map(_copy_packet, container.demux(stream)) if is_device else container.demux(stream):
                     check_stall()  # at its time limit, FFmpeg first returns the old frame that it has held back
                     if backlog.is_closed():
                         return
@@ -136,6 +136,14 @@ def _receive(container: Any, stream: Any, backlog: PacketBacklog, stall_s: float
             time.sleep(_POLL_S)
     except Exception as error:  # the decoder's thread raises it
         backlog.close(error)
+
+
+def _copy_packet(packet: Any) -> Any:
+    """A device's packets and their frames are the driver's buffers. To use or free one after `close` would crash."""
+    copy = import_av().Packet(packet.size)
+    copy.update(packet)
+    copy.pts, copy.dts, copy.time_base, copy.is_keyframe = packet.pts, packet.dts, packet.time_base, packet.is_keyframe
+    return copy
 
 
 def _decode(decoder: Any, backlog: PacketBacklog, stop: threading.Event, limit_s: float) -> Iterator[tuple[Any, float]]:
