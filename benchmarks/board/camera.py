@@ -3,7 +3,7 @@
 One worker has a standing run. Three `neurofed predict` read the same stream from mediamtx: one asks the worker, one
 follows the run's folder, and one collects clips. The time is drawn into each frame, and each command keeps its frames.
 So the delay runs from the drawing of a frame to the arrival of its JSON line. Some kept frames are moved into the
-worker's classes, so its data change all the time. Meanwhile a second board of the same kind has the restarts.
+worker's classes, so its data change all the time.
 """
 
 from __future__ import annotations
@@ -19,7 +19,6 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -131,7 +130,7 @@ class Board(NamedTuple):
 def _start_board(folder: Path) -> Iterator[Board]:
     """Begin without data and model, collect and label frames, and start to train."""
     data, port, rng = folder / "data", free_port(), np.random.default_rng(0)
-    data.mkdir(parents=True)
+    data.mkdir()
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(RtspServer(folder))
         address = server.format_address("yard")
@@ -251,19 +250,12 @@ def measure_restarts(board: Board, count: int) -> list[Row]:
 def main() -> None:
     """Run the benchmark."""
     options = parse_arguments(__doc__)
-    warm_up_s, duration_s, count = (0, 10, 1) if options.quick else (60, 1200, 10)
-
-    def restart_other_board(folder: Path) -> list[Row]:
-        with _start_board(folder) as board:
-            return measure_restarts(board, count)
-
-    with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(1) as pool:
+    warm_up_s, duration_s, count = (0, 10, 1) if options.quick else (90, 1200, 10)
+    with tempfile.TemporaryDirectory() as folder:
         os.environ[disk_cache.FOLDER_VARIABLE] = str(Path(folder, "cache"))  # a board has no cache of other data
-        with _start_board(Path(folder, "stream")) as board:
-            restarting = pool.submit(restart_other_board, Path(folder, "restarts"))
+        with _start_board(Path(folder)) as board:
             time.sleep(warm_up_s)
-            stream = measure_stream(board, duration_s)
-        restarts = restarting.result()
+            stream, restarts = measure_stream(board, duration_s), measure_restarts(board, count)
     during = f"{duration_s / 60:.2g} minutes of stream while training"
     delay_growth_s = max(row["delay_growth_s"] for row in stream if "delay_s" in row)
     musts = [
