@@ -31,7 +31,7 @@ def call_for(seconds: float, image: bytes, address: str) -> dict[str, int]:
         connection = HTTPSConnection(address, timeout=_TIMEOUT_S, context=tls)
         with contextlib.closing(connection), contextlib.suppress(OSError, HTTPException):
             connection.request("POST", "/predict", image)
-            certificate = x509.load_der_x509_certificate(connection.sock.getpeercert(binary_form=True))
+            certificate = x509.load_der_x509_certificate(connection.sock.getpeercert(binary_form=True) or b"")
             serials.add(certificate.serial_number)
             is_valid, response = datetime.now(UTC) < certificate.not_valid_after_utc, connection.getresponse()
             answered += is_valid and response.status == HTTPStatus.OK and b"classes" in response.read()
