@@ -200,10 +200,11 @@ class DiskCache:
         """Sweep, and count again. Entries that are not in use go, oldest first, until `target_bytes` are left."""
         (self.folder / "incoming").unlink(missing_ok=True)
         folders = [folder for folder in self.folder.iterdir() if _DIGEST.fullmatch(folder.name)]
-        by_folder = [entries for folder in folders if (entries := _sweep_folder(folder))]
-        entries = sorted((entry for entries in by_folder for entry in entries), reverse=True)
-        used_bytes = sum(size_bytes for _, size_bytes, _ in entries) + 2 * _BLOCK_BYTES * len(by_folder)
-        for age_s, size_bytes, path in entries:
+        used = {folder: sum(size for _, size, _ in found) for folder in folders if (found := _sweep_folder(folder))}
+        used_bytes = sum(used.values()) + 2 * _BLOCK_BYTES * len(used)
+        # A list of all entries takes much memory, so it is made only if some have to go.
+        entries = (entry for folder in used if used_bytes > target_bytes for entry in _sweep_folder(folder))
+        for age_s, size_bytes, path in sorted(entries, reverse=True):
             if used_bytes <= (self._limit_bytes if age_s < _IN_USE_S else target_bytes):
                 break
             Path(path).unlink(missing_ok=True)
