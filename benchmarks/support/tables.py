@@ -381,6 +381,28 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             {"predictions": "asked", "failed": "failed", "certificates": "certificates shown"},
         ),
     ),
+    "board.camera": (
+        Table(
+            "20 minutes of stream while training: delay, s, and memory, MiB",
+            "measured",
+            ("process",),
+            {
+                "answers": "answers",
+                "models": "models",
+                "delay_s": "median delay",
+                "max_delay_s": "longest",
+                "delay_growth_s": "its growth",
+                "memory_mib": "memory",
+                "memory_growth_mib": "growth of memory",
+            },
+        ),
+        Table(
+            "Restarts",
+            "counted",
+            ("restarted",),
+            {"restarts": "restarts", "recoveries": "recoveries", "slowest_recovery_s": "slowest, s"},
+        ),
+    ),
     "board.port": (Table("Requests that are answered, %", "counted", ("variant",), {"answered_percent": "answered"}),),
     "pictures.shipped": (
         Table(
