@@ -82,9 +82,10 @@ class Federation:
         return next(run for run in json.loads(self.request("/api/runs"))["runs"] if run["run_id"] == run_id)
 
     def read_alert(self, name: str) -> str:
-        """The text of an alert on the page; empty if it does not apply."""
+        """The text of an alert on the page, unless it is about the second run; empty if it does not apply."""
         lines = json.loads(self.request("/api/workers"))["attention"]
-        return next((f"{one['summary']} {one['detail']}".strip() for one in lines if one["alert"] == name), "")
+        texts = ("; ".join(filter(None, (one["summary"], one["detail"]))) for one in lines if one["alert"] == name)
+        return next((text for text in texts if GROWING_RUN not in text), "")
 
     def list_events(self, kind: str) -> list[Row]:
         """The standing run's events of one kind."""
@@ -238,7 +239,8 @@ def check_rules(alert: str, scrapes: Sequence[str], folder: Path) -> bool:
         {"series": name, "values": " ".join(f"{float(one[name]):f}{held}" if name in one else gone for one in samples)}
         for name in sorted(set().union(*samples))
     ]
-    expression = f'sgn(count(ALERTS{{alertname="{alert}", alertstate="firing"}})) or vector(0)'
+    labels = f'alertname="{alert}", alertstate="firing", run_id!="{GROWING_RUN}"'
+    expression = f"sgn(count(ALERTS{{{labels}}})) or vector(0)"
     checks = [
         {"expr": expression, "eval_time": f"{(n + 1) * _HELD_MINUTES - 1}m", "exp_samples": [{"value": firing}]}
         for n, firing in enumerate((0, 1, 0))
