@@ -83,9 +83,11 @@ def test_a_run_that_needs_care_and_the_urgent_first(tmp_path: Path) -> None:
 
 def test_a_board_misses_rounds_until_its_next_update(tmp_path: Path) -> None:
     run, found = m.Snapshot(state=c.RUN_STATE_PAUSED), []
-    for number, state in enumerate(("FAILED", "DONE", "LOST", "IDLE", "FAILED", "TRAINING", "DONE")):
+    for number, state in enumerate(("FAILED", "DONE", "LOST", "IDLE", "FAILED", "IDLE", "DONE")):
         part = m.WorkerRound(name="a", state=f"WORKER_STATE_{state}", reason="no result")
-        run.rounds.add(round=number + 1, workers=[part], started_unix_s=number)
+        view = run.rounds.add(round=number + 1, workers=[part], started_unix_s=number)
+        assert bool(find_alerts([board()], run, tmp_path)) == bool(found and found[-1]), "an open round does not count"
+        view.updates = 1
         found.append([line["detail"] for line in find_alerts([board()], run, tmp_path)])
     assert found == [[], [], [], [], ["a: no result"], ["a: no result"], []]
 
