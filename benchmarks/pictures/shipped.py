@@ -41,7 +41,7 @@ from workloads.super_resolution.quality import measure_psnr
 
 SEEDS = (0, 1, 2)
 NOISY_JPEG = "noise 5, JPEG 60"
-_HELD_OUT_IMAGES = 50
+_HELD_OUT_IMAGES, _TIMINGS = 50, 5
 _CHECKOUT = Path(__file__).parents[2]
 
 
@@ -131,11 +131,13 @@ def write_picture(path: Path, enlarger: TiledEnlarger) -> None:
 def check_targets(rows: Sequence[Row]) -> list[Row]:
     """The targets."""
     noisy = partial(mean_of, rows, f"x4, BSD, {NOISY_JPEG}")
+    speedups = [row["speedup"] for row in rows if row["variant"] == "time"]
+    speedup = statistics.median(speedups) if speedups else None
     return [
         must("shipped student, Set5 x4, clean, dB", mean_of(rows, "x4, Set5, clean", "psnr_db"), ">=", 30.9),
         must("the same student, noise 5 and JPEG 60, gain over bicubic, dB", noisy("gain_db"), ">=", 0.6),
         must("noise 5 and JPEG 60, images that gain, %", noisy("gaining_percent"), ">=", 95),
-        must("CPU time for a megapixel written, 56632f8 over ours", mean_of(rows, "time", "speedup"), ">=", 1.5),
+        must("CPU time for a megapixel written, 56632f8 over ours, median", speedup, ">=", 1.5),
         must("peak memory for 12 megapixels at x2, MB", mean_of(rows, "12 megapixels", "peak_mb"), "<=", 1000),
     ]
 
@@ -171,7 +173,7 @@ def main() -> None:
     halved = partial(measure_quality, replace(x4, halve=True), set5, "clean", 0)
     ledger.once({"variant": "x4 halved, Set5, clean", "seed": 0}, halved)
     with tempfile.TemporaryDirectory() as folder:
-        for seed in seeds if given.released else ():
+        for seed in range(1 if given.quick else _TIMINGS) if given.released else ():
             timing = partial(measure_time, given.released.resolve(), photos[seed:], timed_size, Path(folder))
             ledger.once({"variant": "time", "seed": seed}, timing, alone=True)
     rows = ledger.everything()

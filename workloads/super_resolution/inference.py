@@ -91,6 +91,8 @@ class TiledEnlarger:
         padded = np.pad(low, ((0, -height % (2 * stride)), (0, -width % (2 * stride)), (0, 0)), mode="edge")
         generator = torch.Generator().manual_seed(self.seed)
         noise = torch.randn(1, CHANNELS, _NOISE_PERIOD, _NOISE_PERIOD, generator=generator)
+        repeats = [min(side, tile + 2 * margin) // stride // _NOISE_PERIOD + 2 for side in padded.shape[:2]]
+        noise = noise.repeat(1, 1, *repeats)  # so the noise of each tile is a view
         corners = list(itertools.product(range(0, height, tile), range(0, width, tile)))
         for done, (top, left) in enumerate(corners, start=1):
             rows, columns = (
@@ -116,8 +118,9 @@ def enlarge_image(network: Enlarge, low: Image, **options: Any) -> npt.NDArray[n
 
 
 def _tile_noise(noise: Tensor, rows: slice, columns: slice, stride: int) -> Tensor:
-    y, x = (torch.arange(s.start // stride, s.stop // stride) % _NOISE_PERIOD for s in (rows, columns))
-    return noise[:, :, y[:, None], x]
+    for axis, span in ((2, rows), (3, columns)):
+        noise = noise.narrow(axis, span.start // stride % _NOISE_PERIOD, (span.stop - span.start) // stride)
+    return noise
 
 
 def upscale_file(enlarger: TiledEnlarger | Upsampler, source: Path, target: Path) -> tuple[int, int]:

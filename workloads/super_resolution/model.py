@@ -15,11 +15,12 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
-from neuro_engine.engines.function import run_layer
+from neuro_engine.engines.function import run_layer, run_synapse
 from neuro_engine.layers import EngineLayer, SpikingConv2d
 from neuro_engine.layers.base import check_input
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
+from neuro_engine.precision import FP32
 from neuro_engine.surrogate import triangle
 from neuro_engine.synapse import ConvSynapse
 from workloads.super_resolution.networks.denoiser import RESIDUAL_VARIANCE
@@ -67,7 +68,10 @@ class CurrentReadout(EngineLayer):
             ValueError: if the input has the wrong shape.
         """
         check_input(self.name, x, self.weight.shape[1], "H", "W")
-        return average_steps(run_layer(x, self.weight, self.bias, self.spec))
+        spec = self.spec
+        # Without a leak, the membrane is the current. The neurons matter only to counts, rounding and gradients.
+        needs_neurons = torch.is_grad_enabled() or spec.trace is not None or spec.precision != FP32
+        return average_steps((run_layer if needs_neurons else run_synapse)(x, self.weight, self.bias, spec))
 
 
 class SpikingBody(nn.Module):

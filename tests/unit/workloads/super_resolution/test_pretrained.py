@@ -20,6 +20,7 @@ from workloads import registry
 from workloads.parameters import state_arrays
 from workloads.super_resolution import WORKLOAD
 from workloads.super_resolution.inference import enlarge_image, suppress_grain
+from workloads.super_resolution.networks.latent import to_latent
 from workloads.super_resolution.networks.upsampling import upsample_bicubic
 from workloads.super_resolution.photo_student import load_student
 from workloads.super_resolution.photos import images
@@ -139,3 +140,11 @@ def test_the_model_of_such_a_run_leaves_as_a_file():
     assert upscale("photo.jpg", "--run", "mine", "--onnx", "mine.onnx").exit_code == 0
     CliRunner().invoke(cli, ["export", "mine", "--model", "model"])
     assert neurofed.predict("photo.jpg", model="model")[0].png == Path("photo-x4.png").read_bytes()
+
+
+def test_a_prediction_has_the_bits_of_a_training_step():
+    student = load_student(resolve_path(STUDENTS[4], "student"))
+    y = to_latent(enlarge(LOW, 4))
+    with torch.no_grad():
+        predicted = student.enlarge(y, y)
+    assert torch.equal(predicted, student.enlarge(y, y))
