@@ -45,9 +45,15 @@ restart() {
 }
 
 aggregator_answers() {
-  "$environment/bin/python" -c 'import socket, sys
+  # The way the worker connects: through its proxy, if it has one. The version before may not know proxies.
+  NEUROFED_PROXY=$(sed -n 's/^NEUROFED_PROXY=//p' /etc/neurofed/worker.env) "$environment/bin/python" -c 'import socket, sys
 host, _, port = sys.argv[1].rpartition(":")
-socket.create_connection((host.strip("[]"), int(port)), 5)' "$address" 2>/dev/null
+try:
+    from neurofed.link.proxy import open_connection
+except ImportError:
+    socket.create_connection((host.strip("[]"), int(port)), 5)
+else:
+    open_connection(host.strip("[]"), int(port), 5)' "$address" 2>/dev/null
 }
 
 go_back() {
