@@ -16,7 +16,8 @@ from neurofed import flower
 from neurofed.errors import ConfigError, StoppedError
 from neurofed.link import channels
 from neurofed.link.addresses import split_address
-from neurofed.security.options import RENEWED_FOLDER, Security
+from neurofed.security.file_names import RENEWED_FOLDER
+from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
 from neurofed.transport.buffers import Rope
 from neurofed.v1 import records_pb2

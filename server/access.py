@@ -11,7 +11,8 @@ import grpc
 from neurofed.errors import ConfigError
 from neurofed.link import channels
 from neurofed.link.addresses import join_address, split_address
-from neurofed.security.options import REVOKED_FILE, Security
+from neurofed.security.file_names import REVOKED_FILE
+from neurofed.security.options import Security
 from neurofed.security.revocation import RevocationList
 from neurofed.v1.enrol_pb2_grpc import add_EnrolServiceServicer_to_server
 from server.fleet.certificates import FleetCertificates

@@ -14,7 +14,8 @@ from pathlib import Path
 
 from neurofed.link.addresses import split_address
 from neurofed.link.enrolment import Enrolment
-from neurofed.security.options import RENEWED_FOLDER, Security
+from neurofed.security.file_names import RENEWED_FOLDER
+from neurofed.security.options import Security
 from neurofed.storage.disk import measure_disk
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.telemetry.live import trace_work

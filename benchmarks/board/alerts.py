@@ -42,7 +42,7 @@ _STANDING_OPTIONS = {"rounds": 100_000, "min_workers": 1}
 Row = dict[str, Any]
 
 
-class Federation:
+class MonitoredFederation:
     """An aggregator with a page, and the boards."""
 
     def __init__(self, folder: Path) -> None:
@@ -103,7 +103,7 @@ class Federation:
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
+class InjectedFault:
     """A fault, the alert that it must raise, and a word that the alert must contain."""
 
     name: str
@@ -134,9 +134,9 @@ def wait_until(holds: Callable[[], object]) -> bool:
 
 
 @contextlib.contextmanager
-def start_federation(folder: Path) -> Iterator[Federation | None]:
+def start_federation(folder: Path) -> Iterator[MonitoredFederation | None]:
     """Context manager: the processes, two standing runs, and a later run. None if no disk can be mounted."""
-    fleet = Federation(folder)
+    fleet = MonitoredFederation(folder)
     with mount_small_disk(fleet.runs) as mounted, mount_small_disk(fleet.state):
         if not mounted:
             yield None
@@ -160,7 +160,7 @@ def start_federation(folder: Path) -> Iterator[Federation | None]:
                 process.kill()
 
 
-def list_faults(fleet: Federation) -> list[Fault]:
+def list_faults(fleet: MonitoredFederation) -> list[InjectedFault]:
     """The faults. The first one of each alert is enough for a quick run."""
     board = BOARDS[0]
     photos, away = fleet.folder / board, fleet.folder / "unmounted"
@@ -192,23 +192,24 @@ def list_faults(fleet: Federation) -> list[Fault]:
     stalled = "NeuroFedStandingRunStalled", "disk is full"
     # fmt: off
     return [
-        Fault("the aggregator's disk fills during a round", *stalled, fill_during_round, runs_ballast.unlink),
-        Fault("the aggregator's disk fills between two bursts", *stalled, fill_between_bursts, runs_ballast.unlink),
-        Fault("a board's disk is full", "NeuroFedWorkerDiskFull", board,
-              lambda: fill_disk(state_ballast), state_ballast.unlink),
-        Fault("a board's folder is lost", "NeuroFedFolderLost", board,
-              lambda: photos.rename(away), lambda: away.rename(photos)),
-        Fault("a board misses rounds, as its disk is read-only", "NeuroFedWorkerMissesRounds", board,
-              set_read_only(read_only=True), set_read_only(read_only=False)),
-        Fault("a new class is left out", "NeuroFedClassNotLearned", f"{RUN} leaves out a new class: {NEW_CLASS}",
-              add_class, lambda: shutil.rmtree(photos / NEW_CLASS)),
-        Fault("the aggregator is killed, and starts with a full disk", *stalled,
-              lambda: fill_during_round(restart=True), runs_ballast.unlink),
+        InjectedFault("the aggregator's disk fills during a round", *stalled, fill_during_round, runs_ballast.unlink),
+        InjectedFault("the aggregator's disk fills between two bursts", *stalled,
+                      fill_between_bursts, runs_ballast.unlink),
+        InjectedFault("a board's disk is full", "NeuroFedWorkerDiskFull", board,
+                      lambda: fill_disk(state_ballast), state_ballast.unlink),
+        InjectedFault("a board's folder is lost", "NeuroFedFolderLost", board,
+                      lambda: photos.rename(away), lambda: away.rename(photos)),
+        InjectedFault("a board misses rounds, as its disk is read-only", "NeuroFedWorkerMissesRounds", board,
+                      set_read_only(read_only=True), set_read_only(read_only=False)),
+        InjectedFault("a new class is left out", "NeuroFedClassNotLearned",
+                      f"{RUN} leaves out a new class: {NEW_CLASS}", add_class, lambda: shutil.rmtree(photos / NEW_CLASS)),
+        InjectedFault("the aggregator is killed, and starts with a full disk", *stalled,
+                      lambda: fill_during_round(restart=True), runs_ballast.unlink),
     ]
     # fmt: on
 
 
-def try_fault(fleet: Federation, fault: Fault) -> Row:
+def try_fault(fleet: MonitoredFederation, fault: InjectedFault) -> Row:
     """Make a fault and remove it."""
     print(f"{fault.name} ...", file=sys.stderr)
     was_quiet, scrapes = wait_until(lambda: not fleet.read_alert(fault.alert)), [fleet.request("/metrics")]
@@ -250,7 +251,7 @@ def check_rules(alert: str, scrapes: Sequence[str], folder: Path) -> bool:
     return subprocess.run(["promtool", "test", "rules", str(path)], stdout=sys.stderr, check=False).returncode == 0
 
 
-def measure(fleet: Federation, *, quick: bool) -> tuple[list[Row], dict[str, float]]:
+def measure(fleet: MonitoredFederation, *, quick: bool) -> tuple[list[Row], dict[str, float]]:
     """A row for each fault, and the recall of each class in the run with `--new-classes`."""
     faults = list_faults(fleet)
     first = {fault.alert: fault for fault in reversed(faults)}

@@ -43,7 +43,7 @@ _LABEL_EVERY = 4
 """Of the frames that are kept after the first model, every n-th is labelled."""
 
 
-class Answer(NamedTuple):
+class TimedAnswer(NamedTuple):
     """The `time.monotonic` of a line, the age of its frame, and the round of its model."""
 
     time_s: float
@@ -60,7 +60,7 @@ class CameraCommand:
     """
 
     def __init__(self, address: str, keep: Path, options: Sequence[str], classes: Path | None = None) -> None:
-        self.answers: list[Answer] = []
+        self.answers: list[TimedAnswer] = []
         self.errors: list[str] = []
         self._classes = classes
         command = ["predict", address, "--json", "--keep", str(keep), "--keep-below", "1", *options]
@@ -88,7 +88,7 @@ class CameraCommand:
                     _read_last_frame(kept := Path(line["kept"])),
                     line.get("model", {}).get("round", 0),
                 )
-                self.answers.append(Answer(now_s, read_age_s(frame, now_s), round_number))
+                self.answers.append(TimedAnswer(now_s, read_age_s(frame, now_s), round_number))
                 if self._classes and not (round_number and len(self.answers) % _LABEL_EVERY):
                     _label(kept, self._classes / _CLASSES[int(frame[..., 2].mean() > frame[..., 0].mean())])
                 else:
@@ -117,7 +117,7 @@ def _draw_blocks(rng: np.random.Generator) -> Frame:
     return draw_time(blocks.repeat(32, 0).repeat(32, 1))
 
 
-class Board(NamedTuple):
+class BoardProcesses(NamedTuple):
     """All processes of the benchmark."""
 
     server: RtspServer
@@ -127,7 +127,7 @@ class Board(NamedTuple):
 
 
 @contextlib.contextmanager
-def _start_board(folder: Path) -> Iterator[Board]:
+def _start_board(folder: Path) -> Iterator[BoardProcesses]:
     """Begin without data and model, collect and label frames, and start to train."""
     data, port, rng = folder / "data", free_port(), np.random.default_rng(0)
     data.mkdir()
@@ -165,7 +165,7 @@ def _start_board(folder: Path) -> Iterator[Board]:
             "clips of 2 s, no model": start(folder / "clips", "--window", "2"),
         }
         fleet.wait_until(lambda: all(command.has_answered() for command in commands.values()), "all commands")
-        yield Board(server, fleet, commands, worker.pid)
+        yield BoardProcesses(server, fleet, commands, worker.pid)
 
 
 def _read_usage(pid: int) -> tuple[float, float]:
@@ -181,7 +181,7 @@ def _compare_ends(values: Sequence[float]) -> tuple[float, float]:
     return statistics.median(values[:count]), statistics.median(values[-count:])
 
 
-def measure_stream(board: Board, duration_s: int) -> list[Row]:
+def measure_stream(board: BoardProcesses, duration_s: int) -> list[Row]:
     """A row for each command and for the worker."""
     pids = {name: command.process.pid for name, command in board.commands.items()} | {"worker": board.worker_pid}
     usages: dict[str, list[tuple[float, float]]] = {name: [] for name in pids}
@@ -208,7 +208,7 @@ def measure_stream(board: Board, duration_s: int) -> list[Row]:
     return rows
 
 
-def measure_restarts(board: Board, count: int) -> list[Row]:
+def measure_restarts(board: BoardProcesses, count: int) -> list[Row]:
     """Kill the RTSP server and the aggregator in turns, and start them again.
 
     The camera has recovered when all commands answer for a frame that was drawn after its start. The aggregator has

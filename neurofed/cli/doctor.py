@@ -12,7 +12,8 @@ import click
 
 from neurofed.cli.options import json_option, security_options
 from neurofed.errors import ConfigError, UnfitError
-from neurofed.security.options import RENEWED_FOLDER, Security
+from neurofed.security.file_names import RENEWED_FOLDER
+from neurofed.security.options import Security
 from neurofed.storage.folders import state_home
 
 if TYPE_CHECKING:

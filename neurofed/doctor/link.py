@@ -15,7 +15,8 @@ from neurofed.errors import NeuroFedError
 from neurofed.link import channels
 from neurofed.link.addresses import split_address
 from neurofed.link.proxy import describe_route, find_proxy, open_connection
-from neurofed.security.options import CA_FILE, CERT_FILE, KEY_FILE, Security
+from neurofed.security.file_names import CA_FILE, CERT_FILE, KEY_FILE
+from neurofed.security.options import Security
 from neurofed.units import duration
 
 _TIMEOUT_S = 5.0

@@ -17,8 +17,8 @@ from neurofed.errors import CredentialsError, NeuroFedError, TokenError, Unreach
 from neurofed.link import channels
 from neurofed.security.ca import PrivateKey, key_pem, new_key
 from neurofed.security.credentials import Credentials, read_certificate, read_key
+from neurofed.security.file_names import CA_FILE, CERT_FILE, KEY_FILE
 from neurofed.security.identity import Role, build_subject, identify_peer
-from neurofed.security.options import CA_FILE, CERT_FILE, KEY_FILE
 from neurofed.security.private import read_file, write_private
 from neurofed.security.tokens import JoinToken
 from neurofed.storage.files import convert_write_errors

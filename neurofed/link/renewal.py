@@ -12,8 +12,8 @@ from cryptography import x509
 from neurofed.errors import CredentialsError, StorageError
 from neurofed.security.ca import accepts_issuer, cert_pem, is_signed_by
 from neurofed.security.credentials import Credentials
+from neurofed.security.file_names import CA_FILE, CERT_FILE
 from neurofed.security.identity import identify_peer
-from neurofed.security.options import CA_FILE, CERT_FILE
 from neurofed.v1.fleet_pb2 import RenewCertificateRequest, RenewCertificateResponse
 from neurofed.v1.fleet_pb2_grpc import FleetServiceStub
 

@@ -1,6 +1,7 @@
 """Access control: certificates, roles, join tokens, revocation.
 
     options      the user's certificate files, and the rule when TLS is required
+    file_names   the names of the files with credentials
     credentials  reads and checks certificates and keys for gRPC
     identity     role and name of a caller, from its certificate
     ca           signs certificates: the authority, and the issuer that renews those of workers

@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from neurofed.errors import CredentialsError, StorageError
 from neurofed.security.ca import PrivateKey, key_pem
-from neurofed.security.options import CA_FILE, CERT_FILE
+from neurofed.security.file_names import CA_FILE, CERT_FILE
 from neurofed.security.private import read_file, read_secret, stat_files, write_private
 
 _LOG = logging.getLogger(__name__)

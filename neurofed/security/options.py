@@ -9,18 +9,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from neurofed.errors import ConfigError
+from neurofed.security.file_names import CA_FILE, CERT_FILE, KEY_FILE
 
 if TYPE_CHECKING:
     from neurofed.security.credentials import Credentials
 
 _LOG = logging.getLogger(__name__)
 
-CA_FILE, CERT_FILE, KEY_FILE, REVOKED_FILE = "ca.crt", "tls.crt", "tls.key", "revoked.txt"
-"""Names of the files in a folder of credentials."""
-ISSUER_CERT_FILE, ISSUER_KEY_FILE, HOLDERS_FILE = "issuer.crt", "issuer.key", "holders.crt"
-"""In an aggregator's folder: the issuer that renews workers, and the certificates of other servers and of users."""
-RENEWED_FOLDER = ".certificates"
-"""In a worker's state folder: renewed certificates, if the given files cannot be replaced."""
 NETWORK_VARIABLES = (
     *("NEUROFED_TLS_DIR", "NEUROFED_TLS_CA", "NEUROFED_TLS_CERT", "NEUROFED_TLS_KEY", "NEUROFED_TLS_REVOKED"),
     *("NEUROFED_INSECURE", "NEUROFED_TOKEN_FILE", "NEUROFED_ENROL_DIR"),

@@ -33,8 +33,7 @@ from neurofed.security.ca import (
     new_key,
 )
 from neurofed.security.credentials import read_certificate, read_key
-from neurofed.security.identity import NAME_PATTERN, Peer, Role, get_serial, identify_peer, read_hosts
-from neurofed.security.options import (
+from neurofed.security.file_names import (
     CA_FILE,
     CERT_FILE,
     HOLDERS_FILE,
@@ -43,6 +42,7 @@ from neurofed.security.options import (
     KEY_FILE,
     REVOKED_FILE,
 )
+from neurofed.security.identity import NAME_PATTERN, Peer, Role, get_serial, identify_peer, read_hosts
 from neurofed.security.private import make_folder, write_private
 from neurofed.security.revocation import read_serials
 from neurofed.security.tokens import TokenStore

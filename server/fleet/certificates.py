@@ -14,9 +14,9 @@ from neurofed.errors import CredentialsError
 from neurofed.security.ca import CertificateAuthority, PublicKey, accepts_issuer, cert_pem, get_issue_time, get_lifetime
 from neurofed.security.credentials import Credentials, read_certificate, read_certificates, read_key
 from neurofed.security.expiry import ISSUER, CertificateExpiry, list_own_expiries, read_expiry
+from neurofed.security.file_names import HOLDERS_FILE, ISSUER_CERT_FILE, ISSUER_KEY_FILE
 from neurofed.security.guard import AccessGuard
 from neurofed.security.identity import Peer, get_serial, identify_peer
-from neurofed.security.options import HOLDERS_FILE, ISSUER_CERT_FILE, ISSUER_KEY_FILE
 from neurofed.security.private import stat_files
 from neurofed.security.revocation import RevocationList
 from neurofed.v1.fleet_pb2 import RenewCertificateResponse

@@ -51,7 +51,7 @@ def load_alerts() -> dict[str, Alert]:
     return {name: Alert(severity, json.loads(summary), json.loads(action)) for name, severity, summary, action in found}
 
 
-class Finding(NamedTuple):
+class ActiveAlert(NamedTuple):
     """An alert that applies: its name, the values of its summary's places in their order, and a reason for the page."""
 
     alert: str
@@ -88,14 +88,14 @@ def find_alerts(
         *_certificate_alerts(expiries),
     ]
     found = [
-        *(Finding(name, [subject]) for name, subject in simple),
+        *(ActiveAlert(name, [subject]) for name, subject in simple),
         *_missed_round_alerts(find_missed_rounds(boards, run, standing)),
         *(finding for health in standing for finding in _standing_alerts(health, settled=settled or not absent)),
     ]
     return sorted(map(_describe_finding, found), key=lambda line: line["severity"] != "critical")
 
 
-def _describe_finding(finding: Finding) -> JsonObject:
+def _describe_finding(finding: ActiveAlert) -> JsonObject:
     alert, values = load_alerts()[finding.alert], iter(finding.values)
     summary = _PLACEHOLDER.sub(lambda _: next(values), alert.summary)
     return {"alert": finding.alert, **alert._asdict(), "summary": summary, "detail": finding.detail}
@@ -153,20 +153,20 @@ def _board_alerts(boards: Sequence[JsonObject], quarantined: Collection[str]) ->
             yield alert, _join_names(board["name"] for board in concerned)
 
 
-def _missed_round_alerts(missed: Mapping[str, MissedRounds]) -> Iterator[Finding]:
+def _missed_round_alerts(missed: Mapping[str, MissedRounds]) -> Iterator[ActiveAlert]:
     if names := [name for name in missed if missed[name].rounds >= _MISSED_ROUNDS]:
         detail = one_line(f"{names[0]}: {missed[names[0]].reason}")
-        yield Finding("NeuroFedWorkerMissesRounds", [_join_names(names)], detail)
+        yield ActiveAlert("NeuroFedWorkerMissesRounds", [_join_names(names)], detail)
 
 
-def _standing_alerts(health: StandingRunHealth, *, settled: bool) -> Iterator[Finding]:
+def _standing_alerts(health: StandingRunHealth, *, settled: bool) -> Iterator[ActiveAlert]:
     run = health.snapshot
     if health.obstacle and settled:
-        yield Finding("NeuroFedStandingRunStalled", [run.run_id], health.obstacle)
+        yield ActiveAlert("NeuroFedStandingRunStalled", [run.run_id], health.obstacle)
     if health.lost_folders:
-        yield Finding("NeuroFedFolderLost", [run.run_id, _join_names(health.lost_folders)])
+        yield ActiveAlert("NeuroFedFolderLost", [run.run_id, _join_names(health.lost_folders)])
     if health.unused_classes:
-        yield Finding("NeuroFedClassNotLearned", [run.run_id, _join_names(health.unused_classes)])
+        yield ActiveAlert("NeuroFedClassNotLearned", [run.run_id, _join_names(health.unused_classes)])
 
 
 def _join_names(names: Iterable[str]) -> str:

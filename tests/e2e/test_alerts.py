@@ -14,7 +14,7 @@ from neurofed.events.log import read_events
 pytestmark = [pytest.mark.e2e]
 
 
-def _count_served_classes(fleet: alerts.Federation) -> int:
+def _count_served_classes(fleet: alerts.MonitoredFederation) -> int:
     """The classes of the growing run's model on a board; 0 if the board answers with another run."""
     image, port = (fleet.folder / "board-2/red/0.png").read_bytes(), fleet.prediction_ports["board-2"]
     with urllib.request.urlopen(f"http://127.0.0.1:{port}/predict?top=9", image, 60) as reply:

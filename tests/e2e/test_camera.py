@@ -39,7 +39,7 @@ from worker.serving import ports
 from worker.serving.model import ServedModel
 from workloads.data.camera.address import parse_address
 from workloads.data.camera.live import LiveCamera
-from workloads.data.camera.snapshots import Snapshot
+from workloads.data.camera.snapshots import CameraFile
 from workloads.data.videos import Video, read_video
 from workloads.prediction import Prediction
 
@@ -104,7 +104,7 @@ def store_model(run: str, spec: RunSpec) -> Path:
 
 @pytest.mark.slow
 def test_the_camera_gives_its_newest_frame_and_recovers_from_a_restart_and_a_stall(server: RtspServer, scene: Scene):
-    def take() -> Snapshot:
+    def take() -> CameraFile:
         return next(filter(None, (camera.take(None, 0.1) for _ in iter_attempts("a frame"))))
 
     def take_grey() -> float:

@@ -28,7 +28,7 @@ from neurofed.security.credentials import Credentials
 from worker.serving import MAX_BYTES, MAX_REQUESTS, connections
 from worker.serving.form import FormReader
 from worker.serving.model import ModelInfo, ServedModel
-from worker.serving.requests import TOO_LARGE, RequestError, Upload, check_ending, find_model
+from worker.serving.requests import TOO_LARGE, RequestError, StoredUpload, check_ending, find_model
 
 _UPLOAD_S = 60.0
 """The longest upload."""
@@ -57,7 +57,7 @@ class _Predictions:
         if self._places.locked():
             raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, f"busy with {MAX_REQUESTS} files: try again soon")
         async with self._places:
-            with Upload() as upload:
+            with StoredUpload() as upload:
                 await _read_content(request, lambda part: upload.write(form.feed(part) if form else part), max_bytes)
                 named_ending = form.finish() if form else ""
                 ending = check_ending(self._model, ending or named_ending, name)

@@ -25,7 +25,7 @@ from neurofed.v1.predict_pb2 import (
 from neurofed.v1.predict_pb2_grpc import PredictServiceServicer, add_PredictServiceServicer_to_server
 from worker.serving import GRPC_OPTIONS, MAX_BYTES, MAX_REQUESTS, http
 from worker.serving.model import ServedModel
-from worker.serving.requests import TOO_LARGE, RequestError, Upload, check_ending, find_model
+from worker.serving.requests import TOO_LARGE, RequestError, StoredUpload, check_ending, find_model
 
 _LOG = logging.getLogger(__name__)
 _LAST_PORT = 65535
@@ -56,7 +56,7 @@ class _PredictService(PredictServiceServicer):
             context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, TOO_LARGE)
         try:
             ending = check_ending(self._model, request.ending, request.model)
-            with Upload() as upload:
+            with StoredUpload() as upload:
                 upload.write(content)
                 prediction, used = upload.predict(self._model, ending, request.model)
         except RequestError as error:

@@ -58,7 +58,7 @@ def check_ending(model: ServedModel, ending: str, name: str = "") -> str:
     return ending
 
 
-class Upload:
+class StoredUpload:
     """Context manager: the temporary file of one request. Its methods raise `RequestError`."""
 
     _lock: ClassVar = threading.Lock()
@@ -75,19 +75,19 @@ class Upload:
         return self
 
     def __exit__(self, *_: object) -> None:
-        with Upload._lock:
-            Upload._stored_bytes -= self._size_bytes
+        with StoredUpload._lock:
+            StoredUpload._stored_bytes -= self._size_bytes
         self._folder.cleanup()
 
     def write(self, part: bytes) -> None:
         """Append to the file. Only bytes that have arrived count, so a slow upload takes little from the others."""
         if self._size_bytes + len(part) > MAX_BYTES:
             raise RequestError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, TOO_LARGE)
-        with Upload._lock:
-            if Upload._stored_bytes + len(part) > MAX_STORED_BYTES:
+        with StoredUpload._lock:
+            if StoredUpload._stored_bytes + len(part) > MAX_STORED_BYTES:
                 reason = f"busy with {MAX_STORED_BYTES >> 20} MiB of files: try again soon"
                 raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, reason)
-            Upload._stored_bytes += len(part)
+            StoredUpload._stored_bytes += len(part)
             self._size_bytes += len(part)
         with _explain_storage_errors(), self._path.open("ab") as file:
             file.write(part)

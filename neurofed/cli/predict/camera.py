@@ -18,7 +18,7 @@ from neurofed.errors import ConfigError, DataError, StorageError, UnreachableErr
 from neurofed.terminal import escape_line
 from workloads.data.camera.address import CameraAddress
 from workloads.data.camera.live import LiveCamera
-from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING, MAX_WINDOW_S, Snapshot
+from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING, MAX_WINDOW_S, CameraFile
 from workloads.data.camera.unlabelled import UnlabelledFolder
 from workloads.prediction import Prediction
 from workloads.prediction.timeline import ASSUMED_CLIP_S, MIN_WINDOW_S
@@ -99,7 +99,7 @@ class CameraWatcher:
         self._has_answered = True
         return began_s + (self._options.every_s or window_s or _IMAGE_EVERY_S)
 
-    def _keep(self, snapshot: Snapshot, taken: datetime) -> Path | None:
+    def _keep(self, snapshot: CameraFile, taken: datetime) -> Path | None:
         if not (folder := self._folder):
             return None
         try:

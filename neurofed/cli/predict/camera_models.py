@@ -22,7 +22,7 @@ from neurofed.v1.predict_pb2_grpc import PredictServiceStub
 from workloads.prediction import Prediction
 
 if TYPE_CHECKING:
-    from workloads.data.camera.snapshots import Snapshot
+    from workloads.data.camera.snapshots import CameraFile
 
 _DESCRIBE_TIMEOUT_S: Final = 10.0
 _PREDICT_TIMEOUT_S: Final = 120.0
@@ -51,7 +51,7 @@ class CameraModel(Protocol):
     def describe_input(self) -> ModelInput:
         """What the current model reads."""
 
-    def predict(self, snapshot: Snapshot) -> ModelAnswer:
+    def predict(self, snapshot: CameraFile) -> ModelAnswer:
         """Apply the current model."""
 
 
@@ -77,7 +77,7 @@ class WorkerModel:
             raise self._reopen_after(error) from None
         return ModelInput(frozenset(answer.endings), answer.clip_s or None, one_line(answer.missing_reason))
 
-    def predict(self, snapshot: Snapshot) -> ModelAnswer:
+    def predict(self, snapshot: CameraFile) -> ModelAnswer:
         """See `CameraModel`."""
         request = PredictRequest(content=snapshot.content, ending=snapshot.ending, top=self._top, model=self._name)
         try:
@@ -108,7 +108,7 @@ class LocalModel:
         """See `CameraModel`."""
         return ModelInput(self._predictor.reading.endings, self._predictor.clip_s)
 
-    def predict(self, snapshot: Snapshot) -> ModelAnswer:
+    def predict(self, snapshot: CameraFile) -> ModelAnswer:
         """See `CameraModel`."""
         if self._follower and (loaded := self._follower.reload()) is not None:
             self._predictor, self._round_number = self._follower.predictor, loaded

@@ -283,7 +283,7 @@ def test_more_files_at_once_than_allowed_are_refused(board):
 def test_stored_files_have_a_limit_and_are_deleted(board, monkeypatch, tmp_path):
     monkeypatch.setattr(requests, "MAX_STORED_BYTES", 1 << 20)
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
-    with requests.Upload() as other:
+    with requests.StoredUpload() as other:
         other.write(bytes(1 << 20))
         assert ask(board.url, body=b"x") == (503, {"error": "busy with 1 MiB of files: try again soon"})
     assert ask(board.url, body=bytes(1 << 20))[0] == 422

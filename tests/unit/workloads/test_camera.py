@@ -16,7 +16,7 @@ from neurofed.errors import ConfigError, LinkError
 from workloads.data.camera import snapshots
 from workloads.data.camera.address import is_address, parse_address
 from workloads.data.camera.connection import LiveFrame, PacketBacklog
-from workloads.data.camera.snapshots import ClipBuffer, JpegEncoder, Snapshot
+from workloads.data.camera.snapshots import CameraFile, ClipBuffer, JpegEncoder
 from workloads.data.camera.unlabelled import UnlabelledFolder
 from workloads.data.private.listing import scan_folder
 from workloads.data.videos import Video, read_video
@@ -128,8 +128,8 @@ def test_large_frames_are_scaled_down_to_square_pixels() -> None:
     assert JpegEncoder().find_size(make_frame(0, pixel_aspect=2.0)) == (128, 48)
 
 
-def make_image(pixels: np.ndarray | int) -> Snapshot:
-    return Snapshot(JpegEncoder().encode(make_frame(pixels)), ".jpg", 0.0)
+def make_image(pixels: np.ndarray | int) -> CameraFile:
+    return CameraFile(JpegEncoder().encode(make_frame(pixels)), ".jpg", 0.0)
 
 
 def test_noise_is_a_near_duplicate_and_a_small_object_is_not(tmp_path: Path) -> None:

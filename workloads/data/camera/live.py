@@ -10,7 +10,7 @@ from typing import Final, Self
 from neurofed.errors import AccessError, LinkError
 from workloads.data.camera.address import CameraAddress
 from workloads.data.camera.connection import STALL_S, LiveFrame, read_frames
-from workloads.data.camera.snapshots import IMAGE_ENDING, ClipBuffer, JpegEncoder, Snapshot
+from workloads.data.camera.snapshots import IMAGE_ENDING, CameraFile, ClipBuffer, JpegEncoder
 
 _FIRST_RETRY_S: Final = 0.25
 _MAX_RETRY_S: Final = 4.0
@@ -51,7 +51,7 @@ class LiveCamera:
         self._stop.set()
         self._reader.join(_CLOSE_S)
 
-    def take(self, window_s: float | None, timeout_s: float) -> Snapshot | None:
+    def take(self, window_s: float | None, timeout_s: float) -> CameraFile | None:
         """The newest frame as an image, or a clip that ends with it. None if there is no new one in time.
 
         Args:
@@ -72,11 +72,11 @@ class LiveCamera:
             self._taken_s = snapshot.arrived_s
         return snapshot
 
-    def _make_snapshot(self) -> Snapshot | None:
+    def _make_snapshot(self) -> CameraFile | None:
         if self._clip:
             return self._clip.take(self._taken_s)
         if (live := self._newest) and live.arrived_s > self._taken_s:
-            return Snapshot(self._encoder.encode(live), IMAGE_ENDING, live.arrived_s)
+            return CameraFile(self._encoder.encode(live), IMAGE_ENDING, live.arrived_s)
         return None
 
     def _read_forever(self) -> None:

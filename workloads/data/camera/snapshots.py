@@ -27,7 +27,7 @@ _MAX_GAP_S: Final = 5.0
 _MILLISECOND: Final = Fraction(1, 1000)
 
 
-class Snapshot(NamedTuple):
+class CameraFile(NamedTuple):
     """The content and ending of a file, and the `time.monotonic` at which its newest frame arrived."""
 
     content: bytes
@@ -99,13 +99,13 @@ class ClipBuffer:
             self._frames.clear()
             self._is_full = False
 
-    def take(self, after_s: float) -> Snapshot | None:
+    def take(self, after_s: float) -> CameraFile | None:
         """The window as Motion JPEG. None until it is full, and has a frame that arrived after `after_s`."""
         with self._lock:
             if not self._is_full or self._frames[-1].arrived_s <= after_s:
                 return None
             frames = list(self._frames)
-        return Snapshot(_write_clip(frames), CLIP_ENDING, frames[-1].arrived_s)
+        return CameraFile(_write_clip(frames), CLIP_ENDING, frames[-1].arrived_s)
 
 
 def _write_clip(frames: list[_ClipFrame]) -> bytes:

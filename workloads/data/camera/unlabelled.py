@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import convert_write_errors, make_folder, write_atomically
-from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING, Snapshot
+from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING, CameraFile
 from workloads.data.private.walk import UNLABELLED_MARK, may_be_data
 from workloads.data.transforms import SquareReader
 from workloads.data.videos import read_frames
@@ -58,7 +58,7 @@ class UnlabelledFolder:
         """Whether files have to be moved away before more are added. Errors are those of `add`."""
         return len(self._list_names()) >= self.max_files
 
-    def add(self, snapshot: Snapshot, taken: datetime) -> Path | None:
+    def add(self, snapshot: CameraFile, taken: datetime) -> Path | None:
         """Write a file, and return its path. None if the folder is full, or has had a near duplicate.
 
         Raises:
