@@ -202,7 +202,8 @@ def list_faults(fleet: MonitoredFederation) -> list[InjectedFault]:
         InjectedFault("a board misses rounds, as its disk is read-only", "NeuroFedWorkerMissesRounds", board,
                       set_read_only(read_only=True), set_read_only(read_only=False)),
         InjectedFault("a new class is left out", "NeuroFedClassNotLearned",
-                      f"{RUN} leaves out a new class: {NEW_CLASS}", add_class, lambda: shutil.rmtree(photos / NEW_CLASS)),
+                      f"{RUN} leaves out a new class: {NEW_CLASS}",
+                      add_class, lambda: shutil.rmtree(photos / NEW_CLASS)),
         InjectedFault("the aggregator is killed, and starts with a full disk", *stalled,
                       lambda: fill_during_round(restart=True), runs_ballast.unlink),
     ]
