@@ -115,6 +115,7 @@ services:
       NEUROFED_RUNS_ADDRESS: aggregator:9050
       NEUROFED_MONITOR_ADDRESS: aggregator:9050
       NEUROFED_MODELS_ADDRESS: aggregator:9050
+      NEUROFED_USE_ADDRESS: aggregator:9050
       NEUROFED_STOP_ADDRESS: aggregator:9050
       NEUROFED_PAUSE_ADDRESS: aggregator:9050
       NEUROFED_RESUME_ADDRESS: aggregator:9050

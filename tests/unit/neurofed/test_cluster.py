@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from unittest.mock import MagicMock
 
+import click
 from support import need
 
+from neurofed.cli import cli
 from neurofed.cluster.federation import ContainerFederation
-from neurofed.cluster.layout import NUMBER_LABEL, ClusterLayout
+from neurofed.cluster.layout import AGGREGATOR_COMMANDS, NUMBER_LABEL, ClusterLayout
 
 
 def test_a_command_is_heard_while_it_runs() -> None:
@@ -41,3 +44,12 @@ def test_a_new_worker_is_given_private_data_like_the_others() -> None:
     assert created.kwargs["environment"]["NEUROFED_DATA_NAME"] == "camera"
     (mount,) = created.kwargs["mounts"]
     assert mount == {"Type": "bind", "Source": "/srv/my parts", "Target": "/data", "ReadOnly": True}
+
+
+def test_each_command_with_an_address_finds_the_aggregator_in_containers():
+    context = click.Context(cli)
+    commands = {name: cli.get_command(context, name) for name in cli.list_commands(context)}
+    with_address = {name for name, one in commands.items() if any("--address" in p.opts for p in one.params)}
+    assert with_address - {"doctor"} == set(AGGREGATOR_COMMANDS)
+    compose = (Path(__file__).parents[3] / "deploy" / "compose.yaml").read_text()
+    assert all(f"NEUROFED_{name.upper()}_ADDRESS: aggregator:9050" in compose for name in AGGREGATOR_COMMANDS)
