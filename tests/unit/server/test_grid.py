@@ -28,6 +28,8 @@ class Clock:
 
 
 class Known:
+    serves = False
+
     def __init__(self, name):
         self.name, self.node_id = name, 10 + ord(name)
 
