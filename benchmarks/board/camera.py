@@ -27,6 +27,7 @@ import numpy as np
 import neurofed
 from benchmarks.support.cameras import Frame, RtspServer, SimulatedCamera, draw_time, read_age_s
 from benchmarks.support.common import finish, must, parse_arguments
+from benchmarks.support.fleet.probe import anonymous_bytes
 from benchmarks.support.fleet.processes import LEASH, Fleet, free_port
 from neurofed.errors import LinkError
 from workloads.data.images import read_image
@@ -169,10 +170,10 @@ def _start_board(folder: Path) -> Iterator[BoardProcesses]:
 
 
 def _read_usage(pid: int) -> tuple[float, float]:
-    """Resident memory in MiB, and CPU time in seconds."""
+    """Anonymous memory in MiB, and CPU time in seconds."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     cpu_s = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-    return int(fields[21]) * os.sysconf("SC_PAGE_SIZE") / 2**20, cpu_s
+    return anonymous_bytes(pid) / 2**20, cpu_s
 
 
 def _compare_ends(values: Sequence[float]) -> tuple[float, float]:

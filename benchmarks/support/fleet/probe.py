@@ -13,6 +13,11 @@ def rss_bytes(pid: int) -> int:
     return _status(pid, "VmRSS") * 1024
 
 
+def anonymous_bytes(pid: int) -> int:
+    """Memory without the pages of files, in bytes. The kernel may drop those at any time, which would hide a leak."""
+    return (_status(pid, "RssAnon") + _status(pid, "VmSwap")) * 1024
+
+
 def peak_rss_bytes(pid: int) -> int:
     """Peak of the resident memory since the process began, or since `reset_peak`."""
     return _status(pid, "VmHWM") * 1024
