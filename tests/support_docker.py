@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
+import ctypes
 import json
 import os
+import select
 import shutil
+import socket
+import socketserver
 import subprocess
 import tempfile
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +30,7 @@ ROOT = Path(__file__).resolve().parents[1]
 PATIENCE_S = 240.0
 """Only a hang is ever as slow as this."""
 IMAGES = ("neurofed-server", "neurofed-worker")
+CI_NETWORK = Path("/run/netns/neurofed-engine")
 BLAS_CHOICE = "OPENBLAS_CORETYPE"
 """Says which kernels OpenBLAS takes, and so the last bits of clips. Without it they are the processor's own, as in a
 container."""
@@ -53,6 +60,34 @@ def wait_until(holds: Callable[[], bool], what: str, patience_s: float = PATIENC
     while not holds():
         assert time.monotonic() < deadline, f"waited in vain for {what}"
         time.sleep(0.5)
+
+
+@contextlib.contextmanager
+def forward_published_port(port: int) -> Iterator[None]:
+    """Offer a port on this loopback, if the engine publishes it in the network of deploy/ci/engine.sh.
+
+    A browser cannot run in that network: it aborts its requests whenever a container starts or ends.
+    """
+    if not CI_NETWORK.exists():
+        yield
+        return
+
+    class Forwarder(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            with CI_NETWORK.open() as network:  # only this thread enters it
+                assert ctypes.CDLL(None).setns(network.fileno(), 0) == 0
+            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)) as inner:
+                other = {inner: self.request, self.request: inner}
+                while data := (source := select.select(list(other), [], [])[0][0]).recv(1 << 16):
+                    other[source].sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", port), Forwarder) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield
+        finally:
+            server.shutdown()
 
 
 def prometheus_image(engine: Any) -> str:
