@@ -23,7 +23,7 @@ WORKLOADS = {
     "tclsta": {**_CLIPS, "schedule": "together"},
     "video-captioning": {**_CLIPS, "validation_clips": 1, "max_words": 5, "captions": 1},
     "super-resolution": {"images": 8, "patches": 2, "own_patches": 1, "batch_size": 2, "size": 16, "test_size": 32}
-    | {"optimizer": "muon", "augment": "false", "degradation": "some-jpeg", "regression": 0, "psnr": 1},
+    | {"optimizer": "muon", "augment": "false", "degradation": "some-jpeg", "regression": 0, "truth": 1, "psnr": 1},
     "interpolation": {"images": 8, "size": 16, "passes": 1},
 }
 """Settings that make each workload small."""
