@@ -13,7 +13,7 @@ from datetime import datetime
 from pathlib import Path
 
 from neurofed.link.addresses import split_address
-from neurofed.link.enrolment import Enrolment
+from neurofed.link.enrolment import EnrolmentClient
 from neurofed.security.file_names import RENEWED_FOLDER
 from neurofed.security.options import Security
 from neurofed.storage.disk import measure_disk
@@ -68,7 +68,7 @@ class WorkerOptions:
     give_up_after_s: float | None = None
     parent_pid: int = 0
     security: Security = field(default_factory=Security)
-    enrolment: Enrolment | None = None
+    enrolment: EnrolmentClient | None = None
     metrics: str | None = None
     max_temperature_c: float | None = None
     memory_limit_mib: int | None = None

@@ -47,7 +47,7 @@ from worker.frozen_files import fetch_files
 from worker.jobs import Execute, FinishedTask, RunningTask, TaskCancelled, TaskRunner
 
 if TYPE_CHECKING:
-    from neurofed.link.enrolment import Enrolment
+    from neurofed.link.enrolment import EnrolmentClient
     from neurofed.security.credentials import Credentials
 
 _LOG = logging.getLogger(__name__)
@@ -152,7 +152,7 @@ class FleetClient:
         execute: Execute,
         *,
         credentials: Credentials | None = None,
-        enrolment: Enrolment | None = None,
+        enrolment: EnrolmentClient | None = None,
         give_up_after_s: float | None = None,
         still_wanted: Callable[[], bool] = lambda: True,
         heartbeat: Callable[[], fleet_pb2.Heartbeat] = board.heartbeat,
@@ -324,7 +324,7 @@ class FleetClient:
         call.cancel()
 
     async def _use_fresh_token(self) -> None:
-        def enrol(enrolment: Enrolment) -> None:
+        def enrol(enrolment: EnrolmentClient) -> None:
             with self._enrolling:  # the thread of a cancelled call may still run
                 if name := enrolment.use_fresh_token():
                     self._identity = replace(self._identity, name=name)

@@ -190,9 +190,9 @@ def join(
     if token_file is not None:
         if security.folder is None:
             raise ConfigError("--token-file needs --tls-dir, the folder for the certificate")
-        from neurofed.link.enrolment import Enrolment
+        from neurofed.link.enrolment import EnrolmentClient
 
-        enrolment = Enrolment(enrol_address or _increment_port(options["address"]), token_file, security.folder)
+        enrolment = EnrolmentClient(enrol_address or _increment_port(options["address"]), token_file, security.folder)
         enrolment.prepare(options["give_up_after_s"], accept_expired=bool(options["serve"]))
     from worker.app import WorkerOptions, main
     from worker.default_name import load_default_name

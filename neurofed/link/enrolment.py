@@ -34,7 +34,7 @@ _USED_TOKEN_FILE = "token.sha256"  # noqa: S105 (the name of a file)
 """The hash of the last token that the worker has used, or that the aggregator has refused."""
 
 
-class Enrolment:
+class EnrolmentClient:
     """A worker's use of its token file. A fresh token replaces key and certificate, also before these expire.
 
     Args:

@@ -15,7 +15,7 @@ from neurofed.client import AggregatorClient
 from neurofed.errors import ConfigError, UnreachableError
 from neurofed.health import require_serving
 from neurofed.link.channels import join_address, split_address
-from neurofed.link.enrolment import Enrolment
+from neurofed.link.enrolment import EnrolmentClient
 from neurofed.security.options import Security
 from neurofed.security.pki import Pki
 from worker.fleet_client import FleetClient, WorkerIdentity
@@ -97,5 +97,5 @@ def test_enrolment_waits_for_an_aggregator_that_does_not_answer(
     token = tmp_path / "token"
     Pki.create(tmp_path / "pki", ["localhost"], ["board-1"]).token("board-2", timedelta(hours=1), token)
     with caplog.at_level(logging.INFO), pytest.raises(UnreachableError):
-        Enrolment(silent, token, tmp_path / "tls").prepare(give_up_after_s=0.5)
+        EnrolmentClient(silent, token, tmp_path / "tls").prepare(give_up_after_s=0.5)
     assert "trying again" in caplog.text

@@ -24,7 +24,7 @@ from neurofed.doctor import link as doctor
 from neurofed.errors import AccessError, ConfigError, CredentialsError, StorageError, UntrustedError
 from neurofed.health import require_serving
 from neurofed.link import channels
-from neurofed.link.enrolment import Enrolment
+from neurofed.link.enrolment import EnrolmentClient
 from neurofed.link.proxy import find_proxy
 from neurofed.link.renewal import store_renewal
 from neurofed.security import ca, credentials
@@ -80,7 +80,7 @@ class _Federation:
             WorkerIdentity(str(security.read_certificate_name()), "none", 1, (), serves=serves),
             echo,
             credentials=security.credentials(host),
-            enrolment=Enrolment(self.enrol_address, self.token, folder),
+            enrolment=EnrolmentClient(self.enrol_address, self.token, folder),
         )
         self.workers.append(asyncio.create_task(client.serve()))
         return self.workers[-1]
@@ -253,7 +253,7 @@ def test_a_fresh_token_brings_a_new_key_and_readmits_a_serving_worker(
         pki.revoke(["board"])
         await _until(lambda: "cannot join: the certificate" in caplog.text)
         (card / "tls.crt").unlink()
-        await asyncio.to_thread(Enrolment(federation.enrol_address, federation.token, card).prepare)
+        await asyncio.to_thread(EnrolmentClient(federation.enrol_address, federation.token, card).prepare)
         assert read_certificate(card / "tls.crt") == second, "the used token does not undo the revocation"
         federation.token.unlink()
         pki.token("board", timedelta(hours=1), federation.token)
@@ -266,7 +266,7 @@ def test_a_fresh_token_brings_a_new_key_and_readmits_a_serving_worker(
 def test_an_old_token_beside_a_valid_certificate_calls_nobody(root: Path, caplog: pytest.LogCaptureFixture) -> None:
     folder, token = root / "worker-board", root.parent / "token"
     Pki(root).token("board", timedelta(hours=-1), token)
-    enrolment = Enrolment(f"127.0.0.1:{free_port()}", token, folder)
+    enrolment = EnrolmentClient(f"127.0.0.1:{free_port()}", token, folder)
     enrolment.prepare()
     assert enrolment.use_fresh_token() is None
     assert caplog.text.count("the certificate stays: it expired at") == 1
@@ -321,7 +321,7 @@ def test_a_board_behind_a_proxy_enrols_joins_and_learns_of_faults(root: Path, mo
         async with _run_proxy({one.rpartition(":")[2] for one in (main, enrol)}, b"pi:p@ss") as proxy:
             monkeypatch.setenv("NEUROFED_PROXY", f"http://pi:p%40ss@{proxy}")
             federation.pki.token("remote", timedelta(hours=1), federation.token)
-            await asyncio.to_thread(Enrolment(enrol, federation.token, root.parent / "remote").prepare)
+            await asyncio.to_thread(EnrolmentClient(enrol, federation.token, root.parent / "remote").prepare)
             worker = federation.start(root.parent / "remote", host=HOST)
             await federation.await_certificate(name="remote")
             worker.cancel()
