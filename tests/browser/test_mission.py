@@ -1,13 +1,10 @@
 """The mission: five workers in Compose train each workload on private folders, started from the page in a browser.
 
-    NEUROFED_MISSION=1 pytest tests/browser/test_mission.py
-
 The folders have drawn examples, so this shows that the whole way works. The benchmarks measure what is learned.
 """
 
 import functools
 import json
-import os
 import subprocess
 import sys
 
@@ -20,12 +17,7 @@ from support_folders import CLASSES, write_folder, write_image, write_video
 from benchmarks.support.fleet.processes import free_port
 from neurofed.cluster.federation import ContainerFederation
 
-pytestmark = [
-    pytest.mark.e2e,
-    pytest.mark.slow,
-    pytest.mark.timeout(900),
-    pytest.mark.skipif(not os.environ.get("NEUROFED_MISSION"), reason="takes minutes: NEUROFED_MISSION=1 asks for it"),
-]
+pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 
 WORKERS = 5
 

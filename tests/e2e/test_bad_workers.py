@@ -173,6 +173,7 @@ def _misbehave(worker: ScriptedWorker, kind: Callable[..., None]) -> None:
         return  # the test is over
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("good")
 def test_one_bad_worker_of_five_leaves_no_trace_in_the_model(federation: Any) -> None:
     reference = _run(federation, "reference", "--join-timeout-s", "1")

@@ -11,6 +11,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
 _LIMIT_MIB = 700
 
 
+@pytest.mark.slow
 def test_a_task_that_does_not_fit_fails_and_the_worker_stays(federation: Any) -> None:
     federation.start_server("--out", "runs")
     join = ("join", federation.address, "--name", "board", "--memory-limit-mib", str(_LIMIT_MIB))

@@ -40,6 +40,7 @@ def known(fleet: Fleet) -> kills.ReferenceRun:
     return kills.train_reference(fleet, "undisturbed", kills.short_rounds(fleet, 12))
 
 
+@pytest.mark.slow
 def test_a_killed_aggregator_goes_on(fleet: Fleet, known: kills.ReferenceRun) -> None:
     row = kills.aggregator_kills(fleet, 2, random.Random(0), known)
     assert (row["count"], row["survived"]) == (2, 2)
@@ -50,12 +51,14 @@ def test_a_killed_worker_comes_back(fleet: Fleet, known: kills.ReferenceRun) -> 
     assert (row["finished"], row["equal"]) == (1, 1)
 
 
+@pytest.mark.slow
 def test_a_cut_transfer_goes_on_where_it_was(fleet: Fleet) -> None:
     row = cuts.cut_links(fleet, 3, random.Random(0), model_bytes=12_000_000)
     assert (row["count"], row["uploads_cut"], row["equal"]) == (3, 2, 1)
     assert row["sent_twice_most"] <= WINDOW_BYTES
 
 
+@pytest.mark.slow
 def test_a_liar_is_told_of_and_done_without(fleet: Fleet) -> None:
     rows = lies.run_malicious_workers(fleet, ("not finite", REPLAYED))
     assert all(row["met"] for row in rows), rows

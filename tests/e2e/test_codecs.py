@@ -38,6 +38,7 @@ def _join(federation: Any, name: str) -> subprocess.Popen[str]:
     return worker
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("codec", "loses_state"),
     [
@@ -78,6 +79,7 @@ def test_a_killed_aggregator_and_a_killed_worker_change_no_bits(
         assert max(_bytes(cut, "bytes_up")) < model_bytes / 10
 
 
+@pytest.mark.slow
 def test_what_the_benchmark_says_of_a_run_is_what_real_processes_do(
     federation: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

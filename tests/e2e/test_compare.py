@@ -28,6 +28,7 @@ class Text(HTMLParser):
         self.pieces.append(data)
 
 
+@pytest.mark.slow
 def test_runs_are_compared_by_what_their_reports_say(federation: Any) -> None:
     for name, seed in (("one", "1"), ("two", "2")):
         federation.train(*TINY, "--seed", seed, run_id=name)

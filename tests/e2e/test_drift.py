@@ -19,6 +19,7 @@ def _digests(federation: Any, run_id: str) -> list[str]:
     return [event.round_aggregated.model_sha256 for event in federation.events(run_id, "round_aggregated")]
 
 
+@pytest.mark.slow
 def test_the_workers_part_of_a_rule_changes_the_weights(federation: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(federation.folder / "state"))
     federation.start_server("--out", "runs")
@@ -44,6 +45,7 @@ def test_the_workers_part_of_a_rule_changes_the_weights(federation: Any, monkeyp
     assert 1.9 < sent["scaffold"] / sent["plain"] < 2.1, "a control is as large as the model"
 
 
+@pytest.mark.slow
 def test_scaffold_goes_on_with_the_same_weights_after_everybody_was_killed(
     federation: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

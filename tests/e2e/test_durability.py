@@ -53,6 +53,7 @@ def _restart(federation: Any, server: Any, number: int) -> Any:
     return federation.start_server("--out", "runs", listen=federation.address)
 
 
+@pytest.mark.slow
 def test_an_aggregator_killed_again_and_again_gives_the_same_weights(federation: Any, whole: list[str]) -> None:
     server = federation.start_server("--out", "runs")
     workers = federation.start_workers(2)
@@ -91,6 +92,7 @@ def test_a_worker_killed_in_a_round_comes_back_and_gives_the_same_weights(federa
     assert federation.events("cut", "worker_lost") == []
 
 
+@pytest.mark.slow
 def test_workers_that_all_restart_in_a_round_are_awaited_and_give_the_same_weights(
     federation: Any, whole: list[str]
 ) -> None:
@@ -107,6 +109,7 @@ def test_workers_that_all_restart_in_a_round_are_awaited_and_give_the_same_weigh
     assert federation.events("cut", "worker_lost") == []
 
 
+@pytest.mark.slow
 def test_a_run_rests_while_its_workers_are_away_for_longer_and_gives_the_same_weights(
     federation: Any, whole: list[str]
 ) -> None:
@@ -124,6 +127,7 @@ def test_a_run_rests_while_its_workers_are_away_for_longer_and_gives_the_same_we
     assert _digests(federation, "cut") == whole[:3]
 
 
+@pytest.mark.slow
 def test_aggregator_and_workers_end_in_order_and_the_run_goes_on_with_the_same_weights(
     federation: Any, whole: list[str]
 ) -> None:
@@ -142,6 +146,7 @@ def test_aggregator_and_workers_end_in_order_and_the_run_goes_on_with_the_same_w
     assert _digests(federation, "cut") == whole[:3]
 
 
+@pytest.mark.slow
 def test_a_queue_with_a_paused_run_outlives_its_aggregator(federation: Any) -> None:
     server = federation.start_server("--out", "runs")
     for run_id in ("first", "second", "third"):
@@ -169,6 +174,7 @@ def test_a_queue_with_a_paused_run_outlives_its_aggregator(federation: Any) -> N
     assert _ask(federation, "pause", "nothing").returncode == 32
 
 
+@pytest.mark.slow
 def test_a_waiting_or_paused_run_can_be_stopped(federation: Any) -> None:
     federation.start_server("--out", "runs")
     for run_id in ("a", "b", "c"):
@@ -181,6 +187,7 @@ def test_a_waiting_or_paused_run_can_be_stopped(federation: Any) -> None:
     assert set(_states(federation).values()) == {"stopped"}
 
 
+@pytest.mark.slow
 def test_a_damaged_checkpoint_is_told_of_and_the_one_before_is_taken(federation: Any, whole: list[str]) -> None:
     server = federation.start_server("--out", "runs")
     federation.start_workers(2)
@@ -201,6 +208,7 @@ def test_a_damaged_checkpoint_is_told_of_and_the_one_before_is_taken(federation:
     assert _digests(federation, "cut") == whole
 
 
+@pytest.mark.slow
 def test_a_full_disk_ends_the_run_with_a_reason_and_spoils_nothing(federation: Any, whole: list[str]) -> None:
     server = federation.start_server("--out", "runs")
     workers = federation.start_workers(2)

@@ -46,6 +46,7 @@ def test_one_command_trains_on_five_workers_and_prints_the_bill(federation: Any)
     assert bare["final"]["energy_j"] is None, "nothing was counted, so nothing may be billed"
 
 
+@pytest.mark.slow
 def test_a_worker_killed_in_a_round_is_told_of_and_the_others_finish(federation: Any) -> None:
     federation.start_server("--out", "runs")
     workers = federation.start_workers(3)
@@ -62,6 +63,7 @@ def test_a_worker_killed_in_a_round_is_told_of_and_the_others_finish(federation:
     assert len(updates) == 3
 
 
+@pytest.mark.slow
 def test_too_few_workers_is_one_clear_line(federation: Any) -> None:
     federation.start_server("--out", "runs")
     for worker in federation.start_workers(3):
@@ -84,6 +86,7 @@ def test_monitor_says_why_a_run_failed(federation: Any) -> None:
     assert followed.returncode == watched.returncode == 31
 
 
+@pytest.mark.slow
 def test_ctrl_c_stops_cleanly_and_the_run_can_go_on(federation: Any) -> None:
     run = federation.start("run", *support_paced.CHOSEN, "--workers", "2", "--rounds", "8", "--run-id", "r")
     federation.wait_for("r", "checkpoint_written", 2)
@@ -149,6 +152,7 @@ def test_a_wrong_name_ends_before_anything_starts(
     assert not federation.runs.exists()
 
 
+@pytest.mark.slow
 def test_runs_whose_name_is_taken_at_that_second_get_another(federation: Any) -> None:
     stamps = [time.strftime("%Y%m%d-%H%M%S", time.localtime(time.time() + ahead_s)) for ahead_s in range(100)]
     for stamp in stamps:
@@ -175,6 +179,7 @@ def test_a_taken_port_is_named(federation: Any) -> None:
             assert address in done.stderr.splitlines()[-1]
 
 
+@pytest.mark.slow
 def test_strangers_are_turned_away_with_a_reason(federation: Any) -> None:
     federation.start_server("--out", "runs")
     (first,) = federation.start_workers(1)

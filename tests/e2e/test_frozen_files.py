@@ -36,6 +36,7 @@ def _read_digests(report):
     return [row["model_sha256"] for row in report["rounds"]]
 
 
+@pytest.mark.slow
 def test_a_run_that_is_killed_during_the_transfer_resumes_to_the_same_bits_without_its_source(federation, on_machine):
     folder = federation.folder
     on_machine("reference")

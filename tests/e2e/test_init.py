@@ -21,6 +21,7 @@ def _init(*arguments: str) -> Result:
     return CliRunner().invoke(cli, ["init", *arguments])
 
 
+@pytest.mark.slow
 def test_a_new_project_trains_with_its_workload_and_its_chip(tmp_path: Path) -> None:
     project = tmp_path / "Bird_songs"
     made = json.loads(_init(str(project), "--json").stdout)
@@ -48,6 +49,7 @@ def test_a_new_project_trains_with_its_workload_and_its_chip(tmp_path: Path) -> 
     assert report["final"]["accuracy"] > 0.3  # ten classes
 
 
+@pytest.mark.slow
 def test_a_new_project_trains_on_folders_and_passes_its_tests(tmp_path: Path) -> None:
     project = tmp_path / "bird-songs"
     _init(str(project))

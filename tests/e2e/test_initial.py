@@ -13,6 +13,7 @@ RUN = ("--workload", "image-classification", "--preset", "tiny", "--data", "came
 ENDLESS = ("--set", "workload.local_epochs=100000")
 
 
+@pytest.mark.slow
 def test_a_model_file_keeps_its_classes_and_a_board_never_predicts_with_a_random_layer(federation):
     photos, port = pictures(federation.folder / "photos", "blue red", 30), free_port()
     federation.start_server("--out", "runs")

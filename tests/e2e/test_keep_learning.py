@@ -89,6 +89,7 @@ def _served(federation: Any, name: str) -> int:
     return state_file.read(path)[1]["round"] if path.exists() else 0
 
 
+@pytest.mark.slow
 def test_hours_a_schedule_and_the_way_back(federation: Any, tmp_path: Path) -> None:
     server, hour = federation.start_server(), dt.datetime.now().hour
     for name in "ab":
@@ -117,6 +118,7 @@ def test_hours_a_schedule_and_the_way_back(federation: Any, tmp_path: Path) -> N
     assert not federation.wait_for("r", "run_paused", 4).run_paused.until_unix_s
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [("--codec", "int8", "--set", "codec.down=int8"), ("--strategy", "scaffold")])
 def test_the_boards_own_tests_keep_a_worse_model_from_it(federation: Any, tmp_path: Path, more: tuple[str]) -> None:
     federation.start_server()
@@ -135,6 +137,7 @@ def test_the_boards_own_tests_keep_a_worse_model_from_it(federation: Any, tmp_pa
     assert (standing["model_round"], standing["models_refused"]) == (3, 1)
 
 
+@pytest.mark.slow
 def test_a_round_without_updates_is_repeated_when_the_board_is_back(federation: Any, tmp_path: Path) -> None:
     federation.start_server()
     pictures(tmp_path / "a", "blue green", 10)

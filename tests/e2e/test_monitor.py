@@ -15,6 +15,7 @@ from neurofed.errors import LinkError
 pytestmark = pytest.mark.e2e
 
 
+@pytest.mark.slow
 def test_viewers_that_do_not_read_hold_nobody_up_and_a_drained_worker_leaves(federation: Any) -> None:
     federation.start_server("--http", "0")
     federation.address, url = federation.address.split("\n")

@@ -101,6 +101,7 @@ def _marked(folder: Path, classes: str) -> tuple[Path, list[bytes]]:
     return folder, rows
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tells", ["counts", "classes", "name"])
 def test_nothing_of_the_data_leaves_a_worker(federation: Any, tmp_path: Path, tells: str) -> None:
     federation.start_server("--out", "runs")
@@ -140,6 +141,7 @@ def test_nothing_of_the_data_leaves_a_worker(federation: Any, tmp_path: Path, te
     assert (report["quality"]["majority_baseline"] is None) == (tells != "counts")
 
 
+@pytest.mark.slow
 def test_a_standing_run_goes_on_when_new_examples_have_come(federation: Any, tmp_path: Path) -> None:
     federation.start_server("--out", "runs")
     for name in ("a", "b"):
@@ -157,6 +159,7 @@ def test_a_standing_run_goes_on_when_new_examples_have_come(federation: Any, tmp
     assert examples == [{"a": 20, "b": 20}, {"a": 20, "b": 28}]
 
 
+@pytest.mark.slow
 def test_a_model_that_bad_examples_made_worse_is_not_used(federation: Any, tmp_path: Path) -> None:
     tests, board = pictures(tmp_path / "tests", "blue green", 20, seed=7), pictures(tmp_path / "a", "blue green", 20)
     federation.start_server("--out", "runs", "--data", f"camera={tests}")
@@ -175,6 +178,7 @@ def test_a_model_that_bad_examples_made_worse_is_not_used(federation: Any, tmp_p
     assert (used["round"], used["in_use"]) == (1, True)
 
 
+@pytest.mark.slow
 def test_a_round_that_a_crash_cut_short_takes_its_files_again(federation: Any, tmp_path: Path) -> None:
     federation.start_server("--out", "runs")
     for name in ("a", "b"):

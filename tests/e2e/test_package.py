@@ -107,6 +107,10 @@ def test_mypy_resolves_each_old_import_path(place: Path, tmp_path: Path) -> None
     lines = [f"import {old}" for old in (*neuro_engine.moved.MOVED, *neurofed.moved.MOVED)]
     lines += ["from neurofed.eventlog import EventLog", "reveal_type(EventLog)"]
     (tmp_path / "program.py").write_text("\n".join(lines))
+    # Reading the types of these libraries would take a minute
+    (tmp_path / "mypy.ini").write_text(
+        "[mypy]\n[mypy-torch.*,flwr.*,numpy.*,scipy.*]\nfollow_imports = skip\nfollow_imports_for_stubs = True\n"
+    )
     command = [sys.executable, "-m", "mypy", "--python-executable", str(place / "bin" / "python"), "program.py"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -35,6 +35,7 @@ def test_a_board_answers_with_the_newest_model_while_it_trains(federation: Any, 
     assert {"file": "a/red/0-000.png", **answer} == {**json.loads(asked.stdout), "model": answer["model"]}
 
 
+@pytest.mark.slow
 def test_files_are_classified_as_they_arrive_until_ctrl_c(tmp_path: Path) -> None:
     settings = {"classes": "blue,red"}
     stored_run(

@@ -14,6 +14,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(170)]
 TINY = ("--preset", "tiny", "--seed", "3", "--local-steps", "2")
 
 
+@pytest.mark.slow
 def test_masked_updates_lead_to_the_same_model_and_show_no_numbers_of_examples(federation: Any) -> None:
     hidden = federation.train(*TINY, "--privacy", "secure-aggregation", run_id="masked", workers=3)
     seen = federation.train(*TINY, run_id="open", workers=3)
@@ -23,6 +24,7 @@ def test_masked_updates_lead_to_the_same_model_and_show_no_numbers_of_examples(f
         assert all(part["energy_j"] > 0 for part in view["workers"])
 
 
+@pytest.mark.slow
 def test_a_worker_killed_behind_its_mask_does_not_spoil_the_round(federation: Any) -> None:
     federation.start_server("--out", "runs")
     workers = federation.start_workers(4)

@@ -28,6 +28,7 @@ print("not reached")
 """
 
 
+@pytest.mark.slow
 def test_every_example_of_the_page_runs(
     federation: Any, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -51,6 +52,7 @@ def test_every_example_of_the_page_runs(
         assert aggregator.report(names["run_id"])["final"]["metrics"] == run.metrics  # the same run, trained elsewhere
 
 
+@pytest.mark.slow
 def test_ctrl_c_keeps_what_is_trained_and_the_run_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "train.py").write_text(SCRIPT)
@@ -88,6 +90,7 @@ def test_ctrl_c_keeps_what_is_trained_and_the_run_goes_on(tmp_path: Path, monkey
     assert neurofed.open_run("cut").report["final"]["rounds"] >= done + 2
 
 
+@pytest.mark.slow
 def test_a_run_that_fails_raises_its_error(tmp_path: Path) -> None:
     with pytest.raises(neurofed.errors.NotEnoughWorkersError, match="no result within"):
         neurofed.run(preset="tiny", workers=2, round_timeout_s=0.001, out=tmp_path, http="off", progress=False)

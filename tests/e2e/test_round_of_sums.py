@@ -36,6 +36,7 @@ def _read_model(federation, run_id, round_number):
     return {name: array.tobytes() for name, array in model.items()}
 
 
+@pytest.mark.slow
 def test_a_run_that_is_killed_in_the_round_of_sums_has_the_bits_of_a_simulation(federation):
     chosen = _prepare(federation, [4, 6, 8])
     server = federation.start_server("--out", "runs")

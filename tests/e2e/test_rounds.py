@@ -69,6 +69,7 @@ def test_a_round_with_enough_updates_does_not_wait_for_a_frozen_worker(federatio
     assert _of(federation, "worker_quarantined") == []
 
 
+@pytest.mark.slow
 def test_overlapping_rounds_go_on_without_a_slow_worker_and_count_it_late(federation: Any, slow: Any) -> None:
     _submit(
         federation, *support_paced.CHOSEN, "--workers", "3", "--buffer", "2", "--rounds", "12", "--max-staleness", "12"
@@ -88,6 +89,7 @@ def test_overlapping_rounds_go_on_without_a_slow_worker_and_count_it_late(federa
     assert slow.receive("cancel").task_id == newer.task_id
 
 
+@pytest.mark.slow
 def test_an_update_that_is_too_late_is_dropped_and_its_worker_goes_on(federation: Any, slow: Any) -> None:
     _submit(
         federation, *support_paced.CHOSEN, "--workers", "3", "--buffer", "2", "--rounds", "6", "--max-staleness", "1"
@@ -102,6 +104,7 @@ def test_an_update_that_is_too_late_is_dropped_and_its_worker_goes_on(federation
     assert first.reason == "the update would be 2 rounds late; the limit is 1"
 
 
+@pytest.mark.slow
 def test_overlapping_rounds_go_on_after_the_aggregator_was_killed(federation: Any) -> None:
     server = federation.start_server("--out", "runs")
     federation.start_workers(3)
@@ -117,6 +120,7 @@ def test_overlapping_rounds_go_on_after_the_aggregator_was_killed(federation: An
     assert _of(federation, "worker_quarantined") == []
 
 
+@pytest.mark.slow
 def test_a_worker_that_joins_in_mid_run_gets_a_part_and_one_that_stands_by_replaces_a_lost_one(federation: Any) -> None:
     federation.start_server("--out", "runs")
     (first,) = federation.start_workers(1)

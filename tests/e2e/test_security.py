@@ -142,6 +142,7 @@ def test_a_worker_has_no_name_but_that_in_its_certificate(federation: Any, chann
     assert stolen.value.code() is grpc.StatusCode.PERMISSION_DENIED
 
 
+@pytest.mark.slow
 def test_roles_are_kept_apart(federation: Any, channel: Any) -> None:
     _start(federation)
     who = ("--address", federation.address, "--tls-dir")
@@ -154,6 +155,7 @@ def test_roles_are_kept_apart(federation: Any, channel: Any) -> None:
     assert watching.returncode == 32, "a viewer may ask, there is no such run"
 
 
+@pytest.mark.slow
 def test_who_does_not_trust_whom_is_said(federation: Any, root: Path) -> None:
     _start(federation)
     who = ("--address", federation.address)
@@ -200,6 +202,7 @@ def test_plain_text_leaves_this_machine_only_when_it_is_spelled_out(federation: 
     assert "no TLS with 0.0.0.0" in federation.log_of(server)
 
 
+@pytest.mark.slow
 def test_a_join_token_counts_once_for_its_name_and_its_time(federation: Any, root: Path, pki: Pki) -> None:
     enrolment = _start_with_enrolment(federation)
     hours = {"good": 1, "late": -1, "readable": 1}

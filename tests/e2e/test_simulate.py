@@ -29,6 +29,7 @@ def _digests(report: dict[str, Any]) -> list[str]:
     return [row["model_sha256"] for row in report["rounds"]]
 
 
+@pytest.mark.slow
 def test_simulated_clients_train_the_bits_of_real_workers_at_the_same_bill(federation: Any) -> None:
     fraction = ("--set", "selection.fraction=0.6666666666666666")
     real = federation.train(*BRIEF[:-1], *fraction, run_id="real", workers=3)
@@ -42,6 +43,7 @@ def test_simulated_clients_train_the_bits_of_real_workers_at_the_same_bill(feder
     assert [len(row["workers"]) for row in simulated["rounds"]] == [2, 2, 2]
 
 
+@pytest.mark.slow
 def test_a_preset_chooses_the_clients_unless_the_command_does(federation: Any, tmp_path: Path) -> None:
     folder = pictures(tmp_path / "all", "blue green", 20)
     small = ("model=conv3", "channels=4", "steps=1", "local_epochs=1", f"folder={folder}")
@@ -52,6 +54,7 @@ def test_a_preset_chooses_the_clients_unless_the_command_does(federation: Any, t
         assert (report["workers"], len(report["rounds"][0]["workers"])) == (clients, per_round)
 
 
+@pytest.mark.slow
 def test_both_start_with_the_weights_of_another_run_and_a_new_last_layer(federation: Any, tmp_path: Path) -> None:
     chosen = ("--workload", "image-classification", "--preset", "tiny", "--rounds", "1", "--workers", "2", "--json")
     _report(federation.command("simulate", *chosen, "--run-id", "digits", timeout=PATIENCE_S))
@@ -64,6 +67,7 @@ def test_both_start_with_the_weights_of_another_run_and_a_new_last_layer(federat
     assert note in real["notes"]
 
 
+@pytest.mark.slow
 def test_clients_with_folders_of_their_own_train_the_bits_of_real_workers(federation: Any, tmp_path: Path) -> None:
     folder = parts(tmp_path / "my parts", "blue green", "green red", "blue red")
     chosen = ("--workload", "image-classification", "--preset", "tiny", "--rounds", "2", "--workers", "3", "--json")
@@ -81,6 +85,7 @@ def test_clients_with_folders_of_their_own_train_the_bits_of_real_workers(federa
         assert [bool(worker["scores"]) for worker in row["workers"]] == [True, True]
 
 
+@pytest.mark.slow
 def test_a_killed_simulation_goes_on_with_the_same_bits_and_leaves_no_process(federation: Any) -> None:
     asked = (*support_paced.CHOSEN, *CHOSEN, "--clients", "4", "--per-round", "2")
     whole = _report(federation.command("simulate", *asked, "--processes", "1", "--run-id", "whole", timeout=PATIENCE_S))

@@ -36,6 +36,7 @@ def test_a_run_goes_through_all_stages_and_by_its_other_name_gives_the_same_mode
     assert evaluated[-1].model_evaluated.metrics["host-macs/joint"] > 0
 
 
+@pytest.mark.slow
 def test_workers_train_on_recordings_of_their_own(federation: Any, tmp_path: Path) -> None:
     for number in range(16):
         folder = tmp_path / f"worker-{number % 2}" / ("left", "right")[number // 2 % 2]

@@ -39,6 +39,7 @@ def _submit(federation: Any, *options: str) -> subprocess.CompletedProcess[str]:
     return done
 
 
+@pytest.mark.slow
 def test_a_tree_of_two_levels_trains_the_bits_of_a_flat_federation(federation: Any) -> None:
     expected = federation.train(*CHOSEN, run_id="flat", workers=4)
     _start_tree(federation, 2)
@@ -52,6 +53,7 @@ def test_a_tree_of_two_levels_trains_the_bits_of_a_flat_federation(federation: A
     assert {w["name"] for w in report["final"]["workers"]} == {"relay-0", "relay-1"}
 
 
+@pytest.mark.slow
 def test_a_tree_of_workers_with_folders_of_their_own_trains_the_bits_of_a_flat_federation(
     federation: Any, tmp_path: Path
 ) -> None:
@@ -87,6 +89,7 @@ def test_a_tree_of_workers_with_folders_of_their_own_trains_the_bits_of_a_flat_f
         assert sum(w["held_out"] for w in row["workers"]) == sum(w["held_out"] for w in its["workers"])
 
 
+@pytest.mark.slow
 def test_a_killed_aggregator_below_ends_no_run_that_can_do_without_it(federation: Any) -> None:
     relays = _start_tree(federation, 1)
     assert _submit(federation, "--strategy", "tree", "--min-workers", "1").returncode == 0

@@ -41,6 +41,7 @@ def test_a_run_is_trained_reported_and_captions_clips(federation: Any, tmp_path:
         assert repr(video) in refused.stderr
 
 
+@pytest.mark.slow
 def test_another_vocabulary_is_refused_with_the_reason(federation: Any, tmp_path: Path) -> None:
     Vocabulary(("a", "cat")).save(tmp_path / "other.json")
     refused = federation.command(

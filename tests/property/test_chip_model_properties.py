@@ -56,6 +56,7 @@ def test_more_nonzeros_never_cost_less(chip, shape, rates, gradients):
         assert part.energy_j <= more.layers[key].energy_j * (1 + 1e-9)
 
 
+@pytest.mark.slow
 @untimed
 @given(chips, shapes, densities, st.floats(1, 100))
 def test_more_bandwidth_is_never_slower_and_moves_no_byte_less(chip, shape, density, factor):
@@ -87,6 +88,7 @@ def test_an_empty_trace_costs_nothing_however_many_layers_it_knows(chip):
     assert (bill.cycles, bill.energy_j, bill.dram_total_bytes) == (0, 0.0, 0)
 
 
+@pytest.mark.slow
 @untimed
 @given(chips, shapes, densities, densities)
 def test_bills_of_batches_add_up(chip, shape, a, b):

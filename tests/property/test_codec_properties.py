@@ -144,6 +144,7 @@ def test_random_sets_take_little_more_than_their_entropy(density, seed):
     assert 8 * len(rice.write_quotients(gaps, bits)) + bits * count <= 1.05 * entropy + 8
 
 
+@pytest.mark.slow
 @untimed
 @given(st.dictionaries(st.text(max_size=9), st.one_of(st.floats(), st.integers(-(2**63), 2**63 - 1)), max_size=9))
 def test_any_table_of_numbers_comes_back(table):

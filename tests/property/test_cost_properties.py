@@ -54,6 +54,7 @@ def test_no_work_costs_nothing(steps, samples):
     assert cost(trace, CHIP) == Cost()
 
 
+@pytest.mark.slow
 @untimed
 @given(traces(), traces())
 def test_energy_and_bytes_add_up(a, b):
@@ -74,6 +75,7 @@ def test_batches_that_are_alike_cost_alike(trace, times):
     assert together <= apart <= together + 10 * times
 
 
+@pytest.mark.slow
 @untimed
 @given(traces())
 def test_the_parts_sum_to_the_total(trace):
@@ -96,6 +98,7 @@ def test_no_faster_than_the_roofs(trace, cores):
     assert bill.seconds(chip) >= seconds or bill.seconds(chip) == pytest.approx(seconds)
 
 
+@pytest.mark.slow
 @untimed
 @given(traces(), st.sampled_from(Engine), numbers)
 def test_more_operations_never_cost_less(trace, engine, extra):
@@ -108,6 +111,7 @@ def test_more_operations_never_cost_less(trace, engine, extra):
 
 # With more layers than cores the mapping may change the depth of the pipeline, and a deeper one fills more slowly;
 # four layers on twenty cores stay four stages.
+@pytest.mark.slow
 @untimed
 @given(traces(), st.sampled_from(LANES), st.integers(1, 64))
 def test_more_lanes_are_never_slower(trace, lanes, extra):
@@ -116,6 +120,7 @@ def test_more_lanes_are_never_slower(trace, lanes, extra):
     assert cost(trace, wide).cycles <= cost(trace, CHIP).cycles
 
 
+@pytest.mark.slow
 @untimed
 @given(traces(), st.floats(1, 100))
 def test_more_bandwidth_is_never_slower(trace, factor):

@@ -9,6 +9,7 @@ import tempfile
 from pathlib import Path
 from unittest import mock
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support_web import COMPLETED, Viewer, new_run
@@ -37,6 +38,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(STEPS, st.sampled_from([2, 512]))
 def test_each_event_once_and_the_state_at_the_end(steps: list[tuple[str, object]], ring: int) -> None:

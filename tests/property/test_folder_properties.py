@@ -47,6 +47,7 @@ def write_tree(folder, rng):
     return paths
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_class", [True, False])
 def test_every_file_is_used_held_out_or_left_out_for_a_reason(tmp_path, by_class):
     layout, read, outcomes = Layout(("images",), by_class), SquareReader(4), Counter()
@@ -71,6 +72,7 @@ def test_every_file_is_used_held_out_or_left_out_for_a_reason(tmp_path, by_class
     assert outcomes["read"] >= 60
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scheme", ["iid", "dirichlet", "classes"])
 def test_a_split_keeps_every_example_with_its_class_and_every_worker_can_train(tmp_path, scheme):
     done = 0

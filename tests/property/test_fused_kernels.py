@@ -46,6 +46,7 @@ def _map(seed, images, channels, dtype):
     return x.to(dtype).contiguous(memory_format=torch.channels_last)
 
 
+@pytest.mark.slow
 @same_bits
 @pytest.mark.parametrize("surrogate", SURROGATES, ids=lambda surrogate: surrogate.name)
 @pytest.mark.parametrize("neuron", NEURONS, ids=lambda neuron: f"{neuron.reset}-{neuron.detach_reset}")
@@ -154,6 +155,7 @@ def test_pooled_spikes_have_bits():
     assert _equal(fused.unpack(fused.pack(pooled)[0], torch.float16), pooled.cpu())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dtype", [torch.float16, torch.float32])
 @pytest.mark.parametrize("channels", [3, 64, 1100])
 def test_batch_norms_are_those_of_the_c_kernels(channels, dtype):
@@ -220,6 +222,7 @@ def _step(norm, precision):
     return spikes, [x.grad.cpu() for x in network.parameters()], list(trace)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("precision", ["fp16", "fp32"])
 @pytest.mark.parametrize("norm", ["weight", "batch"])
 def test_a_network_trains_as_on_the_c_kernels(monkeypatch, norm, precision):
@@ -254,6 +257,7 @@ def test_layers_keep_few_bytes(monkeypatch):
     assert sum(kept.values()) - weights_and_factors <= (2 + 1 / 8 + 4 / 64) * between.numel()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not INTERPRETED, reason="the other tests compile the kernels for this machine's GPU")
 @pytest.mark.parametrize("capability", ["90", "87"], ids=["H200", "Jetson Orin"])
 def test_the_kernels_compile_for_a_gpu(tmp_path, capability):

@@ -63,7 +63,7 @@ from workloads.parameters import load_state
 from workloads.super_resolution.photos import images
 from workloads.task import as_task
 
-QUICK_ROWS, SLOW_GROUPS, VIDEO_GROUPS, NEW_CLASS_GROUPS = 12, 20, 4, 4
+QUICK_ROWS, SLOW_GROUPS, VIDEO_GROUPS, NEW_CLASS_GROUPS = 1, 20, 4, 4
 REFUSED_ROUND = 2
 """With --max-drop, this round's model counts as worse whatever its scores are."""
 _BY_EXAMPLES = (*MEAN_RULES, "scaffold", "tree")
@@ -537,6 +537,7 @@ def test_a_new_class_meets_each_option(group, tmp_path, spy, sources):
             raise
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [

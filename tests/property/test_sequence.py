@@ -58,6 +58,7 @@ def _train(network, parts, *, stepwise, detach=False):
     return output.detach(), [torch.zeros(()) if x is None else x for x in gradients], trace
 
 
+@pytest.mark.slow
 @settings(max_examples=120, deadline=None, derandomize=True)
 @given(
     st.sampled_from(["recurrent", "linear", "convolution"]), st.sampled_from([3, 16, 70]), st.sampled_from(NEURONS),

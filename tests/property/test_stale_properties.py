@@ -30,6 +30,7 @@ def _buffer(models, updates):
     return FEDAVG.finish(state)["w"]
 
 
+@pytest.mark.slow
 @untimed
 @given(histories, st.lists(late, min_size=1, max_size=8), st.randoms(use_true_random=False))
 def test_the_order_within_a_buffer_is_without_effect(models, updates, shuffler):
@@ -38,6 +39,7 @@ def test_the_order_within_a_buffer_is_without_effect(models, updates, shuffler):
     assert _buffer(models, shuffled).tobytes() == _buffer(models, updates).tobytes()
 
 
+@pytest.mark.slow
 @untimed
 @given(histories, st.lists(late, min_size=1, max_size=8))
 def test_the_result_is_the_model_and_the_weighted_mean_of_the_discounted_steps(models, updates):

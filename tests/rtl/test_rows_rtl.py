@@ -15,6 +15,7 @@ def _differing(rtl, model):
     return {name for name, part in parts.items() if any(a[part] != b[part] for a, b in pairs)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("empty", [1, 2])
 @pytest.mark.parametrize("row", ROWS)
 def test_row(row, empty):
@@ -24,12 +25,14 @@ def test_row(row, empty):
     assert count_mismatches(rtl, model) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("queue", "empty"), [(0, 1), (1, 2), (3, 1)])
 def test_rows_that_share_weights(queue, empty):
     rtl, model = run_fp_cases(1000, rows=4, queue=queue, empty=empty)
     assert rtl == model
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("row", "options", "bug", "seen_in"),
     [

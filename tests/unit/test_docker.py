@@ -213,6 +213,7 @@ def test_the_environment_of_compose_reaches_the_worker(monkeypatch: pytest.Monke
     assert (done.exit_code, found["device"], found["device_sharers"]) == (0, "cuda", 3)
 
 
+@pytest.mark.slow
 def test_a_join_token_beside_the_certificates_is_not_handed_out(
     tmp_path: Path, entrypoint: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:

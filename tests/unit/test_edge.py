@@ -230,6 +230,7 @@ def test_a_board_brings_its_folders(tmp_path: Path, board: Callable[..., subproc
     assert "door" not in settings.read_text()
 
 
+@pytest.mark.slow
 def test_an_upgrade_keeps_the_extras_and_the_prediction_port(
     tmp_path: Path, board: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:

@@ -18,6 +18,7 @@ def printed(name: str, folder: Path = EXAMPLES, packages: Path = EXAMPLES) -> li
     return done.stdout.splitlines()
 
 
+@pytest.mark.slow
 def test_plain_torch_loop_learns_the_digits() -> None:
     lines = printed("plain_torch_loop.py")
     accuracies = [float(a) for line in lines for a in re.findall(r"accuracy ([\d.]+)%", line)]
@@ -25,6 +26,7 @@ def test_plain_torch_loop_learns_the_digits() -> None:
     assert accuracies[-1] > 85.0  # chance is 10
 
 
+@pytest.mark.slow
 def test_from_python_compares_two_codecs(tmp_path: Path) -> None:
     *rows, last = printed("from_python.py", tmp_path)
     dense, sparse = (re.fullmatch(r"(\S+) +accuracy ([\d.]+)%, ([\d,]+) bytes .* (\d+) µJ .*", row) for row in rows)

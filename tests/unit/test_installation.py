@@ -26,6 +26,7 @@ def write_program(path: Path, text: str) -> None:
     path.chmod(0o755)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pip_setting", "gpu", "uv_status", "installers"),
     [

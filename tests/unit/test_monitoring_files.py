@@ -67,6 +67,7 @@ def test_panels_lie_side_by_side_and_know_their_source() -> None:
         assert panel["targets"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [("check", "config", "prometheus.yml"), ("test", "rules", "tests.yml")])
 def test_prometheus_takes_it(arguments: tuple[str, ...]) -> None:
     need_program("promtool")

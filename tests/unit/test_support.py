@@ -59,6 +59,7 @@ def test_with_the_program_it_goes_on(monkeypatch, tmp_path, required):
     need_program("a-program")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--numprocesses", "2")], ids=["one process", "xdist"])
 def test_a_second_session_runs_only_what_has_not_passed(tmp_path, options):
     shutil.copy(Path(__file__).parents[1] / "conftest.py", tmp_path)

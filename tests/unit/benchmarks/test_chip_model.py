@@ -1,5 +1,7 @@
 from math import prod
 
+import pytest
+
 from benchmarks.chip_model.counts import TRAINED_ON, scale_sim, weights_sha256
 from benchmarks.chip_model.figures import AXES, SCALED_NETWORKS, dram_rows, scaling_rows
 from neuro_engine.chip import Chip
@@ -22,6 +24,7 @@ def test_the_sweep_is_of_a_thousand_chips():
     assert prod(len(axis.values) for axis in AXES) == 1000
 
 
+@pytest.mark.slow
 def test_without_waiting_for_dram_twenty_cores_reach_the_aim_and_beat_greedy():
     found, greedy = (row for row in scaling_rows("sew_resnet18") if not row["waits_for_dram"])
     assert (found["mapping"], greedy["mapping"]) == ("search", "greedy")

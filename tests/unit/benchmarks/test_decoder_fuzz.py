@@ -1,10 +1,13 @@
 """The short form of the fuzz benchmark."""
 
+import pytest
+
 from benchmarks import decoder_fuzz
 from benchmarks.decoder_fuzz import MODEL, TASK, decode_input, fuzz, join, split
 from neurofed.v1 import fleet_pb2
 
 
+@pytest.mark.slow
 def test_hostile_inputs_are_refused_or_understood_within_the_budget():
     ends, crashes, beyond, most = fuzz(3000, seed=1)
     assert crashes == []

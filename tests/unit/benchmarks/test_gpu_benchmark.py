@@ -21,6 +21,7 @@ CPU = torch.device("cpu")
 TINY = replace(DIGITS, side=8, steps=2, batch=2)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(torch.cuda.device_count() > 0, reason="this machine has a GPU")
 def test_without_a_gpu_it_says_what_is_missing(tmp_path):
     result = tmp_path / "gpu.json"
@@ -52,6 +53,7 @@ def test_a_second_call_measures_only_what_is_missing(monkeypatch, tmp_path):
     assert [row["of"] for row in json.loads(options.json.read_text())["rows"]] == names
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_all_contestants_make_steps(monkeypatch):
     monkeypatch.setattr(torch, "compile", partial(torch.compile, backend="eager"))  # others take minutes on a CPU

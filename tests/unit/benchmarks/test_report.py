@@ -84,6 +84,7 @@ def test_a_figure_that_would_hide_another_is_refused() -> None:
         TIMES.cells([*ROWS, ROWS[0]])
 
 
+@pytest.mark.slow
 def test_bench_runs_a_benchmark_and_tells_what_is_met() -> None:
     command = [sys.executable, "-m", "neurofed", "bench", "--quick", "--json", "byzantine"]
     done = subprocess.run(command, capture_output=True, text=True, check=True)

@@ -48,6 +48,7 @@ def test_the_fastest_form_of_a_peer_counts():
     assert train_step.find_lead(timings, "SpikingJelly") is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_a_twin_has_the_gradients_of_its_network(seed):
     assert train_step.compare_gradients(draw_case(seed)) <= train_step.MAX_GRADIENT_ERROR

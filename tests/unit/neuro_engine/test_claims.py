@@ -20,6 +20,7 @@ def found():
     return compute_claims(CHIP, [NetworkCase.of("vgg11"), NetworkCase.of("nmnist")])
 
 
+@pytest.mark.slow
 def test_every_claim_of_the_abstract_has_a_row(found):
     text = " ".join(row.claim for row in claim_rows(found))
     assert all(part in text for part in ("1.05 TFLOPS/W", "55-85 %", "20 cores", "5 workers", "first"))

@@ -19,6 +19,7 @@ LAYERS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")  # torch's tracer warns of what it does itself
 @pytest.mark.parametrize("with_backward", [False, True], ids=["network", "training step"])
 def test_compiled_code_leaves_the_engines_alone(with_backward: bool) -> None:
@@ -48,6 +49,7 @@ def test_compiled_code_leaves_the_engines_alone(with_backward: bool) -> None:
         assert torch.equal(ours.grad, theirs.grad)
 
 
+@pytest.mark.slow
 def test_running_a_network_imports_no_compiler() -> None:
     """Which takes seconds."""
     code = (

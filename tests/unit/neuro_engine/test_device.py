@@ -57,6 +57,7 @@ def test_a_listed_gpu_that_runs_no_operation_is_refused(monkeypatch):
         choose_device("auto")
 
 
+@pytest.mark.slow
 def test_a_process_can_be_made_deterministic():
     """In a process of its own, because torch's settings hold for all of it."""
     program = """

@@ -59,6 +59,7 @@ def _step():
     return out.tolist(), gradients, [trace.spike_rate(name) for name in "abc"]
 
 
+@pytest.mark.slow
 @needs_compiler
 def test_without_kernels_torch_computes_the_same(tmp_path, monkeypatch, ask_again, caplog):
     monkeypatch.setenv("NEUROFED_CROSSOVER", "0.5")
@@ -143,6 +144,7 @@ def test_the_name_of_a_library_changes_with_its_options():
     assert build.library_name(build.ARM).startswith("kernels-aarch64-")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(native.library() is None, reason="no kernels for this machine and no compiler")
 def test_torch_and_the_kernels_share_a_pool_of_threads():
     script = """

@@ -347,6 +347,7 @@ def test_wrong_surrogates_are_refused():
         Surrogate("triangle", 0.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("surrogate", [rectangle(), rectangle(2.0), triangle(), triangle(0.5), sigmoid(), atan()])
 def test_surrogates_are_bumps_of_unit_area(surrogate):
     x = torch.linspace(-500, 500, 2_000_001, dtype=torch.float64)

@@ -272,6 +272,7 @@ def test_the_search_equals_brute_force(problem):
     assert estimate_cycles(problem[0], search_mapping(*problem), problem[1]).cycles == pytest.approx(best)
 
 
+@pytest.mark.slow
 @untimed
 @given(problems(layers=8, cores=9), st.floats(10, 1000), st.floats(1, 100))
 def test_the_search_is_never_worse_than_greedy(problem, room, bandwidth):
@@ -355,6 +356,7 @@ def byte_hops(work, mapping, nodes, columns):
     return hops
 
 
+@pytest.mark.slow
 @untimed
 @given(problems(layers=6, cores=12))
 def test_cores_have_nodes_of_their_own_and_no_swap_helps(problem):

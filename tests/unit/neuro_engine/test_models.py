@@ -59,6 +59,7 @@ def test_vgg11_has_the_weights_that_the_cost_model_knows():
     assert weights(build("vgg11", classes=10)) == [layer.weights for layer in network("vgg11").layers.values()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODELS)
 @pytest.mark.parametrize("norm", ["weight", "batch"])
 def test_each_network_trains_and_its_operations_are_counted(name, norm):

@@ -50,6 +50,7 @@ def export(network: torch.nn.Module, example: torch.Tensor) -> onnxruntime.Infer
     return onnxruntime.InferenceSession(file.getvalue())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("case", "precision"), [*((case, "fp32") for case in CASES), ("readout", "fp16")])
 def test_the_graph_has_the_answers_of_the_layers(case: str, precision: str) -> None:
     torch.manual_seed(0)

@@ -176,6 +176,7 @@ def test_a_step_reads_the_device_at_most_four_times(monkeypatch, precision):
     assert step.trace.count("hidden4", Engine.WG).dense_ops > 0
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not INTERPRETED, reason="without Triton's interpreter, its kernels need a real GPU")
 @pytest.mark.parametrize("norm", ["weight", "batch"])
 def test_a_step_on_the_kernels_for_gpus_stays_on_the_device(monkeypatch, norm):

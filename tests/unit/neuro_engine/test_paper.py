@@ -26,6 +26,7 @@ def data():
     return json.loads(CliRunner().invoke(claims, ["--json"], catch_exceptions=False).stdout)
 
 
+@pytest.mark.slow
 def test_the_figures_are_those_that_the_manual_reports(data):
     stored = {row["figure"]: row for row in json.loads(RESULTS.read_text())["rows"] if "figure" in row}
     modelled = {row["claim"]: row for row in data["rows"] if row["provenance"] == "modelled"}

@@ -57,6 +57,7 @@ def replays(
     return group.graphs.replays
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("precision", "constant"), [("fp16", True), ("fp32", False)])
 def test_all_replayable_layers_train_as_without_graphs(device, precision, constant):
     body = nn.Sequential(layers.SpikingConv2d(4, 4, 1, neuron=LIF(learn_leak=constant)))
@@ -77,6 +78,7 @@ def test_all_replayable_layers_train_as_without_graphs(device, precision, consta
     assert replays(network, device, constant=constant, precision=precision) == 2
 
 
+@pytest.mark.slow
 def test_graphs_keep_spikes_as_bits_for_the_backward_pass(device, monkeypatch):
     from neuro_engine.kernels import fused
 
@@ -87,6 +89,7 @@ def test_graphs_keep_spikes_as_bits_for_the_backward_pass(device, monkeypatch):
     assert unpacked[0].any()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tracing", [True, False])
 def test_each_shape_has_its_graphs_up_to_a_limit(device, monkeypatch, tracing):
     monkeypatch.setattr(replay, "MAX_GRAPHS", 2)
@@ -100,6 +103,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CHANGES)
 def test_changed_layers_are_captured_again(device, name):
     def change(network, step):
@@ -141,6 +145,7 @@ def test_layers_that_differ_from_step_to_step_are_not_replayed(device, make):
     assert replays(small(first=make()), device) == 0
 
 
+@pytest.mark.slow
 def test_a_batch_in_parts_adds_to_the_gradients_of_the_graph(device):
     assert replays(small(), device, (5, 5, 5), micro_batch=2) == 5
 

@@ -239,6 +239,7 @@ def cases(draw):
     return work, way(work, setup), setup, noc, draw(st.none() | st.integers(1, 3))
 
 
+@pytest.mark.slow
 @untimed
 @given(cases())
 def test_no_engine_does_two_things_at_once_and_all_work_is_done(case):
@@ -264,6 +265,7 @@ def test_no_engine_does_two_things_at_once_and_all_work_is_done(case):
         assert [counts[layer.name, engine] for engine in Engine] == [setup.micro_batches * setup.tiles] * 3 + [1]
 
 
+@pytest.mark.slow
 @untimed
 @given(cases())
 def test_an_array_that_engines_share_does_one_thing_at_a_time(case):
@@ -281,6 +283,7 @@ def test_an_array_that_engines_share_does_one_thing_at_a_time(case):
         assert sum(of.busy + sum(of.stalls.values()) for of in own) == pytest.approx(max(of.end for of in own))
 
 
+@pytest.mark.slow
 @untimed
 @given(cases())
 def test_nothing_is_read_before_it_is_computed(case):
@@ -302,6 +305,7 @@ def test_nothing_is_read_before_it_is_computed(case):
                 assert wg.end <= at[layer.name, Engine.UPDATE, last, 0].start
 
 
+@pytest.mark.slow
 @untimed
 @given(cases())
 def test_no_schedule_beats_its_rooflines(case):
@@ -319,6 +323,7 @@ def test_no_schedule_beats_its_rooflines(case):
     assert 0 <= run.balance <= slack
 
 
+@pytest.mark.slow
 @untimed
 @given(cases(), st.floats(1, 8))
 def test_faster_is_never_slower(case, factor):
@@ -356,6 +361,7 @@ def test_the_estimate_of_a_chain_is_exact(cycles, last, batch):
     assert schedule(work, mapping, setup).cycles == pytest.approx(estimate_cycles(work, mapping, setup).cycles)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "batch", "aim"), [("vgg16", 64, 15), ("sew_resnet18", 16, 12)])
 @pytest.mark.parametrize("grain", [1, 16])
 def test_twenty_cores_reach_the_aim_on_the_mesh(name, batch, aim, grain):

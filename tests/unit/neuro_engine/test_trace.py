@@ -44,6 +44,7 @@ def _conv_operations(x, grad, weight_shape, stride, padding):
     return dense, forwards, backwards, weights
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dtype", [torch.float32, torch.float64])
 @pytest.mark.parametrize(("stride", "padding"), GEOMETRIES)
 def test_the_engines_record_what_they_did(stride, padding, dtype):

@@ -108,6 +108,7 @@ def test_a_relay_that_listens_to_others_asks_for_its_own_folder() -> None:
     assert "use --listen-tls-dir" in str(result.exception)
 
 
+@pytest.mark.slow
 def test_the_users_own_files_do_not_stand_in_for_ours(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for name in ("server.py", "worker.py"):
@@ -118,6 +119,7 @@ def test_the_users_own_files_do_not_stand_in_for_ours(tmp_path: Path, monkeypatc
         pass
 
 
+@pytest.mark.slow
 def test_who_takes_up_a_run_that_goes_on_is_told_so(tmp_path: Path) -> None:
     """Both write to one log."""
     run = Run(tmp_path / "r")
@@ -141,6 +143,7 @@ def _python(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([sys.executable, *arguments], cwd=folder, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.slow
 def test_commands_run_in_a_folder_with_files_named_as_our_packages(lab: Path) -> None:
     done = _python(lab, "-m", "neurofed", "workloads")
     assert (done.returncode, "video-classification" in done.stdout) == (0, True), done.stderr
@@ -148,6 +151,7 @@ def test_commands_run_in_a_folder_with_files_named_as_our_packages(lab: Path) ->
     assert (done.returncode, "expected 1 to 2, the number of clients" in done.stderr) == (10, True), done.stderr
 
 
+@pytest.mark.slow
 def test_a_script_beside_such_files_works_or_is_told_which_is_in_the_way(lab: Path) -> None:
     script = lab / "train.py"
     script.write_text("from neurofed.simulation import run; import server.runs.run; print('ours')")

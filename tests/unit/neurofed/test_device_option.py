@@ -50,6 +50,7 @@ def test_a_wrong_name_is_refused(words: tuple[str, ...], name: str) -> None:
         CliRunner().invoke(cli, [*words, "--device", name], catch_exceptions=False)
 
 
+@pytest.mark.slow
 def test_python_takes_the_same_devices(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"^device: expected auto, cpu, cuda or cuda:N, or a list"):
         neurofed.run(device="gpu", out=tmp_path)
@@ -58,6 +59,7 @@ def test_python_takes_the_same_devices(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_a_missing_gpu_is_an_error_before_anything_is_written(tmp_path: Path) -> None:
     for command in ("run", "simulate"):
         with pytest.raises(UnfitError, match=rf"^device: there is no GPU {ABSENT}"):
@@ -67,6 +69,7 @@ def test_a_missing_gpu_is_an_error_before_anything_is_written(tmp_path: Path) ->
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [("worker", "join", "127.0.0.1:1"), ("server", "--listen", "127.0.0.1:0")])
 def test_no_process_takes_the_cpu_for_a_missing_gpu(tmp_path: Path, words: tuple[str, ...]) -> None:
     command = [sys.executable, "-m", "neurofed", *words, "--device", ABSENT]
@@ -75,6 +78,7 @@ def test_no_process_takes_the_cpu_for_a_missing_gpu(tmp_path: Path, words: tuple
     assert f"there is no GPU {ABSENT}" in done.stderr
 
 
+@pytest.mark.slow
 def test_auto_becomes_the_device_that_is_there() -> None:
     assert find_devices(["auto", "cpu"]) in (("cpu", "cpu"), ("cuda:0", "cpu"))
 
@@ -97,6 +101,7 @@ def test_the_workers_take_the_devices_in_turn(tmp_path: Path, monkeypatch: pytes
     assert sharing == {"aggregator": "3", "worker-0": "3", "worker-1": "1", "worker-2": "3"}
 
 
+@pytest.mark.slow
 def test_nothing_asks_for_gpus_before_a_fork() -> None:
     """A process that has started CUDA cannot use it in its forks. Here torch says that it supports GPUs."""
     program = """

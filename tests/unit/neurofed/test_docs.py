@@ -98,6 +98,7 @@ def test_every_target_of_make_that_pages_name_is_one() -> None:
     assert {".venv/cpu", "run", "docs"} <= {target for names in named for target in names.split()} <= targets
 
 
+@pytest.mark.slow
 def test_the_trained_network_is_had_as_the_page_says(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -110,6 +111,7 @@ def test_the_trained_network_is_had_as_the_page_says(
     assert f"'accuracy': {accuracy}" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_model_of_private_pictures_is_used_as_the_page_says(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -263,6 +263,7 @@ def _run(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
 
 
+@pytest.mark.slow
 def test_the_command_says_all_it_found_and_ends_with_61(tmp_path: Path) -> None:
     done = _run("--address", "127.0.0.1:1", "--state-dir", str(tmp_path), "--json")
     told = json.loads(done.stdout)
@@ -275,6 +276,7 @@ def test_the_command_says_all_it_found_and_ends_with_61(tmp_path: Path) -> None:
     assert done.stderr == "neurofed: these checks failed: port; see the lines marked failure\n"
 
 
+@pytest.mark.slow
 def test_the_command_is_content_with_a_machine_that_trains(tmp_path: Path) -> None:
     done = _run("--state-dir", str(tmp_path), "--listen", "127.0.0.1:0")
     assert done.returncode == 0, done.stdout
@@ -321,6 +323,7 @@ def _lines(environment: dict[str, str], *arguments: str, run: tuple[str, ...] = 
     return {line.split()[1]: line for line in done.stdout.splitlines()}
 
 
+@pytest.mark.slow
 def test_ten_planted_faults_are_found(tmp_path: Path, serving: str) -> None:
     need_program("setarch")
     (tmp_path / "file").touch()

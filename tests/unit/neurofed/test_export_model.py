@@ -51,6 +51,7 @@ def predict_image() -> dict[str, float]:
     return dict(open_predictor("r", "", RUNS).predict(Path("image.png")).scores)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", [{}, {"local_contrast": "true", "norm": "batch"}])
 def test_onnx_takes_the_pixels_of_an_image_and_names_the_classes(settings) -> None:
     export("m.onnx", **settings)
@@ -64,6 +65,7 @@ def test_onnx_takes_the_pixels_of_an_image_and_names_the_classes(settings) -> No
         trained_model.read(Path("m.onnx"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("workload", "settings"), [("video-classification", {}), ("tclsta", {"schedule": "together"}), ("tclsta", MOTION)]
 )
@@ -73,6 +75,7 @@ def test_onnx_has_the_probabilities_of_clips(workload: str, settings) -> None:
     assert row["largest_probability_difference"] < 1e-5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("train_stages", ["0", "1"])
 def test_a_pretrained_model_has_its_backbone_and_the_unknown_score_in_onnx_but_no_nir(train_stages: str) -> None:
     settings = {"backbone": str(write_tiny_resnet("tiny.safetensors")), "size": "32", "train_stages": train_stages}
@@ -109,6 +112,7 @@ def test_a_workload_of_a_module_is_exported(read) -> None:
     torch.testing.assert_close(from_nir(nir.read("m.nir"))(steps), module(steps))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("leave_torch", "reason"),
     [

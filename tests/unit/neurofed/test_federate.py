@@ -130,6 +130,7 @@ def test_each_of_many_clients_trains_on_its_dataset() -> None:
     assert {w["name"]: w["examples"] for w in run.rounds[0]["workers"]} == {f"worker-{n}": 2 + n for n in range(12)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["ctrl-c", "error"])
 def test_a_stopped_run_resumes_to_the_same_weights(how) -> None:
     def stop(row):
@@ -167,6 +168,7 @@ def test_a_workload_object_has_the_settings_of_its_function_and_divides_one_data
         neurofed.run("mine")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [
@@ -207,6 +209,7 @@ def test_a_workload_object_trains_on_folders_and_classifies_files(tmp_path) -> N
     assert run.load_into(create_model(2))(torch.ones(1, 4, 2)).argmax() == 1
 
 
+@pytest.mark.slow
 def test_any_workload_object_trains() -> None:
     from workloads.image_classification import WORKLOAD
 

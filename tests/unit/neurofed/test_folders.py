@@ -32,6 +32,7 @@ def test_without_a_home_folder_others_can_be_named(monkeypatch: pytest.MonkeyPat
     assert state_home() == tmp_path
 
 
+@pytest.mark.slow
 def test_the_doctor_says_where_state_has_no_place(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     be_unknown(monkeypatch)
     monkeypatch.setenv("NEUROFED_CACHE", str(tmp_path))

@@ -132,6 +132,7 @@ def test_a_model_file_needs_neither_the_run_nor_the_training_data() -> None:
     assert {label for label, _ in expected[0].scores} == {"blue", "green"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("workload", "preset", "more"),
     [("video-classification", "tiny", {}), ("video-classification", "full", {"hidden": "9"}), ("tclsta", "tiny", {})],

@@ -125,6 +125,7 @@ def test_any_flipped_byte_of_the_tensors_falls_back(store):
         _same(store.newest(), _checkpoint(1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flip", [0x01, 0x80, 0xFF])
 def test_a_flipped_byte_of_the_header_never_gives_a_wrong_checkpoint(store, flip):
     store.save(_checkpoint(1))

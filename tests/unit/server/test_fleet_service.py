@@ -117,6 +117,7 @@ def test_a_name_is_one_process_until_its_stream_ends(aggregator, join):
         assert other.join(instance="another").session
 
 
+@pytest.mark.slow
 def test_a_restarted_worker_gets_its_name_when_its_half_open_connection_ends(aggregator, join, monkeypatch):
     monkeypatch.setattr("server.fleet.service.SILENCE_S", 3.0)
     join()  # it says nothing more, as after a power cut

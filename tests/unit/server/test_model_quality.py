@@ -52,6 +52,7 @@ async def look_at(run):
     return feed.full_state()["run"], classes_view(feed.snapshot), series
 
 
+@pytest.mark.slow
 def test_a_model_that_calls_every_dog_a_deer_warns_on_every_view(tmp_path):
     """Each board has 160 deer and 8 dogs. Here they look alike, so that no model can find the dogs."""
     rng = random.Random(0)
@@ -194,6 +195,7 @@ def test_a_rise_is_reported_only_at_the_end(correct, rising):
     assert kinds(*run, COMPLETED) == ["still-rising"] * rising
 
 
+@pytest.mark.slow
 def test_a_thousand_classes_stay_small_and_exact():
     classes = [f"class {n}" for n in range(1000)]
     matrix = [[0] * 1000 for _ in classes]

@@ -160,6 +160,7 @@ def test_a_worker_outlives_its_certificates_until_the_first_is_revoked(
     _run(root, act)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("commit", ["bbfda05", "56632f8"])
 def test_released_certificates_work_and_renew_after_one_command(tmp_path: Path, commit: str) -> None:
     archive = ["git", "-C", str(Path(__file__).parent), "-C", "../../..", "archive", commit, "neurofed"]

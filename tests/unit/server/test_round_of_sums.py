@@ -109,6 +109,7 @@ def test_the_aggregator_gets_only_masked_sums_and_constants_travel_in_no_round(s
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [
@@ -181,6 +182,7 @@ def test_a_worker_sends_no_sums_for_a_total_of_two(start, monkeypatch):
     assert SUMS_QUERY not in {kind for kind, _, _ in grid.seen}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [SUMS_QUERY, SHARES, "train"])
 def test_a_run_that_is_killed_resumes_to_the_same_bits(start, kind):
     def kill(_records):

@@ -82,6 +82,7 @@ def with_head(monkeypatch):
     keep_the_head(monkeypatch)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["fedavg", "scaffold", "fedprox"])
 def test_personal_parts_are_never_sent_and_a_resumed_run_has_the_same_bits(with_head, tmp_path, strategy):
     one, grid = _trained(tmp_path / "one", 1, strategy=strategy)

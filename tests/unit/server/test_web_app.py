@@ -68,6 +68,7 @@ def status(folder: Path, method: str, path: str, tokens: dict[str, Role] | None 
     return ask(folder, (method, path, more), tokens=tokens)[0].status_code
 
 
+@pytest.mark.slow
 def test_the_report_needs_a_login_and_the_model_an_operator(folder: Path) -> None:
     viewer, operator = ({"headers": {"authorization": f"Bearer {token}"}} for token in (VIEWER, OPERATOR))
     callers = ({}, viewer, operator)

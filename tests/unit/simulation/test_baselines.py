@@ -63,6 +63,7 @@ def read_models(folder):
     return {model["name"]: model for model in neurofed.open_run(folder).report["baselines"]["models"]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, {"replay": 4, "late_layers": 1, "warm_up": 1, "initial": "first@best"}])
 def test_a_worker_alone_is_a_federation_of_one(more):
     if more:
@@ -72,6 +73,7 @@ def test_a_worker_alone_is_a_federation_of_one(more):
     assert losses == pytest.approx([neurofed.open_run(folder).metrics["loss"]] * 3, rel=1e-4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("test_data", [False, True])
 def test_a_worker_alone_sees_only_its_folder_and_the_pooled_model_all(test_data, monkeypatch):
     parts = write_parts(Path("parts"), write_image, [16, 16])
@@ -105,6 +107,7 @@ def test_each_worker_scores_the_federation_with_its_personal_layers(monkeypatch)
     assert read_models(folder)["federated"]["metrics"]["loss"] == neurofed.open_run(folder).metrics["loss"]
 
 
+@pytest.mark.slow
 def test_a_stopped_baseline_repeats_no_round_and_ends_with_the_same_scores(trained):
     whole = federate("whole", replay=3)
     cut = shutil.copytree(whole, whole.with_name("cut"))
@@ -124,6 +127,7 @@ def test_a_stopped_baseline_repeats_no_round_and_ends_with_the_same_scores(train
     assert read_models(cut) == read_models(whole)
 
 
+@pytest.mark.slow
 def test_of_many_clients_the_busiest_train_alone_in_their_rounds(trained, monkeypatch):
     monkeypatch.setattr(plan, "MAX_ALONE", 2)
     monkeypatch.setattr(training, "MAX_EVALUATIONS", 2)
@@ -180,6 +184,7 @@ def test_a_resumed_simulation_remembers_the_option(trained):
     assert "baselines 100 %: worker-1 alone, round 1/1, accuracy" in done.stderr
 
 
+@pytest.mark.slow
 def test_python_adds_baselines_to_a_run_in_other_processes(monkeypatch):
     monkeypatch.setattr("os.sched_getaffinity", lambda _: {0})
     here = federate("here", rounds=2)

@@ -39,6 +39,7 @@ def _digests(run):
     return [view.model_sha256 for view in run.snapshot.rounds]
 
 
+@pytest.mark.slow
 def test_several_processes_train_the_bits_of_one(tmp_path):
     one = _trained(tmp_path / "one", codec="top-k", population=SKEWED)
     two = _trained(tmp_path / "two", processes=2, codec="top-k", population=SKEWED)

@@ -29,6 +29,7 @@ def trainer_of(workload, settings=None, **options):
     return trainer, state_arrays(model)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("workload", "settings", "late"),
     [
@@ -107,6 +108,7 @@ def test_a_memory_that_does_not_fit_is_refused():
         replay.mix(numbered(0, width=2))
 
 
+@pytest.mark.slow
 def test_replay_keeps_classes_that_have_disappeared():
     trainer, first = trainer_of("changing-world", {"workload.change": "classes"}, local_steps=60)
     memory = ReplayMemory(100, {}, FIRST)

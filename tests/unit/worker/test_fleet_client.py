@@ -100,6 +100,7 @@ def test_a_task_is_done_and_its_answer_is_whole(aggregator, worker):
     assert bytes(aggregator.outcome().blob) == _expected()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("direction", ["down", "up"])
 def test_a_cut_anywhere_costs_no_more_than_what_was_under_way(aggregator, link, worker, direction):
     places = [0, 1, 3, 7, 11, 19]

@@ -17,6 +17,7 @@ def test_a_limit_that_no_task_fits_into_is_refused_and_not_set(tmp_path):
         memory.set_limit(327, tmp_path / "status")
 
 
+@pytest.mark.slow
 def test_what_would_go_beyond_is_refused_in_our_words_and_the_process_lives():
     text = """
 import mmap

@@ -181,6 +181,7 @@ def _train(folder: Path, rounds: int, kill: random.Random | None) -> np.ndarray:
     return model
 
 
+@pytest.mark.slow
 def test_a_worker_killed_between_and_in_rounds_ends_with_the_same_weights(tmp_path: Path) -> None:
     whole = _train(tmp_path / "whole", 8, None)
     for seed in range(2):

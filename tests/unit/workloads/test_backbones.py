@@ -149,6 +149,7 @@ def test_a_run_trains_the_backbone_and_predict_uses_it_without_the_file(site, wo
         assert [prediction["classes"][0]["class"] for prediction in predictions] == list(COLOURS)
 
 
+@pytest.mark.slow
 def test_a_run_does_not_start_from_a_changed_file(site):
     path = site / "weights.safetensors"
     save_file({name: 2 * tensor for name, tensor in load_file(path).items()}, path)
@@ -156,6 +157,7 @@ def test_a_run_does_not_start_from_a_changed_file(site):
     assert "has the SHA-256" in neurofed(site, *run.split(), exit_code=ConfigError.exit_code)
 
 
+@pytest.mark.slow
 def test_profile_costs_the_backbone_at_its_input(site):
     layers = json.loads(neurofed(site, "profile", "colour_net", "--batch", "1", "--json"))["layers"]
     forward = {row["layer"]: row["dense_ops"] for row in layers if row["engine"] == "fp"}

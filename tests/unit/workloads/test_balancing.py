@@ -51,6 +51,7 @@ def test_a_class_that_the_worker_lacks_gets_no_gradient_unless_it_is_replayed():
     assert gradient([0, 0], logits, [0, 2])[:, 2].sign().tolist() == [1, -1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", ["image-classification", "changing-world", "video-classification", "tclsta"])
 def test_each_classifier_balances_its_own_partition(workload):
     def train(**settings):
@@ -80,6 +81,7 @@ def learn_with_replay(**settings):
     return np.mean(recalls[3:], 0)
 
 
+@pytest.mark.slow
 def test_rare_classes_are_learnt_also_from_the_replay_memory(monkeypatch):
     monkeypatch.setenv("NEUROFED_CROSSOVER", "2")  # measured crossovers change the rounding, and so the recalls
     plain, balanced = (

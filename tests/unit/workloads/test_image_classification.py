@@ -168,6 +168,7 @@ def test_without_data_there_is_a_model_but_nothing_to_learn():
     assert task.samples(model) == []
 
 
+@pytest.mark.slow
 def test_every_named_model_can_be_chosen():
     assert [prepare(model=name).settings.model for name in backbone_names()] == list(backbone_names())
     task = prepare(model="sew_resnet18", norm="batch", data="own", classes="red,blue")

@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 _TRAIN = """
 import sys, torch
 from torch.optim import SGD, Adam, AdamW
@@ -35,5 +37,6 @@ def _weights(spared: bool) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_training_does_not_import_torchs_compiler_and_gives_the_same_weights() -> None:
     assert _weights(spared=True) == _weights(spared=False)

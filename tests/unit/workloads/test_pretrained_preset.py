@@ -198,6 +198,7 @@ def test_the_spiking_head_counts_the_scores_of_ridge_regression(values, tmp_path
     assert (scores.amax(1) - scores.gather(1, logits.argmax(1, keepdim=True))[:, 0]).max() < 1 / (12 * steps)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [

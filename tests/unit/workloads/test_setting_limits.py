@@ -62,6 +62,7 @@ def is_refused(run, name):
     return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", BUILT_IN)
 def test_each_setting_of_a_workload_has_limits(workload):
     absurd = list(list_absurd_values(type(registry.load(workload).presets["tiny"]), workload))
@@ -131,6 +132,7 @@ def test_a_worker_checks_its_own_memory(monkeypatch):
         trainer.train(trainer.build_initial_shared(), 0, 1, 1, lambda *_: None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["run", "simulate", "estimate"])
 def test_a_refusal_does_not_wait_for_torch(command, tmp_path):
     script = "import atexit, sys; atexit.register(lambda: print('torch' in sys.modules)); import neurofed.__main__"

@@ -413,6 +413,7 @@ def test_spooled_examples_come_back_from_disk_and_from_memory(memory_bytes):
     assert np.array_equal([spool[n] for n in (4, 1, 2)], examples[[4, 1, 2]])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("preset", ["fed-nmnist", "fed-dvs-gesture"])
 def test_a_published_protocol_learns_its_recordings_from_their_events(tmp_path, preset):
     table = "class,startTime_usec,endTime_usec\n2,0,50\n11,50,101\n"
@@ -431,6 +432,7 @@ def test_a_published_protocol_learns_its_recordings_from_their_events(tmp_path, 
     assert set(task.evaluate(model)) == {"accuracy", "loss"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["vgg9", "vgg11", "sew_resnet18", "dvs_gesture", "nmnist"])
 def test_a_published_network_is_the_backbone_of_both_streams(name):
     task = WORKLOAD.prepare(settings("tiny", model=name, width=0.05, size=34, test_clips=2, batch_size=2), 0)

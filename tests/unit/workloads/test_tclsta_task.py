@@ -93,6 +93,7 @@ def test_gradients_reach_what_the_stage_trains_and_nothing_else(stage, temporal)
             assert parameter.grad is None, name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("number", "stage"), [(1, SPATIAL), (2, TEMPORAL), (3, JOINT), (4, COLLABORATION)])
 def test_a_round_changes_what_its_stage_trains_to_the_bit(number, stage):
     worker, task = trainer(), prepare(3)
@@ -243,6 +244,7 @@ def test_batches_hold_a_frame_and_its_events():
     assert (spikes[:, :, 0] * spikes[:, :, 1]).sum() == 0, "no pixel is brighter and darker at once"
 
 
+@pytest.mark.slow
 def test_batches_drawn_as_needed_give_the_same_weights_in_every_stage():
     """Dropout draws from noise that each pass seeds, so two passes show a wrong order."""
     given = {"local_epochs": "2", "train_clips": "48"}
@@ -321,6 +323,7 @@ def test_evaluation_scores_every_part():
     assert task.evaluate(model)[metrics.ACCURACY] == pytest.approx(right)
 
 
+@pytest.mark.slow
 def test_training_learns():
     task = prepare(spatial_rounds=6, train_clips=240, batch_size=12)
     model = calibrated(task).train()

@@ -103,6 +103,7 @@ def test_runs_of_the_preset_emulate_the_published_board_unless_they_name_a_chip(
     assert neurofed.run_spec("only-on-the-aggregator").chip == spec.DEFAULT_CHIP
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "chip"), [((), "vcu128"), (("--chip", spec.DEFAULT_CHIP), spec.DEFAULT_CHIP)])
 def test_a_run_of_the_preset_reports_the_cost_on_its_chip(tmp_path, options, chip):
     pictures(tmp_path / "parts/worker-0", "blue green", 10)

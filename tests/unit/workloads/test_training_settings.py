@@ -41,6 +41,7 @@ def step_twice(workload, gradient, **settings):
     return parameter.mean().item()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_optimizer_momentum_and_weight_decay(workload):
     after = functools.partial(step_twice, workload)
@@ -75,6 +76,7 @@ def test_schedules_multiply_and_a_run_of_one_round_has_the_full_rate():
         TrainSettings(lr_drops="soon")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", CLASSIFIERS)
 def test_micro_batches_split_a_batch_and_give_the_same_update(workload):
     from neuro_engine.chip import Chip

@@ -14,6 +14,7 @@ SMALL = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(registry.available()))
 def test_hooks_see_no_loss_scale_and_do_not_run_after_an_overflow(name):
     workload = registry.load(name)

@@ -242,6 +242,7 @@ def test_what_may_not_be_done_is_said_and_nothing_ends(stage: Stage) -> None:
     session.drive(script)
 
 
+@pytest.mark.slow
 def test_the_selected_worker_is_drained_after_a_question(stage: Stage) -> None:
     drained: list[str] = []
 

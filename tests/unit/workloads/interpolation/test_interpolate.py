@@ -59,6 +59,7 @@ def test_a_slope_is_exact_away_from_the_border(factor):
     assert np.abs(result - fine)[inner, inner].max() * 255 < 2e-3
 
 
+@pytest.mark.slow
 def test_it_is_deterministic_and_does_not_depend_on_threads_or_bands():
     image = picture()
     result = interpolate(image, 2)
@@ -120,6 +121,7 @@ def test_edges_that_repeat_are_restored_better_than_by_bicubic():
     assert psnr(interpolate(known, 2), original, 5) > psnr(interpolate_with_kernel(known, 2), original, 5) + 3.0
 
 
+@pytest.mark.slow
 def test_memory_does_not_grow_with_the_number_of_patches():
     script = (
         "import resource, numpy as np, sys\n"

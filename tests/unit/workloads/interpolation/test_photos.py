@@ -36,6 +36,7 @@ def test_tiles_fit_together_and_leave_the_threads_as_they_were(threads):
     assert told == [(done, 9) for done in range(1, 10)]
 
 
+@pytest.mark.slow
 def test_tiles_cost_no_quality():
     def whole(known):
         return interpolate(known, 2)

@@ -118,6 +118,7 @@ def test_parts_are_equal_on_every_machine(teacher: UNet) -> None:
     assert not torch.equal(one.start, SharedPatches(TINY, 5).load_partition(1, 2, teacher)[0].start)
 
 
+@pytest.mark.slow
 def test_the_students_own_upsampler_changes_nothing_for_the_teacher(teacher: UNet) -> None:
     usual, other = (SharedPatches(override(TINY, {"upsampler": kind}), 0) for kind in ("bicubic", "interpolation"))
     (examples, y), (same, interpolated) = (source.load_partition(0, 4, teacher) for source in (usual, other))

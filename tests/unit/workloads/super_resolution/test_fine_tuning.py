@@ -82,6 +82,7 @@ def test_some_training_patches_are_noisy_jpegs_and_no_test_image_is(tmp_path):
     assert task.evaluate(model) == prepare(tmp_path, degradation="clean").evaluate(model)
 
 
+@pytest.mark.slow
 def test_a_run_beats_the_shipped_student_and_says_so(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for index, name in enumerate(("worker-0/train", "worker-1/train", "worker-0/test", "worker-1/test", "test")):

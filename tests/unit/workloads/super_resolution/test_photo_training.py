@@ -33,6 +33,7 @@ def train(folder, progress=lambda *_: None, recipe=TINY, picture=0, device="cpu"
     return load_file(folder / "teacher.safetensors"), load_file(folder / "student.safetensors")
 
 
+@pytest.mark.slow
 def test_one_command_trains_a_teacher_and_a_student_that_beat_bicubic(tmp_path, caplog):
     (inner := tmp_path / "photos" / "May").mkdir(parents=True)
     Image.fromarray(generate_leaves(0, 0, 128)).save(inner / "a.PNG")
@@ -46,6 +47,7 @@ def test_one_command_trains_a_teacher_and_a_student_that_beat_bicubic(tmp_path, 
         assert score_method(network, other)["psnr-db"] > score_method(None, other)["psnr-db"] + 0.2
 
 
+@pytest.mark.slow
 def test_fine_tuning_teaches_a_student_another_factor(tmp_path, capsys):
     Image.fromarray(generate_leaves(0, 0, 96)).save(tmp_path / "a.png")
     train(tmp_path / "first")
@@ -115,6 +117,7 @@ def test_muon_keeps_the_singular_vectors_and_levels_the_values(shape):
     assert 0.6 < found.diag().min() < found.diag().max() < 1.25
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*copying from a non-meta parameter")
 def test_another_device_trains_with_the_same_losses(tmp_path, monkeypatch):
     optimizers = sys.modules[torch.optim.Optimizer.__module__]

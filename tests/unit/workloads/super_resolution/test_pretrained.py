@@ -47,6 +47,7 @@ def upscale(*arguments):
     return CliRunner().invoke(cli, ["upscale", *arguments])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scale", STUDENTS)
 def test_a_student_beats_bicubic_on_clean_and_degraded_photos_that_it_has_not_seen(scale):
     enlarger = load_student(resolve_path(STUDENTS[scale], "student")).build_enlarger()

@@ -40,6 +40,7 @@ def test_a_constant_stays_itself(rows: int, columns: int, wanted: int) -> None:
     assert resize(np.full((rows, columns, 3), 7.0), wanted, wanted + 1) == pytest.approx(7.0)
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.integers(8, 24), st.integers(2, 4))
 def test_mirrored_images_and_channels_are_resized_alike(side: int, factor: int) -> None:

@@ -67,6 +67,7 @@ def test_training_lowers_the_loss() -> None:
     assert np.mean(losses[-15:]) < np.mean(losses[:15])
 
 
+@pytest.mark.slow
 def test_distillation_makes_one_call_of_many(teacher: UNet) -> None:
     truth, y = make_patch_pool(SHORT, sources())
     learned_from = make_targets(teacher, truth, y, 0)

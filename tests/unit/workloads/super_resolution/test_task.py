@@ -76,6 +76,7 @@ def test_a_teacher_without_noise_teaches_too(teacher: UNet, tmp_path: Path) -> N
     assert noise.std() == pytest.approx(1.0, abs=0.1)
 
 
+@pytest.mark.slow
 def test_training_brings_the_student_to_the_teacher_and_twice_gives_the_same(checkpoint: Path) -> None:
     settings = {"rounds": 6, "patches": 16, "hints": 0.0}
     model, losses = trained(make(checkpoint, **settings), 6)
@@ -85,6 +86,7 @@ def test_training_brings_the_student_to_the_teacher_and_twice_gives_the_same(che
     assert all(np.array_equal(one[name], other[name]) for name in one)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reference", ["teacher", "student"])
 def test_all_terms_train_the_student_and_the_discriminator(checkpoint: Path, reference: str) -> None:
     task = make(checkpoint, distillation=0.5, adversarial=0.1, truth=0.5, reference=reference)

@@ -12,6 +12,7 @@ from workloads.video_captioning.task import VideoCaptioning
 from workloads.video_captioning.text.vocabulary import END, SPECIALS, Vocabulary
 
 
+@pytest.mark.slow
 def test_a_photo_is_unlike_moving_digits_and_other_digits_are_not():
     task = VideoCaptioning(PRESETS["tiny"], 0)
     scores = task.evaluate(task.build_model())

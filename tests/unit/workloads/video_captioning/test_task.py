@@ -94,6 +94,7 @@ def test_blanks_after_the_longest_caption_are_not_computed_and_cost_nothing():
     assert task.loss(outputs, batch.targets).item() == pytest.approx(task.loss(padded, batch.targets).item(), rel=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ["frames", "unordered", "forward", "backward", "bidirectional", "forward-twice"])
 def test_every_order_trains_and_is_scored(order):
     run = spec.default_spec()
