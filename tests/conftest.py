@@ -1,9 +1,20 @@
 """Chooses Triton's interpreter, restores Ctrl-C, moves the cache of examples, and adds the option `--passed=FILE`."""
 
+import gc
 import os
 import signal
 import tempfile
 from pathlib import Path
+
+LONGEST_FILES = (
+    "property/test_option_pairs.py",
+    "e2e/test_compose.py",
+    "e2e/test_board.py",
+    "e2e/test_flower_engines.py",
+    "browser/test_mission.py",
+    "e2e/test_keep_learning.py",
+    "e2e/test_tutorials.py",
+)
 
 # Without a GPU, the interpreter runs the kernels for GPUs. It must be chosen before anything imports triton
 if not Path("/dev/nvidiactl").exists():
@@ -21,8 +32,13 @@ def pytest_addoption(parser):
 
 
 def pytest_collection_modifyitems(items):
-    """The rows of the test of pairs take minutes in one process, so they start first."""
-    items.sort(key=lambda item: item.path.name != "test_option_pairs.py")
+    """The longest files start first, so that no process works alone at the end."""
+    rank = {Path(__file__).parent / name: index for index, name in enumerate(LONGEST_FILES)}
+    items.sort(key=lambda item: rank.get(item.path, len(rank)))
+
+
+def pytest_collection_finish():
+    gc.freeze()  # else each full garbage collection visits all modules and tests
 
 
 def pytest_configure(config):
