@@ -142,7 +142,15 @@ def _provenance(result: Result) -> str:
     origin = f"Commit {result['commit']}"
     if "recorded_in" in result:
         origin = f"Measured on a branch that was rebased later; commit {result['recorded_in']} recorded the result"
-    return "; ".join(filter(None, [origin, result.get("date"), f"seeds {seeds}", where, f"{versions}."]))
+    parts = [origin, result.get("date"), _describe_kept_rows(result), f"seeds {seeds}", where, f"{versions}."]
+    return "; ".join(filter(None, parts))
+
+
+def _describe_kept_rows(result: Result) -> str:
+    """How many rows a resumed benchmark took over from other commits. Empty if there are none."""
+    by_row = [row.get("commits") or [row["commit"]] for row in result["rows"] if row.get("commits") or "commit" in row]
+    kept = sum(commits != [result["commit"]] for commits in by_row)
+    return f"{kept} of {len(by_row)} rows are kept from earlier commits" if kept else ""
 
 
 def _link_section(name: str) -> str:

@@ -72,6 +72,14 @@ def test_a_commit_that_a_rebase_replaced_gives_way_to_the_one_that_recorded_the_
     assert find_origin(file, first) == {"date": "2026-01-04"}
 
 
+def test_rows_that_were_not_measured_again_are_counted() -> None:
+    result = report.load_results()[0]
+    current = [{"commit": result["commit"]}, {"commits": [result["commit"]]}, {"mean": 1.0}]
+    assert "rows are kept" not in report._provenance({**result, "rows": current})
+    rows = [*current, {"commit": "0123456789ab"}, {"commits": ["0123456789ab", result["commit"]]}]
+    assert "; 2 of 4 rows are kept from earlier commits; " in report._provenance({**result, "rows": rows})
+
+
 def test_contestants_stand_side_by_side_with_their_spread() -> None:
     assert TIMES.cells(ROWS) == {
         "we": {"size: 1": (2.0, "2 (1–3)")},
