@@ -41,6 +41,10 @@ def pytest_collection_finish():
     gc.freeze()  # else each full garbage collection visits all modules and tests
 
 
+def pytest_unconfigure():
+    gc.unfreeze()  # Triton reports objects that outlive it as leaks
+
+
 def pytest_configure(config):
     # Tests and the processes that they start keep decoded examples and frozen files out of the user's home
     cache = tempfile.TemporaryDirectory(prefix="neurofed-tests-", ignore_cleanup_errors=True)

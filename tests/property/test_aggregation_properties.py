@@ -38,6 +38,7 @@ def _bits(*models):
     return [{name: np.asarray(array).tobytes() for name, array in model.items()} for model in models]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BUILT_IN)
 @untimed
 @given(st.lists(updates, min_size=7, max_size=9), st.randoms(use_true_random=False))
@@ -48,6 +49,7 @@ def test_the_order_of_arrival_is_without_effect(name, given_updates, shuffler):
     assert _bits(*_round(name, shuffled)) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(set(BUILT_IN) - {"fedavgm", "fedadam", "fedyogi", "fedadagrad"}))
 @untimed
 @given(st.lists(updates, min_size=7, max_size=9))

@@ -45,6 +45,7 @@ def test_no_layer_beats_its_roofline_or_does_more_than_all(chip, shape, rate, de
     assert of.executed <= of.dense_equivalent
 
 
+@pytest.mark.slow
 @untimed
 @given(chips, shapes, *[st.tuples(densities, densities).map(sorted)] * 2)
 def test_more_nonzeros_never_cost_less(chip, shape, rates, gradients):
@@ -119,6 +120,7 @@ def test_what_is_read_first_was_written(shape, rate, density):
         assert spikes <= sum(fired)
 
 
+@pytest.mark.slow
 @untimed
 @given(shapes, densities, st.sampled_from(SYNAPTIC), st.sampled_from(["rows", "columns"]), st.integers(1, 64))
 def test_more_ideal_lanes_are_never_slower(shape, density, engine, which, more):

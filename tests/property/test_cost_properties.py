@@ -64,6 +64,7 @@ def test_energy_and_bytes_add_up(a, b):
     assert apart.dram_writes == together.dram_writes
 
 
+@pytest.mark.slow
 @untimed
 @given(traces(), st.integers(1, 5))
 def test_batches_that_are_alike_cost_alike(trace, times):
@@ -87,6 +88,7 @@ def test_the_parts_sum_to_the_total(trace):
     assert bill.energy_j == pytest.approx(bill.core_energy_j + dram_j)
 
 
+@pytest.mark.slow
 @untimed
 @given(traces(), st.integers(1, 30))
 def test_no_faster_than_the_roofs(trace, cores):

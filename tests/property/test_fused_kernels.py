@@ -84,6 +84,7 @@ def test_neurons_normalise_their_current(constant):
     assert all(map(_equal, found, wanted))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("constant", [False, True])
 @pytest.mark.parametrize("neuron", NEURONS[1::2], ids=lambda neuron: neuron.reset)
 def test_membranes_computed_again_are_the_same(neuron, constant):
@@ -187,6 +188,7 @@ def test_weights_are_standardised_as_by_the_c_kernels(shape):
         torch.testing.assert_close(x.cpu(), y, rtol=1e-4, atol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transposed", [False, True])
 @pytest.mark.parametrize(("kernel", "stride", "padding"), [(3, 1, 1), (3, 2, 0), (1, 2, 0)])
 def test_operations_are_counted_as_by_the_c_kernels(kernel, stride, padding, transposed):

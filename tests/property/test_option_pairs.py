@@ -63,7 +63,7 @@ from workloads.parameters import load_state
 from workloads.super_resolution.photos import images
 from workloads.task import as_task
 
-QUICK_ROWS, SLOW_GROUPS, VIDEO_GROUPS, NEW_CLASS_GROUPS = 1, 20, 4, 4
+ROW_GROUPS, VIDEO_GROUPS, NEW_CLASS_GROUPS = 20, 4, 4
 REFUSED_ROUND = 2
 """With --max-drop, this round's model counts as worse whatever its scores are."""
 _BY_EXAMPLES = (*MEAN_RULES, "scaffold", "tree")
@@ -454,21 +454,12 @@ def check_noted_row(row, index, tmp_path, spy, sources):
         raise
 
 
-def check_rows(indices, tmp_path, spy, sources):
-    for index in indices:
-        check_noted_row(covering_array().rows[index], index, tmp_path, spy, sources)
-
-
-@pytest.mark.parametrize("index", range(QUICK_ROWS))
-def test_the_rows_with_the_most_pairs(index, tmp_path, spy, sources):
-    check_rows([index], tmp_path, spy, sources)
-
-
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("group", range(SLOW_GROUPS))
-def test_all_other_rows(group, tmp_path, spy, sources):
-    check_rows(range(QUICK_ROWS + group, len(covering_array().rows), SLOW_GROUPS), tmp_path, spy, sources)
+@pytest.mark.parametrize("group", range(ROW_GROUPS))
+def test_each_option_meets_each_other(group, tmp_path, spy, sources):
+    for index, row in list(enumerate(covering_array().rows))[group::ROW_GROUPS]:
+        check_noted_row(row, index, tmp_path, spy, sources)
 
 
 @pytest.mark.slow

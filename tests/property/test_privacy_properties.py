@@ -69,6 +69,7 @@ def test_any_shares_as_many_as_the_threshold_give_the_secret(secret, data):
 updates = st.lists(st.builds(Update, models, st.integers(1, 1000)), min_size=1, max_size=6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MEAN_RULES)
 @untimed
 @given(updates, st.randoms(use_true_random=False))

@@ -224,6 +224,7 @@ def test_a_join_token_beside_the_certificates_is_not_handed_out(
     assert handed == {"worker-worker-1", "worker-worker-2"}
 
 
+@pytest.mark.slow
 def test_provision_gives_an_earlier_federation_its_issuer_and_keeps_the_authoritys_key(
     tmp_path: Path, entrypoint: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:

@@ -99,6 +99,7 @@ def test_another_version_is_installed_beside_the_one_in_use(
     assert unit.read_text() == first
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("state", "hint"),
     [
@@ -146,6 +147,7 @@ def test_a_half_made_environment_is_not_copied(
     assert not (used / "module.py").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "hint"),
     [
@@ -164,6 +166,7 @@ def test_wrong_use_changes_nothing_and_says_why(tmp_path: Path, arguments: tuple
     assert hint in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kept", ["join.token", "tls.crt"])
 def test_a_board_that_has_joined_is_set_up_again_without_them(tmp_path: Path, kept: str) -> None:
     (tmp_path / kept).write_text("secret")
@@ -213,6 +216,7 @@ def board(tmp_path: Path) -> Callable[..., subprocess.CompletedProcess[str]]:
     return install
 
 
+@pytest.mark.slow
 def test_a_board_brings_its_folders(tmp_path: Path, board: Callable[..., subprocess.CompletedProcess[str]]) -> None:
     folders = [tmp_path / "camera", tmp_path / "my door"]
     for folder in folders:
@@ -284,6 +288,7 @@ def test_without_data_the_unit_is_as_it_was(
     assert settings.name == "memory.conf"
 
 
+@pytest.mark.slow
 def test_a_worker_on_a_gpu_sees_its_devices(
     tmp_path: Path, board: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:

@@ -37,6 +37,7 @@ def test_from_python_compares_two_codecs(tmp_path: Path) -> None:
     assert re.fullmatch(r"(dense|top-k): images of the classes \[.+\] are taken for \[.+\]", last)
 
 
+@pytest.mark.slow
 def test_bill_of_a_step_adds_up() -> None:
     _, *rows, total = printed("bill_of_a_step.py")
     assert [row.split()[:2] for row in rows] == [

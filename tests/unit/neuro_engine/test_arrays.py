@@ -248,6 +248,7 @@ densities = st.floats(0, 1)
 untimed = settings(deadline=None, max_examples=200)
 
 
+@pytest.mark.slow
 @untimed
 @given(layers, chips(), densities)
 def test_no_faster_than_the_roofline_and_no_slower_than_dense(layer, chip, density):
@@ -265,6 +266,7 @@ def test_no_faster_than_the_roofline_and_no_slower_than_dense(layer, chip, densi
 
 
 # Where an empty word takes two cycles, a bit in it saves one.
+@pytest.mark.slow
 @untimed
 @given(layers, chips(), densities, densities)
 def test_more_nonzeros_never_cost_less(layer, chip, a, b):
@@ -276,6 +278,7 @@ def test_more_nonzeros_never_cost_less(layer, chip, a, b):
 
 
 # A larger systolic array fills more slowly, and more lanes in lock-step wait longer for the slowest.
+@pytest.mark.slow
 @untimed
 @given(
     layers, densities, st.integers(1, 32), st.integers(1, 32), st.sampled_from(["rows", "columns"]), st.integers(1, 9)
@@ -288,6 +291,7 @@ def test_more_ideal_lanes_are_never_slower(layer, density, rows, columns, which,
     assert many.cycles <= few.cycles
 
 
+@pytest.mark.slow
 @untimed
 @given(layers, chips(), densities, st.integers(1, 5))
 def test_batches_that_are_alike_cost_alike(layer, chip, density, times):

@@ -52,6 +52,7 @@ def test_a_product_counts_the_pairs_of_nonzeros() -> None:
     assert own.reads.second >= b.numel() > shared.reads.second
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("norm", ["weight", "batch"])
 def test_a_transformer_learns_and_can_be_mapped(norm) -> None:
     torch.manual_seed(0)

@@ -27,6 +27,7 @@ def test_every_claim_of_the_abstract_has_a_row(found):
     assert set(NETWORKS) <= set(available())
 
 
+@pytest.mark.slow
 def test_a_row_is_inside_only_if_all_of_its_points_are_and_else_says_outside(found):
     banded = [row for row in claim_rows(found) if row.inside is not None]
     assert len(banded) == 12  # six baselines, with and without norms by the batch
@@ -38,11 +39,13 @@ def test_a_row_is_inside_only_if_all_of_its_points_are_and_else_says_outside(fou
     assert {row.inside for row in banded} == {True, False}
 
 
+@pytest.mark.slow
 def test_every_policy_is_compared_with_every_baseline(found):
     of = {(p.network, p.norm, p.policy, p.comparison.gpu.variant, p.comparison.gpu.folded) for p in found.dram}
     assert len(of) == len(found.dram) == 3 * len(MembranePolicy) * 6  # vgg11 with two norms, nmnist with its own
 
 
+@pytest.mark.slow
 def test_a_point_is_inside_by_its_own_figure_and_near_by_the_error_of_the_gpus(found):
     for point in found.dram:
         low, high = point.comparison.less_band
@@ -51,6 +54,7 @@ def test_a_point_is_inside_by_its_own_figure_and_near_by_the_error_of_the_gpus(f
         assert point.inside_with_error or not point.inside
 
 
+@pytest.mark.slow
 def test_the_fitted_constant_is_named_where_it_matters(found):
     efficiency = [row for row in claim_rows(found) if "TFLOPS/W" in row.claim]
     assert all("1 fitted: overhead.control_fraction = 0.13" in row.constants for row in efficiency)
@@ -63,16 +67,19 @@ def test_the_fitted_constant_is_named_where_it_matters(found):
     }
 
 
+@pytest.mark.slow
 def test_what_cannot_be_compared_claims_no_deviation(found):
     rest = [row for row in claim_rows(found) if row.inside is None and "TFLOPS/W" not in row.claim]
     assert all("there is no deviation" in row.deviation or "cannot be compared" in row.deviation for row in rest)
     assert claim_rows(found)[-1].ours == "not checked"
 
 
+@pytest.mark.slow
 def test_nothing_is_called_reproduced(found):
     assert "reproduced" not in str(claim_rows(found))
 
 
+@pytest.mark.slow
 def test_cores_are_counted_with_and_without_waiting_for_dram(found):
     points = [point for point in found.scaling if point.network == "vgg11"]
     assert [(p.waits_for_dram, p.cores) for p in points] == [(waits, n) for waits in (True, False) for n in CORES]
@@ -84,6 +91,7 @@ def test_cores_are_counted_with_and_without_waiting_for_dram(found):
     assert waits <= endless
 
 
+@pytest.mark.slow
 def test_a_round_sends_each_parameter_down_and_up(found):
     for point in found.federation:
         assert point.bytes_fp32 == 8 * point.parameters == 2 * point.bytes_fp16

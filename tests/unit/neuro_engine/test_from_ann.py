@@ -68,6 +68,7 @@ def _error(network, module, steps):
     return ((network(direct(X, steps)) - expected).norm() / expected.norm()).item()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [chain, Shortcut, Branches, lambda: chain()[:-1]])
 def test_thresholds_by_channel_approach_the_network(make) -> None:
     torch.manual_seed(0)

@@ -96,6 +96,7 @@ def test_a_slow_compiler_is_awaited_and_not_in_silence(tmp_path, monkeypatch, ca
     assert failed.value.stderr == "no such option\n"
 
 
+@pytest.mark.slow
 @needs_compiler
 def test_every_level_of_this_processor_gives_the_same_bits(folder, monkeypatch, ask_again):
     monkeypatch.setenv("NEUROFED_CROSSOVER", "1.1")
@@ -110,6 +111,7 @@ def test_every_level_of_this_processor_gives_the_same_bits(folder, monkeypatch, 
     assert all(result == found[0] for result in found)
 
 
+@pytest.mark.slow
 @needs_compiler
 def test_crossovers_are_measured_once_and_then_read(folder, monkeypatch, ask_again):
     monkeypatch.setattr(crossover, "_PRODUCTS", 1 << 18)  # maps of a few pixels: no speed is looked at

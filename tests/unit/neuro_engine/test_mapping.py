@@ -265,6 +265,7 @@ def every_mapping(work, setup):
                     )
 
 
+@pytest.mark.slow
 @untimed
 @given(problems(layers=3, cores=4))
 def test_the_search_equals_brute_force(problem):
@@ -286,6 +287,7 @@ def test_the_search_is_never_worse_than_greedy(problem, room, bandwidth):
             assert all(split.cores == stage.cores for stage in mapping.stages for split in stage.splits)
 
 
+@pytest.mark.slow
 @untimed
 @given(problems(layers=6, cores=8))
 def test_more_cores_are_never_slower(problem):

@@ -159,6 +159,7 @@ def test_a_seed_gives_the_same_random_numbers_on_every_device(draw):
     assert torch.equal(found.cpu(), expected)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("precision", ["fp16", "fp32"])
 def test_a_step_reads_the_device_at_most_four_times(monkeypatch, precision):
     """However many layers there are: the counts, the loss, its scale, and the check of the gradients."""

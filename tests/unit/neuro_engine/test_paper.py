@@ -37,12 +37,14 @@ def test_the_figures_are_those_that_the_manual_reports(data):
     assert data["chip_fitted_or_given"] == {}
 
 
+@pytest.mark.slow
 def test_the_accuracies_are_those_that_were_measured(data):
     targets = json.loads(RESULTS.with_name("paper_federation.json").read_text())["must"]
     measured = [100 * target["value"] for target in targets if target["name"].startswith("accuracy")]
     assert [row["value"] for row in data["rows"] if row["basis"] == "measured"] == pytest.approx(measured, abs=0.005)
 
 
+@pytest.mark.slow
 def test_the_json_has_the_keys_of_the_other_definitions(data):
     other = json.loads(CliRunner().invoke(claims, ["--definitions", "--networks", "nmnist", "--json"]).stdout)
     assert data.keys() == other.keys()
@@ -51,6 +53,7 @@ def test_the_json_has_the_keys_of_the_other_definitions(data):
         assert data[key], key
 
 
+@pytest.mark.slow
 def test_each_figure_is_one_line(data):
     console = make_console()
     with console.capture() as shown:

@@ -43,6 +43,7 @@ def _relative_errors(name, images, max_spikes):
     return errors
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bottleneck", [False, True])
 def test_more_spikes_come_closer_to_the_relu_network(bottleneck, images, tmp_path):
     name = str(write_tiny_resnet(tmp_path / "net.safetensors", bottleneck))
@@ -211,6 +212,7 @@ def _find_sources(port, home, *names):
     return subprocess.run(command, env=variables, capture_output=True, text=True, check=True).stdout.splitlines()
 
 
+@pytest.mark.slow
 def test_a_name_is_downloaded_once_and_without_the_hub_the_error_says_what_to_do(tmp_path):
     weights = write_tiny_resnet(tmp_path / "net.safetensors").read_bytes()
     settings = {"mean": [0.5] * 3, "std": [0.5] * 3, "license": "mit"}

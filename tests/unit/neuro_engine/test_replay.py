@@ -122,6 +122,7 @@ class Twice(SpikingNetwork):
         return self.layers(x) + self.layers(x.relu())
 
 
+@pytest.mark.slow
 def test_layers_can_run_twice_in_a_step(device):
     assert replays(small(Twice), device) == 3
 
@@ -140,6 +141,7 @@ def hooked():
     return layer
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [Fading, hooked, lambda: layers.Dropout(0.5)])
 def test_layers_that_differ_from_step_to_step_are_not_replayed(device, make):
     assert replays(small(first=make()), device) == 0
@@ -150,6 +152,7 @@ def test_a_batch_in_parts_adds_to_the_gradients_of_the_graph(device):
     assert replays(small(), device, (5, 5, 5), micro_batch=2) == 5
 
 
+@pytest.mark.slow
 def test_graphs_can_be_switched_off(device, monkeypatch):
     monkeypatch.setenv("NEUROFED_GRAPHS", "0")
     assert replays(small(), device) == 0

@@ -341,6 +341,7 @@ def test_faster_is_never_slower(case, factor):
         assert loose <= tight * (1 + 1e-9)
 
 
+@pytest.mark.slow
 @untimed
 @given(cases())
 def test_byte_hops_are_those_of_the_flows(case):

@@ -39,6 +39,7 @@ def run(*arguments):
     return CliRunner().invoke(cli, ["evaluate", *arguments])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("workload", "write", "own"),
     [
@@ -154,6 +155,7 @@ def test_captions_get_cider_beside_a_constant_caption():
     assert Path("page.html").read_text().count("<img") == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", ["super-resolution", "interpolation"])
 def test_enlarged_images_get_psnr_beside_bicubic(workload):
     store(workload, {})

@@ -92,6 +92,7 @@ def test_a_pretrained_model_has_its_backbone_and_the_unknown_score_in_onnx_but_n
         trained_model.write(model, Path("m.nir"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", [None, np.load])
 def test_a_workload_of_a_module_is_exported(read) -> None:
     torch.manual_seed(0)
@@ -134,6 +135,7 @@ def test_code_that_a_trace_gets_wrong_is_refused(monkeypatch, leave_torch, reaso
     assert not Path("m.onnx").exists()
 
 
+@pytest.mark.slow
 def test_nir_has_the_default_network_and_its_classes(caplog) -> None:
     export("m.nir")
     graph = nir.read("m.nir")
@@ -158,6 +160,7 @@ def test_snntorch_and_spikingjelly_have_the_probabilities_of_a_nir_file() -> Non
     assert [row.get("refused") or row["largest_probability_difference"] < 1e-5 for row in rows] == [True, True]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("file", "workload", "settings", "reason"),
     [

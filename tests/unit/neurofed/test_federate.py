@@ -71,6 +71,7 @@ def are_equal(a, b):
     return a.keys() == b.keys() and all(torch.equal(a[name], b[name]) for name in a)
 
 
+@pytest.mark.slow
 def test_a_module_changes_only_with_load_into_and_then_has_the_runs_accuracy(capsys) -> None:
     net = Net()
     before, random_state = {name: x.clone() for name, x in net.state_dict().items()}, torch.get_rng_state()
@@ -115,6 +116,7 @@ def test_snntorch_trains_with_its_own_loss_and_an_optimizer_of_the_user() -> Non
     assert run.report["final"]["spike_rate"] > 0
 
 
+@pytest.mark.slow
 def test_our_layers_are_calibrated_and_compared_with_baselines() -> None:
     net = make_ours()
     run = neurofed.federate(net, CLIENTS, TEST, baselines=True, strategy="fedprox", codec="top-k", **QUICK)
@@ -218,6 +220,7 @@ def test_any_workload_object_trains() -> None:
     assert are_equal(run.load_into(run.task().build_model()).state_dict(), run.model().state_dict())
 
 
+@pytest.mark.slow
 def test_other_targets_than_classes_are_scored_by_their_loss() -> None:
     data = TensorDataset(TEST.tensors[0], TEST.tensors[0].mean(1)[:, :CLASSES])
     with pytest.raises(ConfigError, match="pass loss="):

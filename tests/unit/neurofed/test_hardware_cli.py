@@ -230,6 +230,7 @@ def test_a_bad_axis_is_one_line(vary, text):
     assert "\n" not in str(error)
 
 
+@pytest.mark.slow
 def test_claims_print_every_row_with_its_definition(tmp_path):
     data = report("--networks", "nmnist", "--out", str(tmp_path), command=claims)
     assert json.loads((tmp_path / "claims.json").read_text()) == data

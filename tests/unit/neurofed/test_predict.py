@@ -200,6 +200,7 @@ def test_a_model_file_captions_without_the_file_of_its_vocabulary() -> None:
     assert prediction.energy_j > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("workload", "command"), [("super-resolution", "upscale"), ("interpolation", "interpolate")])
 def test_pictures_are_enlarged_and_nothing_is_overwritten(workload: str, command: str) -> None:
     stored_run(Path("runs"), "large", RunSpec(workload=workload, preset="tiny"))

@@ -81,6 +81,7 @@ with pytest.raises(neurofed.errors.ConfigError, match="patience-s: expected 0 to
 """
 
 
+@pytest.mark.slow
 def test_a_new_option_takes_two_edits(tmp_path):
     for folder in ("neurofed", "proto", "deploy/flower"):
         shutil.copytree(ROOT / folder, tmp_path / folder)

@@ -92,6 +92,7 @@ def test_a_setting_that_is_not_text_is_refused_in_one_line(tmp_path):
     assert (done.returncode, done.stderr) == (10, b"neurofed: caf\\xe9 is not UTF-8 text: use another name\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unbuffered", ["", "1"])
 @pytest.mark.parametrize(
     ("before", "closed", "expected"),

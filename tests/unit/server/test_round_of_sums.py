@@ -139,6 +139,7 @@ def test_a_run_without_secure_sums_starts_from_random_weights_and_says_so(start,
     assert any(note.startswith("starts from random weights") and reason in note for note in run.snapshot.notes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [KEYS, LETTERS, SUMS_QUERY])
 def test_the_totals_lack_a_worker_that_drops_out(start, kind):
     run = start()
@@ -167,6 +168,7 @@ def test_a_worker_that_restarts_gets_a_second_attempt(start):
     assert count_examples(train(run, grid)[0]) == EXAMPLES
 
 
+@pytest.mark.slow
 def test_many_workers_form_groups_and_a_group_may_fail(start, monkeypatch):
     monkeypatch.setattr(sums, "MAX_GROUP", 4)
     run = start(workers=10)
@@ -200,6 +202,7 @@ def test_a_run_that_is_killed_resumes_to_the_same_bits(start, kind):
     assert (SUMS_QUERY in {seen for seen, _, _ in grid.seen}) == (kind != "train"), "stored totals are not asked again"
 
 
+@pytest.mark.slow
 def test_initial_keeps_the_statistics_of_its_model(start):
     train(start("first", 3))
     run = start("second", 3, initial="first")

@@ -100,6 +100,7 @@ def test_a_worker_alone_sees_only_its_folder_and_the_pooled_model_all(test_data,
     assert not (folder / "baselines").exists()
 
 
+@pytest.mark.slow
 def test_each_worker_scores_the_federation_with_its_personal_layers(monkeypatch):
     monkeypatch.setattr(ImageClassification, "personal", ImageClassification.head_names)
     data = LocalData("camera", write_parts(Path("parts"), write_image, [4, 6]))

@@ -51,6 +51,7 @@ def test_several_processes_train_the_bits_of_one(tmp_path):
     assert told[0]["now_s_modelled"] > 0
 
 
+@pytest.mark.slow
 def test_a_run_that_was_stopped_goes_on_with_the_same_bits_and_the_same_clock(tmp_path):
     whole = _trained(tmp_path / "whole", codec="top-k", population=SKEWED)
     plan = simulation.SimulationOptions(1, [CHIP], population=SKEWED)

@@ -171,6 +171,7 @@ def test_only_the_adapter_probes_a_task():
     assert [path.relative_to(ROOT) for path in _sources() if probe.search(path.read_text())] == []
 
 
+@pytest.mark.slow
 def test_batches_are_made_without_changing_the_task():
     sources = [ast.parse(path.read_text()) for path in (ROOT / "workloads").rglob("*.py")]
     functions = [node for tree in sources for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)]

@@ -103,6 +103,7 @@ def test_models_are_equal_with_and_without_data(tmp_path):
     assert here.partition_sizes(2) == [0, 0]
 
 
+@pytest.mark.slow
 def test_held_out_examples_are_scored(tmp_path):
     for side in ("train", "test"):
         recordings(tmp_path / side)

@@ -110,6 +110,7 @@ def test_a_round_changes_what_its_stage_trains_to_the_bit(number, stage):
     assert result.metrics[f"{metrics.OPS_DENSE}/fp"] > 0
 
 
+@pytest.mark.slow
 def test_a_round_is_a_pure_function_of_the_global_model_also_with_dropout():
     before = state_arrays(calibrated(prepare(3)))
     worker = trainer()
@@ -182,6 +183,7 @@ def test_the_hosts_work_by_hand():
     assert "collaboration" not in host_macs(prepare(collaboration="fixed").build_model(), frames, 16)
 
 
+@pytest.mark.slow
 def test_the_hosts_work_includes_the_lstms():
     frames, features, hidden = 4, 3, 3  # the heads after an LSTM then have the same size as without one
     with_lstm, without = (

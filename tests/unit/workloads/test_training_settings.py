@@ -51,6 +51,7 @@ def test_optimizer_momentum_and_weight_decay(workload):
     assert after(0.0, optimizer="sgd", momentum=0, weight_decay=0.5) == pytest.approx(0.95**2, abs=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", WORKLOADS)
 @pytest.mark.parametrize(
     ("settings", "factors"),

@@ -198,6 +198,7 @@ def test_a_round_is_a_pure_function_of_the_global_model(task):
     assert all(torch.equal(results[0][k], results[1][k]) for k in results[0])
 
 
+@pytest.mark.slow
 def test_training_learns():
     task = prepare(local_epochs=6)
     model = task.build_model()

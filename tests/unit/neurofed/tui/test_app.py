@@ -152,6 +152,7 @@ def test_a_screen_of_80_by_24_holds_all_that_matters(stage: Stage) -> None:
     session.drive(script)
 
 
+@pytest.mark.slow
 def test_keys_pause_resume_and_stop_the_run(stage: Stage) -> None:
     session = Session(stage)
 

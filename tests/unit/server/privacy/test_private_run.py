@@ -60,6 +60,7 @@ def bits(checkpoint):
     return {name: array.tobytes() for name, array in {**checkpoint.model, **checkpoint.memory}.items()}
 
 
+@pytest.mark.slow
 def test_a_resumed_run_is_bit_equal_and_needs_its_key(tmp_path):
     pytest.importorskip("dp_accounting", reason="needs the extra `privacy`")
     run = run_of("dp-adaptive", strategy="fedavgm", noise=0.05, delta=1e-3)
@@ -112,6 +113,7 @@ def continued(folder, run, initial=""):
     return snapshot.rounds[-1].train_metrics.get(metrics.EPSILON), " ".join(snapshot.notes)
 
 
+@pytest.mark.slow
 def test_epsilon_carries_over_through_runs_and_model_files(tmp_path):
     pytest.importorskip("dp_accounting", reason="needs the extra `privacy`")
     settings = {"noise": 0.5, "clip": 0.01, "rounds": 1}

@@ -129,6 +129,7 @@ def test_classes_that_differ_only_in_case_or_spaces_are_an_obstacle(folder, name
     assert "'cat'" in obstacle
 
 
+@pytest.mark.slow
 def test_more_classes_than_a_run_can_have_are_an_obstacle(tmp_path):
     for number in range(1001):
         image(tmp_path / str(number) / "0.png", number)

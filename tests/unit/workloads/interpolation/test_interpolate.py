@@ -26,6 +26,7 @@ def picture(size=24, seed=0, dtype=np.uint8):
     return image if dtype == np.uint8 else (image / 255).astype(dtype)
 
 
+@pytest.mark.slow
 @settings(max_examples=12, deadline=None)
 @given(
     shape=st.tuples(st.integers(4, 17), st.integers(4, 17)),

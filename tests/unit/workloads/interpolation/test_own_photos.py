@@ -68,6 +68,7 @@ def test_without_photos_a_model_can_be_built_and_scores_nothing():
     assert task.partition_sizes(2) == [0, 0]
 
 
+@pytest.mark.slow
 def test_a_worker_sends_the_mean_over_the_patches_of_all_its_photos(folder):
     photos = own(folder)
     task = trainer(photos).task
@@ -83,6 +84,7 @@ def test_a_worker_sends_the_mean_over_the_patches_of_all_its_photos(folder):
     assert weights == pytest.approx(expected, rel=1e-4, abs=1e-6)
 
 
+@pytest.mark.slow
 def test_the_mean_over_workers_is_that_over_all_photos(folder):
     whole, patches = gathered(own(folder))
     parts = [gathered(own(folder, lambda example, n=n: f"album {n}" in example.path)) for n in range(2)]

@@ -15,6 +15,7 @@ def gain(method, original):
     return psnr(method(known), original, 5) - psnr(interpolate_with_kernel(known, 2), original, 5)
 
 
+@pytest.mark.slow
 def test_a_soft_photo_loses_nothing_although_the_model_does():
     soft = data.cell()[250:442, 250:442]
     assert gain(lambda known: interpolate(known, 2, Options(self_test=False)), soft) < -1

@@ -78,6 +78,7 @@ def stripes():
     return np.rint(128 + 60 * np.sin((at[:, None] + 0.2 * at) * 2 * np.pi / 3 + np.sin(at / 9))).astype(np.uint8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("known", "options"), [(noise(), {"matches": 12, "thorough": True, "regions": False}), (stripes(), {})]
 )

@@ -64,6 +64,7 @@ def test_a_worker_sends_the_mean_outer_products_of_its_patches():
     assert not state["layers.moments.bias"].any()
 
 
+@pytest.mark.slow
 def test_a_second_round_changes_nothing_but_the_last_bit():
     task = prepare()
     model = task.build_model()
@@ -78,6 +79,7 @@ def test_a_second_round_changes_nothing_but_the_last_bit():
     assert states[1] == pytest.approx(states[0], rel=1e-6, abs=1e-6)
 
 
+@pytest.mark.slow
 def test_statistics_do_not_depend_on_how_the_images_are_divided():
     task = prepare()
     one, five = pooled(task, 1), pooled(task, 5)

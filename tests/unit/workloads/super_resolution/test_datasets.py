@@ -101,6 +101,7 @@ def test_channels_are_exchanged_alike_in_both(image: np.ndarray) -> None:
     assert {tuple(sorted(c)) for c in colours} == {tuple(sorted(image[3, 5].tolist()))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partition", ["image", "iid"])
 def test_every_patch_belongs_to_one_part(partition: str, teacher: UNet) -> None:
     source = SharedPatches(override(TINY, {"partition": partition}), 0)
@@ -111,6 +112,7 @@ def test_every_patch_belongs_to_one_part(partition: str, teacher: UNet) -> None:
     assert sorted(patches.sum(1).tolist()) == pytest.approx(sorted(whole.sum(1).tolist()), rel=1e-4, abs=1e-3)
 
 
+@pytest.mark.slow
 def test_parts_are_equal_on_every_machine(teacher: UNet) -> None:
     one, other = (SharedPatches(TINY, 4).load_partition(1, 2, teacher)[0] for _ in range(2))
     assert torch.equal(one.teacher, other.teacher)
@@ -133,6 +135,7 @@ def test_more_workers_than_images_are_refused() -> None:
         SharedPatches(TINY, 0).partition_sizes(5)
 
 
+@pytest.mark.slow
 def test_degradation_is_shifted_from_worker_to_worker(teacher: UNet) -> None:
     pytest.importorskip("PIL")
     clean, shifted = (SharedPatches(override(TINY, {"degradation": kind}), 0) for kind in ("clean", "shifted"))

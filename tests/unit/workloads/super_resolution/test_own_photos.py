@@ -109,6 +109,7 @@ def test_a_round_done_again_has_the_same_bits_and_another_one_other_patches(chec
     assert not all(np.array_equal(first[name], other[name]) for name in first)
 
 
+@pytest.mark.slow
 def test_held_out_photos_are_scored_and_those_of_an_earlier_task_are_not(checkpoint: Path, folder: Path) -> None:
     task = make(checkpoint)
     model = task.build_model()

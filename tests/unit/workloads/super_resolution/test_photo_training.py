@@ -97,6 +97,7 @@ def test_a_training_continues_only_as_it_began(tmp_path):
         train(tmp_path)
 
 
+@pytest.mark.slow
 def test_an_album_keeps_no_pixels_in_memory_and_leaves_no_file(tmp_path):
     tracemalloc.start()
     album = PatchDataset((np.full((300, 400, 3), n, np.uint8) for n in range(100)), 32, tmp_path)

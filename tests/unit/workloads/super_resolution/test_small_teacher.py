@@ -60,6 +60,7 @@ def test_a_stopped_training_ends_with_the_same_teacher(tmp_path: Path) -> None:
             SmallTeacherTrainer(dataclasses.replace(SHORT, **other), truth, y).run(tmp_path, silent)
 
 
+@pytest.mark.slow
 def test_training_lowers_the_loss() -> None:
     recipe = dataclasses.replace(SHORT, steps=60, batch=8, lr=3e-3)
     teaching = SmallTeacherTrainer(recipe, *make_patch_pool(recipe, sources()))

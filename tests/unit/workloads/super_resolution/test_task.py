@@ -54,6 +54,7 @@ def test_the_model_is_equal_at_every_call_and_holds_no_teacher(checkpoint: Path)
     assert all(np.array_equal(plain[name], one[name]) for name in plain), "what is switched changes no other part"
 
 
+@pytest.mark.slow
 def test_batches_depend_on_their_arguments_alone(checkpoint: Path) -> None:
     first, second = (list(make(checkpoint).train_batches(1, 2, 3, 0)) for _ in range(2))
     other = list(make(checkpoint).train_batches(1, 2, 4, 0))
@@ -138,6 +139,7 @@ def test_a_round_is_not_changed_by_another_that_starts_later(checkpoint: Path) -
     assert first_loss(task) == first_loss(task, 2)
 
 
+@pytest.mark.slow
 def test_firing_more_than_wanted_costs(checkpoint: Path) -> None:
     values = []
     for target in (0.0, 1.0):
