@@ -1,6 +1,6 @@
 """Runs a network of snnTorch in NeuroFed, compares the spikes of both, and prints the cost of training on the chip.
 
-.venv/bin/python -m pip install -e '.[interop]'
+.venv/bin/python -m pip install -c constraints.txt -e '.[interop]'
 python examples/from_snntorch.py
 """
 

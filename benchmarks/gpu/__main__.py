@@ -2,7 +2,7 @@
 
 It takes ten minutes at most and loads nothing from the network. Each part runs in a process of its own. The results are
 written after each, and the next call with the same `--json FILE` goes on with the parts that are missing. Install a
-torch for CUDA, a C compiler, and the packages of `pip install -e ".[bench,dev]"`.
+torch for CUDA, a C compiler, and the packages of `pip install -c constraints.txt -e ".[bench,dev]"`.
 
 SpikingJelly computes with its Triton kernels, unless SJ_LIF_CUDA_IMPLEMENTATION=cuda chooses those that its users build
 themselves. Its version 2 has no CuPy kernels.

@@ -1,7 +1,7 @@
 """Memory, gradients and accuracy of training, compared with SpikingJelly, snnTorch, Norse, Sinabs, and with float64.
 
-`pip install -e ".[bench]"` installs the libraries. Those that are missing are left out, and results that need them are
-null. `benchmarks.train_step` measures speed.
+`pip install -c constraints.txt -e ".[bench]"` installs the libraries. Those that are missing are left out, and results
+that need them are null. `benchmarks.train_step` measures speed.
 """
 
 from __future__ import annotations

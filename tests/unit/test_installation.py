@@ -3,12 +3,14 @@
 import mmap
 import os
 import shlex
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import numpy as np
 import pytest
+import torch
 
 from neuro_engine import extras
 from neurofed.cli import forks
@@ -66,6 +68,20 @@ def test_outside_a_clone_the_command_names_the_packages_of_the_extra(tmp_path, m
     words = shlex.split(extras.install_command("video"))
     assert words[:5] == ["uv", "pip", "install", "--python", sys.executable]
     assert [word.partition(">")[0] for word in words[5:]] == ["av", "opencv-python-headless"]
+
+
+@pytest.mark.parametrize("in_clone", [True, False])
+def test_an_extra_that_brings_torchvision_keeps_the_installed_torch(in_clone, tmp_path, monkeypatch) -> None:
+    if not in_clone:
+        monkeypatch.setattr(extras, "_ROOT", tmp_path)
+    assert shlex.split(extras.install_command("interop"))[-1] == f"torch=={torch.__version__.partition('+')[0]}"
+
+
+@pytest.mark.parametrize("path", ["photos/cat/1.jpg", "parts/worker-0/cat/1.jpg", "pki/ca/ca.key", "board-3.token"])
+def test_git_ignores_the_private_files_of_the_readme(path, tmp_path) -> None:
+    shutil.copy(ROOT / ".gitignore", tmp_path)
+    subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
+    assert subprocess.run(["git", "check-ignore", "--quiet", path], cwd=tmp_path, check=False).returncode == 0
 
 
 def test_on_a_board_the_command_is_its_installer_with_the_extras_that_it_has(tmp_path, monkeypatch) -> None:

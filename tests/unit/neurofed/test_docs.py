@@ -87,6 +87,12 @@ def test_no_page_installs_neurofed_from_an_index() -> None:
         assert not re.search(r"pip install [^`\n]*(?<![\w/.-])neurofed\b(?!-)", page.read_text()), page.name
 
 
+def test_extras_are_installed_into_the_clone_with_its_constraints() -> None:
+    """Without them, pip replaces torch for the newest torchvision."""
+    for page in PAGES:
+        assert not re.search(r"\.venv/bin/python -m pip install (?!-c constraints\.txt)", page.read_text()), page.name
+
+
 def test_the_manual_keeps_its_length() -> None:
     words = sum(len(page.read_text().split()) for page in (ROOT / "docs").rglob("*.md"))
     assert words <= 61_000, "merge pages that answer one question, and link to the report for tables of results"

@@ -13,7 +13,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from neuro_engine.extras import pip_command
+from neuro_engine.extras import pin_torch, pip_command
 from neurofed.errors import ConfigError
 from workloads.data.image_metrics import Image
 from workloads.super_resolution.photos.resize import to_bytes
@@ -44,7 +44,8 @@ def load_pyiqa_scorer(names: Sequence[str]) -> ImageScorer:
     try:
         pyiqa = importlib.import_module("pyiqa")
     except ImportError as error:
-        raise ConfigError(f"measures of pyiqa need that package ({error}): run {pip_command('pyiqa')}") from None
+        install = pip_command("pyiqa", pin_torch())
+        raise ConfigError(f"measures of pyiqa need that package ({error}): run {install}") from None
     if unknown := sorted(set(names) - set(pyiqa.list_models())):
         raise ConfigError(f"pyiqa has no measure {unknown[0]!r}: `pyiqa -ls` lists all measures")
     metrics = {name: _load_metric(pyiqa.create_metric, name) for name in names}
