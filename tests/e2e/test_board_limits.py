@@ -30,6 +30,7 @@ def test_a_task_that_does_not_fit_fails_and_the_worker_stays(federation: Any) ->
     assert worker.poll() is None
 
 
+@pytest.mark.slow
 def test_a_limit_that_is_too_small_for_any_task_is_refused(federation: Any) -> None:
     done = federation.command("worker", "join", "127.0.0.1:1", "--memory-limit-mib", "64")
     assert done.returncode == 10

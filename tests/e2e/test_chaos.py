@@ -46,6 +46,7 @@ def test_a_killed_aggregator_goes_on(fleet: Fleet, known: kills.ReferenceRun) ->
     assert (row["count"], row["survived"]) == (2, 2)
 
 
+@pytest.mark.slow
 def test_a_killed_worker_comes_back(fleet: Fleet, known: kills.ReferenceRun) -> None:
     row = kills.worker_kills(fleet, 1, random.Random(0), known)
     assert (row["finished"], row["equal"]) == (1, 1)

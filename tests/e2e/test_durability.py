@@ -78,6 +78,7 @@ def test_an_aggregator_killed_again_and_again_gives_the_same_weights(federation:
     assert all(event.round_aggregated.updates == 2 for event in federation.events("cut", "round_aggregated"))
 
 
+@pytest.mark.slow
 def test_a_worker_killed_in_a_round_comes_back_and_gives_the_same_weights(federation: Any, whole: list[str]) -> None:
     federation.start_server("--out", "runs", "--grace-s", "60")
     workers = federation.start_workers(2)
@@ -227,6 +228,7 @@ def test_a_full_disk_ends_the_run_with_a_reason_and_spoils_nothing(federation: A
     assert [worker.poll() for worker in workers] == [None, None], "the streams did not suffer"
 
 
+@pytest.mark.slow
 def test_a_run_file_gives_options_that_environment_and_flags_overrule(
     federation: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

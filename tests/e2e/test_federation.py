@@ -76,6 +76,7 @@ def test_too_few_workers_is_one_clear_line(federation: Any) -> None:
     assert reason.startswith("only 3 of 5 workers joined within 3 s (worker-0, worker-1, worker-2)")
 
 
+@pytest.mark.slow
 def test_monitor_says_why_a_run_failed(federation: Any) -> None:
     federation.start_server("--out", "runs")
     wish = ("--workers", "2", "--join-timeout-s", "1", "--run-id", "r")
@@ -110,6 +111,7 @@ def test_ctrl_c_before_the_first_round_stops_the_same_way(federation: Any) -> No
     assert federation.others() == []
 
 
+@pytest.mark.slow
 def test_workers_that_cannot_start_end_the_run(federation: Any, monkeypatch: Any) -> None:
     (federation.folder / "broken").mkdir()
     (federation.folder / "broken" / "torch.py").write_text("raise ImportError('not for this processor')")
@@ -121,6 +123,7 @@ def test_workers_that_cannot_start_end_the_run(federation: Any, monkeypatch: Any
     assert federation.others() == []
 
 
+@pytest.mark.slow
 def test_processes_end_when_their_launcher_is_killed(federation: Any) -> None:
     run = federation.start("run", *support_paced.CHOSEN, "--workers", "2", "--rounds", "500", "--run-id", "r")
     federation.wait_for("r", "round_aggregated")
@@ -130,6 +133,7 @@ def test_processes_end_when_their_launcher_is_killed(federation: Any) -> None:
     assert federation.report("r")["state"] == "stopped"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "code", "hint"),
     [

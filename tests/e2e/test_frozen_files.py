@@ -82,6 +82,7 @@ def test_a_run_that_is_killed_during_the_transfer_resumes_to_the_same_bits_witho
         assert (_read_digests(later), later["frozen_bytes_down"]) == (expected, 0)
 
 
+@pytest.mark.slow
 def test_a_relay_passes_the_file_on_and_a_board_keeps_it_once_for_all_its_models(federation, on_machine):
     on_machine("aggregator")
     federation.start_server("--out", "runs")

@@ -51,6 +51,7 @@ def tmux(tmp_path: Path) -> Iterator[Callable[..., str]]:
         command("kill-server")
 
 
+@pytest.mark.slow
 def test_a_terminal_of_80_by_24_shows_the_run_and_takes_keys(stage: Stage, tmux: Callable[..., str]) -> None:
     need("textual", "tui")
     monitor = shlex.join([sys.executable, "-m", "neurofed", "monitor", stage.address])

@@ -55,6 +55,7 @@ def slow(federation: Any) -> Iterator[ScriptedWorker]:
         heart.join()
 
 
+@pytest.mark.slow
 def test_a_round_with_enough_updates_does_not_wait_for_a_frozen_worker(federation: Any) -> None:
     federation.start_server("--out", "runs", "--grace-s", "100")  # silent, yet not lost before the round ends
     workers = federation.start_workers(3)

@@ -110,6 +110,7 @@ def test_a_run_over_mutual_tls_gives_the_weights_of_a_plain_one(
     assert [view["model_sha256"] for view in secured] == [view["model_sha256"] for view in plain["rounds"]]
 
 
+@pytest.mark.slow
 def test_who_is_revoked_while_connected_is_put_out_and_the_others_stay(federation: Any, root: Path) -> None:
     _start(federation)
     workers = [federation.start(*_join(federation, f"pki/worker-worker-{k}")) for k in range(2)]

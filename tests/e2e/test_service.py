@@ -43,6 +43,7 @@ def test_reflection_is_there_for_those_who_ask_for_it(federation: Any) -> None:
     assert _services(federation.address) >= SERVICES
 
 
+@pytest.mark.slow
 def test_a_worker_that_is_to_end_does_not_finish_its_task_first(federation: Any) -> None:
     federation.start_server("--out", "runs")
     workers = federation.start_workers(2)

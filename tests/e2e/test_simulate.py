@@ -112,6 +112,7 @@ def test_ctrl_c_keeps_what_is_trained(federation: Any) -> None:
     assert federation.report("r")["state"] == "stopped"
 
 
+@pytest.mark.slow
 def test_what_cannot_be_is_said_at_once(federation: Any, tmp_path: Path) -> None:
     folder = parts(tmp_path / "parts", "blue green", "green red")
     own = ("--workload", "image-classification", "--preset", "tiny", "--data", f"camera={folder}")

@@ -62,6 +62,7 @@ def test_the_result_lies_among_the_updates_and_the_model_they_began_with(name, g
     assert result["steps"] == 7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BUILT_IN)
 @untimed
 @given(tensors, st.integers(7, 9))

@@ -68,6 +68,7 @@ def test_more_bandwidth_is_never_slower_and_moves_no_byte_less(chip, shape, dens
     assert fast_bill.dram_bytes == slow_bill.dram_bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chip", CHIPS)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_where_all_is_zero_no_array_computes(chip, shape):
@@ -103,6 +104,7 @@ def test_bills_of_batches_add_up(chip, shape, a, b):
         assert together.energy_by_component_j[component] == pytest.approx(joules, rel=1e-6)
 
 
+@pytest.mark.slow
 @untimed
 @given(shapes, densities, densities)
 def test_what_is_read_first_was_written(shape, rate, density):

@@ -61,6 +61,7 @@ def test_pack(x):
         assert torch.equal(native.unpack(spikes, torch.float32), x.float())
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(tensors(), tensors(), geometries, st.booleans())
 def test_gather(x, weight, geometry, transposed):
@@ -68,6 +69,7 @@ def test_gather(x, weight, geometry, transposed):
     _answers(native.gather, x, weight, None, geometry, shape, torch.float32, transposed=transposed)
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(tensors(), tensors(), geometries)
 def test_scatter(x, grad, geometry):

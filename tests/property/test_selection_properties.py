@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -26,6 +27,7 @@ def _selector(chosen, sizes, history):
     return selector
 
 
+@pytest.mark.slow
 @given(
     CHOSEN,
     st.lists(st.integers(0, 10**6), min_size=12, max_size=12),

@@ -38,6 +38,7 @@ def layers(draw):
     return ConvTransposeSynapse(stride, padding, stride - 1), shape, (c, o, k, k)
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(
     layers(), st.integers(1, 4), st.sampled_from([FP16, FP32, BF16]), st.sampled_from(["0", "0.3", "2"]),

@@ -354,6 +354,7 @@ def test_data_that_cannot_be_offered_are_refused_before_anything_changes(
     assert not (tmp_path / "etc/neurofed").exists()
 
 
+@pytest.mark.slow
 def test_scripts_are_clean() -> None:
     need_program("shellcheck")
     scripts = sorted(EDGE.parent.rglob("*.sh"))

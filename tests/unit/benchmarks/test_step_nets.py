@@ -61,6 +61,7 @@ def test_neurons_of_a_library_start_afresh_in_each_pass():
             torch.testing.assert_close(trainer.forward(inputs), trainer.forward(inputs))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("variant", VARIANTS, ids=str)
 def test_ours_fire_as_calibrated_and_count(variant):
     net = SMALL[0]

@@ -31,6 +31,7 @@ def test_the_page_has_the_counted_layers_and_parameters(name):
     assert cells[4:6] == [str(len(weights(model))), f"{sum(p.numel() for p in model.parameters()):,}"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["conv3", "vgg9", "sew_resnet18_cifar", "nmnist_conv"])
 def test_the_shape_for_the_cost_model_is_that_of_the_network_that_trains(name):
     model, spec, trace, shape = build(name, classes=10), find_backbone(name).input, Trace(), network(name)

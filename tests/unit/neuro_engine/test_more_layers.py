@@ -22,6 +22,7 @@ def traced(network: SpikingNetwork, x: torch.Tensor) -> tuple[torch.Tensor, Trac
     return y.detach(), trace
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("precision", LIMITS)
 @pytest.mark.parametrize("name", CASES)
 def test_outputs_and_gradients_are_those_of_autograd(name: str, precision: str) -> None:

@@ -107,6 +107,7 @@ def _check(layer, monkeypatch):
         assert here is None or torch.equal(there.cpu(), here)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("norm", NORMS)
 @pytest.mark.parametrize("name", LAYERS)
 def test_a_layer_trains_on_another_device(monkeypatch, name, norm):
@@ -114,6 +115,7 @@ def test_a_layer_trains_on_another_device(monkeypatch, name, norm):
     _check(LAYERS[name](norm=norm), monkeypatch)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["convolution", "recurrent"])
 @pytest.mark.parametrize("neuron", NEURONS)
 def test_every_neuron_fires_on_another_device(monkeypatch, name, neuron):

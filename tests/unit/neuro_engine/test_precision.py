@@ -56,6 +56,7 @@ def test_gradients_are_those_of_float64(synapse, number_format, limit, crossover
         assert (a - b).norm() / b.norm() <= limit
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["fp16", "fp32", "bf16", "fp16-stochastic"])
 def test_a_network_trains_in_every_format(name):
     torch.manual_seed(0)

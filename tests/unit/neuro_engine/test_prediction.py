@@ -66,6 +66,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch", [1, 6], ids=["one call", "layer by layer"])
 @pytest.mark.parametrize("name", ["conv2", "readout"])
 @pytest.mark.parametrize("change", CHANGES)

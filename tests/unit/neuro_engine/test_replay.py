@@ -113,6 +113,7 @@ def test_changed_layers_are_captured_again(device, name):
     assert replays(small(), device, (2,) * 4, change=change) == 2
 
 
+@pytest.mark.slow
 def test_the_weights_of_a_new_round_reach_the_graphs(device):
     assert replays(small(), device, change=lambda net, step: net.layers["readout"].weight.detach().mul_(0.5)) == 2
 

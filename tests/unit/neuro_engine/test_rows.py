@@ -112,6 +112,7 @@ def test_mean_cycles_of_a_word(density: float, empty: int) -> None:
     assert word_cycles(word_counts(bits), empty).mean() == pytest.approx(closed, rel=0.02)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("queue_depth", [0, 1, 3, 9])
 @pytest.mark.parametrize("rows", [1, 2, 16, 64])
 @pytest.mark.parametrize("density", [0.02, 0.1, 0.3, 0.9])

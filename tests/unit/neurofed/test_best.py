@@ -149,6 +149,7 @@ def test_older_workers_get_only_the_name_of_the_initial_run():
     assert (run.initial, spec.to_task_config(run)["initial"]) == ("first@best", "first")
 
 
+@pytest.mark.slow
 def test_a_resumed_run_keeps_its_best_model_for_all_that_use_one(tmp_path, monkeypatch):
     accuracies, models = iter([0.0, 0.9, 0.1, 0.2, 0.3, 0.4]), []
 

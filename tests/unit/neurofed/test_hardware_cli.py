@@ -48,6 +48,7 @@ def test_a_profile_writes_its_charts(tmp_path):
     assert json.loads((tmp_path / "schedule.trace.json").read_text())["traceEvents"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("network", dict.fromkeys([*available(), *backbone_names()]))
 def test_every_named_network_has_a_profile(network):
     data = json.loads(invoke(network, "--batch", "1", "--json").output)

@@ -54,6 +54,7 @@ def test_nobody_there_is_one_line() -> None:
     assert line.count("\n") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("insecure", ["", "0", "False"])
 def test_plain_text_off_this_machine_is_refused(monkeypatch: pytest.MonkeyPatch, insecure: str) -> None:
     monkeypatch.setenv("NEUROFED_INSECURE", insecure)

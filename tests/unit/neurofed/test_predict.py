@@ -118,6 +118,7 @@ def export(run_id: str, file: str) -> None:
     assert (done.exit_code, done.stdout) == (0, f"{file}\n"), done.exception
 
 
+@pytest.mark.slow
 def test_a_model_file_needs_neither_the_run_nor_the_training_data() -> None:
     folder = pictures(Path("training"), "blue green", 3)
     settings = {"data": "folder", "folder": str(folder), "mirror": "false", "steps": "3"}

@@ -104,6 +104,7 @@ def test_weights_beyond_one_word_are_carried_in_any_order(weights):
     assert len(results) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", [MAX_ABS, -MAX_ABS])
 def test_the_largest_sum_that_may_be_fits(value):
     total = ExactSum({"w": np.full(3, value, np.float32)})

@@ -42,6 +42,7 @@ def test_the_words_of_a_sum_are_those_computed_by_hand():
     assert sums[HIGH].view(np.int32).tolist() == [0] * 6 + [-1, 3]
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=60)
 @given(
     st.lists(st.lists(st.integers(1, 2**22), min_size=1, max_size=4), min_size=1, max_size=4),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import grpc
+import pytest
 from support_monitor import Stage, a_round
 
 from neurofed.link import channels
@@ -23,6 +24,7 @@ def _run(rounds: int, workers: int) -> m.Snapshot:
     return m.Snapshot(run_id="r", rounds=[m.RoundView(round=n, workers=parts) for n in range(1, rounds + 1)])
 
 
+@pytest.mark.slow
 def test_a_run_of_any_length_is_read_over_the_link(tmp_path: Path) -> None:
     with Stage(tmp_path) as stage:
         stage.submit("r")

@@ -122,6 +122,7 @@ def test_a_bad_update_is_refused_and_leaves_no_mark(case, position):
     assert _bits(FEDAVG.finish(state)) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2, 5, 1000])
 @pytest.mark.parametrize("value", [MAX_ABS, -MAX_ABS])
 def test_extremes_do_not_overflow(workers, value):

@@ -124,6 +124,7 @@ def test_codecs_optimizers_and_selections_do_not_touch_the_sums(start, options):
     np.testing.assert_equal(other[1].model["counts"], plain[0].model["counts"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "reason"),
     [

@@ -98,6 +98,7 @@ def test_personal_parts_are_never_sent_and_a_resumed_run_has_the_same_bits(with_
     assert _bits(resumed.memory) == _bits(whole.memory)
 
 
+@pytest.mark.slow
 def test_personal_parts_of_a_lost_update_are_taken_back_and_untrained_ones_never_predict(with_head, tmp_path):
     taken = []
 
@@ -133,6 +134,7 @@ def test_a_task_is_made_for_the_rounds_of_its_run(tmp_path):
         run_app(AppServices(lambda _: None, CheckpointStore(tmp_path)), LocalGrid(tmp_path), run, 1)
 
 
+@pytest.mark.slow
 def test_a_run_starts_with_the_weights_of_another_and_keeps_them_for_a_restart(tmp_path):
     source, _ = _trained(tmp_path / "source", 1)
     whole, _ = _trained(tmp_path / "whole", 2, initial="source")

@@ -174,6 +174,7 @@ def test_the_verdict_is_one_sentence(score, values, verdict):
     assert summary["beats_best_alone"] == ("beats" in verdict)
 
 
+@pytest.mark.slow
 def test_a_resumed_simulation_remembers_the_option(trained):
     trained.stop_at = 1
     runner = CliRunner()
@@ -211,6 +212,7 @@ def test_what_has_no_baselines_is_refused():
         train_baselines(Path("runs/new"))
 
 
+@pytest.mark.slow
 def test_baselines_do_not_start_from_another_model_than_the_run():
     federate("first", workers=1, rounds=2)
     folder = federate("r", workers=1, rounds=1, initial="first")

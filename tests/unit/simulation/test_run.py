@@ -158,6 +158,7 @@ def test_a_run_without_any_examples_says_so(tmp_path, uneven):
     assert "bring the workers back" not in snapshot.reason
 
 
+@pytest.mark.slow
 def test_a_simulation_that_continues_on_another_device_notes_it(tmp_path, monkeypatch):
     plan = simulation.SimulationOptions(1, [CHIP])
     run = simulation.begin(tmp_path / "r", _wish(), plan)

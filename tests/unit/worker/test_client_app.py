@@ -140,6 +140,7 @@ def with_head(monkeypatch):
     keep_the_head(monkeypatch)
 
 
+@pytest.mark.slow
 def test_personal_parts_stay_on_the_worker_and_are_trained_on(with_head, shared_model, tmp_path):
     heads = {name for name in shared_model if "readout" in name}
     assert heads

@@ -243,6 +243,7 @@ def test_a_wrong_form_gets_a_reason(board, form, reason):
     assert reason in answer["error"]
 
 
+@pytest.mark.slow
 def test_a_client_that_sends_a_large_file_before_it_reads_gets_the_refusal(board):
     large = bytes(serving.MAX_BYTES + 1)
     for request_ in ({"body": large}, {"body": iter([large, large])}, make_form(("a.png", large))):
@@ -310,6 +311,7 @@ def test_silent_connections_are_ended_and_the_next_caller_waits_for_that(board, 
             assert connection.recv(1) == b""
 
 
+@pytest.mark.slow
 def test_a_model_that_reads_no_files_is_trained_all_the_same(tmp_path, monkeypatch):
     monkeypatch.setattr("workloads.image_classification.task.ImageClassification.file_input", lambda _: None)
     model = ServedModel()

@@ -100,6 +100,7 @@ def neurofed(site, *arguments, exit_code=0):
     return done.stdout + done.stderr if exit_code else done.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", PREFIXES)
 def test_the_initial_model_has_the_weights_and_a_file_arrives_as_the_spec_says(site, workload):
     private = {"data": "own"} | ({} if workload == "video-captioning" else {"classes": "green,red"})
@@ -164,6 +165,7 @@ def test_profile_costs_the_backbone_at_its_input(site):
     assert forward == {"stem": 10 * 10 * 9 * 3 * 6, "conv1": 4 * 10 * 10 * 9 * 6 * 10, "readout": 4 * 10 * 10}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", PREFIXES)
 def test_generated_grey_data_train_it_too(site, workload):
     task = prepare(workload)

@@ -66,6 +66,7 @@ def test_a_worker_gets_the_same_result_on_another_device(monkeypatch, workload):
         assert _trained(_run(workload)) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("counting", [True, False])
 def test_the_host_waits_for_the_device_at_most_three_times_in_a_step(monkeypatch, counting):
     """For the output, the counts, and the check of the gradients."""

@@ -77,6 +77,7 @@ def test_stages_follow_the_round_number():
     assert stage_in_round(replace(settings, spatial_rounds=0), 1) is TEMPORAL
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", Stage)
 @pytest.mark.parametrize("temporal", ["lstm", "attention"])
 def test_gradients_reach_what_the_stage_trains_and_nothing_else(stage, temporal):
@@ -282,6 +283,7 @@ def test_partitions_share_out_the_training_clips(partition):
         task.partition_sizes(sum(sizes) + 1)
 
 
+@pytest.mark.slow
 def test_initial_models_are_equal_everywhere_and_leave_torchs_generator_alone():
     torch.manual_seed(1)
     state = torch.get_rng_state()

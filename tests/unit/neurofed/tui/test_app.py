@@ -105,6 +105,7 @@ async def becomes(stage: Stage, state: str) -> None:
     raise AssertionError(f"expected {state}, got {state_of(stage)}")
 
 
+@pytest.mark.slow
 def test_warnings_come_and_go_and_a_key_shows_the_classes(stage: Stage) -> None:
     session = Session(stage)
 

@@ -82,6 +82,7 @@ def test_a_resumed_run_is_bit_equal_and_needs_its_key(tmp_path):
         train(other, run)
 
 
+@pytest.mark.slow
 def test_a_masked_run_is_the_open_run_to_the_bit(tmp_path):
     events, masked = train(tmp_path / "masked", run_of("secure-aggregation"))
     _, plain = train(tmp_path / "open", run_of("none"))
@@ -134,12 +135,14 @@ def test_epsilon_carries_over_through_runs_and_model_files(tmp_path):
         continued(tmp_path / "none-left", run_of(epsilon=12), "second")
 
 
+@pytest.mark.slow
 def test_a_run_says_that_its_epsilon_omits_a_training_without_noise(tmp_path):
     pytest.importorskip("dp_accounting", reason="needs the extra `privacy`")
     continued(tmp_path / "open", run_of("none", rounds=1))
     assert "without noise: epsilon omits that" in continued(tmp_path / "next", run_of(noise=0.01, rounds=1), "open")[1]
 
 
+@pytest.mark.slow
 def test_two_runs_have_other_noise(tmp_path):
     pytest.importorskip("dp_accounting", reason="needs the extra `privacy`")
     run = run_of(noise=0.05, rounds=1)

@@ -14,6 +14,7 @@ def run(*arguments):
     return CliRunner().invoke(cli, ["interpolate", *map(str, arguments)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("dtype", "shape"),
     [

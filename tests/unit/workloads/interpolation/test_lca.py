@@ -58,6 +58,7 @@ def test_the_spiking_form_is_within_one_spike_of_the_closed_form(orthonormal, st
     assert ((codes - inside).abs() <= 0.51 * scale / steps + 1e-4).all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("form", "tolerance"), [("analogue", 1e-3), ("spiking", 0.02)])
 def test_where_rows_compete_both_go_to_the_minimum(form, tolerance):
     rows = torch.nn.functional.normalize(normal(20, 9, seed=2), dim=1)

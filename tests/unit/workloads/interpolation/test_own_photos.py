@@ -100,6 +100,7 @@ def test_noise_is_added_once_for_all_photos(folder):
     assert np.std(noisy * weight - plain * patches) == pytest.approx(2.0 * np.sqrt(8) * 100, rel=0.03)
 
 
+@pytest.mark.slow
 def test_held_out_photos_are_scored_as_many_as_the_settings_say(folder):
     two, one = (trainer(own(folder), test_images=count).task for count in (9, 1))
     model = two.build_model()

@@ -86,6 +86,7 @@ def test_statistics_do_not_depend_on_how_the_images_are_divided():
     assert five == pytest.approx(one, rel=1e-4, abs=1e-6)
 
 
+@pytest.mark.slow
 def test_the_dictionaries_are_those_of_all_patches_together():
     task = prepare()
     learned = task.extract_prior(torch.from_numpy(pooled(task, 5)).float())
@@ -121,6 +122,7 @@ def test_only_patches_with_too_few_like_them_are_alone():
     assert learned.applies_to(distance).tolist() == [False, True]
 
 
+@pytest.mark.slow
 def test_scores_of_private_images_are_pooled():
     task = prepare()
     model = task.build_model()

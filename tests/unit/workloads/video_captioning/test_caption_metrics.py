@@ -87,6 +87,7 @@ def test_meteor_by_hand():
     assert meteor(CaptionCorpus([w("a b x")], [[w("a b c d")]])) == pytest.approx(mean * (1 - 0.6 * (1 / 2) ** 0.2))
 
 
+@pytest.mark.slow
 @given(REFERENCES)
 def test_a_reference_itself_scores_the_most(references):
     captions = CaptionCorpus([captions[0] for captions in references], references)
@@ -95,6 +96,7 @@ def test_a_reference_itself_scores_the_most(references):
     assert 0 <= cider(captions) <= 10 + 1e-9
 
 
+@pytest.mark.slow
 @given(REFERENCES, st.data())
 def test_scores_are_in_their_ranges_also_of_empty_captions(references, data):
     told = [data.draw(st.one_of(CAPTION, st.just(()))) for _ in references]

@@ -149,6 +149,7 @@ def caption_score(branches, parts, weights, words):
     return chosen / (len(words) - 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize("weights", [(1.0,), (0.6, 0.4)])
 def test_a_beam_wide_enough_finds_the_best_caption_of_all(weights, seed):

@@ -40,6 +40,7 @@ def test_presets_keep_to_their_own_rules(preset):
     assert override(settings, {f.name: getattr(settings, f.name) for f in fields(settings)}) == settings
 
 
+@pytest.mark.slow
 def test_equal_arguments_give_equal_models_and_batches():
     one, two = prepare(3), prepare(3)
     models = (state_arrays(calibrated(task, anew=True)) for task in (one, two))
@@ -116,6 +117,7 @@ def test_every_order_trains_and_is_scored(order):
     assert scores[metrics.DIFFERENT_CAPTIONS] >= 1
 
 
+@pytest.mark.slow
 def test_a_round_done_twice_gives_the_same_bits():
     run = spec.default_spec()
     run.MergeFrom(RunSpec(workload="video-captioning", preset="tiny", seed=2))
@@ -134,6 +136,7 @@ def test_the_core_group_runs_the_backbone_and_nothing_else():
     assert all(numbers[f"{metrics.OPS_EXECUTED}/{engine}"] > 0 for engine in (Engine.FP, Engine.BP, Engine.WG))
 
 
+@pytest.mark.slow
 def test_learning_lowers_the_loss():
     task = prepare(train_clips=12, augment=False, lr=0.01, captions=1)
     model = calibrated(task)
@@ -168,6 +171,7 @@ def test_the_fusion_weight_is_that_of_the_best_validation_score(monkeypatch):
     assert task.choose_branch_weights(model) == (0.25, 0.75)
 
 
+@pytest.mark.slow
 def test_samples_show_trajectories_and_what_is_said():
     task = prepare()
     model = calibrated(task)
@@ -236,6 +240,7 @@ def test_more_workers_than_clips_are_refused():
         prepare().partition_sizes(49)
 
 
+@pytest.mark.slow
 def test_what_the_host_computes_is_counted():
     scores = prepare().evaluate(calibrated(prepare()))
     frames_only = prepare(order="frames")
