@@ -7,7 +7,9 @@ the sources, and kept in the cache. Without a library, plain torch functions com
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import fcntl
 import functools
 import hashlib
 import logging
@@ -143,6 +145,20 @@ def run_compiler(command: list[str]) -> None:
         raise subprocess.CalledProcessError(process.returncode, command, stderr=errors)
 
 
+def _compile_once(folder: Path, level: str) -> Path:
+    """The library in `folder`. Of the processes that miss it at the same time, one compiles and the others wait."""
+    if (path := folder / library_name(level)).is_file():
+        return path
+    folder.mkdir(parents=True, exist_ok=True)
+    lock = os.open(folder, os.O_RDONLY)
+    try:
+        with contextlib.suppress(OSError):  # NFS locks no folders: then each process compiles
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        return path if path.is_file() else compile_library(folder, level)
+    finally:
+        os.close(lock)
+
+
 @functools.cache
 def find() -> tuple[Path | None, str]:
     """The library for this CPU, compiled if necessary, and a text that says where it is from or why there is none."""
@@ -154,9 +170,7 @@ def find() -> tuple[Path | None, str]:
     if (path := BUILT / library_name(best)).is_file():
         return path, f"{best}, built with the package"
     try:
-        folder = cache_folder()
-        path = folder / library_name(best)
-        return path if path.is_file() else compile_library(folder, best), f"{best}, compiled on this machine"
+        return _compile_once(cache_folder(), best), f"{best}, compiled on this machine"
     except (OSError, subprocess.SubprocessError) as error:
         if isinstance(error, OSError) and error.errno in (errno.EACCES, errno.EROFS):
             return None, f"could not compile into {error.filename}: set NEUROFED_CACHE to a writable folder"

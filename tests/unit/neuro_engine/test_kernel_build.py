@@ -4,6 +4,7 @@ import ctypes
 import json
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import torch
@@ -84,6 +85,22 @@ def test_without_kernels_torch_computes_the_same(tmp_path, monkeypatch, ask_agai
         # Another order of a sum can move a membrane across its threshold: the two agree closely, not to the last bit.
         for plain, ours in zip(plain_gradients, gradients, strict=True):
             assert plain == pytest.approx(ours, rel=0.05)
+
+
+@pytest.mark.skipif(build.level() is None, reason="no kernels for this processor")
+def test_callers_that_start_together_compile_once(tmp_path, monkeypatch):
+    compiler = tmp_path / "cc"
+    compiler.write_text(
+        f'#!/bin/sh\necho >>{tmp_path}/calls\nsleep 0.3\nuntil [ "$1" = -o ]; do shift; done\ntouch "$2"\n'
+    )
+    compiler.chmod(0o755)
+    monkeypatch.setenv("CC", str(compiler))
+    monkeypatch.setenv("NEUROFED_CACHE", str(tmp_path / "cache"))
+    monkeypatch.setattr(build, "BUILT", tmp_path / "none")
+    with ThreadPoolExecutor(3) as pool:
+        found = set(pool.map(lambda _: build.find.__wrapped__()[0], range(3)))
+    assert found == {tmp_path / "cache" / build.library_name(build.level())}
+    assert (tmp_path / "calls").read_text() == "\n"
 
 
 def test_a_slow_compiler_is_awaited_and_not_in_silence(tmp_path, monkeypatch, caplog):
