@@ -176,7 +176,7 @@ def main() -> None:
         musts.append(must(f"image {image}, GB", _ratio(numbers.get(f"{image} image"), 1e9), "<=", 1.3))
     for name, expected in {} if options.quick else _DRILLS.items():
         musts.append(must(f"containers: {name}", numbers.get(name), "==", expected))
-    musts.append(must("CI: from nothing to an engine with images, s", _ready_s(), "<=", 600))
+    musts.append(must("CI: an engine with images, with any layers cached before, s", _ready_s(), "<=", 600))
     finish("deploy", options, [_SEED], rows, musts)
 
 
