@@ -55,10 +55,11 @@ def measure_media(folder: Path, *, quick: bool) -> tuple[list[Row], list[Row]]:
     survived = all(row["peak_mb"] <= _LIMIT_MB for row in uploads)
     answered = survived and all(row["status"] == 200 for row in uploads if row["megapixels"] == 50)
     handled = survived and all(row["status"] in (200, 422, 503) for row in uploads)
+    opened_again = sum(row["opened"] for row in second)
     musts = [
         must("worker on six 1080p clips: peak memory, MB", first[0]["peak_mb"], "<=", 450.0),
         must("frames from an 80 s clip over an 8 s clip, CPU", max(row["ratio"] for row in lengths), "<=", 2.0),
-        must("files decoded by a second run on the same folder", sum(row["opened"] for row in second), "==", 0),
+        must("files that a second run opens, also only to read their size", opened_again, "==", 0),
         must("a PNG of 50 megapixels is answered by a worker with 1 GB", int(answered), "==", 1),
         must("a PNG of 108 megapixels is answered or refused by it", int(handled), "==", 1),
     ]
