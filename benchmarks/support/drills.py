@@ -32,7 +32,7 @@ def run_drills(client: Any, federation: ContainerFederation, plan: ClusterLayout
         result.
     """
     numbers = {}
-    start_long_run(federation, plan, "killed", *_LONG)
+    start_long_run(federation, plan, "killed", *_LONG, "--rounds", "12")  # it must outlast the worker's restart
     faults.kill(federation.worker("worker-2"))
     numbers["worker killed: updates of the last round"] = count_updates(await_end(federation, plan, "killed"))[-1]
 
