@@ -54,7 +54,8 @@ def test_help_has_each_option_once_and_the_common_ones_first(command):
     titles = re.findall(r"^([A-Z][a-z ]+):$", text, re.MULTILINE)
     assert titles == [section for section in spec.HelpSection if section in titles]
     assert len(titles) >= 5
-    flags = re.findall(r"^  (--[a-z-]+)", text, re.MULTILINE)
+    # click keeps a command's first help option, which lacks -h if another test called the command without its group
+    flags = re.findall(r"^  (?!--help )(--[a-z-]+)", text, re.MULTILINE)
     assert flags[:4] == ["--workload", "--preset", "--workers", "--rounds"]
     assert sorted(flags) == sorted(
         one.opts[0] for one in cli.get_command(None, command).params if one.opts[0][0] == "-"
