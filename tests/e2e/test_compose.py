@@ -309,14 +309,11 @@ def _one_more(engine: Any, federation: ContainerFederation, **options: Any) -> I
 
 
 def test_a_worker_without_memory_enough_is_told_of(engine: Any, federation: ContainerFederation) -> None:
-    told = ""
-    for _ in range(3):  # the engine misses one now and then: see `Row.state`
-        with _one_more(engine, federation, command=["worker"], mem_limit="48m", memswap_limit="48m") as container:
-            assert container.wait(timeout=120)["StatusCode"] == 137
-            told = _worker(federation, "worker-99").state
-        if told == "out of memory":
-            break
-    assert told == "out of memory"
+    # A busy engine misses the kernel's report if the container ends with it: see `ContainerStatus.state`
+    lingering = ["sh", "-c", "entrypoint worker; code=$?; sleep 5; exit $code"]
+    with _one_more(engine, federation, entrypoint=lingering, mem_limit="48m", memswap_limit="48m") as container:
+        assert container.wait(timeout=120)["StatusCode"] == 137
+        assert _worker(federation, "worker-99").state == "out of memory"
 
 
 def test_a_worker_that_was_killed_for_good_is_told_of(engine: Any, federation: ContainerFederation) -> None:
