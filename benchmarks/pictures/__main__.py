@@ -36,8 +36,8 @@ def check_targets(rows: Sequence[Row]) -> list[Row]:
         must("teacher minus one-step student, dB", subtract(teacher, one_step), "<=", 0.2),
         must("teacher minus spiking student, dB", subtract(teacher, spiking), "<=", 0.5),
         must("interpolation x2, mean gain over bicubic, dB", ours("mean_gain_db"), ">=", 1.0),
-        must("interpolation x2, worst picture, dB", ours("least_gain_db"), ">=", -0.05),
-        must("interpolation to 512x512, slowest picture, CPU s", ours("most_cpu_s"), "<=", 8),
+        must("interpolation x2, worst image, dB", ours("least_gain_db"), ">=", -0.05),
+        must("interpolation to 512x512, slowest image, CPU s", ours("most_cpu_s"), "<=", 8),
         must("thorough interpolation minus the default, dB", lost_db, "<=", 0.1),
     ]
 
