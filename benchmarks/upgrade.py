@@ -28,6 +28,7 @@ UNIT = "neurofed-worker"
 NEUROFED = "/opt/neurofed/bin/neurofed"
 INSTALL = ("sh", "/boards/first/install.sh")
 _ENGINE_FOLDER = Path(os.environ.get("NEUROFED_ENGINE_DIR", "/var/tmp/neurofed-engine"))  # noqa: S108 (engine.sh's)
+_CGROUPS = Path("/sys/fs/cgroup")
 _NAME = "neurofed-upgrade"
 _HOST = f"{_NAME}-aggregator"
 _ADDRESS = f"{_HOST}:9050"
@@ -61,7 +62,15 @@ class Board:
         installed: Path | None = None,
     ) -> None:
         volumes = {str(path): {"bind": place, "mode": "ro"} for place, path in mounts.items()}
-        volumes["/sys/fs/cgroup"] = {"bind": "/sys/fs/cgroup", "mode": "rw"}
+        tmpfs = {"/run": "", "/tmp": ""}  # noqa: S108 (the container's)
+        hierarchies = [path.parent for path in _CGROUPS.glob("*/cgroup.procs")]
+        if (_CGROUPS / "cgroup.procs").exists():  # cgroup v2
+            hierarchies = [_CGROUPS]
+        else:
+            # Else systemd mounts the controllers that the machine lacks. They would exist for the whole kernel, and
+            # containerd, which finds no mount of them, would report no container as out of memory any more.
+            tmpfs[str(_CGROUPS)] = "ro"
+        volumes |= {str(path): {"bind": str(path), "mode": "rw"} for path in hierarchies}
         if installed:
             volumes[str(installed)] = {"bind": "/opt/neurofed", "mode": "rw"}
         self.container = engine.containers.run(
@@ -72,7 +81,7 @@ class Board:
             cap_add=["SYS_ADMIN"],
             security_opt=["seccomp=unconfined", "apparmor=unconfined"],
             cgroupns="host",
-            tmpfs={"/run": "", "/tmp": ""},  # noqa: S108 (the container's)
+            tmpfs=tmpfs,
             volumes=volumes,
             **({"network": network} if network else {"network_mode": "none"}),
         )

@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from support_docker import ROOT, need_engine, wait_until
@@ -45,6 +46,13 @@ def board(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Board]:
         yield board
     finally:
         board.container.remove(force=True, v=True)
+
+
+def test_a_board_mounts_no_cgroup_hierarchy_that_the_machine_lacks(board: Board) -> None:
+    def list_hierarchies(mounts: str) -> set[str]:
+        return {fields[1] for fields in map(str.split, mounts.splitlines()) if fields[2] in ("cgroup", "cgroup2")}
+
+    assert list_hierarchies(board("cat", "/proc/mounts")) == list_hierarchies(Path("/proc/mounts").read_text())
 
 
 def test_a_board_from_its_token_to_its_revoked_certificate(board: Board) -> None:

@@ -309,7 +309,7 @@ def _one_more(engine: Any, federation: ContainerFederation, **options: Any) -> I
 
 
 def test_a_worker_without_memory_enough_is_told_of(engine: Any, federation: ContainerFederation) -> None:
-    # A busy engine misses the kernel's report if the container ends with it: see `ContainerStatus.state`
+    # The engine can miss the kernel's report if the container ends with it: see `ContainerStatus.state`
     lingering = ["sh", "-c", "entrypoint worker; code=$?; sleep 5; exit $code"]
     with _one_more(engine, federation, entrypoint=lingering, mem_limit="48m", memswap_limit="48m") as container:
         assert container.wait(timeout=120)["StatusCode"] == 137
