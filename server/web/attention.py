@@ -34,6 +34,8 @@ _LOST_S, _HOT_C, _SILENT_S, _MIN_FREE_FRACTION, _MISSED_ROUNDS = 15.0, 80.0, 300
 """The limits of the alerts."""
 _AWAY_S: Final = 600.0
 """Time for the maintenance of a board that has left in an orderly way."""
+_JOIN_S: Final = 10.0
+"""A new run lacks all workers, also the connected ones, until it has been prepared."""
 
 
 class Alert(NamedTuple):
@@ -186,7 +188,7 @@ def _run_alerts(run: Snapshot) -> Iterator[tuple[str, str]]:
         yield "NeuroFedNoProgress", units.duration(silent_s)
     if run.state == RunState.RUN_STATE_FAILED:
         yield "NeuroFedRunFailed", ""
-    if missing := count_missing_workers(run):
+    if (missing := count_missing_workers(run)) and silent_s > _JOIN_S:
         yield "NeuroFedRunWaits", str(missing)
 
 

@@ -73,6 +73,8 @@ def test_many_boards_take_one_line(tmp_path: Path) -> None:
 def test_a_run_that_needs_care_and_the_urgent_first(tmp_path: Path) -> None:
     waiting = m.Snapshot(spec=c.RunSpec(workers=3), state=c.RUN_STATE_WAITING, workers=[m.WorkerView(present=True)])
     assert summaries(tmp_path, run=waiting) == ["Workers that the run waits for: 2"]
+    just_submitted = m.Snapshot(spec=c.RunSpec(workers=1), state=c.RUN_STATE_WAITING, updated_unix_s=time.time())
+    assert summaries(tmp_path, board(), run=just_submitted) == []
     assert summaries(tmp_path, run=m.Snapshot(state=c.RUN_STATE_FAILED)) == ["The run failed"]
     silent = m.Snapshot(state=c.RUN_STATE_RUNNING, updated_unix_s=time.time() - 400)
     assert summaries(tmp_path, board(quarantined="x"), run=silent) == [
