@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Iterable, Mapping
-from importlib.metadata import EntryPoint, entry_points
+from importlib.metadata import EntryPoint
 from typing import Any
 
+from neuro_engine.entry_points import find_entry_points
 from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, UnknownNameError, nearest
 
 
 def installed(group: str) -> Mapping[str, EntryPoint]:
     """The entry points of a group by name, in alphabetical order; none of them is imported."""
-    return {point.name: point for point in sorted(entry_points(group=group), key=lambda p: p.name)}
+    return {point.name: point for point in sorted(find_entry_points(group), key=lambda p: p.name)}
 
 
 def load(group: str, kind: str, name: str, wanted: type[Any], others: Iterable[str] = ()) -> Any:

@@ -7,9 +7,8 @@ import functools
 import itertools
 import random
 from types import SimpleNamespace
-from unittest import mock
 
-from neurofed import plugins, spec
+from neurofed import spec
 from neurofed.compatibility import RunSetup, find_conflicts
 from neurofed.errors import ConfigError
 from server.runs import validation
@@ -142,7 +141,6 @@ def _complete(pair):
 
 
 @functools.cache
-@mock.patch.object(plugins, "installed", functools.cache(plugins.installed))  # else each check reads all packages
 def covering_array(seed=0):
     """`rows` has each `allowed` pair at least once. The first rows have the most. `refused` are the other pairs."""
     rng = random.Random(seed)
@@ -170,7 +168,6 @@ def covering_array(seed=0):
     return SimpleNamespace(rows=rows, allowed=allowed, refused=[pair for pair in pairs if not _complete(pair)])
 
 
-@mock.patch.object(plugins, "installed", functools.cache(plugins.installed))
 def _list_rows_with(fixed):
     """Rows in which these values meet each value of each other option that they accept."""
     rng, rows = random.Random(0), []

@@ -11,10 +11,10 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass
-from importlib.metadata import entry_points
 from pathlib import Path
 from types import MappingProxyType
 
+from neuro_engine.entry_points import find_entry_points
 from neuro_engine.models.topology import Block, Conv, Custom, Flatten, GlobalPool, Layer, Linear, Pool, output_shape
 
 ENTRY_POINT_GROUP = "neurofed.backbones"
@@ -158,7 +158,7 @@ SHORT_NAMES: Mapping[str, str] = MappingProxyType({"sew_resnet18": "sew_resnet18
 
 def backbone_names() -> tuple[str, ...]:
     """The full names of all networks: built-in, registered, and those of installed packages."""
-    return tuple(dict.fromkeys([*_specs, *sorted(entry_points(group=ENTRY_POINT_GROUP).names)]))
+    return tuple(dict.fromkeys([*_specs, *sorted(find_entry_points(ENTRY_POINT_GROUP).names)]))
 
 
 def register_backbone(spec: BackboneSpec) -> None:
@@ -184,7 +184,7 @@ def find_backbone(name: str) -> BackboneSpec:
 
 
 def _load_entry_point(name: str) -> BackboneSpec:
-    points = entry_points(group=ENTRY_POINT_GROUP)
+    points = find_entry_points(ENTRY_POINT_GROUP)
     if name not in points.names:
         if "/" in name or name.endswith(".safetensors"):
             raise ValueError(f"{name!r} is a pretrained network; use the preset pretrained and its setting backbone")

@@ -35,7 +35,7 @@ from support_pairs import (
 )
 
 from neuro_engine.core_group import CoreGroup
-from neurofed import flower, metrics, plugins, spec
+from neurofed import flower, metrics, spec
 from neurofed.api import trained_model
 from neurofed.compatibility import MEAN_RULES
 from neurofed.local_fleet import LocalData
@@ -57,19 +57,22 @@ from worker.client_app import build_app
 from worker.trainer import Trainer
 from workloads import registry
 from workloads.balancing import BalancedLoss
+from workloads.image_classification import datasets
 from workloads.late_layers import find_frozen_names
 from workloads.own_data import OwnData, listed
 from workloads.parameters import load_state
 from workloads.super_resolution.photos import images
 from workloads.task import as_task
+from workloads.tclsta import task as tclsta
 
 ROW_GROUPS, VIDEO_GROUPS, NEW_CLASS_GROUPS = 20, 4, 4
 REFUSED_ROUND = 2
 """With --max-drop, this round's model counts as worse whatever its scores are."""
 _BY_EXAMPLES = (*MEAN_RULES, "scaffold", "tree")
 _PLAIN_MEAN = ("fedavg", "fedprox", "fedavgm", "scaffold", "tree")  # in round 1
-_INSTALLED, _LEAVES = functools.cache(plugins.installed), functools.cache(images.generate_leaves)
-"""Pure functions that would take a fifth of the time."""
+_DIGITS, _LEAVES = functools.cache(datasets.load_digits), functools.cache(images.generate_leaves)
+"""Pure functions that would take much of the time."""
+_HOST_MACS = {}
 
 
 class Workers(BaseGrid):
@@ -143,7 +146,7 @@ def spy(monkeypatch):
     monkeypatch.setenv("NEUROFED_CROSSOVER", "0.5")
     seen = SimpleNamespace(worker="", round=0, delays=None, spoils=False)
     train, step, add, loan = Trainer.train, CoreGroup.train_step, ExactSum.add, server_app.loaded_state
-    is_worse, start_at = ScoreComparison.is_worse, RoundLoop.start_at
+    is_worse, start_at, host_macs = ScoreComparison.is_worse, RoundLoop.start_at, tclsta.host_macs
 
     def train_and_record(self, arrays, *arguments, **options):
         spoiled = seen.spoils and seen.round == REFUSED_ROUND
@@ -166,13 +169,20 @@ def spy(monkeypatch):
         seen.first = checkpoint.model
         return start_at(self, checkpoint, *arguments)
 
+    def count_once(model, *shape):
+        key = (*shape, *((name, weights.shape, weights.requires_grad) for name, weights in model.named_parameters()))
+        if key not in _HOST_MACS:
+            _HOST_MACS[key] = host_macs(model, *shape)
+        return _HOST_MACS[key]
+
     @contextmanager
     def loan_slowly(*arguments):
         with loan(*arguments):
             time.sleep(seen.delays.choice((0.0, 0.01, 0.4)) if seen.delays else 0.0)
             yield
 
-    monkeypatch.setattr(plugins, "installed", _INSTALLED)
+    monkeypatch.setattr(tclsta, "host_macs", count_once)
+    monkeypatch.setattr(datasets, "load_digits", _DIGITS)
     monkeypatch.setattr(images, "generate_leaves", _LEAVES)
     monkeypatch.setattr(Trainer, "train", train_and_record)
     monkeypatch.setattr(CoreGroup, "train_step", step_and_record)

@@ -50,7 +50,7 @@ def test_what_is_wrong_is_said(name, settings, error):
 
 def _install(monkeypatch, value):
     points = EntryPoints([EntryPoint("mine", value, aggregation.STRATEGY_GROUP)])
-    monkeypatch.setattr(plugins, "entry_points", lambda group: points.select(group=group))
+    monkeypatch.setattr(plugins, "find_entry_points", lambda group: points.select(group=group))
 
 
 def test_a_package_can_bring_a_rule(monkeypatch):

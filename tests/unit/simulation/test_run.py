@@ -130,7 +130,7 @@ UNEVEN = UnevenWorkload("uneven")
 def uneven(monkeypatch):
     point = EntryPoint("uneven", f"{__name__}:UNEVEN", registry.GROUP)
     monkeypatch.setattr(EntryPoint, "load", lambda _: UNEVEN)
-    monkeypatch.setattr(plugins, "entry_points", lambda group: [point] if group == registry.GROUP else [])
+    monkeypatch.setattr(plugins, "find_entry_points", lambda group: [point] if group == registry.GROUP else [])
 
 
 def _uneven(folder, seed):

@@ -12,7 +12,7 @@ from workloads.base import Workload
 
 def install(monkeypatch, **points):
     entries = [EntryPoint(name, value, registry.GROUP) for name, value in points.items()]
-    monkeypatch.setattr(plugins, "entry_points", lambda group: [e for e in entries if e.group == group])
+    monkeypatch.setattr(plugins, "find_entry_points", lambda group: [e for e in entries if e.group == group])
 
 
 def test_the_built_in_workload_comes_through_the_public_door():
