@@ -21,9 +21,9 @@ from neurofed.v1 import monitor_pb2 as m
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Any]:
-    """Debian's Chromium, or the one that CHROMIUM names."""
+    """The browser that CHROMIUM names, or Debian's Chromium. Its headless shell needs less CPU time."""
     playwright = need("playwright.sync_api", "browser")
-    program = os.environ.get("CHROMIUM")
+    program = os.environ.get("CHROMIUM") or shutil.which("chromium-headless-shell")
     if program is None:
         need_program(program := "chromium")
     with playwright.sync_playwright() as running:
@@ -49,7 +49,10 @@ def look(browser: Any) -> Iterator[Look]:
     """Pages that must not complain."""
     look = Look(browser)
     yield look
-    assert look.complaints == []
+    complaints = list(look.complaints)
+    for context in browser.contexts:  # an open page keeps drawing
+        context.close()
+    assert complaints == []
 
 
 @pytest.fixture(scope="module")

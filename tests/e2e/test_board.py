@@ -42,6 +42,7 @@ def board(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Board]:
     try:
         board.wait_for_systemd()
         make_folders(board)
+        board("sh", "-c", "printf '[install]\\ncompile = false\\n' >/etc/pip.conf")  # most modules are never imported
         board("cp", "-r", "/given/pki", "/srv/")
         yield board
     finally:
