@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import json
 import statistics
-import tarfile
 import tempfile
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -25,6 +24,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from benchmarks.support.archives import extract_archive
 from benchmarks.support.common import data_folder, finish, must
 from benchmarks.support.datasets import split_folder, write_digits
 from benchmarks.support.figures import write_figure
@@ -143,8 +143,7 @@ def write_signs(folder: Path, quick: bool) -> None:
         if quick:
             write_digits(unfinished, classes=3)
         else:
-            with tarfile.open(archive) as tar:
-                tar.extractall(unfinished, filter="data")
+            extract_archive(archive, unfinished)
         unfinished.rename(folder)
 
 

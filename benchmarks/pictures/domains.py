@@ -6,7 +6,6 @@ A domain is a folder with `parts/worker-N/{train,test}`, `validation` and `test`
 from __future__ import annotations
 
 import shutil
-import tarfile
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -14,6 +13,7 @@ import matplotlib
 import numpy as np
 from PIL import Image, ImageDraw, ImageFont
 
+from benchmarks.support.archives import extract_archive
 from benchmarks.support.common import data_folder
 
 WORKERS = 5
@@ -71,8 +71,7 @@ def _draw_word(rng: np.random.Generator) -> str:
 
 def write_steel(folder: Path) -> None:
     """The NEU surface defects. All parts have the six kinds of defect in equal shares."""
-    with tarfile.open(data_folder() / "images" / "steel.tar.gz") as archive:
-        archive.extractall(folder / "all", filter="data")
+    extract_archive(data_folder() / "images" / "steel.tar.gz", folder / "all")
 
     def list_in_turn(split: str) -> list[Path]:
         kinds = [sorted(kind.iterdir()) for kind in sorted((folder / "all" / split).iterdir())]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import shutil
-import tarfile
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -13,6 +12,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from benchmarks.support.archives import extract_archive
 from benchmarks.support.common import data_folder
 from benchmarks.support.datasets import split_with_links, write_digits
 from workloads.data.transforms import SquareReader
@@ -59,8 +59,7 @@ class PhotoSet:
                 for file in write_digits(partial, classes=4).glob("*/*/*[1-68-9].png"):
                     file.unlink()
             elif (archive := data_folder() / f"images/{name}.tar.gz").is_file():
-                with tarfile.open(archive) as tar:
-                    tar.extractall(partial, filter="data")
+                extract_archive(archive, partial)
             else:
                 raise SystemExit(f"there is no {archive}: set NEUROFED_DATA, or use --quick")
             partial.rename(folder)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import tarfile
 import zlib
 from collections.abc import Iterable
 from pathlib import Path
@@ -12,6 +11,7 @@ import av
 import cv2
 import numpy as np
 
+from benchmarks.support.archives import extract_archive
 from benchmarks.support.common import data_folder
 from workloads.data.synthetic.moving_actions import CLASSES, MovingActions, labels
 from workloads.data.videos import Bytes, read_frames, read_video
@@ -34,8 +34,7 @@ def unpack(name: str, work: Path) -> Path:
         elif name == DIGITS:
             _write_digits(partial / name)
         elif (archive := data_folder() / "video" / _ARCHIVES[name]).is_file():
-            with tarfile.open(archive) as tar:
-                tar.extractall(partial, filter="data")
+            extract_archive(archive, partial)
         else:
             raise SystemExit(f"there is no {archive}: set NEUROFED_DATA, or use --quick")
         (partial / name).rename(folder)

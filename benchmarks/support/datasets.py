@@ -18,6 +18,7 @@ from PIL import Image
 from sklearn.datasets import load_digits
 from torch import Tensor
 
+from benchmarks.support.archives import extract_archive
 from benchmarks.support.common import data_folder
 
 
@@ -76,8 +77,7 @@ def nmnist_folds() -> Iterator[list[Path]]:
         return
     with tempfile.TemporaryDirectory() as folder:
         base = Path(folder)
-        with tarfile.open(archive) as tar:
-            tar.extractall(base / "all", filter="data")
+        extract_archive(archive, base / "all")
         lines = (base / "all" / "train1K.txt").read_text().splitlines()
         listed = [tuple(map(int, line.split())) for line in lines if not line.startswith("#")]
         roots = [base / f"fold{fold}" for fold in range(FOLDS)]

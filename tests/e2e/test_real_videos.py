@@ -2,11 +2,12 @@
 
 import json
 import os
-import tarfile
 from pathlib import Path
 
 import pytest
 from support import need
+
+from benchmarks.support.archives import extract_archive
 
 ARCHIVE = Path(os.environ.get("NEUROFED_DATA", "../shared/data")) / "video" / "weizmann9.tar"
 REPEATS = int(os.environ.get("NEUROFED_REPEATS", "2"))
@@ -19,8 +20,7 @@ def boards(federation):
     need("av", "video")
     if not ARCHIVE.is_file():
         pytest.skip("needs video/weizmann9.tar in the folder of NEUROFED_DATA")
-    with tarfile.open(ARCHIVE) as archive:
-        archive.extractall(federation.folder, filter="data")
+    extract_archive(ARCHIVE, federation.folder)
     split = federation.command("data", "split", "weizmann9", "parts", "--workers", "5")
     assert split.returncode == 0, split.stderr
     return federation
