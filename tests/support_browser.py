@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import subprocess
-import sys
 import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+import support_processes
 from google.protobuf.message import Message
 from support_web import COMPLETED, Run, new_run
 
@@ -69,17 +68,18 @@ def guarded(folder: Path) -> Iterator[str]:
     tokens.write_text(f"operator {OPERATOR}\nviewer {VIEWER}\n")
     tokens.chmod(0o600)
     options = ("--out", folder / "runs", "--address-file", address, "--http", "0", "--http-token-file", tokens)
-    command = [sys.executable, "-m", "neurofed", "server", "--listen", "127.0.0.1:0", *map(str, options)]
-    with (folder / "log").open("w") as log, subprocess.Popen(command, stdout=log, stderr=log) as server:
-        try:
-            deadline_s = time.monotonic() + 100  # only a hang is as slow
-            while not address.exists():
-                assert server.poll() is None, (folder / "log").read_text()
-                assert time.monotonic() < deadline_s, "waited in vain for an aggregator"
-                time.sleep(0.05)
-            yield address.read_text().splitlines()[1]
-        finally:
-            server.kill()
+    command = ("server", "--listen", "127.0.0.1:0", *map(str, options))
+    server = support_processes.fork(*command, folder=folder, output=folder / "log")
+    try:
+        deadline_s = time.monotonic() + 100  # only a hang is as slow
+        while not address.exists():
+            assert server.poll() is None, (folder / "log").read_text()
+            assert time.monotonic() < deadline_s, "waited in vain for an aggregator"
+            time.sleep(0.05)
+        yield address.read_text().splitlines()[1]
+    finally:
+        server.kill()
+        server.wait()
 
 
 def written_run(runs: Path, name: str, payloads: Iterable[Message]) -> None:

@@ -29,6 +29,8 @@ _SHARED = (
     *("server.runs.run", "server.rounds.server_app", "worker.app", "workloads.video_classification.task"),
     "torch.utils.flop_counter",
 )
+_FIRST_FOLDER, _FIRST_ENVIRONMENT = Path.cwd(), dict(os.environ)
+"""The parent outlives the test that starts it, and a test ends all processes that are left in its folder."""
 
 
 class Fork:
@@ -133,7 +135,8 @@ def as_installed(project: Path, site: Path) -> dict[str, str]:
 
 @functools.cache
 def _parent() -> subprocess.Popen[str]:
-    parent = subprocess.Popen([sys.executable, __file__], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    parent = subprocess.Popen([sys.executable, __file__], cwd=_FIRST_FOLDER, env=_FIRST_ENVIRONMENT, **pipes)
     atexit.register(parent.communicate)  # it ends with its input, and its forks with it
     return parent
 

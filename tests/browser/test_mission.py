@@ -5,10 +5,9 @@ The folders have drawn examples, so this shows that the whole way works. The ben
 
 import functools
 import json
-import subprocess
-import sys
 
 import pytest
+import support_processes
 from PIL import Image
 from support import need
 from support_docker import PATIENCE_S, Compose, forward_published_port, need_engine, wait_until
@@ -134,8 +133,7 @@ def test_a_run_from_the_page_shows_samples_and_cost_and_gives_a_model(
     assert compose("cp", f"aggregator:/runs/{workload}", str(tmp_path / "runs")).returncode == 0
 
     def run(*arguments):
-        command = [sys.executable, "-m", "neurofed", *map(str, arguments)]
-        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+        done = support_processes.run(*map(str, arguments), folder=tmp_path)
         assert done.returncode == 0, done.stderr
         return done.stdout
 

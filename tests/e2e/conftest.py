@@ -154,7 +154,7 @@ class Federation:
                 with contextlib.suppress(OSError):  # it has ended meanwhile
                     if (entry / "cwd").readlink() == self.folder:
                         found.append(int(entry.name))
-        return sorted(set(found) - {process.pid for process in self.processes})
+        return sorted(set(found) - {os.getpid(), *(process.pid for process in self.processes)})
 
     def close(self) -> None:
         """End every process, and what it started."""

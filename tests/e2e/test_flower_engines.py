@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import support_processes
 from support import need
 from support_backbones import write_tiny_resnet
 from support_pictures import pictures
@@ -36,8 +37,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
 def digests(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     """The models of `neurofed run`."""
     folder = tmp_path_factory.mktemp("run")
-    command = [sys.executable, "-m", "neurofed", "run", *CHOSEN, "--json", "--http", "off", "--out", str(folder)]
-    done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=PATIENCE_S)
+    done = support_processes.run("run", *CHOSEN, "--json", "--http", "off", folder=folder, timeout=PATIENCE_S)
+    assert done.returncode == 0, done.stderr
     return _digests(json.loads(done.stdout))
 
 

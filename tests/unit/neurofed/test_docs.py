@@ -5,8 +5,6 @@ from __future__ import annotations
 import dataclasses
 import json
 import re
-import subprocess
-import sys
 import tomllib
 from collections.abc import Iterator
 from itertools import product
@@ -14,6 +12,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+import support_processes
 from click.testing import CliRunner
 from PIL import Image
 
@@ -110,7 +109,7 @@ def test_the_trained_network_is_had_as_the_page_says(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     options = "--clients 2 --processes 1 --preset tiny --rounds 1 --set workload.train_clips=24 --run-id RUN"
-    subprocess.run([sys.executable, "-m", "neurofed", "simulate", *options.split()], check=True, capture_output=True)
+    support_processes.run("simulate", *options.split(), folder=tmp_path).check_returncode()
     (code,) = re.findall(r"^```python\n(.*?)^```$", (ROOT / "docs/how-to/queue-runs.md").read_text(), re.M | re.S)
     exec(code, {})
     accuracy = json.loads((tmp_path / "runs" / "RUN" / "report.json").read_text())["rounds"][-1]["accuracy"]
@@ -133,8 +132,7 @@ def test_a_model_of_private_pictures_is_used_as_the_page_says(
     Image.fromarray(pixels).save("new.jpg")
     options = "--workload image-classification --data camera=parts --clients 2 --processes 1 --preset tiny --rounds 3"
     more = "--set workload.mirror=false --run-id RUN"
-    command = [sys.executable, "-m", "neurofed", "simulate", *options.split(), *more.split()]
-    subprocess.run(command, check=True, capture_output=True)
+    support_processes.run("simulate", *options.split(), *more.split(), folder=tmp_path).check_returncode()
     (code,) = re.findall(
         r"^```python\n(.*?)^```$", (ROOT / "docs/how-to/bring-your-own-data.md").read_text(), re.M | re.S
     )

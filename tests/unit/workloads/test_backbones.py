@@ -4,11 +4,10 @@ import hashlib
 import json
 import os
 import runpy
-import subprocess
-import sys
 
 import numpy as np
 import pytest
+import support_processes
 import torch
 from PIL import Image
 from safetensors.torch import load_file, save_file
@@ -94,8 +93,7 @@ def prepare(name, **overrides):
 
 def neurofed(site, *arguments, exit_code=0):
     environment = {**os.environ, "PYTHONPATH": str(site)}
-    command = [sys.executable, "-m", "neurofed", *arguments]
-    done = subprocess.run(command, cwd=site.parent, env=environment, capture_output=True, text=True, check=False)
+    done = support_processes.run(*map(str, arguments), folder=site.parent, environment=environment)
     assert done.returncode == exit_code, done.stderr
     return done.stdout + done.stderr if exit_code else done.stdout
 
