@@ -1,5 +1,5 @@
 # `make run` and `make test` are all the set-up there is: each creates .venv, installs, and goes.
-PYTHON ?= python3
+PYTHON ?= $(firstword $(wildcard .venv/bin/python) python3)# an environment keeps its interpreter
 BIN := .venv/bin
 PROCESSES := $(shell expr \( 3 \* $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1 \) / 2)# more than cores: many tests wait for processes of their own
 TEST_THREADS := OMP_NUM_THREADS=1 OMP_WAIT_POLICY=passive # the cores are busy with processes
