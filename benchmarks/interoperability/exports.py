@@ -31,8 +31,6 @@ from workloads.parameters import state_arrays
 from workloads.prediction.export import prepare_export
 from workloads.prediction.model_file import TrainedModel
 
-PEERS = Path(sys.prefix, "peers")
-"""Where `make .venv/interop` installs the libraries of `.ci/peers.txt`."""
 _IMAGES = "image-classification"
 _WORKLOADS = (_IMAGES, "changing-world", "video-classification", "tclsta")
 _MIN_AGREEMENT = 0.99
@@ -125,7 +123,9 @@ def compare_nir(model: TrainedModel, examples: NDArray[Any]) -> Iterator[Row]:
         trained_model.write(model, files[0])
         np.save(files[1], inputs.numpy())
         command = [sys.executable, "-P", *map(str, (Path(__file__).with_name("nir_readers.py"), *files))]
-        subprocess.run(command, env={**os.environ, "PYTHONPATH": str(PEERS)}, stdout=subprocess.DEVNULL, check=True)
+        subprocess.run(
+            command, env={**os.environ, "PYTHONPATH": str(common.PEERS)}, stdout=subprocess.DEVNULL, check=True
+        )
         answers = json.loads(files[2].read_text())
     expected = ours.network(inputs).softmax(1).numpy()
     for library, answer in answers.items():
@@ -164,7 +164,7 @@ def measure_onnx(quick: bool) -> tuple[list[Row], list[Row]]:
 def measure_nir(quick: bool) -> tuple[list[Row], list[Row]]:
     """The rows and the target."""
     rows, readers = [], []
-    for case in map(_network_case, _NIR_MODELS[: 1 if quick else None] if PEERS.is_dir() else ()):
+    for case in map(_network_case, _NIR_MODELS[: 1 if quick else None] if common.PEERS.is_dir() else ()):
         row = _announce(case, "NIR")
         found = [row | one for one in compare_nir(*train_briefly(case, _STEPS, _TEST_INPUTS))]
         rows += found

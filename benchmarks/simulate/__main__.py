@@ -1,9 +1,9 @@
 """The simulator compared with a loop written by hand, pfl and Flower's Ray engine, and the bits of all their results.
 
 Times are CPU time: the median of rounds that alternate, on one thread. Every row trains the same network on the same
-data. pfl is in the extra `bench`, Ray in the extra `simulation`. If one is not installed, the benchmark says so, and
-its target counts as missed. The loop written by hand computes no metrics and writes no checkpoint. The simulator always
-does both.
+data. `make .venv/interop` installs pfl, and the extra `simulation` Ray. If one is not installed, the benchmark says so,
+and its target counts as missed. The loop written by hand computes no metrics and writes no checkpoint. The simulator
+always does both.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from typing import Any
 from benchmarks.simulate import peers, workload
 from benchmarks.simulate.flower_engines import start_flower
 from benchmarks.simulate.hand import HandLoop
-from benchmarks.support.common import finish, must, parse_arguments
+from benchmarks.support.common import PEERS, finish, must, parse_arguments
 from neurofed import spec
 from neurofed.simulation import run as simulation
 from server.aggregation import rule
@@ -219,6 +219,7 @@ def main() -> None:
     """Run the benchmark."""
     options = parse_arguments(__doc__)
     os.environ.setdefault("OMP_NUM_THREADS", "1")
+    sys.path.append(str(PEERS))
     quick = options.quick
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)

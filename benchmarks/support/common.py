@@ -8,6 +8,7 @@ import json
 import operator
 import os
 import platform
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,8 @@ from typing import Any
 from neurofed.revision import commit
 from neurofed.storage.files import write_atomically
 
+PEERS = Path(sys.prefix, "peers")
+"""Where `make .venv/interop` installs the libraries of `.ci/peers.txt`."""
 _OPERATORS: Mapping[str, Callable[[float, float], bool]] = {">=": operator.ge, "<=": operator.le, "==": operator.eq}
 _PACKAGES = ("torch", "flwr", "grpcio", "numpy", "protobuf")
 

@@ -7,7 +7,7 @@ import torch
 from support import need
 from torch import nn
 
-from benchmarks.interoperability.exports import PEERS
+from benchmarks.support.common import PEERS
 from neuro_engine.convert import from_snntorch
 from neuro_engine.trace import Engine, Trace
 

@@ -18,6 +18,7 @@ from torch.utils.data import TensorDataset
 
 import neurofed
 from benchmarks.interoperability import exports
+from benchmarks.support.common import PEERS
 from neuro_engine.layers import Readout, SpikingLinear
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.nir_io import from_nir
@@ -153,7 +154,7 @@ def test_nir_of_the_motion_stream_takes_only_the_events() -> None:
 
 def test_snntorch_and_spikingjelly_have_the_probabilities_of_a_nir_file() -> None:
     need("spikingjelly", "interop")
-    if not exports.PEERS.is_dir():
+    if not PEERS.is_dir():
         need("nirtorch", "interop")
     case = exports.Case(IMAGES, "tiny", {"model": "vgg9", "width": "0.06"})
     rows = list(exports.compare_nir(*exports.train_briefly(case, 1, 8)))
