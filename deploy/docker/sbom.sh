@@ -18,7 +18,7 @@ docker() { # Debian's client fits Debian's engine
 # For the image's Python, which need not be the one here
 if [ ! -d "$TOOLS/$BOM" ]; then
   rm -rf "$TOOLS"
-  "$PYTHON" -m pip install -qqq --only-binary :all: --implementation cp --python-version 3.11 \
+  "$PYTHON" -m pip install -qqq --no-warn-conflicts --only-binary :all: --implementation cp --python-version 3.11 \
     --target "$TOOLS/part" "$BOM" || { echo "sbom.sh: expected to install $BOM, got an error of pip's" >&2 && exit 1; }
   mv "$TOOLS/part" "$TOOLS/$BOM"
 fi
