@@ -10,6 +10,6 @@ import support_processes
 def test_the_end_of_a_test_spares_the_parent_that_it_started_in_its_own_folder(federation, monkeypatch):
     monkeypatch.setattr(support_processes, "_parent", functools.cache(support_processes._parent.__wrapped__))
     monkeypatch.chdir(federation.folder)
-    assert federation.command("chips").returncode == 0
+    assert federation.command("chips", "list").returncode == 0
     federation.close()
-    assert federation.command("chips").returncode == 0
+    assert federation.command("chips", "list").returncode == 0
