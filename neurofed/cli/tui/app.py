@@ -204,7 +204,7 @@ class MonitorApp(App[None]):
 
     def _draw(self) -> None:
         now = (self._watched.changes, int(time.monotonic()))
-        if now == self._drawn:
+        if now == self._drawn or not self.is_running:  # the timer outlives the widgets
             return
         self._drawn = now
         if self._watched.error:  # printed after the screen has closed

@@ -133,6 +133,15 @@ def test_the_table_has_the_scores_of_workers_with_data_of_their_own(stage: Stage
     session.drive(script)
 
 
+def test_a_tick_after_the_screen_has_closed_draws_nothing(stage: Stage) -> None:
+    session = Session(stage)
+    session.drive(lambda _: session.shows("1/4"))
+    drawn = session.app._drawn
+    session.watched.restart()
+    session.app._draw()
+    assert session.app._drawn == drawn
+
+
 def test_a_screen_of_80_by_24_holds_all_that_matters(stage: Stage) -> None:
     session = Session(stage)
 
