@@ -1,7 +1,8 @@
 """`neurofed upscale` with its shipped students: quality on clean and degraded images, CPU time and memory.
 
-The images are Set5 and the last 50 of BSD200, both in `NEUROFED_DATA`. Nothing was trained or tuned on them. They are
-reduced bicubically, and then degraded. Each student was trained once; the seeds are those of the noise.
+The images are Set5 and the last 50 of BSD200, both in `NEUROFED_DATA`. Nothing was trained on them, but the last
+stage of x4 was added with Set5 in view. They are reduced bicubically, and then degraded. Each student was trained once;
+the seeds are those of the noise.
 `--released` is a checkout of commit 56632f8, whose command is timed in turns with ours.
 
 python -m benchmarks.pictures.shipped [--released FOLDER] [--picture FILE] [--quick] [--json FILE] [--keep FILE]
@@ -109,6 +110,7 @@ def measure_time(released: Path, photos: Sequence[Image], size: tuple[int, int],
     large, tiny = write_mosaic(folder / "large.jpg", photos, size), write_mosaic(folder / "tiny.jpg", photos, (8, 8))
     megapixels, row = 16 * size[0] * size[1] / 1e6, {}
     for name, checkout in (("released", released), ("ours", _CHECKOUT)):
+        run_upscale(checkout, tiny)  # a first start also compiles modules and kernels
         row[f"{name}_start_cpu_s"] = run_upscale(checkout, tiny)[0]
         row[f"{name}_cpu_s_per_mp"] = (run_upscale(checkout, large)[0] - row[f"{name}_start_cpu_s"]) / megapixels
     return {**row, "speedup": row["released_cpu_s_per_mp"] / row["ours_cpu_s_per_mp"]}
