@@ -13,7 +13,7 @@ from neuro_engine.cost.networks import NetworkShape, network
 from neuro_engine.cost.sparsity import Sparsity
 from neuro_engine.geometry import Geometry
 from neuro_engine.studies.claim_table import figure_row
-from neuro_engine.studies.paper import SPARSITY, Basis, Figure, peak_rates, saving_by_sparsity
+from neuro_engine.studies.paper import ACCURACIES, SPARSITY, Basis, Figure, peak_rates, saving_by_sparsity
 from neurofed.cli.hardware.commands import claims
 from neurofed.cli.hardware.tables import make_console, show_figures
 
@@ -37,11 +37,17 @@ def test_the_figures_are_those_that_the_manual_reports(data):
     assert data["chip_fitted_or_given"] == {}
 
 
-@pytest.mark.slow
-def test_the_accuracies_are_those_that_were_measured(data):
+def test_the_accuracies_are_those_that_were_measured():
     targets = json.loads(RESULTS.with_name("paper_federation.json").read_text())["must"]
     measured = [100 * target["value"] for target in targets if target["name"].startswith("accuracy")]
-    assert [row["value"] for row in data["rows"] if row["basis"] == "measured"] == pytest.approx(measured, abs=0.005)
+    stated = [figure.ours for figure in ACCURACIES if figure.basis is Basis.MEASURED]
+    assert stated == pytest.approx(measured, abs=0.005), "update ACCURACIES in neuro_engine/studies/paper.py"
+
+
+@pytest.mark.slow
+def test_the_json_has_the_measured_accuracies(data):
+    stated = [figure.ours for figure in ACCURACIES if figure.basis is Basis.MEASURED]
+    assert [row["value"] for row in data["rows"] if row["basis"] == "measured"] == stated
 
 
 @pytest.mark.slow
