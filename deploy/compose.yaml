@@ -16,11 +16,6 @@ x-process: &process
 
 x-server-image: &server-image
   image: ${NEUROFED_SERVER_IMAGE:-neurofed-server}
-  build: &build
-    context: ..
-    dockerfile: deploy/docker/Dockerfile
-    target: server
-    args: {TORCH_BACKEND: "${NEUROFED_TORCH_BACKEND:-cpu}", EXTRAS: "${NEUROFED_EXTRAS:-}"}
 
 services:
   # Makes the certificates that are missing or due, hands each to whom it is for, and ends. Only it has the CA's key
@@ -44,6 +39,12 @@ services:
     extends:
       file: compose.worker-data.yaml
       service: aggregator${NEUROFED_TEST_DATA:+-with-data}
+    # Only one service builds each image: parallel builds of one name can fail with "already exists"
+    build: &build
+      context: ..
+      dockerfile: deploy/docker/Dockerfile
+      target: server
+      args: {TORCH_BACKEND: "${NEUROFED_TORCH_BACKEND:-cpu}", EXTRAS: "${NEUROFED_EXTRAS:-}"}
     command: [server]
     depends_on:
       provision: {condition: service_completed_successfully}

@@ -139,8 +139,8 @@ def test_a_worker_offers_the_folder_that_has_its_name(
     assert entrypoint("worker", NEUROFED_WORKER_NAME="worker-2", **data).stdout == f"{folders}\n"
 
 
-def _composed(*more: str, service: str = "worker", **environment: str) -> dict[str, Any]:
-    """A service as Compose understands it, which needs no engine for that. `more` files are laid over."""
+def _read_services(*more: str, **environment: str) -> dict[str, dict[str, Any]]:
+    """The services as Compose understands them, which needs no engine for that. `more` files are laid over."""
     need_program("docker")
     if subprocess.run(["docker", "compose", "version"], capture_output=True, check=False).returncode:
         pytest.skip("needs Docker's plugin `compose`")
@@ -153,8 +153,18 @@ def _composed(*more: str, service: str = "worker", **environment: str) -> dict[s
         check=True,
         env={**os.environ, "NEUROFED_WORKER_DATA": "", "NEUROFED_TEST_DATA": "", **environment},
     )
-    found: dict[str, Any] = json.loads(done.stdout)["services"][service]
-    return found
+    return json.loads(done.stdout)["services"]
+
+
+def _composed(*more: str, service: str = "worker", **environment: str) -> dict[str, Any]:
+    return _read_services(*more, **environment)[service]
+
+
+@pytest.mark.parametrize("more", [(), ("compose.gpu.yaml",)])
+def test_each_image_is_built_by_exactly_one_service(more: tuple[str, ...]) -> None:
+    services = _read_services(*more, COMPOSE_PROFILES="cli").values()
+    built = [service["image"] for service in services if "build" in service]
+    assert sorted(built) == sorted({service["image"] for service in services})
 
 
 def test_compose_mounts_the_workers_data_read_only(tmp_path: Path) -> None:
