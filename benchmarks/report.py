@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from benchmarks.support.common import format_value
 from benchmarks.support.highlights import list_quality_rows, list_speed_rows
-from benchmarks.support.origins import load_origins
+from benchmarks.support.origins import list_commits, load_origins
 from benchmarks.support.result_table import Table
 from benchmarks.support.tables import TABLES
 from neurofed.report import tables as html
@@ -40,7 +40,8 @@ def load_results() -> list[Result]:
     """The saved results with their origins, the main job first."""
     origins = load_origins()
     found = [json.loads(path.read_text()) for path in sorted((HERE / "results").glob("*.json"))]
-    found = [result | origins.get(f"{result['name']} {result['commit']}", {}) for result in found]
+    for result in found:
+        result["origins"] = {commit: origins.get(f"{result['name']} {commit}", {}) for commit in list_commits(result)}
     return sorted(found, key=lambda result: result["name"] != "main_job")
 
 
@@ -49,7 +50,7 @@ def render_markdown(found: Sequence[Result]) -> str:
     lines = ["# Benchmarks", "", "Written by `make bench` from the files in [results](results).", _ABOUT, ""]
     verdicts = [entry["met"] for result in found for entry in result["must"]]
     lines += [f"{sum(verdicts)} of {len(verdicts)} aims are met. {_REPEAT}", ""]
-    rows = [[_link_section(r["name"]), _read_summary(r["name"]), _score(r), r.get("date", "")] for r in found]
+    rows = [[_link_section(r["name"]), _read_summary(r["name"]), _score(r), _describe_dates(r)] for r in found]
     lines += _table(["benchmark", "what it asks", "met", "date"], rows)
     for result in found:
         name = result["name"]
@@ -139,18 +140,22 @@ def _provenance(result: Result) -> str:
     versions = ", ".join(f"{name} {version}" for name, version in result["versions"].items())
     seeds = ", ".join(map(str, result["seeds"]))
     where = f"{machine['processor']}, {machine['cores']} cores, {machine['system']}"
-    origin = f"Commit {result['commit']}"
-    if "recorded_in" in result:
-        origin = f"Measured on a branch that was rebased later; commit {result['recorded_in']} recorded the result"
-    parts = [origin, result.get("date"), _describe_kept_rows(result), f"seeds {seeds}", where, f"{versions}."]
+    parts = [_describe_commits(result), seeds and f"seeds {seeds}", where, f"{versions}."]
     return "; ".join(filter(None, parts))
 
 
-def _describe_kept_rows(result: Result) -> str:
-    """How many rows a resumed benchmark took over from other commits. Empty if there are none."""
-    by_row = [row.get("commits") or [row["commit"]] for row in result["rows"] if row.get("commits") or "commit" in row]
-    kept = sum(commits != [result["commit"]] for commits in by_row)
-    return f"{kept} of {len(by_row)} rows are kept from earlier commits" if kept else ""
+def _describe_commits(result: Result) -> str:
+    """Each commit that has a part in the result, in the order of their dates."""
+    texts = []
+    for commit, origin in sorted(result["origins"].items(), key=lambda item: item[1].get("date", "")):
+        name = f"a rebased one that {origin['recorded_in']} recorded" if "recorded_in" in origin else commit
+        texts.append(f"{name} ({origin['date']})" if "date" in origin else name)
+    return f"Commit{'s' if len(texts) > 1 else ''}: {', '.join(texts)}"
+
+
+def _describe_dates(result: Result) -> str:
+    dates = sorted({origin["date"] for origin in result["origins"].values() if "date" in origin})
+    return f"{dates[0]} to {dates[-1]}" if len(dates) > 1 else "".join(dates)
 
 
 def _link_section(name: str) -> str:

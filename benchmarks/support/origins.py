@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import json
 import subprocess
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from neurofed.storage.files import write_atomically
 
@@ -20,6 +21,12 @@ def load_origins() -> dict[str, dict[str, str]]:
     """The saved origins, by `NAME COMMIT` of a result."""
     origins: dict[str, dict[str, str]] = json.loads(_FILE.read_text())
     return origins
+
+
+def list_commits(result: Mapping[str, Any]) -> list[str]:
+    """The commits that the rows were measured at. A resumed benchmark has others than the one that wrote its file."""
+    commits = [commit for row in result["rows"] for commit in row.get("commits") or [row.get("commit")] if commit]
+    return list(dict.fromkeys([*commits, result["commit"]]))
 
 
 def find_origin(file: Path, commit: str) -> dict[str, str] | None:
@@ -38,8 +45,9 @@ def main() -> None:
     origins = {}
     for file in sorted(_FILE.with_name("results").glob("*.json")):
         result = json.loads(file.read_text())
-        if origin := find_origin(file, result["commit"]):
-            origins[f"{result['name']} {result['commit']}"] = origin
+        for commit in list_commits(result):
+            if origin := find_origin(file, commit):
+                origins[f"{result['name']} {commit}"] = origin
     write_atomically(_FILE, (json.dumps(origins, indent=1) + "\n").encode())
 
 

@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from benchmarks import report
-from benchmarks.support.origins import find_origin
+from benchmarks.support.origins import find_origin, list_commits
 from benchmarks.support.result_table import Table
 from benchmarks.support.tables import TABLES
 from neurofed.cli import bench, cli
@@ -72,12 +72,13 @@ def test_a_commit_that_a_rebase_replaced_gives_way_to_the_one_that_recorded_the_
     assert find_origin(file, first) == {"date": "2026-01-04"}
 
 
-def test_rows_that_were_not_measured_again_are_counted() -> None:
-    result = report.load_results()[0]
-    current = [{"commit": result["commit"]}, {"commits": [result["commit"]]}, {"mean": 1.0}]
-    assert "rows are kept" not in report._provenance({**result, "rows": current})
-    rows = [*current, {"commit": "0123456789ab"}, {"commits": ["0123456789ab", result["commit"]]}]
-    assert "; 2 of 4 rows are kept from earlier commits; " in report._provenance({**result, "rows": rows})
+def test_a_resumed_benchmark_shows_the_commits_and_dates_of_its_older_rows() -> None:
+    rows = [{"commit": "bbb"}, {"commits": ["aaa", "bbb"]}, {"commits": []}, {"mean": 1.0}]
+    assert list_commits({"commit": "ccc", "rows": rows}) == ["bbb", "aaa", "ccc"]
+    origins = {"bbb": {"date": "2026-01-03"}, "aaa": {"date": "2026-01-02", "recorded_in": "ddd"}}
+    text = report.render_markdown([{**report.load_results()[0], "origins": origins}])
+    assert "| 2026-01-02 to 2026-01-03 |" in text
+    assert "Commits: a rebased one that ddd recorded (2026-01-02), bbb (2026-01-03); seeds " in text
 
 
 def test_contestants_stand_side_by_side_with_their_spread() -> None:
