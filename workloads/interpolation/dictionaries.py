@@ -31,7 +31,9 @@ def principal_axes(group: Tensor) -> tuple[Tensor, Tensor]:
         the group does not vary along them.
     """
     centred = group - group.mean(1, keepdim=True)
-    values, vectors = torch.linalg.eigh(centred @ centred.transpose(1, 2))
+    # In float32, MKL on Intel processors gives NaN or does not converge for some groups of repeated patches.
+    gram = (centred @ centred.transpose(1, 2)).double()
+    values, vectors = (part.to(group.dtype) for part in torch.linalg.eigh(gram))
     present = values > 1e-5 * values[:, -1:].clamp(min=1e-3)
     scale = torch.where(present, values.clamp(min=1e-12).rsqrt(), 0.0)
     deviations = torch.where(present, (values / group.shape[1]).clamp(min=0).sqrt(), 0.0)

@@ -151,6 +151,18 @@ def test_equal_patches_have_no_axes():
     assert rows.abs().max() == deviations.abs().max() == 0.0
 
 
+@pytest.mark.parametrize("size", [8, 12, 24])
+@pytest.mark.parametrize("distinct", [1, 2, 3])
+def test_the_axes_of_repeated_patches_restore_them(size, distinct):
+    """Near a border, a patch fills its own group. In float32, some of these groups fail on Intel processors."""
+    patches = 255 * torch.rand(1000, distinct, 64, generator=generator())
+    group = patches[:, torch.arange(size).clamp(max=distinct - 1)]
+    rows, deviations = dictionaries.principal_axes(group)
+    centred = group - group.mean(1, keepdim=True)
+    assert torch.allclose(centred @ rows.mT @ rows, centred, atol=1e-2)
+    assert ((deviations > 1e-2).sum(1) == distinct - 1).all()
+
+
 def test_soft_thresholding_by_hand():
     codes = torch.tensor([3.0, -3.0, 0.5, -0.5, 1.0])
     assert dictionaries.soft_threshold(codes, torch.tensor(1.0)).tolist() == [2.0, -2.0, 0.0, 0.0, 0.0]
