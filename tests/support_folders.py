@@ -8,10 +8,10 @@ from support import need
 CLASSES = ("left", "right")
 
 
-def write_image(path, label, rng):
+def write_image(path, label, rng, side=48):
     """Noise with a bright bar on one side, in a colour of its class."""
-    pixels, side = rng.integers(0, 100, (48, 48, 3), np.uint8), CLASSES.index(label)
-    pixels[:, 24 * side : 24 * side + 24, 2 * side] += 150
+    pixels, half = rng.integers(0, 100, (side, side, 3), np.uint8), CLASSES.index(label)
+    pixels[:, half * side // 2 : (half + 1) * side // 2, 2 * half] += 150
     Image.fromarray(pixels).save(path.with_suffix(".png"))
 
 

@@ -19,32 +19,35 @@ from neurofed.cluster.federation import ContainerFederation
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 
 WORKERS = 5
+SIDE = 96
+"""Interpolation leaves out smaller images."""
+write_photo = functools.partial(write_image, side=SIDE)
 
 
 def count_joined(compose):
     return sum(row.seen == "idle" for row in ContainerFederation(compose.engine, compose.project).status())
 
 
-def predict_class(run, example):
+def predict_class(run, _run_id, example):
     answer = json.loads(run("predict", example, "--json", "--model", "downloaded.safetensors"))
     assert {entry["class"] for entry in answer["classes"]} == set(CLASSES)
 
 
-def caption(run, example):
-    assert json.loads(run("caption", example, "--json", "--run", "video-captioning"))["caption"] is not None
+def caption(run, run_id, example):
+    assert json.loads(run("caption", example, "--json", "--run", run_id))["caption"] is not None
 
 
-def upscale(run, example):
-    run("upscale", example, "--run", "super-resolution", "-o", example.with_name("large.png"))
+def upscale(run, run_id, example):
+    run("upscale", example, "--run", run_id, "-o", example.with_name("large.png"))
     with Image.open(example.with_name("large.png")) as large:
-        assert large.size == (192, 192)
+        assert large.size == (4 * SIDE, 4 * SIDE)
 
 
-def interpolate(run, example):
-    run("predict", example, "--run", "interpolation", "-o", example.with_name("large"))
+def interpolate(run, run_id, example):
+    run("predict", example, "--run", run_id, "-o", example.with_name("large"))
     (file,) = example.with_name("large").iterdir()
     with Image.open(file) as large:
-        assert large.size == (96, 96)
+        assert large.size == (2 * SIDE, 2 * SIDE)
 
 
 @pytest.fixture(scope="module")
@@ -99,28 +102,30 @@ def page(compose, browser, deploy_examples, write):
 @pytest.mark.parametrize(
     ("write", "workload", "preset", "use_model"),
     [
-        (write_image, "image-classification", "traffic-signs", predict_class),
-        (write_image, "super-resolution", "photos", upscale),
-        (write_image, "interpolation", "tiny", interpolate),
-        (write_video, "tclsta", "tiny", predict_class),
-        (write_video, "video-captioning", "tiny", caption),
+        (write_photo, "image-classification", "traffic-signs", predict_class),
+        (write_photo, "super-resolution", "photos", upscale),
+        (write_photo, "super-resolution", "full", upscale),  # with the losses of TAD-SR
+        (write_photo, "interpolation", "small", interpolate),
+        (write_video, "tclsta", "small", predict_class),
+        (write_video, "video-captioning", "small", caption),
     ],
 )
 def test_a_run_from_the_page_shows_samples_and_cost_and_gives_a_model(
     compose, page, write, workload, preset, use_model, tmp_path
 ):
+    run_id = f"{workload}-{preset}"
     page.locator(".start:visible").first.click()
     page.locator("#start-workload").select_option(workload)
     page.locator("#start-preset").select_option(preset)
     assert [page.locator(f"#start-{name}").input_value() for name in ("data", "workers")] == ["own", str(WORKERS)]
     page.locator("#start-rounds").fill("1")
-    page.locator("#start-name").fill(workload)
+    page.locator("#start-name").fill(run_id)
     page.get_by_role("button", name="Start", exact=True).click()
 
-    end = compose.wait_for(workload, "run_finished").run_finished
+    end = compose.wait_for(run_id, "run_finished").run_finished
     assert (end.exit_code, end.reason) == (0, "")
-    assert [event.round_aggregated.updates for event in compose.events(workload, "round_aggregated")] == [WORKERS]
-    page.locator("#run-name").filter(has_text=workload).wait_for()
+    assert [event.round_aggregated.updates for event in compose.events(run_id, "round_aggregated")] == [WORKERS]
+    page.locator("#run-name").filter(has_text=run_id).wait_for()
     page.locator("#run-state").filter(has_text="completed").wait_for()
     page.locator("#samples img").first.scroll_into_view_if_needed()
     page.wait_for_function("document.querySelector('#samples img').naturalWidth > 0")
@@ -130,7 +135,7 @@ def test_a_run_from_the_page_shows_samples_and_cost_and_gives_a_model(
         page.locator("#model-link").click()
     download.value.save_as(tmp_path / "downloaded.safetensors")
     (tmp_path / "runs").mkdir()
-    assert compose("cp", f"aggregator:/runs/{workload}", str(tmp_path / "runs")).returncode == 0
+    assert compose("cp", f"aggregator:/runs/{run_id}", str(tmp_path / "runs")).returncode == 0
 
     def run(*arguments):
         done = support_processes.run(*map(str, arguments), folder=tmp_path)
@@ -138,4 +143,4 @@ def test_a_run_from_the_page_shows_samples_and_cost_and_gives_a_model(
         return done.stdout
 
     write_folder(tmp_path / "new", write, 1, 0, seed=9)
-    use_model(run, next((tmp_path / "new").rglob("0.*")))
+    use_model(run, run_id, next((tmp_path / "new").rglob("0.*")))
