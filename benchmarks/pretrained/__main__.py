@@ -31,7 +31,7 @@ from workloads.data.transforms import SquareReader
 from workloads.image_classification import WORKLOAD
 
 OURS, LARGE, RANDOM, CONV3, FLOWER = "pretrained", "ResNet-50", "random head", "conv3", "Flower"
-RELU, LARGE_RELU = "frozen ReLU ResNet-18", "frozen ReLU ResNet-50"
+TRAINED, RELU, LARGE_RELU = "head after five rounds", "frozen ReLU ResNet-18", "frozen ReLU ResNet-50"
 _SKEWED = tuple(PARTITIONS)[1:]
 _TUNING_ROUNDS = 2
 
@@ -47,15 +47,16 @@ class Plan:
     fewer_spikes: Sequence[int] = (3, 7, 15)
     settings: Mapping[str, str] = field(default_factory=dict)
     """What differs from the presets."""
-    peer_cpu_factor: float = 5.0
+    peer_cpu_s: float = 400.0
+    """Many times what the preset takes, so that the peer gets to train all layers for some rounds."""
     random_rounds: str = "20"
-    """A random head needs more rounds than the preset has."""
+    trained_rounds: str = "5"
 
 
 def plan_quickly(work: Path) -> Plan:
     """One seed with a tiny backbone."""
     file = write_tiny_backbone(work)
-    return Plan(("digits",), (0,), file, file, (), {"size": "32", "rounds": "1"}, 0.0, "1")
+    return Plan(("digits",), (0,), file, file, (), {"size": "32", "rounds": "1"}, 0.0, "1", "1")
 
 
 class Benchmark:
@@ -82,6 +83,7 @@ class Benchmark:
             self._once(
                 RANDOM, first, partial(self._simulate, seed, start="random", rounds=plan.random_rounds), seed=seed
             )
+            self._once(TRAINED, first, partial(self._train_head, seed), seed=seed)
             for partition in _SKEWED:
                 self._once(partition, first, partial(self._simulate, seed, partition), seed=seed)
         for photos, other in zip(self.sets, reversed(self.sets), strict=True):
@@ -96,9 +98,8 @@ class Benchmark:
         photos = self.sets[0]
         peer = FlowerPeer(self._ledger, self._work / "flower", photos, self._plan.backbone, self._reader)
         lr = peer.tune_lr(_TUNING_ROUNDS)
-        budget_s = self._plan.peer_cpu_factor * _average(self._ledger.rows, OURS, photos.name, "run_cpu_s")
         for seed in self._plan.seeds:
-            self._once(FLOWER, photos, partial(peer.measure, lr, seed, budget_s), seed=seed)
+            self._once(FLOWER, photos, partial(peer.measure, lr, seed, self._plan.peer_cpu_s), seed=seed)
 
     def _measure_trade_off(self) -> None:
         plan, photos = self._plan, self.sets[0]
@@ -119,6 +120,13 @@ class Benchmark:
         run = describe_run(OURS, seed, self._settings | changed)
         return {"accuracy": simulate(run, self.sets[0].split(seed, partition), self._work / "run").accuracy}
 
+    def _train_head(self, seed: int) -> Row:
+        """The last round, also where the run goes back to round 0."""
+        run = describe_run(OURS, seed, self._settings | {"rounds": self._plan.trained_rounds})
+        return {
+            "accuracy": simulate(run, self.sets[0].split(seed), self._work / "run").report["rounds"][-1]["accuracy"]
+        }
+
     def _train_conv3(self, seed: int) -> Row:
         photos = self.sets[0]
         run = simulate(describe_run("small", seed, self._plan.settings), photos.split(seed), self._work / "run")
@@ -138,7 +146,7 @@ def summarise(rows: Sequence[Row], sets: Sequence[PhotoSet]) -> Iterator[Row]:
     for photos in sets:
         train, test = photos.list_training().labels, photos.list_test().labels
         lines: dict[str, Row] = {"largest class": {"accuracy": float((test == train.mode().values).double().mean())}}
-        for variant in (CONV3, OURS, RANDOM, *_SKEWED, RELU, FLOWER, LARGE, LARGE_RELU):
+        for variant in (CONV3, OURS, TRAINED, RANDOM, *_SKEWED, RELU, FLOWER, LARGE, LARGE_RELU):
             if mine := _select(rows, variant, photos.name):
                 figures = [name for name in ("accuracy", "run_cpu_s", "bytes") if name in mine[0]]
                 lines[variant] = {name: _average(rows, variant, photos.name, name) for name in figures}
@@ -168,7 +176,7 @@ def list_targets(rows: Sequence[Row], names: Sequence[str]) -> Iterator[Row]:
     yield must(f"{first}, three stages of ResNet-50, accuracy", average(LARGE, first), ">=", 0.88)
     yield must("ResNet-50, minus the frozen ReLU network", _subtract(rows, LARGE, LARGE_RELU, first), ">=", -0.01)
     yield must(f"{first}, from a random head in 20 rounds, accuracy", average(RANDOM, first), ">=", 0.84)
-    yield must("minus Flower with five times the CPU time", _subtract(rows, OURS, FLOWER, first), ">=", -0.01)
+    yield must("minus Flower with 400 CPU s", _subtract(rows, OURS, FLOWER, first), ">=", -0.01)
     yield must("bytes, of Flower's", average(OURS, first, "bytes") / average(FLOWER, first, "bytes"), "<=", 1 / 20)
     for partition in _SKEWED:
         yield must(f"accuracy lost with {partition}", _subtract(rows, OURS, partition, first), "<=", 0.015)

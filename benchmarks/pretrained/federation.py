@@ -89,7 +89,6 @@ def run_in_processes(run: RunSpec, parts: Path) -> Row:
     final = report["final"]
     return {
         "accuracy": final["accuracy"],
-        "accuracy_before_training": report["initial"]["accuracy"],
         "run_cpu_s": sum(cpu_s),
         "worker_peak_mib": max(peaks_mib[1:]),
         "bytes": final["bytes_up"] + final["bytes_down"] + report["frozen_bytes_down"],
