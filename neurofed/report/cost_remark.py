@@ -17,10 +17,8 @@ def _describe_backbone(backbone_j: float | None) -> str:
         return ""
     return (
         f"The energy includes {units.energy(backbone_j)} for the frozen backbone: one pass of each training example, "
-        "even if a cache had its features. A fine-tuned backbone has two such passes, for its sums. Not included are "
-        "evaluation, and what runs on the host: converting the backbone, decoding images, CLIP's attention pool and "
-        "text tower, averaging and scaling features, summing and masking their statistics, ridge regression, whitening "
-        "the steps of fine-tuning, and the detector of unknown images."
+        "cached or not, and two if the backbone is fine-tuned. Not included are evaluation and the host's work, such "
+        "as decoding images, masking their statistics, and ridge regression."
     )
 
 
