@@ -61,11 +61,13 @@ def _describe_fine_tuning(results: Results) -> list[str]:
 
 
 def _describe_photos(results: Results) -> list[str]:
-    seeds = _find_rows(results, "pretrained", variant="pretrained", set="trashnet")
-    relu = _find_row(results, "pretrained", "accuracy", mean_of="frozen ReLU ResNet-18", set="trashnet")["accuracy"]
+    ours, relu = (
+        _find_row(results, "pretrained", "accuracy", mean_of=name, set="trashnet")["accuracy"]
+        for name in ("pretrained", "frozen ReLU ResNet-18")
+    )
     return [
         "[six kinds of waste](docs/explanation/workload-image-classification.md), 400 photos",
-        _format_percent(fmean(row["accuracy_before_training"] for row in seeds)),  # the preset ends with round 0
+        _format_percent(ours),
         f"the frozen ReLU network with a central head {_format_percent(relu)}",
         "integers up to 31",
         "nothing: ridge regression sets the head",
