@@ -125,7 +125,7 @@ def main() -> None:
             ledger.once({"variant": NIGHT, "seed": seed}, partial(measure_change, night, seed, settings))
             if options.quick:
                 continue
-            office = PhotoSet.unpack("office31", work).folder / "office31"
+            office = PhotoSet.unpack("office31", work).folder
             camera = scenes.plan_new_camera(PhotoSet(office / "amazon"), PhotoSet(office / "webcam"), seed)
             ledger.once({"variant": CAMERA, "seed": seed}, partial(measure_change, camera, seed, settings))
             signs = PhotoSet.unpack("gtsrb32", work)

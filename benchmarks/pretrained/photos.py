@@ -62,7 +62,7 @@ class PhotoSet:
                 extract_archive(archive, partial)
             else:
                 raise SystemExit(f"there is no {archive}: set NEUROFED_DATA, or use --quick")
-            partial.rename(folder)
+            (partial / name if (partial / name).is_dir() else partial).rename(folder)  # some archives have a top folder
         return cls(folder)
 
     @property

@@ -1,8 +1,10 @@
 """benchmarks.fine_tuning reports a mean only with all seeds, and its ReLU networks have no spikes."""
 
+import shutil
 from pathlib import Path
 from xml.etree import ElementTree
 
+import pytest
 import torch
 
 from benchmarks.fine_tuning.__main__ import FROZEN, NETWORKS, SKEWED, TUNED, Plan, list_targets, summarise
@@ -15,6 +17,17 @@ from neuro_engine.trace import Engine, Trace
 def make_row(variant, seed, accuracy):
     costs = dict.fromkeys(("run_cpu_s", "worker_bytes_up", "training_j_modelled", "prediction_j_modelled"), accuracy)
     return {"variant": variant, "set": "signs", "seed": seed, "accuracy": accuracy, **costs}
+
+
+@pytest.mark.parametrize("top", ["", "blood"])
+def test_an_archive_is_read_with_and_without_a_top_folder(tmp_path, monkeypatch, top):
+    for name in ("train/basophil/1.jpg", "train/platelet/2.jpg", "test/platelet/3.jpg"):
+        (file := tmp_path / "packed" / top / name).parent.mkdir(parents=True)
+        file.touch()
+    shutil.make_archive(tmp_path / "images/blood", "gztar", tmp_path / "packed")
+    monkeypatch.setenv("NEUROFED_DATA", str(tmp_path))
+    photos = PhotoSet.unpack("blood", tmp_path)
+    assert (photos.name, photos.classes, photos.list_test().labels.tolist()) == ("blood", ["basophil", "platelet"], [1])
 
 
 def test_a_target_needs_all_seeds():
