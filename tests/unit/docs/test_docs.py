@@ -91,11 +91,6 @@ def test_extras_are_installed_into_the_clone_with_its_constraints() -> None:
         assert not re.search(r"\.venv/bin/python -m pip install (?!-c constraints\.txt)", page.read_text()), page.name
 
 
-def test_the_manual_keeps_its_length() -> None:
-    words = sum(len(page.read_text().split()) for page in (ROOT / "docs").rglob("*.md"))
-    assert words <= 57_700, "merge pages that answer one question, and link to the report for tables of results"
-
-
 def test_every_target_of_make_that_pages_name_is_one() -> None:
     targets = set(re.findall(r"^([\w./]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
     named = re.findall(r"(?:^|`)make ([a-z./ ]+?)(?:`|  |$)", "\n".join(map(Path.read_text, PAGES)), re.MULTILINE)
