@@ -7,6 +7,7 @@ block is free as soon as no tensor refers to it.
 
 from __future__ import annotations
 
+import contextlib
 import math
 import mmap
 import sys
@@ -66,7 +67,7 @@ class _BlockPool:
         if free_bytes > sum(map(len, self._blocks)) - free_bytes:
             self._drop(free)
         block = mmap.mmap(-1, size_bytes, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
-        if hasattr(mmap, "MADV_HUGEPAGE"):
+        with contextlib.suppress(OSError, AttributeError):  # a Raspberry Pi and macOS have no huge pages
             block.madvise(mmap.MADV_HUGEPAGE)
         self._blocks.append(block)
         return block
