@@ -63,7 +63,7 @@ def test_every_file_is_used_held_out_or_left_out_for_a_reason(tmp_path, by_class
         report = check_folder(folder, layout, listing, inspect_files(folder, listing.examples, read, lambda: None))
         used = [example.path for example, _ in OwnData(folder, ()).read(listing.examples, read)]
         assert len(used) == sum(report.total), seed
-        accounts = [*used, *listing.tables, *report.left_out]
+        accounts = [*used, *(one.path for one in listing.validation), *listing.tables, *report.left_out]
         for path in paths:
             fitting = [one for one in accounts if one == path or (one.endswith("/") and f"{path}/".startswith(one))]
             assert len(fitting) == 1, (seed, path, fitting)
@@ -88,11 +88,10 @@ def test_a_split_keeps_every_example_with_its_class_and_every_worker_can_train(t
         layout, found = Layout(("images",), bool(division.listing.examples[0].label)), Counter()
         for name in division.parts:
             examples = read_folder(parts / name, layout).examples
-            assert name == "test" or not all(one.held_out for one in examples), (seed, name)
+            assert name in ("test", "val") or not all(one.held_out for one in examples), (seed, name)
             found.update(((parts / name / one.path).stat().st_ino, one.label) for one in examples)
-        assert found == Counter(((folder / one.path).stat().st_ino, one.label) for one in division.listing.examples), (
-            seed
-        )
+        whole = [*division.listing.examples, *division.listing.validation]
+        assert found == Counter(((folder / one.path).stat().st_ino, one.label) for one in whole), seed
     assert done >= 25
 
 

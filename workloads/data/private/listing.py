@@ -32,7 +32,7 @@ from workloads.data.private.held_out import Example as Example  # noqa: PLC0414 
 from workloads.data.private.held_out import is_held_out as is_held_out  # noqa: PLC0414 (a released path)
 from workloads.data.private.label_tables import apply_tables, find_table_split, is_table
 from workloads.data.private.layouts import Entry, recognise_layout
-from workloads.data.private.split_names import TEST_SPLITS, TRAIN, is_container
+from workloads.data.private.split_names import TEST_SPLITS, TRAIN, VALIDATION_SPLITS, is_container
 from workloads.data.private.walk import FolderTree, LeftOut, Reason, get_ending, remove_ending, walk_folder
 
 KINDS: Final[Mapping[str, frozenset[str]]] = {
@@ -79,6 +79,7 @@ class Listing:
         divided: whether the owner chose the examples that are held out.
         ungrouped_tracks: whether names look like TRACK_FRAME, but each file is held out on its own.
         settled: the units whose sides `data split` has chosen, with regard to the folders of all workers.
+        validation: the owner's validation split, if another split is held out. These are not among `examples`.
     """
 
     description: str
@@ -91,6 +92,7 @@ class Listing:
     divided: bool
     ungrouped_tracks: bool
     settled: Collection[str] = ()
+    validation: Sequence[Example] = ()
 
     def balance(self) -> Listing:
         """The listing with the sides that a run from random or pretrained weights gives the examples."""
@@ -228,8 +230,9 @@ def read_tree(folder: Path, tree: FolderTree, layout: Layout) -> Listing:
         left_out = _explain_unlabelled(entries, has_tables=bool(report.used)) | left_out
         entries = [entry for entry in entries if entry.label]
     test_split = _choose_test_split(entries, found_splits, split_folders.values())
+    validation_splits = {entry.split for entry in entries if entry.split in VALIDATION_SPLITS} - {test_split}
     for entry in entries:
-        if entry.split not in ("", TRAIN, test_split):
+        if entry.split not in ("", TRAIN, test_split, *validation_splits):
             left_out[entry.path] = LeftOut(Reason.UNUSED_FOLDER, _name_split(entry, split_folders))
     entries = [entry for entry in entries if entry.path not in left_out]
     # Where a released version held out files by their names, they keep their sides. It could not read PPM and PGM.
@@ -238,8 +241,12 @@ def read_tree(folder: Path, tree: FolderTree, layout: Layout) -> Listing:
     ungrouped = has_tracks and keeps_sides and get_ending(entries[0].path) not in (".ppm", ".pgm")
     has_sides = left_out.pop(SIDES_FILE, None) and layout.by_class
     sides, examples = read_sides(folder / SIDES_FILE) if has_sides else {}, []
+    validation = []
     for entry in entries:
         unit = (not ungrouped and entry.group) or _get_unit(entry.name, by_session=layout.by_class)
+        if entry.split in validation_splits:
+            validation.append(Example(entry.path, entry.label, True, unit))
+            continue
         held_out = entry.split == test_split if test_split else sides.get(unit, is_held_out(unit))
         examples.append(Example(entry.path, entry.label, held_out, unit))
     splits = [path for split in (TRAIN, test_split) for path in split_folders if split_folders[path] == split]
@@ -253,6 +260,8 @@ def read_tree(folder: Path, tree: FolderTree, layout: Layout) -> Listing:
         *(["files TRACK_FRAME of one track are a session"] if has_tracks and not ungrouped else []),
         f"held out: {held_out_names or ('as `data split` chose' if sides else 'a tenth, by name')}",
     ]
+    if validation:
+        description.append(f"validation: {', '.join(sorted(validation_splits))}")
     return Listing(
         "; ".join(description),
         sorted(examples),
@@ -264,6 +273,7 @@ def read_tree(folder: Path, tree: FolderTree, layout: Layout) -> Listing:
         bool(test_split),
         ungrouped,
         sides.keys(),
+        sorted(validation),
     )
 
 

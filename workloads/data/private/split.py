@@ -33,6 +33,8 @@ from workloads.partition import Scheme, divide
 
 TEST: Final = "test"
 """The folder with the examples that the owner holds out."""
+VALIDATION: Final = "val"
+"""The folder with the owner's validation split, if there is one beside the test split."""
 _MAX_NAME_BYTES: Final = 255
 
 
@@ -115,6 +117,8 @@ def partition_folder(
         name: sorted(example for index in share for example in groups[index])
         for name, share in zip(workers, shares, strict=True)
     }
+    if listing.validation:
+        members[VALIDATION] = list(listing.validation)
     if test_examples:
         members[TEST] = test_examples
     parts = {name: _arrange(chosen, listing, captioned=captioned) for name, chosen in members.items()}
@@ -238,7 +242,7 @@ def write_partition(partition: FolderPartition, target: Path, on_file: Callable[
                 with convert_write_errors(target / name / LABELS):
                     (target / name).mkdir(parents=True, exist_ok=True)
                     (target / name / LABELS).write_text(part.labels, encoding="utf-8")
-            if name != TEST and _needs_sides(examples := list(part.examples.values())):
+            if name not in (TEST, VALIDATION) and _needs_sides(examples := list(part.examples.values())):
                 write_atomically(target / name / SIDES_FILE, format_sides(examples))
             for path, example in part.examples.items():
                 copied += not _link_or_copy(partition.folder / example.path, target / name / path)

@@ -7,7 +7,8 @@ from collections.abc import Iterable
 from typing import Final
 
 TRAIN: Final = "train"
-TEST_SPLITS: Final = ("test", "holdout", "val", "validation", "valid", "dev", "eval")
+VALIDATION_SPLITS: Final = ("val", "validation", "valid", "dev")
+TEST_SPLITS: Final = ("test", "holdout", *VALIDATION_SPLITS, "eval")
 """Splits that can be held out. The first one that has examples is used."""
 _SPELLINGS: Final = {
     **{split: split for split in (TRAIN, *TEST_SPLITS)},

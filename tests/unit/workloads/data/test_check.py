@@ -99,10 +99,10 @@ def test_files_that_are_not_used_are_named(folder):
 
 
 def test_with_the_owners_division_what_is_in_neither_part_is_named(tmp_path):
-    for number, path in enumerate(("train/cat/1", "train/dog/2", "test/cat/3", "test/dog/4", "val/cat/5", "train/6")):
+    for number, path in enumerate(("train/cat/1", "train/dog/2", "test/cat/3", "test/dog/4", "eval/cat/5", "train/6")):
         image(tmp_path / f"{path}.png", number)
     assert checked(tmp_path).classes == {"cat": SplitSizes(1, 1), "dog": SplitSizes(1, 1)}
-    assert items(tmp_path) == {"beside the classes": [("train/6.png",)], "unused folders": [("val", "files: 1")]}
+    assert items(tmp_path) == {"beside the classes": [("train/6.png",)], "unused folders": [("eval", "files: 1")]}
 
 
 def test_classes_with_little_to_hold_out_are_named(folder):

@@ -70,8 +70,8 @@ def test_splits_may_be_below_the_classes(tmp_path):
     assert read(tmp_path) == {
         f"{label}/{split}/1.png": (label, split == "test") for label in ("cat", "dog") for split in ("train", "test")
     }
-    assert read_folder(tmp_path, IMAGES).description == "CLASS/SPLIT/FILE; held out: test"
-    assert read_folder(tmp_path, IMAGES).describe_left_out() == ["unused folders (files: 2): val"]
+    assert read_folder(tmp_path, IMAGES).description == "CLASS/SPLIT/FILE; held out: test; validation: val"
+    assert [one.path for one in read_folder(tmp_path, IMAGES).validation] == ["cat/val/1.png", "dog/val/1.png"]
 
 
 @pytest.mark.parametrize("test", ["test/", "test/1.png", "test/images/1.png", "test/test/1.png", "test/unknown/1.png"])

@@ -74,6 +74,13 @@ def test_the_owners_test_goes_to_no_worker(tmp_path):
     assert {one.label for one in list_examples(tmp_path / "parts" / "worker-0", Layout(("images",)))} == {"cat"}
 
 
+def test_the_owners_validation_split_gets_its_own_folder(tmp_path):
+    names = [f"{base}/cat/{number}.png" for base in ("train", "valid", "test") for number in range(9)]
+    split(filled(tmp_path / "photos", names), tmp_path / "parts")
+    assert files(tmp_path / "parts" / "val") == {f"cat/{n}.png": f"valid/cat/{n}.png" for n in range(9)}
+    assert len(files(tmp_path / "parts")) == len(names)
+
+
 @pytest.mark.parametrize("base", ["", "train/"])
 def test_all_get_the_captions_and_clips_keep_the_paths_in_them(tmp_path, base):
     clips = [f"{base}day {number % 3}/{number}.mp4" for number in range(9)]
