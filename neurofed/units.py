@@ -74,3 +74,8 @@ def number(value: float | None) -> str:
     if value and abs(value) < 0.001:
         return f"{value:.1e}"
     return f"{value:.3f}" if abs(value) < 10 else f"{value:.4g}"
+
+
+def format_quantity(count: int, noun: str) -> str:
+    """A number with a regular noun, such as "1 worker" or "3 workers"."""
+    return f"1 {noun}" if count == 1 else f"{count} {noun}s"

@@ -162,8 +162,8 @@ def select_addable_classes(known: Collection[str], new: Collection[str]) -> list
 
 
 def _require_distinct(owners: Mapping[str, list[str]]) -> None:
-    for names in find_similar_names(owners):
-        conflicts = " and ".join(f"{name!r} of {', '.join(owners[name][:5])}" for name in names)
+    if similar := find_similar_names(owners):
+        conflicts = " and ".join(f"{name!r} of {', '.join(owners[name][:5])}" for name in similar[0])
         raise ConfigError(f"class names differ only in case or spaces: {conflicts}; rename a folder")
 
 
@@ -181,11 +181,10 @@ def advise_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> list[str]:
     ):
         notes.append(f"the workers have different classes: in our measurements, {NON_IID_ADVICE} then learned more")
     if (is_masked(run) or protects_examples(run)) and (known := [name for name in offers if offers[name].examples]):
-        notes.append(
-            f"{', '.join(known[:5])} told their numbers of examples when they joined"
-            f"{', which epsilon does not cover' * protects_examples(run)}: "
-            "`neurofed worker join --data-tells name` hides them"
-        )
+        note = f"{', '.join(known[:5])} told their numbers of examples when they joined"
+        if protects_examples(run):
+            note += ", which epsilon does not cover"
+        notes.append(f"{note}: `neurofed worker join --data-tells name` hides them")
     return notes
 
 

@@ -194,7 +194,8 @@ class Relay:
             NotEnoughWorkersError: if too few workers have joined, or sent an update.
         """
         arrays, configs = flower.array_records(records), flower.config_records(records)
-        if list(arrays) != [ARRAYS] * (kind != SUMS_QUERY) or list(configs) != [CONFIG]:
+        expected_arrays = [] if kind == SUMS_QUERY else [ARRAYS]
+        if list(arrays) != expected_arrays or list(configs) != [CONFIG]:
             raise DataError(f"the task must have one model and one configuration, but has {sorted(records)}")
         config = configs[CONFIG]
         run = spec.from_run_config(config)

@@ -147,8 +147,11 @@ def describe_poor_split(listing: Listing, examples: Sequence[Example]) -> str:
     unavoidable = set(describe_imbalance(listing.balance().examples))
     if not (classes := [line for line in found if line not in unavoidable]):
         return ""
+    names = ", ".join(classes[:5])
+    if len(classes) > 5:
+        names += " and others"
     return (
-        f"the held-out set does not represent {', '.join(classes[:5])}{' and others' * (len(classes) > 5)}. It stays "
+        f"the held-out set does not represent {names}. It stays "
         "so, because the model may have been trained on the other examples: start a new run without --initial, or "
         "move the files into a folder `train` and put new ones into a folder `test`"
     )

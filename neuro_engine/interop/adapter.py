@@ -115,9 +115,11 @@ def _run_first_batch(call: ModuleCall, probe: Inputs) -> tuple[ModuleCall, list[
     with torch.enable_grad():
         output = scratch(arrange_batch(probe, call.layout))
     own = {id(parameter) for parameter in scratch.parameters()}
-    for foreign in (parameter for parameter in find_reached_parameters(output) if id(parameter) not in own):
+    foreign = [parameter for parameter in find_reached_parameters(output) if id(parameter) not in own]
+    if foreign:
+        shape = tuple(foreign[0].shape)
         raise ValueError(
-            f"a copy of {type(call.module).__name__} uses a parameter {tuple(foreign.shape)} that it does not contain, "
+            f"a copy of {type(call.module).__name__} uses a parameter {shape} that it does not contain, "
             "so this would not train: reach layers through `self`, not through a lambda, a global or a plain list"
         )
     states = [

@@ -102,7 +102,11 @@ def from_ann(
 
 def _node_type(node: Node) -> str:
     part = node.part
-    return part if isinstance(part, str) else part.method if isinstance(part, Operation) else type(part).__name__
+    if isinstance(part, str):
+        return part
+    if isinstance(part, Operation):
+        return part.method
+    return type(part).__name__
 
 
 @torch.no_grad()

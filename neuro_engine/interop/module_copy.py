@@ -28,8 +28,9 @@ def copy_module(module: M) -> M:
     copied = copy.deepcopy(module, memo)
     for parameter in module.parameters():  # torch copies only their values
         for attribute, register in _TENSOR_HOOKS.items():
-            for hook in (getattr(parameter, attribute) or {}).values() if parameter.requires_grad else ():
-                register(memo[id(parameter)], copy.deepcopy(hook, memo))
+            if parameter.requires_grad:
+                for hook in (getattr(parameter, attribute) or {}).values():
+                    register(memo[id(parameter)], copy.deepcopy(hook, memo))
     return copied
 
 

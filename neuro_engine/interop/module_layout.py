@@ -59,7 +59,11 @@ def find_layout(call: ModuleCall, draw: DrawBatch, size: int, given: InputLayout
     shape = _describe_example(probe)
     has_time = len(shape) > 1 and shape[0] > 1
     fitting, failures = [], []
-    for layout in (given,) if given else layouts if has_time else ("batch-first",):
+    if given:
+        layouts = (given,)
+    elif not has_time:
+        layouts = ("batch-first",)
+    for layout in layouts:
         scratch = copy_module(call).eval()
         scratch.layout = layout
         try:

@@ -115,7 +115,8 @@ class Recorder(RecordedGraph, TorchFunctionMode):
             return _OpaqueNumber("nan")
         if func.__name__ in _DECISIONS and not _checks_distribution():
             raise _data_dependence_error(name)
-        results = [args[0]] if name == "setitem" else result if isinstance(result, tuple | list) else [result]
+        written = args[0] if name == "setitem" else result
+        results = written if isinstance(written, tuple | list) else [written]
         if not isinstance(results[0] if results else None, Tensor):
             return result
         content: TensorOrigin | Sequence[TensorOrigin] | str | None

@@ -133,7 +133,11 @@ def _constant_number(run: RecordedGraph, x: Any) -> float | None:
         return float(x)
     if run.knows(x) or x.requires_grad:
         return None
-    return float(x) if x.numel() == 1 else None if torch.count_nonzero(x) else 0.0
+    if x.numel() == 1:
+        return float(x)
+    if torch.count_nonzero(x):
+        return None
+    return 0.0
 
 
 def _record_join(

@@ -102,8 +102,11 @@ class SpikingSelfAttention(nn.Module):
             raise ValueError(f"unknown kind={kind!r}; use one of {sorted(get_args(AttentionKind))}")
         if heads < 1 or channels % heads:
             raise ValueError(f"expected channels that are a multiple of heads={heads}, got {channels}")
-        lif, full = neuron or LIF(), kind == "spikformer"
-        gain = lif.gain * ((0.125 if full else 1.0) if scale is None else scale)
+        lif = neuron or LIF()
+        full = kind == "spikformer"
+        if scale is None:
+            scale = 0.125 if full else 1.0
+        gain = lif.gain * scale
         halved = replace(lif, threshold=lif.threshold / 2, reset_by=lif.reset_by and lif.reset_by / 2)
 
         def linear() -> SpikingConv2d:

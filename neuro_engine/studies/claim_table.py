@@ -104,24 +104,28 @@ def _efficiency_rows(claims: Claims) -> Iterator[ClaimRow]:
     )
     for batch_norm in (True, False):
         points = [point for point in claims.efficiencies if (point.norm in BATCH_NORMS) is batch_norm]
-        for name in ("dense_equivalent", "executed", "system") if points else ():
-            values = [getattr(point.efficiencies, name) for point in points]
-            yield ClaimRow(
-                _EFFICIENCY,
-                f"{_format_range(values, '{:.2f}')} TFLOPS/W",
-                f"{name}: a training step, {_norm_label(batch_norm)}, {_list_networks(points)}",
-                " to ".join(dict.fromkeys((_format_deviation(min(values)), _format_deviation(max(values))))),
-                f"{constants}; sparsity {_list_origins(points)}",
-            )
+        if points:
+            for name in ("dense_equivalent", "executed", "system"):
+                values = [getattr(point.efficiencies, name) for point in points]
+                yield ClaimRow(
+                    _EFFICIENCY,
+                    f"{_format_range(values, '{:.2f}')} TFLOPS/W",
+                    f"{name}: a training step, {_norm_label(batch_norm)}, {_list_networks(points)}",
+                    " to ".join(dict.fromkeys((_format_deviation(min(values)), _format_deviation(max(values))))),
+                    f"{constants}; sparsity {_list_origins(points)}",
+                )
 
 
 def _dram_rows(claims: Claims) -> Iterator[ClaimRow]:
     chip_policy = claims.chip.policy.membrane
     for batch_norm in (True, False):
         of_norm = [p for p in claims.dram if p.policy is chip_policy and (p.norm in BATCH_NORMS) is batch_norm]
-        for variant, folded in baselines() if of_norm else ():
-            points = [p for p in of_norm if (p.comparison.gpu.variant, p.comparison.gpu.folded) == (variant, folded)]
-            yield _dram_row(points, variant, folded, batch_norm, chip_policy.value)
+        if of_norm:
+            for variant, folded in baselines():
+                points = [
+                    p for p in of_norm if (p.comparison.gpu.variant, p.comparison.gpu.folded) == (variant, folded)
+                ]
+                yield _dram_row(points, variant, folded, batch_norm, chip_policy.value)
 
 
 def _dram_row(points: list[DramPoint], variant: Variant, folded: bool, batch_norm: bool, policy: str) -> ClaimRow:

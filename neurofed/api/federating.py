@@ -57,11 +57,12 @@ def federate(model: nn.Module | Callable[..., nn.Module], clients: Any, test: An
     chosen = _pop_all(options, run_options)
     names = [field.name for field in dataclasses.fields(workload.presets["small"]) if field.name != "per_round"]
     settings = {f"workload.{name}": format_setting(value) for name, value in _pop_all(options, names).items()}
-    for name in options:
+    if options:
+        name = next(iter(options))
         raise UnknownNameError(f"federate has no option {name!r}: {nearest(name, [*arguments, *run_options, *names])}")
     given = chosen.pop("settings", None) or {}
-    for key in settings.keys() & given:
-        raise ConfigError(f"{key} is given twice, as an argument and in settings: remove one")
+    if repeated := settings.keys() & given:
+        raise ConfigError(f"{min(repeated)} is given twice, as an argument and in settings: remove one")
     return run(workload, settings={**given, **settings} if isinstance(given, dict) else given, **chosen)
 
 

@@ -212,7 +212,9 @@ def _require_only_resume(run_spec: RunSpec, run_id: str, parts: Mapping[str, obj
     """Check that nothing is asked of a run which goes on as it began. Those of `parts` that are objects are needed."""
     defaults, allowed = spec.default_spec(), ["data", *(key for key, x in parts.items() if not isinstance(x, str))]
     options = [field.name for field in RunSpec.DESCRIPTOR.fields if field.name not in allowed]
-    given = [name for name in options if getattr(run_spec, name) != getattr(defaults, name)] + ["run_id"] * bool(run_id)
+    given = [name for name in options if getattr(run_spec, name) != getattr(defaults, name)]
+    if run_id:
+        given.append("run_id")
     if given:
         raise ConfigError(
             f"{given[0]}: cannot be used with resume, because a resumed run keeps its settings: remove it"

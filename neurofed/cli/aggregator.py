@@ -127,11 +127,12 @@ def _print_runs(entries: Sequence[RunEntry], if_none: str, *, as_json: bool) -> 
     table = [run_entry_to_dict(entry) for entry in entries]
     if as_json:
         click.echo(json.dumps(table))
-    for row in table if not as_json else []:
+        return
+    for row in table:
         line = f"{row['run_id']}  {row['state']:<9}  round {row['round']}/{row['rounds']}  {row['workload']}"
         remarks = (row["waits"] and f"continues by itself, waits {row['waits']}", row["reason"])
         click.echo(f"{line}  {one_line('; '.join(filter(None, remarks)))}".rstrip())
-    if if_none and not table and not as_json:
+    if if_none and not table:
         click.echo(if_none, err=True)
 
 

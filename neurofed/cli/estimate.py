@@ -58,8 +58,10 @@ def _warn_of_unmodelled(run: RunSpec) -> None:
     """Name the options that the estimate leaves out, also those of a run file."""
     for name, option in spec.OPTIONS.items():
         if name not in _MODELLED and getattr(run, name) != option.default:
-            warn_of_no_effect(f"--{'no-' * (option.default is True)}{option.key}", "on the estimate")
+            prefix = "--no-" if option.default is True else "--"
+            warn_of_no_effect(prefix + option.key, "on the estimate")
     for kind in spec.CHOICES:
-        for key in sorted(spec.settings_of(run, kind)) if kind not in _MODELLED else ():
-            warn_of_no_effect(f"{kind}.{key}", "on the estimate")
+        if kind not in _MODELLED:
+            for key in sorted(spec.settings_of(run, kind)):
+                warn_of_no_effect(f"{kind}.{key}", "on the estimate")
     warn_of_settings(run)

@@ -46,8 +46,9 @@ def main() -> None:
 
 
 def _preload_modules(modules: tuple[str, ...]) -> None:
-    for module in modules if _CAN_FORK else ():
-        importlib.import_module(module)
+    if _CAN_FORK:
+        for module in modules:
+            importlib.import_module(module)
     gc.freeze()
 
 

@@ -21,6 +21,7 @@ from neurofed.errors import StorageError
 from neurofed.events.log import fold_beginning
 from neurofed.options.own_data import derive_data_name
 from neurofed.storage.run_folder import EVENTS_FILE, REPORT_FILE, REPORT_PAGE
+from neurofed.units import format_quantity
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
 
@@ -57,9 +58,7 @@ def describe_training(run: RunSpec) -> str:
     from workloads import registry
 
     subject = f"the private data {run.data!r}" if run.data else registry.load(run.workload).summary
-    return (
-        f"training {run.workload}, preset {run.preset}, with {run.workers} worker{'s' * (run.workers > 1)}: {subject}"
-    )
+    return f"training {run.workload}, preset {run.preset}, with {format_quantity(run.workers, 'worker')}: {subject}"
 
 
 def _suggest_next_command(local_run: LocalRun) -> str:

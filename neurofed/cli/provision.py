@@ -128,7 +128,8 @@ def revoke(folder: Path, names: tuple[str, ...], as_json: bool) -> None:
     found = Pki(folder).revoke(names)
     if as_json:
         click.echo(json.dumps({"revoked": [_describe_certificate(peer) for peer in found]}))
-    for peer in found if not as_json else []:
+        return
+    for peer in found:
         click.echo(f"{peer.serial}  {peer}")
 
 

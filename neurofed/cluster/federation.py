@@ -133,9 +133,10 @@ class ContainerFederation:
             for network in self._client.networks.list(filters=project_filter):
                 network.remove()
                 removed.append(str(network.name))
-            for volume in self._client.volumes.list(filters=project_filter) if volumes else ():
-                volume.remove()
-                removed.append(volume.name)
+            if volumes:
+                for volume in self._client.volumes.list(filters=project_filter):
+                    volume.remove()
+                    removed.append(volume.name)
         return removed
 
     def status(self) -> list[ContainerStatus]:

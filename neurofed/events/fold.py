@@ -142,10 +142,11 @@ def _on_worker_joined(snapshot: Snapshot, event: monitor_pb2.WorkerJoined) -> No
 def _on_worker_lost(snapshot: Snapshot, event: monitor_pb2.WorkerLost) -> None:
     worker = _get_or_add_worker(snapshot, event.name)
     worker.present = False
-    for worker_round in snapshot.rounds[-1].workers if snapshot.rounds else ():
-        if worker_round.name == event.name and worker_round.state not in _FINAL_WORKER_STATES:
-            worker_round.state = monitor_pb2.WORKER_STATE_LOST
-            worker_round.reason = event.reason
+    if snapshot.rounds:
+        for worker_round in snapshot.rounds[-1].workers:
+            if worker_round.name == event.name and worker_round.state not in _FINAL_WORKER_STATES:
+                worker_round.state = monitor_pb2.WORKER_STATE_LOST
+                worker_round.reason = event.reason
     if worker.drained:
         _add_note(snapshot, f"{_format_round_prefix(snapshot)}{event.name} left")
     else:

@@ -81,13 +81,12 @@ def _describe_result(snapshot: Snapshot, score: str, federated: _Json, alone: li
     low, high = (federated["metrics"].get(name) or 0.0 for name in (ACCURACY_LOW, ACCURACY_HIGH))
     is_close = score == metrics.ACCURACY and lead and low <= (best["score"] or 0.0) <= high
     margin = ", which is within the margin of error" if is_close else ""
-    against_alone = (
-        f"beats {rival} by {_format_difference(score, lead)}"
-        if lead > 0
-        else f"loses to {rival} by {_format_difference(score, lead)}"
-        if lead
-        else f"only equals {rival}"
-    )
+    if lead > 0:
+        against_alone = f"beats {rival} by {_format_difference(score, lead)}"
+    elif lead:
+        against_alone = f"loses to {rival} by {_format_difference(score, lead)}"
+    else:
+        against_alone = f"only equals {rival}"
     against_pooled = f"is {_format_difference(score, gap)} {'ahead of' if gap > 0 else 'behind'}" if gap else "equals"
     no_noise = "; only the federation has differential privacy" if snapshot.spec.privacy.startswith("dp") else ""
     return (

@@ -29,7 +29,9 @@ def render_evaluation(result: FolderEvaluation, draw: Callable[[ScoredFile], byt
         cards.append((both.baseline_title, both.format(both.baseline), "without a model", "measured"))
         if both.shipped is not None:
             cards.append(("shipped model", both.format(both.shipped), "without a run", "measured"))
-    model = result.describe_model() + f", {SELECTED}" * result.selected
+    model = result.describe_model()
+    if result.selected:
+        model += f", {SELECTED}"
     facts = [("model", model), ("workload", result.workload), ("folder", str(result.folder)), ("layout", result.layout)]
     facts += [("unknown", unknown)] if (unknown := result.describe_unknown()) else []
     header = (
@@ -54,7 +56,8 @@ def _render_mistakes(result: FolderEvaluation, draw: Callable[[ScoredFile], byte
         about = f"{count} images, the least gain over {result.comparison.baseline_title} first."
     else:
         about = f"{count} files, the lowest score first."
-    return render_section("Worst mistakes", about, [], f'<div class="mistakes {kind}">{figures}</div>' * bool(shown))
+    body = f'<div class="mistakes {kind}">{figures}</div>' if shown else ""
+    return render_section("Worst mistakes", about, [], body)
 
 
 def _render_mistake(file: ScoredFile, image: bytes, both: Comparison | None) -> str:

@@ -48,7 +48,12 @@ def _find_missing(snapshot: Snapshot, rounds: Sequence[RoundView], has_ended: bo
         name = worker_view.name
         if worker_view.drained or (name not in updated and name not in reasons):
             continue
-        since = f"none since round {updated[name]}" if name in updated else "none at all" if has_ended else "none"
+        if name in updated:
+            since = f"none since round {updated[name]}"
+        elif has_ended:
+            since = "none at all"
+        else:
+            since = "none"
         if missed[name] >= _MISSED_ROUNDS or (has_ended and name not in updated):
             missing[name] = f"{since}: {reasons[name]}"
         elif not worker_view.present and updated.get(name) != rounds[-1].round:

@@ -235,11 +235,18 @@ def render_table(
         f'<th scope="col"{kind}>{escape(name)}{render_tag(provenance)}</th>'
         for kind, (name, provenance) in zip(kinds, head, strict=True)
     )
-    size = "compact" if compact else "wide" if len(head) > _MAX_MEDIUM_COLUMNS else "medium"
-    cells = [
-        kind if compact else f'{kind} data-label="{escape(name)}{" (modelled)" * (source == "modelled")}"'
-        for kind, (name, source) in zip(kinds, head, strict=True)
-    ]
+    if compact:
+        size = "compact"
+    elif len(head) > _MAX_MEDIUM_COLUMNS:
+        size = "wide"
+    else:
+        size = "medium"
+    cells = []
+    for kind, (name, source) in zip(kinds, head, strict=True):
+        label = escape(name)
+        if source == "modelled":
+            label += " (modelled)"
+        cells.append(kind if compact else f'{kind} data-label="{label}"')
     body = "".join(_render_row(cells, row) for row in rows)
     foot = f"<tfoot>{_render_row(cells, total)}</tfoot>" if total else ""
     return f'<div class="sheet {size}"><table><thead><tr>{names}</tr></thead><tbody>{body}</tbody>{foot}</table></div>'

@@ -153,8 +153,12 @@ class FolderEvaluation:
         """How many files are unlike the training data, in words. Empty if the model cannot tell."""
         if self.unknown is None:
             return ""
-        names = ", ".join(self.unknown[:_UNKNOWN_SHOWN]) + " and others" * (len(self.unknown) > _UNKNOWN_SHOWN)
-        return f"{len(self.unknown)} of {self.examples} files are unlike the training data{': ' * bool(names)}{names}"
+        text = f"{len(self.unknown)} of {self.examples} files are unlike the training data"
+        if self.unknown:
+            text += ": " + ", ".join(self.unknown[:_UNKNOWN_SHOWN])
+        if len(self.unknown) > _UNKNOWN_SHOWN:
+            text += " and others"
+        return text
 
     def to_json(self) -> dict[str, Any]:
         """What `neurofed evaluate --json` prints. A classifier also has the keys of `Scores.to_json`."""

@@ -14,6 +14,7 @@ from dataclasses import asdict, astuple, dataclass, fields, replace
 from typing import Any, Final, NamedTuple
 
 from neurofed import metrics, units
+from neurofed.units import format_quantity
 
 MIN_CLASS_EXAMPLES: Final = 10
 """With fewer held-out examples, the recall of a class is hardly known."""
@@ -439,7 +440,7 @@ def _describe_gap(accuracy: float, balanced_accuracy: float, balances: bool) -> 
 def _describe_few_examples(scores: Scores) -> str:
     reasons, (low, high), sums = [], scores.interval, scores.sums
     if high - low > MAX_INTERVAL_WIDTH:
-        groups = f" in {sums.groups} group{'s' * (sums.groups > 1)}" if sums.groups < sums.examples else ""
+        groups = f" in {format_quantity(sums.groups, 'group')}" if sums.groups < sums.examples else ""
         reasons.append(f"With {sums.examples}{groups}, the accuracy may be from {format_interval((low, high))}.")
     if scores.confusion and scores.confusion.examples == sums.examples:
         rows = sorted(scores.confusion.by_class, key=lambda row: row.examples)
@@ -450,7 +451,5 @@ def _describe_few_examples(scores: Scores) -> str:
 
 
 def _list_classes(rows: Sequence[ClassScore]) -> str:
-    shown = ", ".join(
-        f"{row.name!r} ({row.examples} example{'s' * (row.examples != 1)})" for row in rows[:_NAMES_SHOWN]
-    )
+    shown = ", ".join(f"{row.name!r} ({format_quantity(row.examples, 'example')})" for row in rows[:_NAMES_SHOWN])
     return shown + (f" and {len(rows) - _NAMES_SHOWN} more" if len(rows) > _NAMES_SHOWN else "")

@@ -88,9 +88,10 @@ def move_file(source: Path, target: Path) -> None:
 
 def remove_temporaries(folder: Path) -> None:
     """Remove temporary files that are left from crashes. No other process may write to the folder."""
-    for path in folder.iterdir() if folder.is_dir() else ():
-        if _TEMPORARY_NAME.fullmatch(path.name):
-            path.unlink(missing_ok=True)
+    if folder.is_dir():
+        for path in folder.iterdir():
+            if _TEMPORARY_NAME.fullmatch(path.name):
+                path.unlink(missing_ok=True)
 
 
 def sync_folder(folder: Path) -> None:

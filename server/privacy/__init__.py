@@ -62,7 +62,8 @@ def find_protection(name: str, settings: Mapping[str, object]) -> Protection:
         ConfigError: if a value has the wrong type or is out of range.
     """
     if name == "none":
-        for key in settings:
+        if settings:
+            key = next(iter(settings))
             raise UnknownSettingError(f"unknown setting {key!r}: --privacy none has no settings")
         return None
     if name not in DEFAULTS:

@@ -176,7 +176,8 @@ def inherit_frozen_files(run: RunSpec, initial: InitialModel) -> dict[str, str]:
         differing += [
             one for one in declared.depends_on if getattr(settings, one) != getattr(initial.settings, one, None)
         ]
-        for one in differing:
+        if differing:
+            one = differing[0]
             raise ConfigError(
                 f"--initial: {initial.title} was trained with {one}={getattr(initial.settings, one, None)}, but the "
                 f"run has {getattr(settings, one)}: use the same value of workload.{one}, or start without --initial"
@@ -216,7 +217,7 @@ def transfer_weights(
     body = {name: array if name in heads else trained[name] for name, array in new.items()}
     named = _has_rows(new, heads, classes) and _has_rows(trained, heads, initial.classes)
     if not named and all(_get_shape(new, name) == _get_shape(trained, name) for name in heads):
-        unchecked = "; its class names are not known, so the classes must be in the same order" * bool(classes)
+        unchecked = "; its class names are not known, so the classes must be in the same order" if classes else ""
         return TransferResult({name: trained[name] for name in new}, note + unchecked, initial.random_head)
     rows = {name: row for row, name in enumerate(initial.classes) if name in classes} if named else {}
     if not rows or any(new[name].shape[1:] != trained[name].shape[1:] for name in heads):
@@ -225,7 +226,9 @@ def transfer_weights(
     added, dropped = [c for c in classes if c not in rows], [c for c in initial.classes if c not in rows]
     for kind, names in (("new classes", added), ("classes left out", dropped)):
         if names:
-            note += f"; {kind}: {', '.join(names[:_SHOWN_CLASSES])}{', ...' * (len(names) > _SHOWN_CLASSES)}"
+            note += f"; {kind}: {', '.join(names[:_SHOWN_CLASSES])}"
+            if len(names) > _SHOWN_CLASSES:
+                note += ", ..."
     return TransferResult(
         body | {name: _arrange_rows(trained[name], rows, classes) for name in heads}, note, initial.random_head
     )

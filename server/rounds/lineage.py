@@ -74,7 +74,9 @@ class Lineage:
 
     def describe_privacy(self, run: RunSpec) -> list[str]:
         """Notes on what the epsilon of a run covers."""
-        notes = ["epsilon includes what the initial model has spent on the same data"] * bool(self.inherited_cost(run))
+        notes = []
+        if self.inherited_cost(run):
+            notes.append("epsilon includes what the initial model has spent on the same data")
         if self.inherited_privacy.get(get_data_key(run), 0.0) is None:
             notes.append("the initial model has learned from data of the same name without noise: epsilon omits that")
         elif UNKNOWN_DATA in self.inherited_privacy:

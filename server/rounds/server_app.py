@@ -146,8 +146,9 @@ def _run(grid: Grid, run: RunSpec, services: AppServices) -> None:
         test_data = load_test_data(services.test_folder, run)
         task.use_own_data(test_data)
         unknown_classes = test_data.unknown_classes
-        for text in test_data.notes if services.evaluated_round < 0 else ():
-            services.emit(monitor_pb2.RunNoted(text=text))
+        if services.evaluated_round < 0:
+            for text in test_data.notes:
+                services.emit(monitor_pb2.RunNoted(text=text))
     if run.max_drop and not run.max_drop_metric and describe_settings(settings).balance_classes:
         run.max_drop_metric = metrics.BALANCED_ACCURACY  # balancing trades accuracy for it
     rounds = run.rounds or settings.rounds

@@ -135,7 +135,12 @@ class SumsCollector:
         """
         self._earlier_failures += self._failures
         nodes, self._failures = [node_id for node_id, member in self._members.items() if not member.is_relay], []
-        count = 0 if len(nodes) < MIN_WORKERS else 1 if self._threshold else math.ceil(len(nodes) / MAX_GROUP)
+        if len(nodes) < MIN_WORKERS:
+            count = 0
+        elif self._threshold:
+            count = 1
+        else:
+            count = math.ceil(len(nodes) / MAX_GROUP)
         sessions, by_node = [], dict[int, SecAggSession]()
         entries: dict[int, dict[str, bytes]] = {node_id: {} for node_id in relays}
         for group in (nodes[first::count] for first in range(count)):
@@ -257,7 +262,10 @@ def _describe_totals(collector: SumsCollector) -> str:
 
 def join_names(names: Sequence[str]) -> str:
     """The first few names of workers, for a note."""
-    return ", ".join(names[:_MAX_NAMES]) + ", ..." * (len(names) > _MAX_NAMES)
+    text = ", ".join(names[:_MAX_NAMES])
+    if len(names) > _MAX_NAMES:
+        text += ", ..."
+    return text
 
 
 def create_totals_record(totals: Array) -> RecordDict:

@@ -26,11 +26,12 @@ class TrainingHours:
             ConfigError: if a span is malformed or empty.
         """
         spans = []
-        for span in text.split(",") if text else ():
-            found = _SPAN.fullmatch(span)
-            if not found or _parse_minute(found[1]) % (24 * 60) == _parse_minute(found[2]):
-                raise ConfigError(f"--hours: {span!r} is not a time span; write it like 22:00-06:00,12-13")
-            spans.append((_parse_minute(found[1]), _parse_minute(found[2])))
+        if text:
+            for span in text.split(","):
+                found = _SPAN.fullmatch(span)
+                if not found or _parse_minute(found[1]) % (24 * 60) == _parse_minute(found[2]):
+                    raise ConfigError(f"--hours: {span!r} is not a time span; write it like 22:00-06:00,12-13")
+                spans.append((_parse_minute(found[1]), _parse_minute(found[2])))
         return cls(tuple(spans))
 
     def allow(self, now: dt.time) -> bool:

@@ -22,6 +22,7 @@ from neurofed.privacy.guarantee import (
     compute_spent_epsilon,
 )
 from neurofed.privacy.spending import SpendingRecord
+from neurofed.units import format_quantity
 
 BUDGET: Final = "privacy-budget"
 """Entry in a node's configuration: its owner's limit of epsilon for each data name. A task cannot change it."""
@@ -98,7 +99,7 @@ class Budget:
         except (ConfigError, DataError) as error:
             return f"data {self.data}: {error}"
         limit = "" if self.limit is None else f" of {self.limit:g}"
-        runs = f"{spent['runs']} run{'s' * (spent['runs'] != 1)} with --privacy {EXAMPLE_PRIVACY}"
+        runs = f"{format_quantity(spent['runs'], 'run')} with --privacy {EXAMPLE_PRIVACY}"
         return (
             f"data {self.data}: epsilon {spent['epsilon']:.3g}{limit} is spent, at delta {DEFAULT_DELTA:g}, by {runs}"
         )

@@ -45,7 +45,12 @@ class ChangingWorld(ImageClassification):
     def epoch_batches(self, context: RoundContext, epoch: int) -> Iterator[Batch]:
         """The partition as it looks in this round."""
         s = self.world
-        worlds = (OLD,) if context.round_number <= s.change_after else (OLD, NEW) if s.keep_old else (NEW,)
+        if context.round_number <= s.change_after:
+            worlds = [OLD]
+        elif s.keep_old:
+            worlds = [OLD, NEW]
+        else:
+            worlds = [NEW]
         return self._mix_worlds(super().epoch_batches(context, epoch), worlds, context.rng(_TRAIN_STREAM, epoch))
 
     def evaluate(self, model: SpikingNetwork) -> dict[str, float]:

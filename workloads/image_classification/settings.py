@@ -93,12 +93,14 @@ class Settings(ClassificationSettings):
 
     def _check_backbone(self) -> None:
         if self.fine_tune:
-            for name in (name for name in _SETTINGS_OF_SPIKING_HEAD if getattr(self, name) != getattr(Settings, name)):
-                raise ConfigError(
-                    f"setting {name!r} has no effect with fine_tune; remove it, or use --preset pretrained"
-                )
+            for name in _SETTINGS_OF_SPIKING_HEAD:
+                if getattr(self, name) != getattr(Settings, name):
+                    raise ConfigError(
+                        f"setting {name!r} has no effect with fine_tune; remove it, or use --preset pretrained"
+                    )
             return
-        for name in (name for name in ("augment", "distort") if getattr(self, name)):
+        if self.augment or self.distort:
+            name = "augment" if self.augment else "distort"
             raise ConfigError(
                 f"setting {name!r}: a frozen backbone sees each image only once, so it cannot be varied; set "
                 f"workload.{name}=false, as --preset pretrained does, or use --preset fine-tuned"

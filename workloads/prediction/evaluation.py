@@ -13,6 +13,7 @@ from torch import Tensor
 from neurofed.errors import ConfigError
 from neurofed.scoring.evaluation import Comparison, FolderEvaluation, ScoredFile
 from neurofed.scoring.scores import MIN_CLASS_EXAMPLES, Scores, ScoreWarning, Tally
+from neurofed.units import format_quantity
 from workloads import registry
 from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.listing import Listing, read_folder
@@ -96,7 +97,9 @@ def _read_listing(folder: Path, layout: Layout) -> Listing:
         if listing.examples:
             what, advice = f"{what} in its test split", "add some, or give the folder of another split"
         others = "".join(f"; {line}" for line in listing.describe_left_out())
-        raise ConfigError(f"{folder} has no {'labelled ' * layout.by_class}{what}: {advice}{others}")
+        if layout.by_class:
+            what = f"labelled {what}"
+        raise ConfigError(f"{folder} has no {what}: {advice}{others}")
     return listing
 
 
@@ -161,7 +164,7 @@ def _list_unused(listing: Listing) -> dict[str, tuple[Reason, str]]:
 
 
 def _describe_scored(listing: Listing, count: int) -> str:
-    files = f"{count} file{'s' * (count != 1)}"
+    files = format_quantity(count, "file")
     if not listing.divided:
         return f"{files} of the whole folder. If the model was trained on some of them, the scores are too high."
     examples = listing.test_examples()

@@ -158,9 +158,10 @@ def _export(module: nn.Module, arguments: tuple[Any, ...], **options: Any) -> by
 
 def _set_shapes(graph: Any, model: ExportedModel) -> None:
     """The exporter cannot infer the shapes of a classifier's outputs, and gives their axes arbitrary names."""
-    for output in graph.graph.output if model.classes else ():
-        axes = output.type.tensor_type.shape.dim
-        del axes[:]
-        axes.add(dim_param=_BATCH_AXIS)
-        if output.name == "probabilities":
-            axes.add(dim_value=len(model.classes))
+    if model.classes:
+        for output in graph.graph.output:
+            axes = output.type.tensor_type.shape.dim
+            del axes[:]
+            axes.add(dim_param=_BATCH_AXIS)
+            if output.name == "probabilities":
+                axes.add(dim_value=len(model.classes))

@@ -82,8 +82,9 @@ def list_digests(settings: Any) -> dict[str, str]:
         ConfigError: if one is not pinned, so that `read` would open its source.
     """
     digests = {name: split_pin(getattr(settings, name))[1] for name in list_files(settings)}
-    for name in (name for name, digest in digests.items() if not digest):
-        raise ConfigError(f"setting {name!r}: expected SOURCE@sha256:DIGEST, got {getattr(settings, name)[:200]!r}")
+    for name, digest in digests.items():
+        if not digest:
+            raise ConfigError(f"setting {name!r}: expected SOURCE@sha256:DIGEST, got {getattr(settings, name)[:200]!r}")
     return digests
 
 

@@ -35,9 +35,10 @@ def check_backbone_settings(settings: Any, with_backbone: Sequence[str], without
         ConfigError: if one is wrong.
     """
     unused, has = (without_backbone, "with") if settings.backbone else (with_backbone, "without")
-    for name in (name for name in unused if getattr(settings, name) != getattr(type(settings), name)):
-        advice = "remove it, or use --preset " + ("small" if settings.backbone else "pretrained")
-        raise ConfigError(f"setting {name!r} has no effect {has} a backbone; {advice}")
+    for name in unused:
+        if getattr(settings, name) != getattr(type(settings), name):
+            advice = "remove it, or use --preset " + ("small" if settings.backbone else "pretrained")
+            raise ConfigError(f"setting {name!r} has no effect {has} a backbone; {advice}")
     source, digest = frozen.split_pin(settings.backbone)
     if "backbone" in frozen.list_files(settings) and not (digest or pretrained.is_pretrained_name(source)):
         raise ConfigError(

@@ -132,7 +132,12 @@ def have_different_lengths(examples: Sequence[Pair]) -> bool:
 
 
 def _get_first(inputs: Any) -> Any:
-    parts = list(inputs.values()) if isinstance(inputs, dict) else inputs if isinstance(inputs, tuple) else [inputs]
+    if isinstance(inputs, dict):
+        parts = list(inputs.values())
+    elif isinstance(inputs, tuple):
+        parts = inputs
+    else:
+        parts = [inputs]
     return next((x for x in parts if x.ndim), parts[0])
 
 

@@ -74,11 +74,12 @@ def check_settings(workload: ModuleDefinition, settings: ModuleSettings) -> None
         settings.partition == "iid" or not workload.data.clients,
         f"setting 'partition': {settings.partition!r} divides one Dataset, but each client has its own; remove it",
     )
-    for name in _OPTIMIZER_SETTINGS if workload.optimizer else ():
-        require(
-            getattr(settings, name) == getattr(ModuleSettings, name),
-            f"setting {name!r} has no effect, because a function makes the optimizer: set it in that function",
-        )
+    if workload.optimizer:
+        for name in _OPTIMIZER_SETTINGS:
+            require(
+                getattr(settings, name) == getattr(ModuleSettings, name),
+                f"setting {name!r} has no effect, because a function makes the optimizer: set it in that function",
+            )
     if workload.step:
         require(not settings.micro_batch, "setting 'micro_batch': step= gets whole batches: divide them in the step")
         require(

@@ -91,8 +91,8 @@ def _do_step(
 ) -> None:
     if prepared.workload.step is not None:
         numbers = prepared.call_step(network, batch, optimizer, StepContext(0, 0, number))
-        for name in numbers.keys() & _RESERVED_METRICS:
-            raise ConfigError(f"step: NeuroFed reports {name!r} itself: give your number another name")
+        if reserved := numbers.keys() & _RESERVED_METRICS:
+            raise ConfigError(f"step: NeuroFed reports {min(reserved)!r} itself: give your number another name")
         return
     optimizer.zero_grad()
     loss = prepared.compute_loss(network, network(batch.inputs), batch.targets)
@@ -125,8 +125,9 @@ def _leave_out_foreign_parameters(prepared: PreparedModule, network: SpikingNetw
     own, groups = set(map(id, network.parameters())), optimizer.param_groups
     foreign = [x for group in groups for x in group["params"] if id(x) not in own]
     _refuse_originals(prepared, "optimizer", foreign)
-    for group in groups if foreign else ():
-        group["params"] = [x for x in group["params"] if id(x) in own]
+    if foreign:
+        for group in groups:
+            group["params"] = [x for x in group["params"] if id(x) in own]
     return bool(foreign)
 
 
@@ -159,8 +160,10 @@ def _takes_one_example(prepared: PreparedModule) -> bool:
 
 def _is_backward_linear(prepared: PreparedModule, batch: Batch) -> bool:
     """Whether the loss scale cancels out. A power of two causes no rounding, except in the smallest numbers."""
+    if not isinstance(prepared.adapted.network, OwnForwardNetwork):
+        return True
     gradients = []
-    for scale in (1.0, _LOSS_SCALE) if isinstance(prepared.adapted.network, OwnForwardNetwork) else ():
+    for scale in (1.0, _LOSS_SCALE):
         network = prepared.adapted.build_network()
         with preserve_random_state():
             (prepared.compute_loss(network, network(batch.inputs), batch.targets) * scale).backward()

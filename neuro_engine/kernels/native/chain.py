@@ -101,7 +101,9 @@ class KernelChain:
             kernel("run_chain"), self._stages, self._count, weights.rows, weights.biases, address(x),
             self._dtype is torch.float16, self._most, at_once, address(out), ctypes.byref(dense), tasks=self._tasks,
         )  # fmt: skip
-        return None if dense.value else out.mean(0) if mean and not at_once else out
+        if dense.value:
+            return None
+        return out.mean(0) if mean and not at_once else out
 
 
 class BoundWeights(NamedTuple):

@@ -144,7 +144,13 @@ class MapFormat(NamedTuple):
     @property
     def bytes(self) -> int:
         """Its size in memory."""
-        return math.prod(self.shape) * (4 if not self.limit else 1 if self.limit <= MAX_BYTE else 2)
+        if not self.limit:
+            value_bytes = 4
+        elif self.limit <= MAX_BYTE:
+            value_bytes = 1
+        else:
+            value_bytes = 2
+        return math.prod(self.shape) * value_bytes
 
 
 class IntegerResult(NamedTuple):
@@ -192,8 +198,18 @@ class IntegerNetwork:
         for n, (step, struct) in enumerate(zip(steps, self._structs, strict=True), 1):
             (images, c, h, w), limit = self.formats[step.source]
             _, oc, oh, ow = self.formats[n].shape
-            skip_kind = 0 if step.skip is None else 1 if self.formats[step.skip].limit else 2
-            kind = 0 if step.channels else 2 if step.divisor else 1
+            if step.skip is None:
+                skip_kind = 0
+            elif self.formats[step.skip].limit:
+                skip_kind = 1
+            else:
+                skip_kind = 2
+            if step.channels:
+                kind = 0
+            elif step.divisor:
+                kind = 2
+            else:
+                kind = 1
             struct.sizes[:] = (
                 kind, images, h, w, c, oh, ow, oc, step.side, step.stride, step.padding, limit > MAX_BYTE,
                 step.is_wide, skip_kind, step.max_spikes, step.divisor // 2,

@@ -14,6 +14,7 @@ from neurofed.cli.options import is_default
 from neurofed.errors import ConfigError
 from neurofed.local_fleet import LocalData, find_worker_folders
 from neurofed.options import spec
+from neurofed.units import format_quantity
 
 
 class DataContent(NamedTuple):
@@ -76,7 +77,7 @@ def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, cou
     data = LocalData(options["data"], folder)
     count = min(data.count_workers(), spec.MAX_WORKERS)
     chosen: dict[str, Any] = {}
-    content = f"folders for {count} worker{'s' * (count > 1)}"
+    content = f"folders for {format_quantity(count, 'worker')}"
     if is_default("workload") and not _takes_private_data(options["workload"], options["preset"]):
         if not count:
             find_worker_folders(data.name, folder, options["workers"])  # it raises the error

@@ -73,7 +73,9 @@ def print_report(report: FolderReport) -> None:
             click.echo(f"  and {len(items) - _MAX_LISTED_FILES} more: use --json to see all")
         click.echo()
     if hidden := [path for path, (reason, _) in report.left_out.items() if reason == Reason.SYSTEM]:
-        names = ", ".join(map(one_line, hidden[:_MAX_HIDDEN_FILES])) + " and others" * (len(hidden) > _MAX_HIDDEN_FILES)
+        names = ", ".join(map(one_line, hidden[:_MAX_HIDDEN_FILES]))
+        if len(hidden) > _MAX_HIDDEN_FILES:
+            names += " and others"
         click.echo(f"{Reason.SYSTEM} ({len(hidden)}) are ignored: {names}")
 
 

@@ -242,7 +242,12 @@ def _tabulate_dram_grid(points: Sequence[Mapping[str, Any]]) -> Table:
 
 
 def _format_saving(point: Mapping[str, Any]) -> Text:
-    mark = " " if point["inside"] else "~" if point["inside_with_error"] else "o"
+    if point["inside"]:
+        mark = " "
+    elif point["inside_with_error"]:
+        mark = "~"
+    else:
+        mark = "o"
     return Text(f"{100 * point['chip_saves']:.0f} {mark}", "green" if point["inside"] else "yellow")
 
 

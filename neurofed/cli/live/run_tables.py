@@ -177,8 +177,9 @@ def render_final_table(snapshot: Snapshot, *, rounds: bool = True) -> Renderable
         table.add_column(Text(head), Text(foot), justify="right", vertical="bottom", no_wrap=True)
     if snapshot.sums_round.workers:
         table.add_row("sums" if snapshot.sums_note else "0", *format_cells(dict.fromkeys(final) | report["initial"]))
-    for row in report["rounds"] if rounds else ():
-        table.add_row(str(row["round"]), *format_cells(row))
+    if rounds:
+        for row in report["rounds"]:
+            table.add_row(str(row["round"]), *format_cells(row))
     remarks = [Text(final["cost_remark"], "dim")] if final["cost_remark"] else []
     if references := format_references(final["metrics"], name):
         remarks.insert(0, Text(f"{one_line(name, 12)} {show(final['metrics'].get(name))}, {references}, measured"))

@@ -65,7 +65,10 @@ def _print_result(result: FolderEvaluation) -> None:
     def say(text: str, style: str = "") -> None:
         console.print(Text(one_line(text, 2000), style), soft_wrap=not console.is_terminal)
 
-    say(f"model: {result.describe_model()}" + f", {SELECTED}" * result.selected, "dim")
+    model_line = f"model: {result.describe_model()}"
+    if result.selected:
+        model_line += f", {SELECTED}"
+    say(model_line, "dim")
     say(f"layout: {result.layout}", "dim")
     say(f"scored: {result.scored}", "dim")
     if scores := result.scores:

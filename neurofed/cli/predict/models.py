@@ -74,7 +74,12 @@ def models(run_id: str, out: Path, address: str, security: Security, use: ModelC
             or "no scores"
         )
         mark = f"  best, {SELECTED}" if row["best"] else ""
-        role = "in use" if row["in_use"] else "current" if row["current"] else ""
+        if row["in_use"]:
+            role = "in use"
+        elif row["current"]:
+            role = "current"
+        else:
+            role = ""
         click.echo(f"round {row['round']:<5} {role:>7}  {scores}{mark}")
     if not address:
         snapshot = fold_log(find_event_log(out, run_id))

@@ -96,4 +96,8 @@ def _decode(encoded: Any, memory: Memory) -> Any:
         return _MAPPINGS[form]((_decode(key, memory), _decode(item, memory)) for key, item in content)
     start, end, dtype, shape = content
     array = np.frombuffer(memory[_BYTES][start:end].tobytes(), dtype).reshape(shape).copy()
-    return torch.from_numpy(array) if form == "tensor" else array[()] if form == "scalar" else array
+    if form == "tensor":
+        return torch.from_numpy(array)
+    if form == "scalar":
+        return array[()]
+    return array

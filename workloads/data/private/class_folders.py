@@ -87,8 +87,9 @@ def find_class_folders(folder: Path) -> ClassFolders:
         depth = max(number for number, part in enumerate(parts) if normalize_name(part) == label)
         found.parent, found.below = folder.joinpath(*parts[:depth]), "/".join(parts[depth + 1 :])
         found.folders[label] = folder.joinpath(*parts)
-    for path in found.parent.iterdir() if found.parent.is_dir() else ():
-        is_left_out = f"{path.relative_to(folder)}/" in listing.left_out
-        if path.is_dir() and may_be_data(path.name) and not is_left_out:
-            found.folders.setdefault(normalize_name(path.name), path / found.below)
+    if found.parent.is_dir():
+        for path in found.parent.iterdir():
+            is_left_out = f"{path.relative_to(folder)}/" in listing.left_out
+            if path.is_dir() and may_be_data(path.name) and not is_left_out:
+                found.folders.setdefault(normalize_name(path.name), path / found.below)
     return found

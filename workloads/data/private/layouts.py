@@ -254,9 +254,10 @@ def _read_splits_below(root: _Folder, *, by_class: bool) -> Arrangement:
         label = normalize_name(folder.name) if by_class else ""
         for name, split in folder.splits.items():
             arrangement.split_folders[name] = split
-            for file in folder.folders[name].files if name in folder.folders else ():
-                inner = file if by_class else f"{folder.name}/{file}"
-                arrangement.entries.append(Entry(f"{folder.path}{name}/{file}", inner, split, label))
+            if name in folder.folders:
+                for file in folder.folders[name].files:
+                    inner = file if by_class else f"{folder.name}/{file}"
+                    arrangement.entries.append(Entry(f"{folder.path}{name}/{file}", inner, split, label))
     return arrangement
 
 

@@ -155,7 +155,12 @@ def _draw_kernel(stage: DegradationStage, rng: np.random.Generator) -> _Float:
     sigma = rng.uniform(*stage.sigma)
     cross_sigma = rng.uniform(*stage.sigma) if kind.endswith("aniso") else sigma
     plateau = kind.startswith("plateau")
-    shape = rng.uniform(1.0, 2.0) if plateau else rng.uniform(0.5, 4.0) if kind.startswith("generalised") else 1.0
+    if plateau:
+        shape = rng.uniform(1.0, 2.0)
+    elif kind.startswith("generalised"):
+        shape = rng.uniform(0.5, 4.0)
+    else:
+        shape = 1.0
     return blur_kernel(size, sigma, cross_sigma, rng.uniform(-np.pi, np.pi), shape, plateau=plateau)
 
 

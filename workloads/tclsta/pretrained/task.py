@@ -162,9 +162,10 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
                 examples = self._train.read([index])
                 summaries += [torch.cat(self._layout.unpack(torch.tensor(x)).summaries) for x, _ in examples]
                 report(done := done + 1, len(indices))
-            for part in torch.stack(summaries).split(_MAX_SESSION_CLIPS) if summaries else ():
-                labels = torch.full((len(part),), int(self._train.labels[members[0]]))
-                sessions.append(((part / LEVELS).split(self._layout.summary_sizes, 1), labels))
+            if summaries:
+                for part in torch.stack(summaries).split(_MAX_SESSION_CLIPS):
+                    labels = torch.full((len(part),), int(self._train.labels[members[0]]))
+                    sessions.append(((part / LEVELS).split(self._layout.summary_sizes, 1), labels))
         return model.linear.compute_sums(step, sessions)
 
     def apply_totals(self, model: FeatureStreams, step: int, totals: Sums) -> None:

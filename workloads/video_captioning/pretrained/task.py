@@ -270,7 +270,7 @@ class PretrainedCaptioning(CaptioningTask[FeatureCaptioner]):
         train = self.data.train
         if not isinstance(train, PrivateClips):
             return {}
-        advice = "A lower workload.min_count or a larger workload.vocabulary_size keeps more" * bool(self._word_sums)
+        advice = "A lower workload.min_count or a larger workload.vocabulary_size keeps more" if self._word_sums else ""
         return {UNKNOWN_WORDS: train.measure_unknown_words(self.vocabulary, advice)}
 
     def _compute_maps(self, frames: Bytes) -> Floats:

@@ -76,7 +76,12 @@ def bleu(captions: CaptionCorpus) -> tuple[float, float, float, float]:
                 else:
                     matched[order - 1] += min(count, max((count_ngrams(r, order)[gram] for r in having), default=0))
             total[order - 1] += counts.total()
-    brevity = 1.0 if length >= reference_length else math.exp(1 - reference_length / length) if length else 0.0
+    if length >= reference_length:
+        brevity = 1.0
+    elif length:
+        brevity = math.exp(1 - reference_length / length)
+    else:
+        brevity = 0.0
     scores, log = [], 0.0
     for order in ORDERS:
         hit = matched[order - 1]
