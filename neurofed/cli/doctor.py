@@ -78,6 +78,7 @@ def _run_checks(
         from neuro_engine.kernels import build
 
         yield machine.check_kernels(*build.find())
+        yield machine.check_training()
         yield machine.check_gpu()
     yield machine.check_memory()
     yield _check_state_folder(state_dir)

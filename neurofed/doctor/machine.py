@@ -6,7 +6,9 @@ import contextlib
 import ctypes
 import os
 import platform
+import shlex
 import shutil
+import signal
 import struct
 import subprocess
 import sys
@@ -25,6 +27,7 @@ RECOMMENDED_MEMORY_BYTES = 1_000_000_000
 MIN_DISK_BYTES = 100_000_000
 RECOMMENDED_DISK_BYTES = 1_000_000_000
 _TORCH_TIMEOUT_S = 120.0
+_TRAINING_TIMEOUT_S = 900.0
 _SUPPORTED_PROCESSORS = ("x86_64", "amd64", "aarch64", "arm64")
 _GPU_DRIVERS = (Path("/dev/nvidiactl"), Path("/dev/nvhost-gpu"), Path("/dev/kfd"))
 """Files of the drivers for NVIDIA's cards, for Jetson boards, and for AMD's cards."""
@@ -76,15 +79,42 @@ def check_torch(program: str = "import torch; print(torch.__version__)") -> Find
         return failure(
             "torch",
             f"importing torch crashed with signal {-done.returncode}: this version of torch needs a newer processor: "
-            "install an older version, from 2.9 on",
+            "install an older version, from 2.9 on; on a Raspberry Pi 4, avoid 2.10",
         )
     if done.returncode:
-        reason = (done.stderr.strip().splitlines() or ["no message"])[-1]
+        reason = _get_last_line(done.stderr)
         return failure(
             "torch",
             f"cannot import torch ({reason}): install it again, as deploy/edge/install.sh does",
         )
     return ok("torch", done.stdout.strip())
+
+
+def check_training(program: Sequence[str] = ("-m", "neuro_engine.self_test")) -> Finding:
+    """Train and predict one step, in another process. Only that shows what the system or the processor lacks."""
+    command = [sys.executable, "-P", *program]
+    # Without a given crossover, the first step would measure it for a long time
+    environment = {"NEUROFED_CROSSOVER": "0.5", **os.environ}
+    try:
+        done = subprocess.run(
+            command, env=environment, capture_output=True, text=True, timeout=_TRAINING_TIMEOUT_S, check=False
+        )
+    except subprocess.TimeoutExpired:
+        return failure("training", f"one step took more than {_TRAINING_TIMEOUT_S:g} s: close other programs")
+    if done.returncode == -signal.SIGKILL:
+        return failure("training", "a step was killed, probably because memory ran out: close other programs")
+    if done.returncode < 0:
+        reason = signal.strsignal(-done.returncode)
+        return failure("training", f"a step crashed ({reason}): install another version of torch, from 2.9 on")
+    if done.returncode:
+        return failure(
+            "training", f"a step failed ({_get_last_line(done.stderr)}): `{shlex.join(command)}` shows where"
+        )
+    return ok("training", done.stdout.strip())
+
+
+def _get_last_line(output: str) -> str:
+    return (output.strip().splitlines() or ["no message"])[-1]
 
 
 def check_gpu(
@@ -97,7 +127,7 @@ def check_gpu(
         return ok("gpu", "none")
     done = subprocess.run([sys.executable, "-P", *program], capture_output=True, text=True, check=False)
     if done.returncode:
-        reason = (done.stderr.strip().splitlines() or ["no message"])[-1]
+        reason = _get_last_line(done.stderr)
         if jetson.exists():
             reason += (
                 ". A Jetson board needs the torch of its JetPack, for Python 3.11 or newer: that of JetPack 6 is for "

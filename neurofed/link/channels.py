@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import re
 import socket
 from collections.abc import Mapping, Sequence
@@ -97,7 +98,7 @@ def require_free_port(host: str, port: int, option: str = "--listen") -> None:
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 probe.bind(target)
     except OSError as error:
-        if error.errno == 98:
+        if error.errno == errno.EADDRINUSE:
             raise errors.AddressInUseError(
                 f"{where} is in use by another process: stop that process, or choose another port with {option}"
             ) from None

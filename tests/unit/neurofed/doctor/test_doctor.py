@@ -268,7 +268,17 @@ def test_the_command_says_all_it_found_and_ends_with_61(tmp_path: Path) -> None:
     done = _run("--address", "127.0.0.1:1", "--state-dir", str(tmp_path), "--json")
     told = json.loads(done.stdout)
     levels = {finding["check"]: finding["level"] for finding in told["findings"]}
-    assert levels.keys() >= {"python", "processor", "torch", "kernels", "memory", "disk", "clock", "certificate"}
+    assert levels.keys() >= {
+        "python",
+        "processor",
+        "torch",
+        "kernels",
+        "training",
+        "memory",
+        "disk",
+        "clock",
+        "certificate",
+    }
     assert (levels["name"], levels["port"]) == ("ok", "failure")
     assert "trust" not in levels, "nobody answers, so nobody can be trusted"
     assert not told["fit"]
@@ -361,3 +371,17 @@ def test_ten_planted_faults_are_found(tmp_path: Path, serving: str) -> None:
     for check, (lines, level, hint) in planted.items():
         assert lines[check].startswith(level), lines[check]
         assert hint in lines[check]
+
+
+@pytest.mark.parametrize(
+    ("program", "hint"),
+    [
+        ("raise OSError(22, 'Invalid argument')", "Errno 22"),
+        ("import signal; signal.raise_signal(signal.SIGILL)", "Illegal instruction"),
+        ("import signal; signal.raise_signal(signal.SIGKILL)", "memory ran out"),
+    ],
+)
+def test_a_training_step_that_fails_is_a_failure_with_its_cause(program, hint):
+    finding = machine.check_training(("-c", program))
+    assert finding.level == "failure"
+    assert hint in finding.text
