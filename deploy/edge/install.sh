@@ -23,6 +23,8 @@
 #   --camera ADDRESS answer for this camera, and keep frames that need a label in the first folder of --data: rtsp://...,
 #                    http://..., /dev/video0, or a file with one of them; off ends that
 #   --page PORT      the board's page at this port, or at HOST:PORT, such as 0.0.0.0:8080; off ends it
+#   --privacy-budget EPSILON
+#                    the most that all runs may spend on each data name, from 0.1 to 1000; off ends the limit
 #   --extras LIST    optional packages, such as video,events, or none. A folder of wheels adds those that it was made with
 #
 # What is not given stays as it was. `systemctl disable --now neurofed-worker` undoes the installation.
@@ -34,7 +36,7 @@ root=/opt/neurofed # has two environments, a and b: one is in use, the other has
 settings=/etc/neurofed
 dropins=/etc/systemd/system/neurofed-worker.service.d
 lock=/run/neurofed-install.lock
-token='' tls='' wheels='' memory='' rest_above='' chip='' device='' serve='' camera='' page='' extras='' check='' back='' address=''
+token='' tls='' wheels='' memory='' rest_above='' chip='' device='' serve='' camera='' page='' budget='' extras='' check='' back='' address=''
 data='' # NAME=FOLDER:NAME=FOLDER
 group=neurofed-data # may write to the folder of a camera
 if ls "$here"/neurofed-*.whl >/dev/null 2>&1; then wheels=$here; fi
@@ -68,6 +70,15 @@ check_port() { # OPTION VALUE
     *[!][A-Za-z0-9_.:-]*,* | *, | *,*[!0-9]* | *,??????*) fail "expected $1 PORT, HOST:PORT or off, got $2" ;;
     *) [ "$port" -lt 65535 ] || fail "expected a port below 65535 for $1, got $port" ;;
   esac
+}
+
+check_budget() {
+  case $budget in
+    '' | off) return ;;
+    *[!0-9.]* | *.*.*) ;;
+    *) if LC_ALL=C awk -v epsilon="$budget" 'BEGIN {exit !(epsilon + 0 >= 0.1 && epsilon + 0 <= 1000)}'; then return; fi ;;
+  esac
+  fail "expected --privacy-budget from 0.1 to 1000, or off, got $budget"
 }
 
 # What the worker's user cannot read in a folder, with the unit's view: in /home, the folders above it do not count
@@ -248,6 +259,7 @@ write_settings() {
   set_option NEUROFED_WORKER_JOIN_SERVE "$serve"
   set_option NEUROFED_WORKER_JOIN_CAMERA "$camera"
   set_option NEUROFED_WORKER_JOIN_PAGE "$page"
+  set_option NEUROFED_WORKER_JOIN_PRIVACY_BUDGET "$budget"
 
   install -d $dropins
   write_device
@@ -263,7 +275,8 @@ write_settings() {
 
 while [ $# -gt 0 ]; do
   case $1 in
-    --token | --tls | --wheels | --memory | --rest-above | --chip | --data | --device | --serve | --camera | --page | --extras)
+    --token | --tls | --wheels | --memory | --rest-above | --chip | --data | --device | --serve | --camera | --page | \
+      --privacy-budget | --extras)
       [ $# -gt 1 ] || fail "expected a value after $1"
       case $1 in
         --token) token=$2 ;;
@@ -277,6 +290,7 @@ while [ $# -gt 0 ]; do
         --serve) serve=$2 ;;
         --camera) camera=$2 ;;
         --page) page=$2 ;;
+        --privacy-budget) budget=$2 ;;
         --extras) extras=${extras:+$extras,}$2 ;;
       esac
       shift 2
@@ -296,6 +310,11 @@ case $device in
 esac
 check_port --serve "$serve"
 check_port --page "$page"
+check_budget
+tells=$(get_option NEUROFED_WORKER_JOIN_DATA_TELLS)
+if [ "${budget:-off}" != off ] && [ "${tells:-name}" != name ]; then
+  fail "--privacy-budget cannot cover NEUROFED_WORKER_JOIN_DATA_TELLS=$tells: remove that line from $settings/worker.env"
+fi
 [ ! -f "$camera" ] || camera=$(tr -d '\r' <"$camera")
 case $camera in # no message has the address, which may have a password
   *[[:space:]\"\'\\]*) fail "expected --camera without spaces, quotes and backslashes: write them as %20, %22, %27 and %5C" ;;
@@ -385,6 +404,7 @@ fi
 systemctl daemon-reload
 [ -n "$fit" ] || fail "see the lines above; then: systemctl enable --now neurofed-worker"
 systemctl enable --quiet neurofed-worker
+sync --file-system $settings # people unplug a board to carry it to its place
 if [ -z "$used" ] || [ "$environment" = "$used" ]; then
   systemctl restart --no-block neurofed-worker # it waits for its aggregator, and this script does not
 fi

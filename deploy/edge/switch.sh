@@ -68,6 +68,7 @@ go_back() {
 
 # From here on, the board starts with $environment, and $root/bin/neurofed is its command
 keep() {
+  sync --file-system "$environment" # else a power cut could leave the new unit with empty packages
   if [ -e $root/pyvenv.cfg ] && grep -q "^ExecStart=$root/bin/neurofed " $unit; then
     # An older install.sh made its environment in $root itself
     sed "s|^ExecStart=$root/bin/neurofed |ExecStart=$root/bin/python -m neurofed |" $unit >$root/neurofed-worker.service

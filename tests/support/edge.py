@@ -9,6 +9,7 @@ SYSTEM_PROGRAMS = {
     "id": "echo 0",
     "groupadd": ":",
     "chgrp": ":",
+    "sync": ":",
     # The worker joins, but in the environment $BAD it has the properties $STATE
     "systemctl": """
 [ "$1" = show ] || exit 0

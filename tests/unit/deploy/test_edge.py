@@ -157,6 +157,7 @@ def test_a_half_made_environment_is_not_copied(
         (("agg:9050", "--tokn", "x"), "got --tokn"),
         *((("agg:9050", "--serve", port), "expected --serve PORT") for port in ("http", "a:", "a b:1", "1" * 20)),
         (("agg:9050", "--serve", "65535"), "expected a port below 65535"),
+        *((("--privacy-budget", epsilon), "from 0.1 to 1000") for epsilon in ("0", "1001", "3,5", ".", "1.2.3")),
         (("agg:9050", "--page", "http"), "expected --page PORT"),
         (("agg:9050", "--camera", "rtsp://cam/a\nB=c"), "expected --camera without spaces"),
         (("agg:9050", "--camera", "missing.txt"), "expected --camera rtsp://"),
@@ -376,6 +377,17 @@ def test_data_that_cannot_be_offered_are_refused_before_anything_changes(
 
 
 @pytest.mark.slow
+def test_the_privacy_budget_stays_until_it_is_switched_off(tmp_path, board):
+    settings = tmp_path / "etc/neurofed/worker.env"
+    assert board("agg:9050", "--token", str(tmp_path / "token"), "--privacy-budget", "2.5").returncode == 0
+    assert board("--chip", "fpga_worker").returncode == 0
+    assert "NEUROFED_WORKER_JOIN_PRIVACY_BUDGET=2.5\n" in settings.read_text()
+    assert board("--privacy-budget", "off").returncode == 0
+    assert "BUDGET" not in settings.read_text()
+    settings.write_text(settings.read_text() + "NEUROFED_WORKER_JOIN_DATA_TELLS=counts\n")
+    assert "cannot cover" in board("--privacy-budget", "3").stderr
+
+
 def test_scripts_are_clean() -> None:
     need_program("shellcheck")
     scripts = sorted(EDGE.parent.rglob("*.sh"))
