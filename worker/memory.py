@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import errno
 import resource
 from pathlib import Path
 
 from neurofed.errors import ConfigError, UnfitError
+from neurofed.system.memory import SMALLER_SETTINGS, is_gpu_shortage, is_shortage
 from neurofed.transport import heap
 from worker.jobs import Execute, RunningTask, TaskReply
 
 _MIB = 1 << 20
-_GPU_SHORTAGES = ("CUDA out of memory", "CUDA error: out of memory")
 _SPARE_BYTES = 8 * _MIB
 _LARGEST_BYTES = 32 * _MIB
 """The largest threshold that glibc chooses by itself."""
@@ -69,12 +68,17 @@ def explain_shortages(execute: Execute, limit_mib: int | None) -> Execute:
         except (MemoryError, OSError, RuntimeError) as error:
             if not is_shortage(error):
                 raise
-            if _is_on_gpu(error):
-                room, remedy = "the GPU's memory", "fewer workers on this GPU"
+            if is_gpu_shortage(error):
+                room = "the GPU's memory"
+                remedy = "fewer workers on this GPU"
+            elif limit_mib:
+                room = f"{limit_mib} MiB"
+                remedy = "a larger --memory-limit-mib"
             else:
-                room, remedy = f"{limit_mib} MiB" if limit_mib else "memory", "a larger --memory-limit-mib"
+                room = "memory"
+                remedy = "more memory for the worker"
             estimate = str(error) if type(error) is MemoryError else ""  # that of `Trainer` names the settings
-            advice = estimate or f"use smaller batches, fewer time steps, or {remedy}"
+            advice = estimate or f"use {SMALLER_SETTINGS}, or {remedy}"
             raise UnfitError(f"the task does not fit into {room}; {advice}") from error
 
     return execute_or_explain
@@ -96,14 +100,3 @@ def trim_heap() -> None:
     function a worker grew from 360 MiB to 1.5 GiB in 45 rounds.
     """
     heap.release_free_memory(_SPARE_BYTES)
-
-
-def is_shortage(error: Exception) -> bool:
-    """True if the error means that memory ran out. Python, the system and torch each report this in their own way."""
-    by_system = isinstance(error, OSError) and error.errno == errno.ENOMEM
-    return by_system or isinstance(error, MemoryError) or "can't allocate memory" in str(error) or _is_on_gpu(error)
-
-
-def _is_on_gpu(error: Exception) -> bool:
-    """True if a GPU has no memory left, as torch or CUDA's own functions report it."""
-    return isinstance(error, RuntimeError) and any(text in str(error) for text in _GPU_SHORTAGES)

@@ -23,8 +23,8 @@ import numpy as np
 from neurofed import metrics
 from neurofed.errors import ConfigError, NeuroFedError, PrivateError
 from neurofed.storage.files import write_atomically
+from neurofed.system.memory import is_shortage
 from worker.jobs import TaskCancelled
-from worker.memory import is_shortage
 from worker.split_history import STATE_PREFIX, SplitHistory, find_history, read_history
 from worker.state import State, StateStore
 from workloads.data.private.held_out import describe_imbalance, is_held_out, set_sides

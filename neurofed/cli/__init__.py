@@ -15,7 +15,7 @@ from click.shell_completion import CompletionItem
 
 from neurofed.cli.defaults import convert_to_default
 from neurofed.cli.examples import format_examples
-from neurofed.errors import ConfigError, NeuroFedError, UnknownNameError, nearest
+from neurofed.errors import ConfigError, NeuroFedError, UnfitError, UnknownNameError, nearest
 from neurofed.storage.text_files import read_toml
 from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 from neurofed.system.terminal import protect_streams
@@ -212,3 +212,10 @@ def main() -> None:
     except (click.Abort, KeyboardInterrupt):
         click.echo("interrupted", err=True)
         sys.exit(130)
+    except (MemoryError, OSError, RuntimeError) as error:
+        from neurofed.system.memory import is_shortage
+
+        if not is_shortage(error):
+            raise
+        click.echo("neurofed: out of memory: use smaller files, sizes or batches, or allow more memory", err=True)
+        sys.exit(UnfitError.exit_code)

@@ -25,6 +25,7 @@ from neurofed.errors import NeuroFedError, RunFailedError, StoppedError
 from neurofed.local_fleet import LocalData, count_processes_per_device
 from neurofed.simulation.host import ClientHost
 from neurofed.simulation.population import Client, Population
+from neurofed.system.memory import describe_memory_error, is_shortage
 from neurofed.transport.buffers import Rope
 from neurofed.v1 import fleet_pb2
 from workloads.training import device
@@ -238,4 +239,6 @@ def _run_encoded(host: ClientHost, client: Client, task: fleet_pb2.Task, blob: b
 def _describe_failure(error: Exception) -> str:
     """Why a task failed. For unexpected errors, the log has the traceback."""
     _LOG.warning("a task failed: %s", error, exc_info=not isinstance(error, NeuroFedError))
+    if is_shortage(error):
+        return describe_memory_error(error, "the client")
     return f"{type(error).__name__}: {error}"

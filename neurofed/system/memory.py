@@ -1,8 +1,9 @@
-"""How much more memory this process can use, and a guard for work that needs much of it."""
+"""How much more memory this process can use, a guard for work that needs much of it, and advice if it runs out."""
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import re
 import resource
 import sys
@@ -13,6 +14,10 @@ from pathlib import Path
 from neurofed.errors import DataError
 from neurofed.units import data
 
+SMALLER_SETTINGS = "a smaller workload.size or workload.batch_size, fewer time steps"
+_GPU_SHORTAGES = ("CUDA out of memory", "CUDA error: out of memory")
+_CPU_SHORTAGES = ("can't allocate memory", "not enough memory: you tried to allocate", "std::bad_alloc")
+"""Texts of torch's RuntimeError, which depend on the allocator of its build."""
 _CGROUP_FILES = {
     "": ("memory.max", "memory.current", ""),
     "memory": ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_"),
@@ -68,6 +73,28 @@ def reserve_memory(need_bytes: int, subject: str) -> Iterator[None]:
         with _released:
             _reserved_bytes.remove(need_bytes)
             _released.notify_all()
+
+
+def is_shortage(error: Exception) -> bool:
+    """True if the error means that memory ran out. Python, the system and torch each report this in their own way."""
+    if isinstance(error, OSError):
+        return error.errno == errno.ENOMEM
+    if isinstance(error, MemoryError) or is_gpu_shortage(error):
+        return True
+    return any(text in str(error) for text in _CPU_SHORTAGES)
+
+
+def is_gpu_shortage(error: Exception) -> bool:
+    """True if a GPU has no memory left, as torch or CUDA's own functions report it."""
+    return isinstance(error, RuntimeError) and any(text in str(error) for text in _GPU_SHORTAGES)
+
+
+def describe_memory_error(error: Exception, subject: str) -> str:
+    """The message for a shortage in a process of a run, such as `the aggregator`."""
+    memory = "GPU memory" if is_gpu_shortage(error) else "memory"
+    if type(error) is MemoryError and str(error):  # an estimate, which names the settings
+        return f"{subject} lacks memory: {error}"
+    return f"{subject} ran out of {memory}: use {SMALLER_SETTINGS}, or more {memory}"
 
 
 def _iter_cgroup_room(root: Path, group: Path, controller: str) -> Iterator[int]:

@@ -12,7 +12,7 @@ from typing import ClassVar, Self
 
 from neurofed.errors import ConfigError, StorageError, UnknownNameError
 from neurofed.storage.temporary import TemporaryFile
-from worker.memory import is_shortage
+from neurofed.system.memory import is_shortage
 from worker.serving import MAX_BYTES, MAX_STORED_BYTES
 from worker.serving.model import ModelInfo, ServedModel
 from workloads.prediction import Prediction
