@@ -90,7 +90,11 @@ def merge_offers(name: str, workers: Iterable[DataOwner]) -> DataOffer:
     kind = max(sorted(counts), key=counts.__getitem__)
     classes = {label for offer in offers if offer.kind == kind for label in offer.classes}
     deleted = sum(offer.deleted for offer in offers if offer.kind == kind)
-    return DataOffer(name=name, kind=kind, deleted=deleted, examples=counts[kind], classes=sorted(classes))
+    merged = DataOffer(name=name, kind=kind, deleted=deleted, examples=counts[kind], classes=sorted(classes))
+    labels = {offer.labels for offer in offers if offer.kind == kind}
+    if len(labels) == 1:
+        merged.labels = labels.pop()
+    return merged
 
 
 def takes_classes(run: RunSpec) -> bool:

@@ -16,7 +16,7 @@ from worker.continual.turnover import DeletionCounter
 from workloads.data.camera.limits import UNLABELLED_FOLDER
 from workloads.data.camera.unlabelled import list_unlabelled
 from workloads.data.private.listing import scan_folder
-from workloads.own_data import FolderSummary
+from workloads.offer import create_offer
 
 Disclosure = Literal["counts", "classes", "size", "name"]
 """What the aggregator learns: only the name (`name`), also the number of examples (`size`), also the names of the
@@ -110,13 +110,15 @@ class FolderWatch:
         content = f"{found.examples} {found.kind}, {len(found.classes)} classes"
         self._log(name, f"data {name}: {content} in {folder}; layout: {listing.description}{left_out}")
         files = [f"{entry.label}/{entry.name}".lstrip("/") for entry in listing.entries.values()]
-        return self._make_offer(name, found, self._turnover[name].count_deleted(files))
+        return self._disclose(create_offer(name, folder, found), self._turnover[name].count_deleted(files))
 
-    def _make_offer(self, name: str, found: FolderSummary, deleted: int) -> DataOffer:
+    def _disclose(self, found: DataOffer, deleted: int) -> DataOffer:
+        """The part of a full offer that the aggregator may learn."""
         if self._disclosure == "name":
-            return DataOffer(name=name)
-        offer = DataOffer(name=name, kind=found.kind, examples=found.examples, deleted=deleted)
+            return DataOffer(name=found.name)
+        offer = DataOffer(name=found.name, kind=found.kind, examples=found.examples, deleted=deleted)
         if self._disclosure in ("classes", "counts"):
+            offer.labels = found.labels
             offer.classes.extend(label for label in found.classes if is_class_name(label))
         return limit_offer_size(offer, len(self._folders))
 

@@ -16,6 +16,7 @@ from neuro_engine.extras import install_command
 from neurofed import units
 from neurofed.api.options import require_portable_chip
 from neurofed.api.run_folder import list_runs
+from neurofed.cli.data.choice import choose_options_for_boards, needs_workload, read_fleet_size
 from neurofed.cli.ignored import TLS_OPTIONS, warn_of_options, warn_of_settings
 from neurofed.cli.live.follow import follow_any_run, print_connection_state
 from neurofed.cli.live.reconnect import ReconnectingEvents
@@ -40,12 +41,13 @@ from neurofed.errors import DataError, StorageError, UnreachableError
 from neurofed.events.fold import fold
 from neurofed.events.log import fold_log, to_json_line
 from neurofed.events.summary import energy_j, one_line, run_entry_to_dict, worker_condition, worker_state_name
-from neurofed.options.own_data import format_offer, offer_to_dict
+from neurofed.options.own_data import describe_missing_data, format_offer, list_offers, offer_to_dict, require_data_name
 from neurofed.report.in_use import list_board_models
 from neurofed.security.options import Security
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.system.terminal import exit_with_reader
 from neurofed.v1.control_pb2 import RunEntry
+from neurofed.v1.fleet_pb2 import DataOffer
 from neurofed.v1.monitor_pb2 import Snapshot
 
 
@@ -63,17 +65,33 @@ def submit(
 ) -> None:
     """Submit a run to the aggregator's queue. It starts once earlier runs have ended and its workers have joined.
 
+    With --data and without --workload, the workers' data decide workload, preset and number of workers. Otherwise the
+    variable NEUROFED_WORKERS replaces the default of --workers.
+
     RUN.TOML holds options, such as rounds = 20. Its table [settings] has the workload's settings;
     [strategy-settings], [codec-settings] and so on have the others. Flags and environment variables override the file.
     """
     options["settings"] = merge_settings(run_file, options["settings"])
+    if is_default("workers"):
+        options["workers"] = read_fleet_size(options["workers"])
+    if needs_workload(options):
+        data_name = require_data_name(options["data"])
+        with AggregatorClient(address, security) as client:
+            options |= choose_options_for_boards(data_name, list_offers(client.workers()))
     options["chip"] = pop_chip(options)
     run_spec = to_spec(options)
     require_portable_chip(run_spec.chip)
     warn_of_settings(run_spec)
     with AggregatorClient(address, security) as client:
         name = client.submit(run_spec, run_id)
-    click.echo(json.dumps({"run_id": name}) if as_json else name)
+        click.echo(json.dumps({"run_id": name}) if as_json else name)
+        if run_spec.data:
+            _warn_of_missing_data(run_spec.data, list_offers(client.workers()))
+
+
+def _warn_of_missing_data(data_name: str, offers: Sequence[DataOffer]) -> None:
+    if all(offer.name != data_name for offer in offers):
+        click.echo(f"warning: the run waits, because {describe_missing_data(data_name, offers)}", err=True)
 
 
 @click.command()

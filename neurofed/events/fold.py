@@ -104,6 +104,9 @@ def _on_run_submitted(snapshot: Snapshot, event: monitor_pb2.RunSubmitted) -> No
 
 def _on_workers_awaited(snapshot: Snapshot, event: monitor_pb2.WorkersAwaited) -> None:
     _mark_active(snapshot, control_pb2.RUN_STATE_WAITING)
+    if event.reason:
+        snapshot.reason = event.reason
+        _add_note(snapshot, "waiting", event.reason)
     for worker in snapshot.workers:
         worker.present = worker.name in event.joined
     for name in event.joined:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from neurofed.errors import ConfigError, DataError
+from neurofed.errors import ConfigError, DataError, nearest
 from neurofed.v1 import fleet_pb2
+from neurofed.v1.monitor_pb2 import WorkerEntry, WorkerState
 
 MAX_CLASSES: Final = 1000
 """Most classes in a data set."""
@@ -81,6 +82,20 @@ def validate_offers(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb
                 f"sorted, with at most {MAX_CLASSES} distinct, printable names"
             )
     return {offer.name: offer for offer in offers}
+
+
+def list_offers(workers: Iterable[WorkerEntry]) -> list[fleet_pb2.DataOffer]:
+    """The offers of the workers that are connected."""
+    return [offer for worker in workers if worker.state != WorkerState.WORKER_STATE_LOST for offer in worker.data]
+
+
+def describe_missing_data(name: str, offers: Sequence[fleet_pb2.DataOffer]) -> str:
+    """Why none of the offers serves a run on the data `name`, and what to do."""
+    if kinds := sorted({offer.kind for offer in offers if offer.name == name}):
+        return f"the workload cannot read the data {name!r}, which are {kinds[0]!r}: choose another workload or preset"
+    if not offers:
+        return f"no worker offers the data {name!r}: start workers with --data {name}=FOLDER"
+    return f"no worker offers the data {name!r}: {nearest(name, {offer.name for offer in offers})}"
 
 
 def offer_to_dict(offer: fleet_pb2.DataOffer) -> dict[str, Any]:

@@ -7,6 +7,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from neurofed.v1 import records_pb2 as _records_pb2
 import builtins as _builtins
 import sys
@@ -18,6 +19,34 @@ else:
     from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class _LabelKind:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _LabelKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_LabelKind.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    LABEL_KIND_UNSPECIFIED: _LabelKind.ValueType  # 0
+    """LABEL_KIND_UNSPECIFIED means that the worker does not report it."""
+    LABEL_KIND_NONE: _LabelKind.ValueType  # 1
+    """LABEL_KIND_NONE means that the examples have no labels."""
+    LABEL_KIND_CLASSES: _LabelKind.ValueType  # 2
+    """LABEL_KIND_CLASSES means that each example has a class."""
+    LABEL_KIND_CAPTIONS: _LabelKind.ValueType  # 3
+    """LABEL_KIND_CAPTIONS means that the examples are videos with captions."""
+
+class LabelKind(_LabelKind, metaclass=_LabelKindEnumTypeWrapper):
+    """LabelKind is the kind of labels that private data have."""
+
+LABEL_KIND_UNSPECIFIED: LabelKind.ValueType  # 0
+"""LABEL_KIND_UNSPECIFIED means that the worker does not report it."""
+LABEL_KIND_NONE: LabelKind.ValueType  # 1
+"""LABEL_KIND_NONE means that the examples have no labels."""
+LABEL_KIND_CLASSES: LabelKind.ValueType  # 2
+"""LABEL_KIND_CLASSES means that each example has a class."""
+LABEL_KIND_CAPTIONS: LabelKind.ValueType  # 3
+"""LABEL_KIND_CAPTIONS means that the examples are videos with captions."""
+Global___LabelKind: _TypeAlias = LabelKind  # noqa: Y015
 
 @_typing.final
 class RenewCertificateRequest(_message.Message):
@@ -187,6 +216,7 @@ class DataOffer(_message.Message):
     EXAMPLES_FIELD_NUMBER: _builtins.int
     CLASSES_FIELD_NUMBER: _builtins.int
     DELETED_FIELD_NUMBER: _builtins.int
+    LABELS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name is the name by which runs select the data."""
     kind: _builtins.str
@@ -195,6 +225,8 @@ class DataOffer(_message.Message):
     """examples is the number of examples; 0 if the worker does not report it."""
     deleted: _builtins.int
     """deleted is the number of examples that the folder once had. With it, new examples count even if old ones make room."""
+    labels: Global___LabelKind.ValueType
+    """labels is the kind of the examples' labels. A worker reports it if it may report the names of its classes."""
     @_builtins.property
     def classes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """classes are the names of the classes, sorted; empty if the worker does not report them."""
@@ -207,10 +239,11 @@ class DataOffer(_message.Message):
         examples: _builtins.int = ...,
         classes: _abc.Iterable[_builtins.str] | None = ...,
         deleted: _builtins.int = ...,
+        labels: Global___LabelKind.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "deleted", b"deleted", "examples", b"examples", "kind", b"kind", "name", b"name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "deleted", b"deleted", "examples", b"examples", "kind", b"kind", "labels", b"labels", "name", b"name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

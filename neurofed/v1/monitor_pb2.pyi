@@ -612,8 +612,11 @@ class WorkersAwaited(_message.Message):
 
     WANTED_FIELD_NUMBER: _builtins.int
     JOINED_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
     wanted: _builtins.int
     """wanted is the number of workers that the run needs."""
+    reason: _builtins.str
+    """reason is one line for the user if no worker offers the run's data."""
     @_builtins.property
     def joined(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """joined lists the workers that have joined."""
@@ -623,10 +626,11 @@ class WorkersAwaited(_message.Message):
         *,
         wanted: _builtins.int = ...,
         joined: _abc.Iterable[_builtins.str] | None = ...,
+        reason: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["joined", b"joined", "wanted", b"wanted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["joined", b"joined", "reason", b"reason", "wanted", b"wanted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,6 +1,7 @@
 """The queue of runs. It trains one run at a time, in the order of submission; workers stay connected between runs.
 
-A paused or interrupted run keeps its place, so it continues before runs that were submitted later.
+A paused or interrupted run keeps its place, so it continues before runs that were submitted later. A new run
+whose data no worker offers lets later runs go first.
 """
 
 from __future__ import annotations
@@ -89,6 +90,7 @@ class RunManager:
         """One lock for each run, held while its log is read, which can take minutes. Acquire it before `_changed`."""
         self._training: Run | None = None
         self._closing = False
+        self._single_run = single_run
         self._in_use = ModelsInUse(folder, lambda: [row.entry for row in self._store.rows()], stored=not single_run)
         self._distributor = ModelDistributor(folder, fleet, self._in_use, self._find_open_snapshot)
         self._thread = threading.Thread(target=self._train_queued_runs, name="runs", daemon=True)
@@ -357,12 +359,22 @@ class RunManager:
         """Wait for the first run in the queue, and return it with its number; None if the queue is closed."""
         with self._changed:
             while not self._closing:
-                for row in self._store.rows():
-                    run = self._runs.get(row.entry.run_id)
-                    if run and not run.log.closed and run.log.state == RunState.RUN_STATE_WAITING:
-                        self._training = run
-                        return run, row.position
+                if found := self._find_next_run():
+                    self._training = found[0]
+                    return found
                 self._handle_idle()
+        return None
+
+    def _find_next_run(self) -> tuple[Run, int] | None:
+        workers = [worker for worker in self._fleet.workers() if worker.connected]
+        for row in self._store.rows():
+            run = self._runs.get(row.entry.run_id)
+            if not run or run.log.closed or run.log.state != RunState.RUN_STATE_WAITING:
+                continue
+            if self._single_run or run.may_take_turn(workers):
+                return run, row.position
+            if not workers:  # no later run could train either, so the order stays
+                break
         return None
 
     def _handle_idle(self) -> None:
@@ -382,7 +394,9 @@ def _describe_event(event: monitor_pb2.Event) -> str:
         case "run_submitted":
             return f"is queued: {one_line(event.run_submitted.spec.workload)}"
         case "workers_awaited":
-            return f"waits for workers: {len(event.workers_awaited.joined)} of {event.workers_awaited.wanted} are here"
+            awaited = event.workers_awaited
+            progress = f"{len(awaited.joined)} of {awaited.wanted} are here"
+            return f"waits for workers: {one_line(awaited.reason) or progress}"
         case "run_started":
             return f"begins with round {event.run_started.first_round}"
         case "run_paused":

@@ -7,7 +7,7 @@ import math
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -25,18 +25,20 @@ from neurofed.storage import frozen_store
 from neurofed.storage.disk import measure_disk
 from neurofed.storage.files import make_folder
 from neurofed.storage.run_folder import CHECKPOINTS_FOLDER, EVENTS_FILE
+from neurofed.system.memory import describe_memory_error, is_shortage
 from neurofed.telemetry.live import trace_run
 from neurofed.transport import heap
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.monitor_pb2 import RunFinished, Snapshot
 from server.fleet.service import FleetService
-from server.fleet.workers import joined_event, set_emulated_chip
+from server.fleet.workers import Worker, joined_event, set_emulated_chip
 from server.rounds.checkpoint import CheckpointStore
 from server.rounds.evaluation import BackgroundThread
 from server.rounds.grid import FleetGrid
 from server.rounds.pinning import pin_files
 from server.rounds.server_app import AppServices, run_app
+from server.runs.data_wait import DataWait
 from server.runs.health import StandingRunHealth, list_without_data
 from server.runs.joining import await_run, describe_device_change
 from server.runs.model_distribution import ModelDistributor
@@ -74,6 +76,7 @@ class Run:
         self.folder, self.run_id = folder, folder.name
         self.log = EventLog(folder / EVENTS_FILE)
         trace_run(self.log)
+        self._data_wait = DataWait(self.log)
         self._lock = threading.RLock()
         self._stop_requested = threading.Event()
         self._suspended = False
@@ -216,6 +219,14 @@ class Run:
 
     # -- training, in the queue's thread
 
+    def may_take_turn(self, workers: Sequence[Worker]) -> bool:
+        """False while none of the connected workers offers the data of a new run. At its time limit, the run fails."""
+        try:
+            return self._data_wait.is_over(workers)
+        except NeuroFedError as error:
+            self._conclude(self._create_finished_event(error))
+            return False
+
     def train(self, fleet: FleetService, run_number: int, distributor: ModelDistributor | None = None) -> None:
         """Train until the run ends, pauses or is suspended.
 
@@ -303,6 +314,8 @@ class Run:
             return self._create_finished_event(error)
         except Exception as error:
             _LOG.exception("run %s failed", self.run_id)
+            if is_shortage(error):
+                return self._create_finished_event(RunFailedError(describe_memory_error(error, "the aggregator")))
             return self._create_finished_event(RunFailedError(f"unexpected {type(error).__name__}: {error}"))
         return RunFinished(state=RunState.RUN_STATE_COMPLETED)
 

@@ -19,6 +19,7 @@ from starlette.types import Message, Receive, Scope, Send
 
 from neurofed.errors import ConfigError
 from neurofed.events.summary import run_entry_to_dict
+from neurofed.options.own_data import list_offers
 from neurofed.options.spec import DEFAULT_PORT
 from neurofed.report.data import headline
 from neurofed.report.in_use import model_entry_to_dict, model_in_use_to_dict
@@ -37,7 +38,7 @@ from server.web.json_views import classes_view
 from server.web.live_run import Feed, StreamPosition
 from server.web.live_runs import Feeds
 from server.web.prometheus import exposition
-from server.web.submission import Estimator, find_similar_run, list_workloads, read_spec
+from server.web.submission import Estimator, find_similar_run, list_choices, list_workloads, read_spec
 
 STATIC: Final = Path(__file__).with_name("static")
 MAX_VIEWERS: Final = 256
@@ -143,18 +144,19 @@ class _Handlers:
         return JSONResponse({"active": self._feeds.active(), "runs": entries})
 
     async def list_workloads(self, _: Request) -> Response:
-        """The workloads that a run can train."""
-        return JSONResponse({"workloads": await asyncio.to_thread(list_workloads)})
+        """The workloads that a run can train, and those that suit the workers' data."""
+        workloads = await asyncio.to_thread(list_workloads)
+        return JSONResponse({"workloads": workloads, "choices": list_choices(list_offers(self._fleet.entries()))})
 
     async def estimate(self, request: Request) -> Response:
         """The modelled cost of a run before it starts."""
-        run = read_spec(await read_body(request, _MAX_SPEC_BYTES))
+        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(self._fleet.entries()))
         before = await asyncio.to_thread(find_similar_run, run, self._runs.entries(), self._folder)
         return JSONResponse({**await self._estimator.estimate(run), "earlier": before})
 
     async def submit(self, request: Request) -> Response:
         """Queue a run, as `neurofed submit` does."""
-        run = read_spec(await read_body(request, _MAX_SPEC_BYTES))
+        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(self._fleet.entries()))
         queued = await asyncio.to_thread(self._runs.submit, run, request.query_params.get("run_id", ""))
         return JSONResponse({"run_id": queued.run_id})
 

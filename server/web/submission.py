@@ -6,7 +6,8 @@ import asyncio
 import json
 import os
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,17 +20,23 @@ from neurofed.report.data import JsonObject
 from neurofed.storage.run_folder import REPORT_FILE
 from neurofed.storage.text_files import read_json
 from neurofed.v1.control_pb2 import RunEntry, RunSpec
+from neurofed.v1.fleet_pb2 import DataOffer
 from server.runs import validation
 from workloads import registry
 from workloads.base import Workload
+from workloads.choice import choose_workload, takes_private_data
 from workloads.traits import describe_settings
 
 _ESTIMATE_TIMEOUT_S: Final = 300.0
 _MAX_REPORTS: Final = 5
 
 
-def read_spec(body: bytes) -> RunSpec:
+def read_spec(body: bytes, offers: Sequence[DataOffer] = ()) -> RunSpec:
     """A run's specification from JSON with fields of `RunSpec`. The others have the defaults of `neurofed submit`.
+
+    Args:
+        body: the JSON text.
+        offers: the workers' private data. They decide the workload of a run that names only its data.
 
     Raises:
         ConfigError: if the text is not JSON, or a field is unknown or has a wrong value.
@@ -41,6 +48,13 @@ def read_spec(body: bytes) -> RunSpec:
         run = ParseDict(fields, spec.default_spec())
     except (ValueError, RecursionError, AttributeError, TypeError, ParseError) as error:
         raise ConfigError(f"the request is not a JSON object with fields of RunSpec: {error}") from None
+    if run.data and "workload" not in fields and not takes_private_data(run.workload, run.preset):
+        choice = choose_workload(run.data, offers)
+        run.workload = choice.workload
+        if "preset" not in fields:
+            run.preset = choice.preset
+        if "workers" not in fields:
+            run.workers = choice.workers
     if "chip" not in fields:
         run.chip = registry.find_default_chip(run.workload, run.preset)
     if "codec" not in fields:
@@ -60,6 +74,15 @@ def list_workloads() -> list[JsonObject]:
         presets = {preset: _describe_preset(workload, preset) for preset in workload.presets}
         found.append({"name": name, "summary": workload.summary, "presets": presets})
     return found
+
+
+def list_choices(offers: Sequence[DataOffer]) -> list[JsonObject]:
+    """What `neurofed submit --data NAME` chooses for each name. The data that most workers have come first."""
+    choices: list[JsonObject] = []
+    for name in sorted({offer.name for offer in offers}):
+        with suppress(ConfigError):  # the user chooses
+            choices.append({"data": name, **choose_workload(name, offers)._asdict()})
+    return sorted(choices, key=lambda choice: -choice["workers"])
 
 
 def _describe_preset(workload: Workload[Any], preset: str) -> JsonObject:

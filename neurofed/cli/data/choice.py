@@ -1,65 +1,34 @@
-"""Chooses workload, preset and number of workers from the folder of `--data`, where the user has named none."""
+"""Fills in workload, preset and number of workers from the data of `--data`, where the user has named none."""
 
 from __future__ import annotations
 
-from collections import Counter
+import os
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import click
 
+from neurofed.cli import numbers
 from neurofed.cli.options import is_default
 from neurofed.errors import ConfigError
 from neurofed.local_fleet import LocalData, find_worker_folders
 from neurofed.options import spec
 from neurofed.units import format_quantity
+from neurofed.v1.fleet_pb2 import DataOffer
 
 
-class DataContent(NamedTuple):
-    """What folders contain, and the workload that learns from it."""
+def needs_workload(options: Mapping[str, Any]) -> bool:
+    """Whether the run has private data, and a default workload that cannot use them."""
+    from workloads.choice import takes_private_data
 
-    kind: str
-    description: str
-    workload: str
-
-
-def recognise_content(folders: Sequence[Path]) -> DataContent:
-    """Find the most frequent kind of examples, from the names of the files.
-
-    Raises:
-        ConfigError: if no folder has examples, or the layout of one is ambiguous.
-    """
-    from workloads.own_data import CAPTIONS, summarize_folder
-
-    examples, classes = Counter[str](), dict[str, set[str]]()
-    for folder in folders:
-        try:
-            with suppress(OSError):  # the run's checks name a folder that cannot be read
-                found = summarize_folder(folder)
-                examples[found.kind] += found.examples
-                classes.setdefault(found.kind, set()).update(found.classes)
-        except ConfigError as error:
-            raise ConfigError(f"--data: {folder}: {error}") from None
-    if not examples.total():
-        raise ConfigError(f"--data: found no images, videos or event recordings in {folders[0]}: check the folder")
-    ((kind, count),) = examples.most_common(1)
-    if kind == "clips" and any((folder / CAPTIONS).is_file() for folder in folders):
-        return DataContent(kind, f"{count} clips with captions", "video-captioning")
-    if len(classes[kind]) > 1:
-        workload = "image-classification" if kind == "images" else "tclsta"
-        return DataContent(kind, f"{count} {kind} of {len(classes[kind])} classes", workload)
-    if kind == "images" and not classes[kind]:
-        return DataContent(kind, f"{count} images without classes", "super-resolution")
-    raise ConfigError(
-        f"--data: cannot choose a workload for {count} {kind} with fewer than two classes: put them into a folder for "
-        "each class, or add --workload"
-    )
+    if not options["data"] or not is_default("workload"):
+        return False
+    return not takes_private_data(options["workload"], options["preset"])
 
 
 def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, counts_workers: bool) -> dict[str, Any]:
-    """The options that the folder decides. They are printed.
+    """The options that a folder on this machine decides. They are printed.
 
     A default stays where it works with `--data NAME=FOLDER`, so that such a command keeps its meaning.
 
@@ -72,28 +41,74 @@ def choose_options(options: Mapping[str, Any], folder: Path, *, named: bool, cou
     Raises:
         ConfigError: if no workload can be chosen.
     """
-    from workloads import registry
+    from workloads.choice import choose_workload
 
     data = LocalData(options["data"], folder)
     count = min(data.count_workers(), spec.MAX_WORKERS)
     chosen: dict[str, Any] = {}
     content = f"folders for {format_quantity(count, 'worker')}"
-    if is_default("workload") and not _takes_private_data(options["workload"], options["preset"]):
+    if needs_workload(options):
         if not count:
             find_worker_folders(data.name, folder, options["workers"])  # it raises the error
-        kind, description, chosen["workload"] = recognise_content(data.list_folders(count))
-        content = f"{description} in {content}"
-        if is_default("preset"):
-            chosen["preset"] = registry.suggest_preset(registry.load(chosen["workload"]), kind)
+        choice = choose_workload(data.name, _read_offers(data.name, data.list_folders(count)))
+        content = f"{choice.content} in {content}"
+        chosen = _select_open_options(workload=choice.workload, preset=choice.preset)
     if counts_workers and count not in (0, options["workers"]) and (chosen or not named or count < options["workers"]):
         chosen["workers"] = count
     if chosen:
-        flags = " ".join(f"--{name} {value}" for name, value in chosen.items())
-        click.echo(f"--data has {content}: using {flags}", err=True)
+        _print_choice(content, chosen)
     return chosen
 
 
-def _takes_private_data(workload: str, preset: str) -> bool:
-    from workloads import registry
+def choose_options_for_boards(data_name: str, offers: Sequence[DataOffer]) -> dict[str, Any]:
+    """The options that the offers of an aggregator's workers decide. They are printed.
 
-    return registry.find_layout(registry.load(workload).presets.get(preset)) is not None
+    Raises:
+        ConfigError: if no workload can be chosen.
+    """
+    from workloads.choice import choose_workload
+
+    choice = choose_workload(data_name, offers)
+    chosen = _select_open_options(workload=choice.workload, preset=choice.preset, workers=choice.workers)
+    _print_choice(f"{choice.content} on {format_quantity(choice.workers, 'worker')}", chosen)
+    return chosen
+
+
+def read_fleet_size(default: int) -> int:
+    """The value of NEUROFED_WORKERS, which is the number of workers that Compose starts."""
+    text = os.environ.get("NEUROFED_WORKERS", "")
+    if text in ("", "0"):  # with 0, all workers are on other machines
+        return default
+    try:
+        return int(numbers.WORKERS.convert(text, None, None))
+    except click.BadParameter:
+        raise ConfigError(f"NEUROFED_WORKERS: expected a number up to {spec.MAX_WORKERS}, got {text!r}") from None
+
+
+def _read_offers(data_name: str, folders: Sequence[Path]) -> list[DataOffer]:
+    """What workers with these folders will offer."""
+    from workloads.offer import create_offer
+    from workloads.own_data import summarize_folder
+
+    offers = []
+    for folder in folders:
+        try:
+            summary = summarize_folder(folder)
+        except OSError:
+            continue  # the run's checks name a folder that cannot be read
+        except ConfigError as error:
+            raise ConfigError(f"--data: {folder}: {error}") from None
+        if summary.examples:
+            offers.append(create_offer(data_name, folder, summary))
+    if not offers:
+        raise ConfigError(f"--data: found no images, videos or event recordings in {folders[0]}: check the folder")
+    return offers
+
+
+def _select_open_options(**values: Any) -> dict[str, Any]:
+    return {name: value for name, value in values.items() if is_default(name)}
+
+
+def _print_choice(content: str, chosen: Mapping[str, Any]) -> None:
+    flags = " ".join(f"--{name} {value}" for name, value in chosen.items())
+    click.echo(f"--data has {content}: using {flags}", err=True)

@@ -9,7 +9,7 @@ const WAIT_MS = 600, MAX_ROUNDS = 1_000_000;
 const FIELDS = ["workload", "preset", "rounds", "workers", "data"];
 const field = (name) => at(`start-${name}`);
 const estimates = new Map();
-let workloads = [], boards = [], started = () => {}, timer = 0, picked = "";
+let workloads = [], choices = [], boards = [], started = () => {}, timer = 0, picked = "";
 
 /** Show the button to operators. then: called with the name of a run that was started. */
 export function offerStart(found, may, then) {
@@ -24,7 +24,7 @@ at("start").onclose = () => clearTimeout(timer);
 /** The dialog opens with its fields filled, so that nothing overwrites the user's choices. */
 async function open() {
   try {
-    if (!workloads.length) workloads = (await get("api/workloads")).workloads;
+    ({ workloads, choices } = await get("api/workloads"));
   } catch (error) {
     toast(error.message);
     return;
@@ -37,12 +37,12 @@ async function open() {
   chooseWorkload();
 }
 
-/** If boards offer data, a workload that reads them; else that of generated videos. */
+/** The aggregator's choice. Without one, the dialog begins with a classifier that reads the boards' data, or with generated videos. */
 function suggestWorkload() {
-  const reads = (name, board) => Object.values(board.data_kinds).some((kind) => !kind || workloads.find((one) => one.name === name)?.presets.small?.data_kinds.includes(kind));
-  const readers = (name) => boards.filter((board) => reads(name, board)).length;
-  const [best] = ["image-classification", "tclsta", ...workloads.map((one) => one.name)].sort((a, b) => readers(b) - readers(a));
-  return readers(best) ? best : "video-classification";
+  if (choices.length) return choices[0].workload;
+  const kinds = boards.flatMap((board) => Object.values(board.data_kinds));
+  if (!kinds.length) return "video-classification";
+  return kinds.includes("clips") || kinds.includes("recordings") ? "tclsta" : "image-classification";
 }
 
 const workload = () => workloads.find((one) => one.name === field("workload").value);
@@ -59,6 +59,8 @@ function chooseWorkload() {
   options.splice(ownFirst ? options.length : 0, 0, ["", "of the workload"]);
   show(field("data").parentNode, offered.length > 0);
   field("data").replaceChildren(...options.map(([value, label]) => h("option", { value }, label)));
+  const choice = choices.find((one) => one.workload === workload().name && offered.includes(one.data));
+  if (choice) field("data").value = choice.data;
   text(at("start-summary"), workload().summary);
   picked = "";
   chooseData();
@@ -69,7 +71,8 @@ function chooseData() {
   const data = field("data").value, { presets } = workload();
   const names = Object.keys(presets).filter((name) => !data || holders(data, presets[name]).length);
   const suits = (name) => holders(data, { takes_data: presets[name].suits.length > 0, data_kinds: presets[name].suits }).length;
-  const suggested = (data && names.filter(suits).sort((a, b) => suits(b) - suits(a))[0]) || "";
+  const choice = choices.find((one) => one.workload === workload().name && one.data === data);
+  const suggested = choice?.preset || (data && names.filter(suits).sort((a, b) => suits(b) - suits(a))[0]) || "";
   field("preset").replaceChildren(...names.map((name) => h("option", { value: name, title: presets[name].description || null }, name === suggested ? `${name} (suggested)` : name)));
   field("preset").value = [picked, suggested, "small", names[0]].find((name) => names.includes(name));
   choosePreset();

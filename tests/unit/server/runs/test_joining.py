@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import mmap
 import warnings
 from collections.abc import Iterator
 from pathlib import Path
@@ -73,3 +74,10 @@ def test_a_run_with_workers_of_its_own_does_not_wait_for_their_return(
     run.log.emit(monitor_pb2.RunStarted(first_round=1, parameters=5))
     run.train(alone, 1)
     assert run.snapshot.exit_code == NotEnoughWorkersError.exit_code
+
+
+def test_an_aggregator_that_runs_out_of_memory_names_what_to_change(tmp_path: Path) -> None:
+    run = Run(tmp_path / "r")
+    run.log.emit(monitor_pb2.RunSubmitted(run_id="r", spec=spec.default_spec()))
+    run.train_with(lambda: mmap.mmap(-1, 1 << 60))
+    assert run.snapshot.reason.startswith("the aggregator ran out of memory: use a smaller workload.size")

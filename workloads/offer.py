@@ -1,0 +1,21 @@
+"""Describes a folder of private data as the offer from which a workload is chosen."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from neurofed.v1.fleet_pb2 import DataOffer, LabelKind
+from workloads.own_data import CAPTIONS, FolderSummary
+
+
+def create_offer(data_name: str, folder: Path, summary: FolderSummary) -> DataOffer:
+    """The full offer. A worker removes what its owner does not disclose."""
+    if summary.kind == "clips" and (folder / CAPTIONS).is_file():
+        labels = LabelKind.LABEL_KIND_CAPTIONS
+    elif summary.classes:
+        labels = LabelKind.LABEL_KIND_CLASSES
+    else:
+        labels = LabelKind.LABEL_KIND_NONE
+    return DataOffer(
+        name=data_name, kind=summary.kind, examples=summary.examples, classes=summary.classes, labels=labels
+    )
