@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import random
+import secrets
 from collections.abc import Iterator
 
 import numpy as np
 import torch
+
+_TWISTER_WORDS = slice(24, 24 + 624 * 8)
+"""The bytes in the state of torch's generator for the CPU that are the words of its Mersenne Twister."""
 
 
 @contextlib.contextmanager
@@ -32,3 +36,21 @@ def seed_globally(seed: int) -> None:
     torch.manual_seed(seed)
     np.random.seed(seed % 2**32)
     random.seed(seed)
+
+
+def seed_secretly(generator: torch.Generator) -> None:
+    """Give a generator a state that nobody can guess."""
+    generator.manual_seed(secrets.randbits(64))
+    if generator.device.type == "cpu":  # it uses only 32 bits of a seed, and all of those could be tried
+        state = generator.get_state()
+        words = state[_TWISTER_WORDS]
+        words.copy_(torch.frombuffer(bytearray(secrets.token_bytes(len(words))), dtype=torch.uint8))
+        generator.set_state(state)
+
+
+def seed_globally_in_secret() -> None:
+    """Give the generators of torch, numpy and Python states that nobody can guess."""
+    torch.manual_seed(secrets.randbits(64))  # for all GPUs
+    seed_secretly(torch.default_generator)
+    np.random.seed(np.frombuffer(secrets.token_bytes(32), np.uint32))
+    random.seed(secrets.randbits(256))

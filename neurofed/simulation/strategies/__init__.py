@@ -16,6 +16,7 @@ from neurofed.options.compatibility import FLOWER_PREFIX, OWN_PREFIX, is_strateg
 from neurofed.simulation.strategies.attributes import require_stored
 from neurofed.simulation.strategies.flower_strategy import FlowerStrategy, require_clients
 from neurofed.simulation.strategies.own_rule import create_own_rule
+from neurofed.simulation.strategies.randomness import StrategyRandomness
 from neurofed.storage.run_folder import CHECKPOINTS_FOLDER
 from neurofed.v1.control_pb2 import RunSpec
 from server.rounds.checkpoint import CheckpointStore
@@ -80,7 +81,8 @@ class StrategyObject:
         """The strategy for the round loop."""
         if self.is_flowers:
             return FlowerStrategy(self.value, parts)
-        rule = create_own_rule(self.value, parts.task, parts.run)
+        randomness = StrategyRandomness([self.value], parts.run.seed, parts.emit)
+        rule = create_own_rule(self.value, parts.task, parts.run, randomness)
         return RuleStrategy(rule, parts.policy, parts.quarantine, parts.emit, parts.exchange)
 
 

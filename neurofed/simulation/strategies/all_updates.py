@@ -1,20 +1,16 @@
-"""What both kinds of objects need: all updates of a round at once, and random numbers that follow the run's seed."""
+"""What both kinds of objects need: all updates of a round at once."""
 
 from __future__ import annotations
 
-import contextlib
-import random
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 import numpy as np
-import torch
 
 from neurofed.errors import UpdateError
 from neurofed.simulation.strategies.names import find_client
 from neurofed.transport.tensors import select_float_tensors
 from server.aggregation.base import NOTHING, Memory, Model, Update, require_fit
-from workloads.torch_module.random_state import preserve_random_state
 
 
 @dataclass(slots=True)
@@ -42,12 +38,3 @@ class AllUpdates:
         """Remove and yield each client with its update. They are sorted, so the order of arrival does not matter."""
         for client in sorted(self.by_client):
             yield client, self.by_client.pop(client)
-
-
-@contextlib.contextmanager
-def seed_call(*key: int) -> Iterator[None]:
-    """Context manager: the global random generators depend only on `key`, and afterwards continue where they were."""
-    with preserve_random_state():
-        for seed in (random.seed, np.random.seed, torch.manual_seed):
-            seed(int(np.random.SeedSequence(key).generate_state(1)[0]))
-        yield

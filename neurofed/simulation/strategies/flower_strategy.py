@@ -11,6 +11,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any, NoReturn
 
+import numpy as np
 from flwr.app import ArrayRecord, ConfigRecord, Message, MessageType, MetricRecord, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
 from flwr.serverapp import Grid
@@ -19,11 +20,12 @@ from flwr.serverapp.strategy import Strategy
 from neurofed import flower, metrics
 from neurofed.errors import ConfigError, RunFailedError
 from neurofed.scoring.scores import Evaluation
-from neurofed.simulation.strategies.all_updates import AllUpdates, seed_call
+from neurofed.simulation.strategies.all_updates import AllUpdates
 from neurofed.simulation.strategies.names import ModuleNames, find_client
+from neurofed.simulation.strategies.randomness import StrategyRandomness
 from neurofed.transport.record_names import ARRAYS, CONFIG, LEARNING_RATE, METRICS, PROXIMAL_MU
 from neurofed.v1.monitor_pb2 import RunNoted
-from server.aggregation.base import Model, Rule
+from server.aggregation.base import Array, Model, Rule
 from server.rounds.collection import RoundResult
 from server.rounds.evaluation import combine_scores
 from server.rounds.grid import BaseGrid
@@ -35,6 +37,10 @@ from workloads.traits import describe_settings
 
 _CLIENT = "partition-id"
 """The metric of each reply that has the client's index."""
+_CLIPPING_NORM = "clipping_norm"
+"""In a message of Flower's wrappers for privacy: the largest norm of the client's update."""
+_NORM_BIT = "norm_bit"
+"""In the reply: 1 if the update was clipped."""
 _MINIMA = ("min_available_nodes", "min_train_nodes", "min_evaluate_nodes")
 _CONFIGURE_TRAIN, _AGGREGATE_TRAIN, _CONFIGURE_EVALUATE, _AGGREGATE_EVALUATE = range(4)
 """Each call of a round has its own random numbers."""
@@ -69,6 +75,7 @@ class FlowerStrategy(RuleStrategy):
         self._requested_round = 0
         self._shown: Model = {}
         self._train_metrics: dict[str, float] = {}
+        self._randomness = StrategyRandomness(_unwrap(strategy), parts.run.seed, self._emit)
         for text in self._list_notes():
             self._emit(RunNoted(text=text))
 
@@ -76,6 +83,11 @@ class FlowerStrategy(RuleStrategy):
         if type(self._strategy).start is not Strategy.start:
             yield f"{self._title}.start is not called, because NeuroFed runs the rounds"
         for part in _unwrap(self._strategy):
+            if hasattr(part, "num_sampled_clients") and not self._run.equal_weights:
+                yield (
+                    f"{type(part).__name__} assumes that all clients have the same weight, so it protects a client "
+                    "with more examples less: pass equal_weights=True"
+                )
             for name in ("eta_l", "client_learning_rate"):
                 if (assumed := getattr(part, name, self._lr)) != self._lr:
                     actual = "their own optimizer" if self._lr is None else f"lr={self._lr:g}"
@@ -102,12 +114,18 @@ class FlowerStrategy(RuleStrategy):
 
     def _aggregate(self, state: AllUpdates) -> Model:
         loss_key = getattr(list(_unwrap(self._strategy))[-1], "train_loss_key", metrics.TRAIN_LOSS)
+        requests = {self._find_client(node): message.content for node, message in self._requests.items()}
         contents = {}
         for client, update in state.drain():
             reported = metrics.complete_for_flower(update.metrics, loss_key) | {metrics.NUM_EXAMPLES: update.examples}
-            contents[client] = flower.copy_to_record(self._names.to_module(update.model)), reported
+            trained = self._names.to_module(update.model)
+            trained = {name: trained[name] for name in self._shown}  # Flower pairs tensors by their order
+            if (norm := _read_config(requests[client]).get(_CLIPPING_NORM)) is not None:
+                (sent,) = flower.array_records(requests[client]).values()
+                reported[_NORM_BIT] = int(_clip_update(trained, flower.to_numpy(sent), norm))
+            contents[client] = flower.copy_to_record(trained), reported
         round_number = self._content.round_number
-        with seed_call(self._run.seed, round_number, _AGGREGATE_TRAIN):
+        with self._randomness.seed_aggregation(round_number, _AGGREGATE_TRAIN):
             arrays, found = self._strategy.aggregate_train(round_number, self._create_replies(contents))
         self._train_metrics = _name_metrics(found)
         if arrays is None:
@@ -138,7 +156,7 @@ class FlowerStrategy(RuleStrategy):
             self._find_client(node): (None, {**scores, metrics.NUM_EXAMPLES: examples})
             for node, (examples, scores) in by_node.items()
         }
-        with seed_call(self._run.seed, round_number, _AGGREGATE_EVALUATE):
+        with self._randomness.seed_call(round_number, _AGGREGATE_EVALUATE):
             found = self._strategy.aggregate_evaluate(round_number, self._create_replies(contents))
         means = combine_scores(by_node.values())
         return Evaluation({**means, **_name_metrics(found)}, means.scores)
@@ -153,7 +171,7 @@ class FlowerStrategy(RuleStrategy):
         if kind == MessageType.EVALUATE:
             configure, config, call = self._strategy.configure_evaluate, self._evaluate_config, _CONFIGURE_EVALUATE
         self._shown = flower.to_numpy(shown := flower.copy_to_record(self._names.to_module(model)))
-        with seed_call(self._run.seed, round_number, call):
+        with self._randomness.seed_call(round_number, call):
             messages = list(configure(round_number, shown, config, _NodeList(nodes)))
         self._requests, known = {}, {node.node_id for node in nodes}
         for message in messages:
@@ -177,15 +195,19 @@ class FlowerStrategy(RuleStrategy):
                 raise RunFailedError(f"{source} sends another model than the global one: leave out the codec")
             task.content[ARRAYS] = flower.to_record(self._names.to_network(sent, model, source))
         config = flower.config_records(task.content)[CONFIG]
-        for key, value in (entry for record in flower.config_records(content).values() for entry in record.items()):
+        for key, value in _read_config(content).items():
             if key == "server-round" or (key, value) == (LEARNING_RATE, self._lr):  # the run's schedule holds
                 continue
-            if key not in (LEARNING_RATE, PROXIMAL_MU) or task.metadata.message_type != MessageType.TRAIN:
+            if (
+                key not in (LEARNING_RATE, PROXIMAL_MU, _CLIPPING_NORM)
+                or task.metadata.message_type != MessageType.TRAIN
+            ):
                 raise RunFailedError(
-                    f"{source} sends {key!r}, which no client reads: they read {LEARNING_RATE!r} and {PROXIMAL_MU!r} "
-                    "for training"
+                    f"{source} sends {key!r}, which no client reads: they read {LEARNING_RATE!r}, {PROXIMAL_MU!r} "
+                    f"and {_CLIPPING_NORM!r} for training"
                 )
-            config[key] = value
+            if key != _CLIPPING_NORM:  # `_aggregate` clips, after the codec
+                config[key] = value
         return task
 
     def _create_replies(self, contents: Mapping[int, tuple[ArrayRecord | None, Mapping[str, Any]]]) -> list[Message]:
@@ -233,6 +255,21 @@ def _unwrap(strategy: Strategy) -> Iterator[Strategy]:
         yield from _unwrap(inner)
 
 
+def _read_config(content: RecordDict) -> dict[str, Any]:
+    return {key: value for record in flower.config_records(content).values() for key, value in record.items()}
+
+
+def _clip_update(trained: dict[str, Array], start: Model, max_norm: float) -> bool:
+    """Shorten the change of a model in place, as Flower's clipping mods do. Returns whether it was too long."""
+    changes = {name: x.astype(np.float64) - start[name] for name, x in trained.items()}
+    norm = math.hypot(*(np.linalg.norm(change) for change in changes.values()))
+    if norm <= max_norm:
+        return False
+    for name, change in changes.items():
+        trained[name][...] = start[name] + change * (max_norm / norm)
+    return True
+
+
 def _are_equal(first: Model, second: Model) -> bool:
     return first.keys() == second.keys() and all(x.tobytes() == second[name].tobytes() for name, x in first.items())
 
@@ -242,4 +279,7 @@ def _name_metrics(record: MetricRecord | None) -> dict[str, float]:
     flat: dict[str, float] = {}
     for name, value in (record or MetricRecord()).items():
         flat |= {f"{name}/{n}": item for n, item in enumerate(value)} if isinstance(value, list) else {name: value}
-    return {f"{metrics.STRATEGY}/{name}": float(x) for name, x in flat.items() if name != _CLIENT and math.isfinite(x)}
+    hidden = _CLIENT, _NORM_BIT  # the adaptive wrappers release the share of clipped updates only with noise
+    return {
+        f"{metrics.STRATEGY}/{name}": float(x) for name, x in flat.items() if name not in hidden and math.isfinite(x)
+    }

@@ -11,9 +11,10 @@ from torch import Tensor
 
 from neurofed import metrics
 from neurofed.errors import RunFailedError
-from neurofed.simulation.strategies.all_updates import AllUpdates, seed_call
+from neurofed.simulation.strategies.all_updates import AllUpdates
 from neurofed.simulation.strategies.attributes import restore_attributes, store_attributes
 from neurofed.simulation.strategies.names import ModuleNames
+from neurofed.simulation.strategies.randomness import StrategyRandomness
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation.base import Memory, Model, Rule, Update
 from workloads.task import AnyTask
@@ -47,7 +48,7 @@ class OwnRule(Protocol):
         """The new global model, from the current one and the round's updates, which are sorted by client."""
 
 
-def create_own_rule(own: OwnRule, task: AnyTask, run: RunSpec) -> Rule[AllUpdates]:
+def create_own_rule(own: OwnRule, task: AnyTask, run: RunSpec, randomness: StrategyRandomness) -> Rule[AllUpdates]:
     """The rule that calls `own`. Its first round gives the object the attributes of the run's checkpoint."""
     names, source, has_begun = ModuleNames(task), f"{type(own).__name__}.aggregate", False
 
@@ -64,7 +65,7 @@ def create_own_rule(own: OwnRule, task: AnyTask, run: RunSpec) -> Rule[AllUpdate
             restore_attributes(own, state.memory)
             has_begun = True
         updates = [show_update(client, update) for client, update in state.drain()]
-        with seed_call(run.seed, updates[0].round):
+        with randomness.seed_aggregation(updates[0].round):
             returned = own.aggregate(show(state.model), updates)
         if not isinstance(returned, Mapping):
             raise RunFailedError(f"{source}: expected it to return a dict of tensors, got {type(returned).__name__}")

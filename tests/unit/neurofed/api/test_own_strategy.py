@@ -189,8 +189,13 @@ def test_all_that_a_flower_strategy_chooses_and_sends_has_its_effect(tmp_path):
 
 @pytest.mark.slow
 def test_what_no_client_gets_from_a_flower_strategy_is_named(tmp_path):
-    with pytest.raises(RunFailedError, match="sends 'clipping_norm', which no client reads"):
-        federate(flower_strategies.DifferentialPrivacyClientSideFixedClipping(FedAvg(), 1.0, 1.0, 5), tmp_path)
+    class Configuring(FedAvg):
+        def configure_train(self, server_round, arrays, config, grid):
+            config["epochs"] = 3
+            return super().configure_train(server_round, arrays, config, grid)
+
+    with pytest.raises(RunFailedError, match="sends 'epochs', which no client reads"):
+        federate(Configuring(), tmp_path)
     with pytest.raises(RunFailedError, match="another model than the global one: leave out the codec"):
         federate(Decaying(), tmp_path, codec="int8")
     run = federate(FedAdam(eta_l=0.3, fraction_evaluate=0.0), tmp_path, rounds=1)
