@@ -22,16 +22,27 @@ _SWAP_LOCK = threading.RLock()
 
 
 def copy_module(module: M) -> M:
-    """A deep copy with the hooks of its parameters, also if its neurons still hold the results of a training step."""
+    """A deep copy with the hooks and attributes of its parameters, also if it holds the results of a training step."""
     held = [x for part in module.modules() for x in (*part.buffers(recurse=False), *vars(part).values())]
+    held += [vars(parameter) for parameter in module.parameters()]
     memo: dict[int, Any] = {id(x): x.detach().clone() for x in find_tensors(held) if not x.is_leaf}
     copied = copy.deepcopy(module, memo)
     for parameter in module.parameters():  # torch copies only their values
+        for name, value in vars(parameter).items():
+            vars(memo[id(parameter)])[name] = _copy_attribute(value, memo)
         for attribute, register in _TENSOR_HOOKS.items():
             if parameter.requires_grad:
                 for hook in (getattr(parameter, attribute) or {}).values():
                     register(memo[id(parameter)], copy.deepcopy(hook, memo))
     return copied
+
+
+def _copy_attribute(value: Any, memo: dict[int, Any]) -> Any:
+    try:
+        return copy.deepcopy(value, memo)
+    except (TypeError, RuntimeError):  # a lock or a process group, which the copy can share
+        memo[id(value)] = value
+        return value
 
 
 def find_tensors(value: Any) -> Iterator[Tensor]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import bisect
 import itertools
 from collections.abc import Callable, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -15,6 +15,7 @@ from torch import Tensor
 
 from neurofed.errors import ConfigError
 from workloads.data.dataset import Dataset, Indices
+from workloads.data.pil_inputs import ColourImage, FindWhite, GreyImage, convert_image, get_nominal_white
 
 Pair: TypeAlias = tuple[Any, Any]
 """An example: its input and its target, as arrays or numbers. Several inputs are a tuple or a dictionary of arrays."""
@@ -31,15 +32,19 @@ class TorchDataset(Dataset[Pair]):
         parts: the data sets by their names in error messages. An example is a tuple (inputs ..., target), or a
             dictionary. A pair of arrays (X, y) is a data set too.
         collate: if given, examples stay as they are for this function, and `read` returns None as their targets.
+        find_white: gives the scale of PIL images with more than 8 bits.
 
     Raises:
         ConfigError: if a part is no such data set, or empty.
     """
 
-    def __init__(self, parts: Mapping[str, Any], collate: Collate | None = None) -> None:
-        self._names, self._parts = list(parts), [_to_dataset(name, part) for name, part in parts.items()]
+    def __init__(
+        self, parts: Mapping[str, Any], collate: Collate | None = None, find_white: FindWhite = get_nominal_white
+    ) -> None:
+        self._names, self._parts = list(parts), [to_dataset(name, part) for name, part in parts.items()]
         self._starts = [0, *itertools.accumulate(map(len, self._parts))]
         self._collate = collate
+        self._find_white = find_white
         self.has_length_last = False
         """Whether examples are (sequence, target, length), see `ends_in_length`."""
 
@@ -59,9 +64,10 @@ class TorchDataset(Dataset[Pair]):
             example = self._parts[part][position]
             if self.has_length_last and len(example) == 3:
                 example = example[0], example[2], example[1]
-            examples.append(
-                (example, None) if self._collate else split_example(example, f"{self._names[part]}[{position}]")
-            )
+            if self._collate:
+                examples.append((example, None))
+            else:
+                examples.append(split_example(example, f"{self._names[part]}[{position}]", self._find_white))
         return examples
 
     def ends_in_length(self) -> bool:
@@ -83,13 +89,39 @@ class TorchDataset(Dataset[Pair]):
     @cached_property
     def class_names(self) -> tuple[str, ...]:
         """The names that the first data set has for its classes; empty if it has none."""
-        part = self._parts[0]
-        while not hasattr(part, "classes") and hasattr(part, "dataset") and not _maps_targets(part):
-            part = part.dataset  # a Subset, or one of Tonic's caches
-        features = getattr(part, "features", None)
-        columns = [x.names for x in features.values() if hasattr(x, "names")] if isinstance(features, Mapping) else []
-        names = columns[0] if len(columns) == 1 else getattr(part, "classes", ())
-        return tuple(map(str, names)) if isinstance(names, list | tuple) and not _maps_targets(part) else ()
+        return _read_class_names(_find_named(self._parts[0]))
+
+
+def spread_indices(size: int, count: int) -> list[int]:
+    """Up to `count` indices below `size`, evenly spaced from the first to the last."""
+    return [round(position) for position in np.linspace(0, size - 1, min(size, count))]
+
+
+def find_class_numbers(dataset: Any, *, unwrap: bool = True) -> dict[str, int]:
+    """The number of each class of a data set, or with `unwrap` of the one inside it. Empty if it names none."""
+    named = _find_named(dataset) if unwrap else dataset
+    numbers = getattr(named, "class_to_idx", None)
+    if isinstance(numbers, Mapping) and not _maps_targets(named) and all(map(is_class, numbers.values())):
+        return {str(name): int(number) for name, number in numbers.items()}
+    return {name: number for number, name in enumerate(_read_class_names(named))}
+
+
+def _find_named(dataset: Any) -> Any:
+    while not hasattr(dataset, "classes") and hasattr(dataset, "dataset") and not _maps_targets(dataset):
+        dataset = dataset.dataset  # a Subset, or one of Tonic's caches
+    return dataset
+
+
+def _read_class_names(dataset: Any) -> tuple[str, ...]:
+    if _maps_targets(dataset):
+        return ()
+    names = getattr(dataset, "classes", ())
+    if isinstance(features := getattr(dataset, "features", None), Mapping):
+        columns = [key for key, feature in features.items() if hasattr(feature, "names")]
+        columns = [key for key in features if key in _TARGET_COLUMNS] or columns
+        if len(columns) == 1:
+            names = getattr(features[columns[0]], "names", names)
+    return tuple(map(str, names)) if isinstance(names, list | tuple) else ()
 
 
 def _maps_targets(dataset: Any) -> bool:
@@ -156,7 +188,8 @@ class _Rows:
         return tuple(array[index] for array in self._arrays)
 
 
-def _to_dataset(name: str, data: Any) -> Any:
+def to_dataset(name: str, data: Any) -> Any:
+    """Data as an object with a length and an index. Raises `ConfigError` if they are empty, or no data set."""
     if isinstance(data, torch.utils.data.DataLoader):
         raise ConfigError(f"{name}: expected a Dataset, got a DataLoader: pass its attribute `dataset`")
     if _has_arrays(data):
@@ -174,21 +207,22 @@ def _to_dataset(name: str, data: Any) -> Any:
     return data
 
 
-def split_example(example: Any, name: str) -> Pair:
+def split_example(example: Any, name: str, find_white: FindWhite = get_nominal_white) -> Pair:
     """The input and the target of an example, or of a batch. `name` is for error messages.
 
     Raises:
         ConfigError: if it has no such parts.
     """
     inputs, target = _separate_target(example, name)
+    convert = partial(_to_array, name=name, find_white=find_white)
     if isinstance(inputs, Mapping):
-        inputs = {key: _to_array(x, name) for key, x in inputs.items() if not isinstance(x, str | None)}
-        inputs = inputs if len(inputs) > 1 else _to_array(next(iter(inputs.values()), None), name)
+        inputs = {key: convert(x) for key, x in inputs.items() if not isinstance(x, str | None)}
+        inputs = inputs if len(inputs) > 1 else convert(next(iter(inputs.values()), None))
     elif isinstance(inputs, tuple) and not all(map(np.isscalar, inputs)):
-        inputs = tuple(_to_array(x, name) for x in inputs)
+        inputs = tuple(map(convert, inputs))
     else:
-        inputs = _to_array(inputs, name)
-    return inputs, _to_array(target, name)
+        inputs = convert(inputs)
+    return inputs, convert(target)
 
 
 def split_batch(batch: Any) -> tuple[Any, Tensor]:
@@ -203,15 +237,22 @@ def split_batch(batch: Any) -> tuple[Any, Tensor]:
     return inputs, targets
 
 
-def _separate_target(example: Any, name: str) -> Pair:
+def find_target_key(example: Any, name: str) -> Any:
+    """The column or index of an example's target. Raises `ConfigError` if it has none."""
     if isinstance(example, Mapping):
-        column = _choose_target_column(example, name)
-        inputs = {key: value for key, value in example.items() if key != column}
-        return inputs if len(inputs) > 1 else next(iter(inputs.values())), example[column]
+        return _choose_target_column(example, name)
     if not isinstance(example, tuple | list) or len(example) < 2:
         got = f"{len(example)} parts" if isinstance(example, tuple | list) else type(example).__name__
         raise ConfigError(f"{name}: expected a pair (input, target), got {got}")
-    return example[0] if len(example) == 2 else tuple(example[:-1]), example[-1]
+    return -1
+
+
+def _separate_target(example: Any, name: str) -> Pair:
+    column = find_target_key(example, name)
+    if isinstance(example, Mapping):
+        inputs = {key: value for key, value in example.items() if key != column}
+        return inputs if len(inputs) > 1 else next(iter(inputs.values())), example[column]
+    return example[0] if len(example) == 2 else tuple(example[:-1]), example[column]
 
 
 def _choose_target_column(example: Mapping[str, Any], name: str) -> str:
@@ -227,11 +268,12 @@ def _choose_target_column(example: Mapping[str, Any], name: str) -> str:
     )
 
 
-def _to_array(value: Any, name: str) -> np.ndarray[Any, Any]:
+def _to_array(value: Any, name: str, find_white: FindWhite) -> np.ndarray[Any, Any]:
     """A PIL image becomes (C, H, W) from 0 to 1, as with torchvision's ToTensor. All other values stay as they are."""
     if isinstance(value, Image.Image):
-        pixels = np.asarray(value if value.mode in ("L", "RGB") else value.convert("RGB"), np.float32)
-        return np.atleast_3d(pixels).transpose(2, 0, 1) / np.float32(255)
+        return convert_image(value, find_white)
+    if isinstance(value, GreyImage | ColourImage):
+        return value
     try:
         array = value.numpy(force=True) if isinstance(value, Tensor) else np.asarray(value)
     except (TypeError, ValueError) as error:

@@ -121,6 +121,8 @@ def define_workload(
 
         module = cast("nn.Module", model)
         original, model = OriginalModule(module), copy_module(module)
+        if any(hasattr(x, "grad_sample") for x in module.parameters()):  # Opacus would clip scaled gradients
+            settings.setdefault("precision", "fp32")
     defaults = create_settings_class(model, Layout((files,)) if read else None)()
     presets = {"small": override(defaults, {key: format_setting(value) for key, value in settings.items()})}
     summary = summary or f"the module {getattr(model, '__name__', type(model).__name__)}"

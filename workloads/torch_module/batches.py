@@ -11,11 +11,13 @@ from typing import Any
 import numpy as np
 import torch
 from torch import Tensor, nn
+from torch.utils._pytree import tree_leaves, tree_map_only
 
 from neuro_engine.interop.arguments import Arguments, Inputs
 from neuro_engine.interop.module_call import list_forward_parameters
 from neuro_engine.layers import Masked
 from neurofed.errors import ConfigError
+from workloads.data.pil_inputs import ColourImage, GreyImage
 from workloads.data.torch_datasets import Collate, Pair, split_batch, stack_inputs, stack_targets
 
 _LENGTHS = ("lengths", "length", "lens", "seq_lens", "seq_lengths")
@@ -35,6 +37,7 @@ class Collator:
         padding: the value that pads sequences.
         lengths: the argument that gets the lengths of the sequences; empty if there is none.
         is_time_first: whether `function` puts the time steps before the batch.
+        grey_as_rgb: whether grey images get three equal channels.
     """
 
     function: Collate | None = None
@@ -44,16 +47,25 @@ class Collator:
     padding: float = 0.0
     lengths: str = ""
     is_time_first: bool = False
+    grey_as_rgb: bool = False
 
     def __call__(self, examples: Sequence[Pair]) -> tuple[Inputs, Tensor]:
         """The inputs and the targets of a batch. Raises `ConfigError` if the examples do not fit together."""
-        inputs = [x for x, _ in examples]
+        inputs = [self.fit_channels(x) for x, _ in examples]
         if self.function is None:
             return self._repeat(self._stack(inputs)), stack_targets([target for _, target in examples])
         values, targets = split_batch(self.function(inputs))
         if len(targets) != len(examples):
             raise ConfigError(f"collate: expected targets ({len(examples)}, ...), got {tuple(targets.shape)}")
         return self._repeat(self._swap_time(self._wrap(values, len(examples)))), targets
+
+    def fit_channels(self, inputs: Any) -> Any:
+        """The inputs of an example, with as many channels in grey images as the module takes."""
+        if not self.grey_as_rgb:
+            return inputs
+        if isinstance(inputs, np.ndarray) and inputs.ndim == 3 and len(inputs) == 1:
+            inputs = inputs.view(GreyImage)  # a cache of files keeps only the values
+        return tree_map_only(GreyImage, lambda x: np.asarray(x).repeat(3, 0), inputs)
 
     def restore(self, inputs: Inputs) -> Any:
         """Inputs as a DataLoader gives them: a tensor, or a tuple or dictionary of several."""
@@ -119,11 +131,17 @@ def list_collators(module: nn.Module, sample: Sequence[Pair], function: Collate 
     elif not steps and np.ndim(_get_first(sample[0][0])):
         is_needed = [p.name for p in parameters[1:] if p.default is p.empty or have_different_lengths(sample)]
         base = replace(base, lengths=next((name for name in is_needed if name in _LENGTHS), ""))
+    has_grey = [any(isinstance(x, GreyImage) for x in tree_leaves(inputs)) for inputs, _ in sample]
+    if function is None and any(isinstance(_get_first(inputs), ColourImage) for inputs, _ in sample):
+        base = replace(base, grey_as_rgb=not all(has_grey))
     has_embedding = any(isinstance(part, nn.Embedding | nn.EmbeddingBag) for part in module.modules())
     kinds = [(has_embedding, True), (not has_embedding, True), (False, False)]
     collators = [replace(base, whole_numbers=kind) for kind in kinds]
     by_types = {_list_types(collator(sample[:2])[0]): collator for collator in reversed(collators)}
-    return [collator for collator in collators if collator in by_types.values()]
+    distinct = [collator for collator in collators if collator in by_types.values()]
+    if all(has_grey):
+        distinct += [replace(collator, grey_as_rgb=True) for collator in distinct]
+    return distinct
 
 
 def have_different_lengths(examples: Sequence[Pair]) -> bool:

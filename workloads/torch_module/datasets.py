@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from neurofed.errors import ConfigError
-from workloads.data.torch_datasets import Collate, TorchDataset, list_clients
+from workloads.data.torch_datasets import Collate, TorchDataset, list_clients, to_dataset
+from workloads.torch_module.class_lists import match_classes
+from workloads.torch_module.pixel_scale import PixelScale
 
 
 class ModuleData(NamedTuple):
@@ -16,12 +18,22 @@ class ModuleData(NamedTuple):
         test: the test examples. With a test set for each client, these are its parts.
         clients: number of clients; 0 if `train` is one Dataset that a run divides.
         has_client_tests: whether each client has a test set.
+        class_names: the class of each number; empty if the Datasets name none.
+        class_note: how the classes of the Datasets differ; empty if they agree.
+        pixel_scale: scales their images.
     """
 
     train: TorchDataset
     test: TorchDataset
     clients: int
-    has_client_tests: bool = False
+    has_client_tests: bool
+    class_names: tuple[str, ...]
+    class_note: str
+    pixel_scale: PixelScale
+
+    def list_notes(self) -> list[str]:
+        """How the examples that were read differ from those of the Datasets."""
+        return [*filter(None, [self.class_note]), *self.pixel_scale.list_notes()]
 
 
 def load_data(clients: Any, test: Any, collate: Collate | None = None) -> ModuleData:
@@ -32,15 +44,20 @@ def load_data(clients: Any, test: Any, collate: Collate | None = None) -> Module
             raise ConfigError(f"test: expected the keys of `clients`, {list(clients)}, got {list(test)}")
         test = [test[name] for name in clients]
     tests = _list_tests(test, list_clients(clients))
-    test_set = TorchDataset(_name_parts("test", test, tests), collate)
-    parts = list_clients(clients, _count_axes(test_set.read([0])[0][0]))
+    test_parts = _name_parts("test", test, tests)
+    parts = list_clients(clients, _count_axes(TorchDataset(test_parts, collate).read([0])[0][0]))
     if tests is not None and len(tests) != len(parts or ()):
         raise ConfigError(
             f"test: expected one Dataset, or one for each of {len(parts or ())} clients, got {len(tests)}"
         )
-    train = TorchDataset(_name_parts("clients", clients, parts), collate)
+    train_parts = _name_parts("clients", clients, parts)
+    matched = match_classes(train_parts | test_parts)
+    scale = PixelScale(list(matched.parts.values()))
+    train = TorchDataset({name: matched.parts[name] for name in train_parts}, collate, scale.find_white)
+    test_set = TorchDataset({name: matched.parts[name] for name in test_parts}, collate, scale.find_white)
     train.has_length_last = test_set.has_length_last = test_set.ends_in_length()
-    return ModuleData(train, test_set, len(parts or ()), tests is not None)
+    names = matched.names or train.class_names
+    return ModuleData(train, test_set, len(parts or ()), tests is not None, names, matched.note, scale)
 
 
 def _list_tests(test: Any, clients: list[Any] | None) -> list[Any] | None:
@@ -51,7 +68,8 @@ def _list_tests(test: Any, clients: list[Any] | None) -> list[Any] | None:
 
 
 def _name_parts(name: str, whole: Any, parts: list[Any] | None) -> dict[str, Any]:
-    return {name: whole} if parts is None else {f"{name}[{n}]": part for n, part in enumerate(parts)}
+    named = {name: whole} if parts is None else {f"{name}[{n}]": part for n, part in enumerate(parts)}
+    return {key: to_dataset(key, part) for key, part in named.items()}
 
 
 def _count_axes(inputs: Any) -> int | None:

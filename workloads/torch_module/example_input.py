@@ -23,6 +23,7 @@ def describe_example_input(task: object) -> TensorInput | None:
         return None
     test, adapted, steps = task.workload.data.test, task.adapted, task.settings.steps
     pairs = test.read(range(min(len(test), CHECKED_BATCH_SIZE)))
+    pairs = [(task.prepared.collator.fit_channels(x), target) for x, target in pairs]
 
     def encode(examples: Tensor) -> Tensor:
         inputs: Tensor = adapted.arrange(repeat_steps(examples, steps))

@@ -27,6 +27,7 @@ from workloads.data.torch_datasets import Pair
 from workloads.torch_module.batches import Collator, list_collators
 from workloads.torch_module.definition import ModuleDefinition
 from workloads.torch_module.settings import ModuleSettings
+from workloads.torch_module.wrapped_optimizers import adapt_optimizer
 
 _NAMES_SHOWN = 3
 _ELEMENTWISE_OPTIMIZERS = (
@@ -107,6 +108,7 @@ class PreparedModule:
             raise ConfigError(
                 f"optimizer: expected its function to return an optimizer, got {type(optimizer).__name__}"
             )
+        adapt_optimizer(optimizer)
         return optimizer
 
     def call_step(
@@ -223,6 +225,8 @@ def _find_need_of_module(prepared: PreparedModule) -> str:
         except Exception:  # the trial step reports it
             return ""
     if workload.optimizer is not None:
+        if isinstance(network, ScoreNetwork) and any(map(vars, adapted.call.module.parameters())):
+            return "optimizer= may read the attributes of its parameters"
         trained = [x for x in network.parameters() if x.requires_grad]
         try:
             with adapted.call.original.hide():

@@ -39,6 +39,8 @@ from workloads.torch_module.random_state import preserve_random_state, seed_glob
 from workloads.torch_module.scoring import loss_ranks_classes, score_module
 from workloads.torch_module.settings import CLASSES, ModuleSettings, check_settings, is_module, list_model_settings
 from workloads.torch_module.trial import TrialResult, are_identical, run_trial
+from workloads.torch_module.unused_outputs import UnusedOutput, find_unused_outputs
+from workloads.torch_module.wrapped_optimizers import is_private
 from workloads.training.balancing import BalancedLoss
 
 T = TypeVar("T")
@@ -88,6 +90,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     def check(self, partitions: int, *, replays: bool = False) -> None:
         """Try the data of each worker, the model and the user's functions, so that mistakes show before a run."""
+        self._check_class_lists()
         parts = self.partition_indices(partitions) if self.data.partitioned else []
         batch = self.collate([*self._sample[:2], *self.data.train.read([part[0] for part in parts][:_SAMPLE_EXAMPLES])])
         for name, is_used in (("replay", replays), ("micro_batch", self.micro_batch)):
@@ -101,6 +104,36 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
             f"{self.prepared.name} cannot train on one example, as a batch norm cannot: give each client and each "
             "batch at least two, and micro_batch at least three",
         )
+        self._refuse_features_as_scores()
+
+    def _check_class_lists(self) -> None:
+        """Where the Datasets disagree on classes, the outputs and the setting `classes` must fit their common list."""
+        data = self.workload.data
+        if not (data.class_note and self.data.partitioned and self._classifies):
+            return
+        require(
+            self.adapted.outputs >= len(data.class_names),
+            f"model: has only {self.adapted.outputs} outputs, but {data.class_note}. Add outputs, or correct the names",
+        )
+        is_reordered = self.data.classes != data.class_names and set(self.data.classes) == set(data.class_names)
+        require(not is_reordered, f"setting 'classes' has another order: remove it; {data.class_note}")
+
+    @property
+    def _unused_outputs(self) -> list[UnusedOutput]:
+        return self._find_once("unused", lambda: find_unused_outputs(self.prepared, self._trial_size))
+
+    def _refuse_features_as_scores(self) -> None:
+        """Refuse a classifier whose first output does not fit the classes, if an unused one does."""
+        if not (self._unused_outputs and self._ranks_classes) or self.workload.step:
+            return
+        classes = self._find_once("classes", self._count_classes)
+        for unused in self._unused_outputs:
+            require(
+                unused.width != classes or self.adapted.outputs == classes,
+                f"the first output of {self.prepared.name} has {self.adapted.outputs} values for {classes} classes, "
+                f"and would leave {list_names(unused.parameters)} untrained: choose the scores, as with "
+                "output=lambda outputs: outputs[-1]",
+            )
 
     # Data
 
@@ -112,7 +145,8 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     def _read_file(self, path: Path) -> Array:
         assert self.workload.read is not None
-        array: Array = split_example((self.workload.read(path), 0), f"read({path.name})")[0]
+        find_white = self.workload.data.pixel_scale.find_white
+        array: Array = split_example((self.workload.read(path), 0), f"read({path.name})", find_white)[0]
         return array
 
     @property
@@ -222,19 +256,23 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         return self._ranks_classes is not False
 
     def _collect_arguments(self) -> dict[str, Any]:
-        model, data = self.workload.model, self.workload.data
+        model = self.workload.model
         arguments = {name: getattr(self.settings, name) for name in list_model_settings(model)}
         if CLASSES in inspect.signature(model).parameters:
-            names = self.data.classes or data.train.class_names
-            arguments[CLASSES] = len(names) or int(max(data.train.labels.max(), data.test.labels.max())) + 1
+            arguments[CLASSES] = self._count_classes()
         return arguments
+
+    def _count_classes(self) -> int:
+        data = self.workload.data
+        names = self.data.classes or data.class_names
+        return len(names) or int(max(data.train.labels.max(), data.test.labels.max())) + 1
 
     @property
     def classes(self) -> tuple[str, ...]:
         """The names in the setting `classes`, or those of the Dataset, or numbers."""
         if not self._classifies:
             return ()
-        outputs, names = self.adapted.outputs, self.data.classes or self.workload.data.train.class_names
+        outputs, names = self.adapted.outputs, self.data.classes or self.workload.data.class_names
         return names if len(set(names)) == len(names) == outputs else tuple(map(str, range(outputs)))
 
     def create_model(self) -> SpikingNetwork:
@@ -249,6 +287,8 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
     def list_notes(self) -> list[str]:
         """How the run differs from a plain loop over the module, and what its accuracy means."""
         notes, name = [*self.prepared.notes, *self._trial.notes], self.prepared.name
+        notes += self.workload.data.list_notes()
+        notes += self._describe_unused_outputs()
         if needs_calibration(self.adapted.network):
             notes.append("the gains of the new spiking layers are calibrated first")
         if size := self.adapted.call.fixed_batch:
@@ -258,6 +298,15 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         if self._has_class_targets and self.workload.metrics is None:
             notes += self._describe_accuracy()
         return notes
+
+    def _describe_unused_outputs(self) -> Iterator[str]:
+        names = list(dict.fromkeys(name for unused in self._unused_outputs for name in unused.parameters))
+        if names:
+            use = "scores" if self.workload.step else "trains and scores"
+            yield (
+                f"the run {use} the first output of {self.prepared.name}, which does not depend on "
+                f"{list_names(names)}: to choose another, pass output="
+            )
 
     def _describe_accuracy(self) -> Iterator[str]:
         if self._ranks_classes is False:
@@ -328,6 +377,10 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         if self.workload.optimizer is None:
             return super().create_optimizer(model, context)
         optimizer = self.prepared.call_optimizer(model)
+        if is_private(optimizer):
+            cause = f"{type(optimizer).__name__} clips the gradient of each example"
+            require("fp16" not in self.precision, f"{cause}, which the loss scale changes: pass precision='fp32'")
+            require(not self.micro_batch, f"{cause}, which micro_batch scales down: remove micro_batch")
         for group in optimizer.param_groups:
             group["lr"] *= self.settings.lr_in_round(context.round_number) / self.settings.lr
         return optimizer
@@ -359,11 +412,14 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         if not (self.workload.read and self._classifies):
             return None
         (kind,) = registry.find_layout(self.settings).kinds  # type: ignore[union-attr]
-        shape, description = self._sample[0][0].shape, "examples as the workload's `read` returns them"
-        tensor = TensorInput("inputs", shape, description, encode=self._encode)
-        return FileInput(
-            self.classes, KINDS[kind], lambda path: self._encode(stack_inputs([self._read_file(path)])), tensor=tensor
-        )
+        fit = self.prepared.collator.fit_channels
+        description = "examples as the workload's `read` returns them"
+        tensor = TensorInput("inputs", fit(self._sample[0][0]).shape, description, encode=self._encode)
+
+        def read(path: Path) -> Tensor:
+            return self._encode(stack_inputs([fit(self._read_file(path))]))
+
+        return FileInput(self.classes, KINDS[kind], read, tensor=tensor)
 
     def _encode(self, examples: Tensor) -> Tensor:
         inputs: Tensor = self.adapted.arrange(repeat_steps(examples, self.settings.steps))

@@ -19,6 +19,7 @@ from neurofed.errors import ConfigError, NeuroFedError
 from workloads.base import Batch
 from workloads.torch_module.prepared import PreparedModule, StepContext, list_names
 from workloads.torch_module.random_state import preserve_random_state
+from workloads.torch_module.wrapped_optimizers import PRIVATE_OPTIMIZER_NOTE, is_private
 
 _STEPS = 2
 """A state that is never reset fails only in the second."""
@@ -64,10 +65,14 @@ def run_trial(
             f"optimizer= has parameters that are no part of {prepared.name}: all clients change the same ones in turn; "
             "to average and store them, make them attributes of the module"
         )
+    if is_private(optimizer):
+        notes.append(PRIVATE_OPTIMIZER_NOTE)
     watch = _WriteWatch(network)
     try:
         for number in range(_STEPS):
             _do_step(prepared, network, batch, optimizer, number)
+        if is_private(optimizer):
+            create_optimizer(network)  # as in the next round. Opacus refuses to wrap a module again
         if scales_loss and not _is_backward_linear(prepared, batch):
             notes.append(
                 f"a hook or backward method of {prepared.name} depends on the size of gradients, which the loss scale "
@@ -106,6 +111,10 @@ def _do_step(
 def _advise(error: Exception) -> str:
     if "closure" in str(error):
         return ". Call this optimizer in a step of your own: pass step="
+    if "hooks twice" in str(error):
+        return (
+            ". Each round makes a new optimizer: pass GradSampleModule(net) as the model, and make only a DPOptimizer"
+        )
     if "a second time" in str(error):
         return ". If a layer keeps a state between batches, give it a method reset()"
     return ""

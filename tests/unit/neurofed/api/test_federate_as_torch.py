@@ -2,6 +2,7 @@
 
 import contextlib
 import sys
+import threading
 import warnings
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -374,6 +375,47 @@ def lambdas_and_hooks_that_name_the_module():
     return Case(net, loss=lambda scores, targets: F.cross_entropy(scores, targets) + 5 * net.rate)
 
 
+def with_own_rate(net, **expected):
+    net.fc.weight._optim = {"lr": 0.0}
+    net.out.weight.lock = threading.Lock()  # cannot be copied
+
+    def create_optimizer(parameters):
+        return torch.optim.SGD([x for x in parameters if not hasattr(x, "_optim")], LR)
+
+    return Case(net, optimizer=create_optimizer, **expected)
+
+
+@case
+def attributes_of_parameters():
+    return with_own_rate(Loop())
+
+
+@case
+def attributes_of_parameters_in_snntorch():
+    return with_own_rate(Loop(leaky()), note="attributes of its parameters")
+
+
+class TwoHeads(Loop):
+    def __init__(self, arrange):
+        super().__init__()
+        self.arrange, self.side = arrange, nn.Linear(FEATURES, HIDDEN)
+
+    def forward(self, x):
+        return self.arrange(self.side(x.mean(1)), super().forward(x))
+
+
+@case
+def a_second_head_that_the_loss_ignores():
+    net = TwoHeads(lambda features, scores: (scores, features))
+    return Case(net, forward=lambda x: net(x)[0], note="does not depend on side.weight, side.bias")
+
+
+@case
+def features_before_the_scores():
+    net = TwoHeads(lambda features, scores: (features, scores))
+    return Case(net, forward=lambda x: net(x)[1], options={"output": lambda outputs: outputs[-1]})
+
+
 @case
 def fixed_batch_size():
     class Fixed(Loop):
@@ -518,3 +560,17 @@ def test_a_run_of_the_last_version_resumes_with_its_converted_network() -> None:
     with pytest.warns(UserWarning, match="would train neurons.beta differently"):
         resumed = neurofed.federate(net, [DATA], DATA, resume="cut", progress=False)
     assert resumed.rounds[-1]["model_sha256"] == whole.rounds[-1]["model_sha256"]
+
+
+@pytest.mark.parametrize("loss", [None, F.cross_entropy])
+@pytest.mark.parametrize("arrange", [lambda f, s: (f, f, s), lambda f, s: [f, s], lambda f, s: {"z": f, "logits": s}])
+def test_features_are_not_taken_for_scores(arrange, loss):
+    with pytest.raises(ConfigError, match=r"16 values for 3 classes.*fc.weight.*untrained.*output="):
+        neurofed.federate(TwoHeads(arrange), [DATA], DATA, loss=loss, **ONE_CLIENT)
+
+
+def test_an_own_step_is_told_which_output_is_scored():
+    def step(model, inputs, targets, optimizer):
+        return F.cross_entropy(model(inputs)[1], targets)
+
+    assert "the run scores the first output" in list_notes(TwoHeads(lambda *outputs: outputs), step=step)
