@@ -153,7 +153,7 @@ def _get_first(inputs: Any) -> Any:
     if isinstance(inputs, dict):
         parts = list(inputs.values())
     elif isinstance(inputs, tuple):
-        parts = inputs
+        parts = list(inputs)
     else:
         parts = [inputs]
     return next((x for x in parts if x.ndim), parts[0])

@@ -66,7 +66,7 @@ def _unwrap(dataset: Any) -> Iterator[Any]:
     elif type(dataset) is ConcatDataset:
         for inner in dataset.datasets:
             yield from _unwrap(inner)
-    elif len(dataset):
+    else:
         yield dataset
 
 
@@ -130,14 +130,14 @@ def _can_renumber(source: _Source) -> bool:
     if not source.numbers or find_class_numbers(source.dataset, unwrap=False) != source.numbers:
         return False
     has_merged_classes = len(set(source.numbers.values())) < len(source.numbers)
-    return not has_merged_classes and is_class(_sample_targets(source, 1)[0])
+    return not has_merged_classes and all(map(is_class, _sample_targets(source, 1)))
 
 
 def _renumber(part: str, dataset: Any, names: Sequence[str]) -> Any:
     if type(dataset) is Subset and not hasattr(dataset, "classes"):
         return Subset(_renumber(part, dataset.dataset, names), dataset.indices)
     if type(dataset) is ConcatDataset:
-        return ConcatDataset([_renumber(part, inner, names) for inner in dataset.datasets if len(inner)])
+        return ConcatDataset([_renumber(part, inner, names) for inner in dataset.datasets])
     return _RenumberedDataset(part, dataset, names)
 
 
