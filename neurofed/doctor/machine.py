@@ -26,8 +26,8 @@ MIN_MEMORY_BYTES = 400_000_000
 RECOMMENDED_MEMORY_BYTES = 1_000_000_000
 MIN_DISK_BYTES = 100_000_000
 RECOMMENDED_DISK_BYTES = 1_000_000_000
-_TORCH_TIMEOUT_S = 120.0
-_TRAINING_TIMEOUT_S = 900.0
+_TIMEOUT_S = 900.0
+"""It finds a hang. On a slow board, the first import of torch may have to compile all its modules."""
 _SUPPORTED_PROCESSORS = ("x86_64", "amd64", "aarch64", "arm64")
 _GPU_DRIVERS = (Path("/dev/nvidiactl"), Path("/dev/nvhost-gpu"), Path("/dev/kfd"))
 """Files of the drivers for NVIDIA's cards, for Jetson boards, and for AMD's cards."""
@@ -68,12 +68,12 @@ def check_torch(program: str = "import torch; print(torch.__version__)") -> Find
     """Check that torch loads, in another process, because it kills the process if the processor is too old."""
     try:
         done = subprocess.run(
-            [sys.executable, "-c", program], capture_output=True, text=True, timeout=_TORCH_TIMEOUT_S, check=False
+            [sys.executable, "-c", program], capture_output=True, text=True, timeout=_TIMEOUT_S, check=False
         )
     except subprocess.TimeoutExpired:
         return failure(
             "torch",
-            f"torch did not load within {_TORCH_TIMEOUT_S:g} s: the disk may be slow or damaged",
+            f"torch did not load within {_TIMEOUT_S:g} s: the disk may be slow or damaged",
         )
     if done.returncode < 0:
         return failure(
@@ -96,11 +96,9 @@ def check_training(program: Sequence[str] = ("-m", "neuro_engine.self_test")) ->
     # Without a given crossover, the first step would measure it for a long time
     environment = {"NEUROFED_CROSSOVER": "0.5", **os.environ}
     try:
-        done = subprocess.run(
-            command, env=environment, capture_output=True, text=True, timeout=_TRAINING_TIMEOUT_S, check=False
-        )
+        done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
     except subprocess.TimeoutExpired:
-        return failure("training", f"one step took more than {_TRAINING_TIMEOUT_S:g} s: close other programs")
+        return failure("training", f"one step took more than {_TIMEOUT_S:g} s: close other programs")
     if done.returncode == -signal.SIGKILL:
         return failure("training", "a step was killed, probably because memory ran out: close other programs")
     if done.returncode < 0:
