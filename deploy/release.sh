@@ -73,7 +73,7 @@ check_engine() {
   done
 }
 
-# What the Dockerfile takes where it finds wheels. Only the stages that need it are emulated: those that install files
+# The Dockerfile's context, with wheels as uv's source. Only the stages that need it are emulated: those that install files
 # run on the engine's own processor, several times as fast, and uv.toml says which one the files are for
 context() { # MACHINE BOARDS FOLDER
   local wheels=$3/wheels
@@ -84,8 +84,7 @@ context() { # MACHINE BOARDS FOLDER
   dependencies "$1" "$wheels/dependencies" "privacy,video,$extras"
   cp "$work/found-$1.txt" "$3/constraints.txt"
   mv "$wheels"/dependencies/neurofed-*.whl "$wheels/package"
-  cp -lf "$2"/board-*/uv-*.whl "$wheels/dependencies"
-  printf '[pip]\npython-platform = "%s-manylinux_2_34"\n' "$1" | tee "$wheels/dependencies/uv.toml" >"$wheels/package/uv.toml"
+  printf '[pip]\nno-index = true\nfind-links = ["."]\npython-platform = "%s-manylinux_2_34"\n' "$1" >"$wheels/dependencies/uv.toml"
   # shellcheck disable=SC2016 # Docker puts in what BUILDPLATFORM is
   sed '/ AS runtime$/! s/^FROM [$]/FROM --platform=$BUILDPLATFORM $/' deploy/docker/Dockerfile >"$3/Dockerfile"
 }
@@ -98,7 +97,7 @@ images() { # REGISTRY VERSION
     context "$machine" "build/release/$2" "$work/$machine"
     for target in server worker; do
       image=$1/neurofed-$target:${2//+/-}-${PLATFORM[$machine]}
-      docker build --quiet --platform "linux/${PLATFORM[$machine]}" --target $target --build-arg BASE="$BASE" \
+      docker build --quiet --platform "linux/${PLATFORM[$machine]}" --target $target --build-arg BASE="$BASE" --build-arg PACKAGE=neurofed \
         --build-arg VERSION="$2" --build-arg REVISION="$revision" --build-arg EXTRAS="$extras" --tag "$image" "$work/$machine"
       docker push --quiet "$image"
     done

@@ -14,11 +14,13 @@ FROM ${BASE} AS dependencies
 ARG TORCH_BACKEND=cpu
 WORKDIR /build
 COPY --from=requirements /requirements.txt ./
-# wheels/ is there where no package index is reached: see deploy/ci/image.sh
+# wheels/ is there only for deploy/release.sh, with the uv.toml that makes it the source
 COPY constraints.txt deploy/docker/install.sh wheels*/dependencies ./
 RUN sh install.sh dependencies
 
 FROM dependencies AS package
+# hadolint ignore=DL3008
+RUN apt-get update -qq && apt-get install -qq -y --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*
 COPY pyproject.toml README.md LICENSE hatch_build.py wheels*/package ./
 COPY neurofed neurofed
 COPY neuro_engine neuro_engine
@@ -27,6 +29,8 @@ COPY worker worker
 COPY workloads workloads
 # For the version: the name of the commit, where the context is a clone
 COPY hatch_build.py .git*/HEAD .git*/packed-refs .git*/refs/heads git/
+# The sources, or the name of a wheel that was compiled for another processor
+ARG PACKAGE=.
 RUN sh install.sh package
 
 FROM ${BASE} AS runtime
@@ -37,7 +41,7 @@ RUN dpkg --status tini libgomp1 iproute2 >/dev/null 2>&1 || (apt-get update -qq 
     && apt-get install -qq -y --no-install-recommends tini libgomp1 iproute2 && rm -rf /var/lib/apt/lists/*)
 # One number for user and group, which mounted folders can be given to; the folders so that new volumes belong to it
 RUN groupadd --gid 10001 neurofed && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /state neurofed \
-    && install -d -o neurofed -g neurofed /runs /cache /state /pki \
+    && install -d -o neurofed -g neurofed /runs /cache /state /camera /pki \
        /handout/aggregator /handout/workers /handout/operator /handout/monitoring
 COPY --from=dependencies /opt/neurofed /opt/neurofed
 COPY --from=package /opt/package /opt/package

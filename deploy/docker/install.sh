@@ -1,27 +1,22 @@
 #!/bin/sh
-# Runs in the image's build stages, beside the sources: installs what NeuroFed needs, or NeuroFed itself. Wheels that lie
-# there are taken and no index is asked; without any, packages come from the index, and torch from where uv knows that
-# the one for TORCH_BACKEND (cpu, cu128, ...) is.
+# Runs in the image's build stages, beside the sources. The commands are the same for every source of packages: pip and
+# uv read theirs from the base image's /etc/pip.conf and /etc/uv/uv.toml, and by default use the public indexes.
 #
-#   install.sh dependencies    into a virtual environment, /opt/neurofed
+#   install.sh dependencies    into a virtual environment, /opt/neurofed, with the torch for TORCH_BACKEND (cpu, cu128, ...)
 #   install.sh package         into a folder for Python's path, /opt/package
 set -eu
 
 environment=/opt/neurofed
-if ls ./*.whl >/dev/null 2>&1; then offline=yes; else offline=; fi
 
 install() {
-  uv pip install --python $environment/bin/python --quiet --no-cache --compile-bytecode \
-    ${offline:+--no-index --find-links .} "$@"
+  uv pip install --python $environment/bin/python --quiet --no-cache --compile-bytecode "$@"
 }
 
 case $1 in
   dependencies)
-    python -m pip install --quiet --no-cache-dir --root-user-action ignore ${offline:+--no-index --find-links .} uv
+    python -m pip install --quiet --no-cache-dir --root-user-action ignore --constraint constraints.txt uv
     python -m venv --without-pip $environment
-    set -- --constraint constraints.txt --requirement requirements.txt
-    [ -n "$offline" ] || set -- --torch-backend "$TORCH_BACKEND" "$@"
-    install "$@"
+    install --torch-backend "$TORCH_BACKEND" --constraint constraints.txt --requirement requirements.txt
     # what only builds and tests of these packages use
     for site in "$environment"/lib/python3.*/site-packages; do
       rm -rf "$site/torch/include" "$site/torch/test"
@@ -30,12 +25,7 @@ case $1 in
     done
     ;;
   package)
-    if [ -n "$offline" ]; then
-      install --no-deps --target /opt/package neurofed
-    else # the wheel carries compiled kernels
-      apt-get update -qq
-      apt-get install -qq -y --no-install-recommends gcc libc6-dev
-      install --no-deps --target /opt/package .
-    fi
+    export NEUROFED_REQUIRE_KERNELS=1 # the final image has no compiler
+    install --no-deps --target /opt/package "$PACKAGE"
     ;;
 esac
