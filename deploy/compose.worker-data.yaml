@@ -1,5 +1,5 @@
-# What compose.yaml adds to its workers and its aggregator: nothing, or the folders of NEUROFED_WORKER_DATA and
-# NEUROFED_TEST_DATA. Not a file for `--file`.
+# What compose.yaml adds to its services: nothing, or the folders of NEUROFED_WORKER_DATA, NEUROFED_TEST_DATA,
+# NEUROFED_VALIDATION_DATA and NEUROFED_FILES. Not a file for `--file`.
 services:
   worker: {}
   worker-with-data:
@@ -21,4 +21,33 @@ services:
         source: ${NEUROFED_TEST_DATA:-}
         target: /data
         read_only: true
+        bind: {create_host_path: false}
+  aggregator-with-data-and-validation:
+    environment:
+      NEUROFED_EXAMPLE_CACHE: /cache
+      NEUROFED_DATA_FOLDERS: ${NEUROFED_WORKER_DATA_NAME:-own}=/data/test # the aggregator looks for `val` beside it
+    volumes:
+      - type: bind
+        source: ${NEUROFED_VALIDATION_DATA:+${NEUROFED_TEST_DATA:?set it too, or remove NEUROFED_VALIDATION_DATA}}
+        target: /data/test
+        read_only: true
+        bind: {create_host_path: false}
+      - type: bind
+        source: ${NEUROFED_VALIDATION_DATA:-}
+        target: /data/val
+        read_only: true
+        bind: {create_host_path: false}
+  cli: {}
+  cli-with-files:
+    # The entry point changes to the folder's owner before it runs a command, so that the results belong to that user
+    user: "0:0"
+    cap_add: [SETUID, SETGID]
+    entrypoint: [entrypoint, as-owner]
+    working_dir: /files
+    environment:
+      NEUROFED_REPORT_HTML: report.html
+    volumes:
+      - type: bind
+        source: ${NEUROFED_FILES:-}
+        target: /files
         bind: {create_host_path: false}

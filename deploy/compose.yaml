@@ -18,7 +18,7 @@ x-server-image: &server-image
   image: ${NEUROFED_SERVER_IMAGE:-neurofed-server}
 
 services:
-  # Makes the certificates that are missing or due, hands each to whom it is for, and ends. Only it has the CA's key
+  # Makes the certificates that are missing or due, hands each to whom it is for, and ends. It has the CA's key
   provision:
     <<: [*process, *server-image]
     command: [provision]
@@ -38,7 +38,7 @@ services:
     <<: [*process, *server-image]
     extends:
       file: compose.worker-data.yaml
-      service: aggregator${NEUROFED_TEST_DATA:+-with-data}
+      service: aggregator${NEUROFED_TEST_DATA:+-with-data}${NEUROFED_VALIDATION_DATA:+-and-validation}
     # Only one service builds each image: parallel builds of one name can fail with "already exists"
     build: &build
       context: ..
@@ -105,14 +105,20 @@ services:
       - worker-state:/state # also takes the renewed certificate
       - worker-tls:/tls:ro
 
-  # Commands for the aggregator: docker compose run --rm cli submit|runs|monitor|stop ...
+  # Commands for the aggregator, its runs and your files: docker compose run --rm cli submit|monitor|predict|report ...
   cli:
     <<: [*process, *server-image]
+    extends:
+      file: compose.worker-data.yaml
+      service: cli${NEUROFED_FILES:+-with-files}
     profiles: [cli]
     restart: "no"
     command: [--help]
     healthcheck: {disable: true}
     environment:
+      HOME: /var/tmp
+      TMPDIR: /var/tmp
+      NEUROFED_WORKERS: "${NEUROFED_WORKERS:-5}"
       NEUROFED_TLS_DIR: /tls/operator
       NEUROFED_SUBMIT_ADDRESS: aggregator:9050
       NEUROFED_WORKERS_ADDRESS: aggregator:9050
@@ -123,8 +129,33 @@ services:
       NEUROFED_STOP_ADDRESS: aggregator:9050
       NEUROFED_PAUSE_ADDRESS: aggregator:9050
       NEUROFED_RESUME_ADDRESS: aggregator:9050
+      NEUROFED_PREDICT_OUT: /runs
+      NEUROFED_EVALUATE_OUT: /runs
+      NEUROFED_CAPTION_OUT: /runs
+      NEUROFED_UPSCALE_OUT: /runs
+      NEUROFED_REPORT_OUT: /runs
+      NEUROFED_COMPARE_OUT: /runs
+      NEUROFED_EXPORT_OUT: /runs
     volumes:
       - operator-tls:/tls:ro
+      - runs:/runs
+      - /var/tmp # `--rm` removes it
+
+  # Writes an archive of the volumes, with all keys, to the standard output. `backup restore` reads one
+  backup:
+    <<: [*process, *server-image]
+    profiles: [backup]
+    restart: "no"
+    command: [backup]
+    healthcheck: {disable: true}
+    networks: []
+    network_mode: none
+    logging: {driver: none} # else the engine's log would have a copy
+    volumes:
+      - pki:/pki
+      - runs:/runs
+      - worker-state:/state
+      - camera:/camera
 
   # Profile monitoring: numbers and their history at NEUROFED_PROMETHEUS, pictures of them at NEUROFED_GRAFANA
   prometheus:
@@ -181,5 +212,6 @@ volumes:
   runs:
   cache:
   worker-state:
+  camera:
   prometheus-data:
   grafana-data:

@@ -4,12 +4,16 @@
 #   server      the aggregator, at NEUROFED_LISTEN
 #   worker      a worker of NEUROFED_AGGREGATOR, named NEUROFED_WORKER_NAME or, as replica N of a service, worker-N.
 #               With NEUROFED_DATA_NAME it offers the folder /data/WORKER under that name; see data_folder
+#   camera      a worker with its page and its port for predictions, which keeps its frames in /state/frames
 #   health      does the aggregator or the worker of this container work? A worker does while an aggregator serves it
-#   page        prints the address of the aggregator's page on the host (NEUROFED_PAGE), and the operator's token
+#   page        prints the address of this container's page on the host (NEUROFED_PAGE), and its token
 #   workers     who has joined the aggregator at NEUROFED_WORKERS_ADDRESS or, without, that of this container
-#   provision   certificates for NEUROFED_WORKERS workers in /pki; other containers find theirs in what is /handout here.
+#   provision   certificates in /pki for NEUROFED_WORKERS replicas and for NEUROFED_NAMED_WORKERS. Other containers find
+#               theirs in what is /handout here.
 #               It also renews those that are due, and adds NEUROFED_HOSTS to the aggregator's.
 #               With words: neurofed provision WORD there, and hand out again. Example: provision revoke worker-3
+#   backup      writes an archive of the volumes to the standard output; `restore` reads one into empty volumes
+#   as-owner    runs the other words as the owner of the current folder
 set -eu
 
 export NEUROFED_HEALTH_FILE=/tmp/healthy
@@ -89,8 +93,8 @@ provision() {
     add_hosts
   fi
   set --
-  for number in $(seq "${NEUROFED_WORKERS:-5}"); do
-    [ -d "$pki/worker-worker-$number" ] || set -- "$@" "worker-$number"
+  for name in $(seq -f worker-%.0f "${NEUROFED_WORKERS:-5}") ${NEUROFED_NAMED_WORKERS:-}; do
+    [ -d "$pki/worker-$name" ] || set -- "$@" "$name"
   done
   [ $# = 0 ] || neurofed provision issue $pki worker "$@"
   if [ ! -e $pki/http/tokens ]; then
@@ -103,6 +107,23 @@ provision() {
   umask 022 # monitoring programs run as other users, and only they see this folder
   sed -n 's/^viewer //p' $pki/http/tokens >/handout/monitoring/viewer-token
   for file in ca.crt tls.crt tls.key; do cat "$pki/viewer/$file" >"/handout/monitoring/$file"; done
+}
+
+# Only the image's user can read the operator's key, so the owner gets a copy in memory
+run_as_owner() {
+  as_owner="setpriv $(stat --format '--reuid %u --regid %g' "$PWD") --clear-groups"
+  setpriv --reuid neurofed --regid neurofed --clear-groups tar -c -C /tls . |
+    $as_owner sh -c 'mkdir /tmp/keys && tar -x --no-same-owner -C /tmp/keys'
+  export NEUROFED_TLS_DIR=/tmp/keys/operator USER=owner
+  exec $as_owner tini -- entrypoint "$@"
+}
+
+restore() {
+  if [ -n "$(find /pki /runs /state /camera -type f -print -quit)" ]; then
+    echo "entrypoint: the volumes are not empty. Back them up, and remove them with: docker compose --profile '*' down --volumes" >&2
+    exit 10
+  fi
+  tar -xpz -C /
 }
 
 case ${1:-} in
@@ -126,13 +147,21 @@ case ${1:-} in
     use_temporary_folder "/state/$name/.tmp"
     exec neurofed worker join "$aggregator" --name "$name" --state-dir "/state/$name" "$@"
     ;;
+  camera)
+    shift
+    mkdir -p /state/frames
+    export NEUROFED_DATA_FOLDERS="$NEUROFED_DATA_NAME=/state/frames" NEUROFED_DATA_NAME=
+    # On these addresses, both ports use TLS and ask who calls. Compose decides where the host publishes them
+    exec entrypoint worker --page 0.0.0.0:8080 --serve 0.0.0.0:8070 "$@"
+    ;;
   health)
     [ -n "$(find $NEUROFED_HEALTH_FILE -mmin -1)" ] # the process touches it every few seconds
     ;;
   page)
     page=${NEUROFED_PAGE:-127.0.0.1:8080}
     case $page in 0.0.0.0:*) page=127.0.0.1:${page##*:} ;; *:*) ;; *) page=127.0.0.1:$page ;; esac
-    token=$(sed -n 's/^operator //p' "${NEUROFED_HTTP_TOKEN_FILE:?run this in the container of the aggregator}")
+    tokens=${NEUROFED_HTTP_TOKEN_FILE:-/state/${NEUROFED_WORKER_NAME:?run this in the aggregator or the camera}/page.token}
+    token=$(sed -n 's/^operator //p' "$tokens")
     printf 'page:  https://%s\ntoken: %s\n' "$page" "$token"
     ;;
   workers) # who has joined: for status displays, which need not know where the certificates are
@@ -143,6 +172,16 @@ case ${1:-} in
   provision)
     shift
     provision "$@"
+    ;;
+  backup)
+    exec tar -cz -C / --exclude=.tmp pki runs state camera
+    ;;
+  restore)
+    restore
+    ;;
+  as-owner)
+    shift
+    run_as_owner "$@"
     ;;
   *)
     exec neurofed "$@"

@@ -180,11 +180,21 @@ def _need_compose() -> None:
 _HUB = ("HF_ENDPOINT", "HF_TOKEN", "HF_HUB_OFFLINE", "HF_HUB_DISABLE_XET", "HF_HUB_DOWNLOAD_TIMEOUT")
 _HUB += ("HF_HUB_ETAG_TIMEOUT", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
 SETTINGS = {
-    "NEUROFED_WORKERS": ("17", "worker.deploy.replicas", "provision.environment.NEUROFED_WORKERS"),
+    "NEUROFED_WORKERS": (
+        "17",
+        "worker.deploy.replicas",
+        "provision.environment.NEUROFED_WORKERS",
+        "cli.environment.NEUROFED_WORKERS",
+    ),
+    "NEUROFED_FILES": ("/srv/files", "cli.volumes"),
+    "NEUROFED_CAMERA": ("rtsp://camera.example/1", "camera.environment.NEUROFED_WORKER_JOIN_CAMERA"),
+    "NEUROFED_CAMERA_PAGE": ("8181", "camera.ports", "camera.environment.NEUROFED_PAGE"),
+    "NEUROFED_CAMERA_SERVE": ("8170", "camera.ports"),
     "NEUROFED_CHIP": ("vcu128", "worker.command"),
     "NEUROFED_WORKER_DATA": ("/srv/parts", "worker.volumes"),
     "NEUROFED_WORKER_DATA_NAME": ("gate", "worker.environment.NEUROFED_DATA_NAME", "aggregator.environment"),
     "NEUROFED_TEST_DATA": ("/srv/test", "aggregator.volumes"),
+    "NEUROFED_VALIDATION_DATA": ("/srv/val", "aggregator.volumes"),
     "NEUROFED_WORKER_MEMORY": ("700000000", "worker.mem_limit"),
     "NEUROFED_WORKER_CPUS": ("1.5", "worker.cpus"),
     "NEUROFED_WORKER_THREADS": ("3", "worker.environment.NEUROFED_WORKER_JOIN_THREADS"),
@@ -217,12 +227,16 @@ def test_each_documented_setting_is_tested() -> None:
 
 
 @pytest.mark.parametrize("first", ["compose.yaml", "deploy/compose.yaml"])
-@pytest.mark.parametrize("more", [(), ("publish",), ("gpu",), ("publish", "gpu")], ids="+".join)
+@pytest.mark.parametrize("more", [(), ("publish",), ("gpu",), ("camera",), ("publish", "gpu", "camera")], ids="+".join)
 @pytest.mark.parametrize("source", ["file", "file without folders", "shell"])
 def test_each_setting_has_its_effect_with_each_combination_of_files(tmp_path, first, more, source) -> None:
     _need_compose()
     # Folders select other services to extend, which Compose resolves in another way
-    settings = {name: row for name, row in SETTINGS.items() if "_DATA" not in name or "without" not in source}
+    settings = {
+        name: row for name, row in SETTINGS.items() if not re.search("_DATA|_FILES", name) or "without" not in source
+    }
+    if "camera" not in more:
+        settings = {name: row for name, row in settings.items() if "CAMERA" not in name}
     values = {name: row[0] for name, row in settings.items()}
     environment = {name: value for name, value in os.environ.items() if name not in SETTINGS}
     clone = copy_compose_files(tmp_path)
@@ -274,6 +288,15 @@ def test_each_image_is_built_by_exactly_one_service(more: tuple[str, ...]) -> No
     assert sorted(built) == sorted({service["image"] for service in services})
 
 
+def test_the_camera_is_on_the_loopback_and_sees_nothing_of_the_other_workers(tmp_path: Path) -> None:
+    services = _read_services("compose.camera.yaml", NEUROFED_WORKER_DATA=str(tmp_path))
+    camera = services["camera"]
+    assert [port["host_ip"] for port in camera["ports"]] == ["127.0.0.1"] * 2
+    assert {volume["source"] for volume in camera["volumes"]} == {"camera", "worker-tls"}
+    for limit in ("read_only", "tmpfs", "cap_drop", "security_opt", "pids_limit", "mem_limit", "cpus", "logging"):
+        assert camera[limit] == services["worker"][limit]
+
+
 def test_compose_mounts_the_workers_data_read_only(tmp_path: Path) -> None:
     folder = str(tmp_path / "my data")
     worker = _composed(NEUROFED_WORKER_DATA=folder, NEUROFED_WORKER_DATA_NAME="camera")
@@ -289,6 +312,12 @@ def test_the_aggregator_gets_the_test_data_and_no_private_data(tmp_path: Path) -
     (mount,) = (volume for volume in aggregator["volumes"] if volume["type"] == "bind")
     assert (mount["source"], mount["target"], mount["read_only"]) == (str(tmp_path / "test"), "/data", True)
     assert aggregator["environment"]["NEUROFED_DATA_FOLDERS"] == "camera=/data"
+
+
+def test_validation_data_without_test_data_are_refused(tmp_path: Path) -> None:
+    with pytest.raises(subprocess.CalledProcessError) as refusal:
+        _read_services(NEUROFED_VALIDATION_DATA=str(tmp_path))
+    assert "set it too" in refusal.value.stderr
 
 
 def test_a_setting_of_the_hub_that_is_not_given_keeps_its_default() -> None:
