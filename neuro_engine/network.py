@@ -57,10 +57,11 @@ class SpikingNetwork(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Run the network on the input (T, B, ...) and return the output of the last layer."""
-        output = predict_at_once(self.layers, x)
+        chain: Chain = self._modules["layers"]  # type: ignore[assignment]  # a module's attributes are slow
+        output = predict_at_once(chain, x)
         if output is None and torch.is_grad_enabled():
-            output = train_at_once(self.layers, x)
-        return self.layers(x) if output is None else output
+            output = train_at_once(chain, x)
+        return chain(x) if output is None else output
 
     @contextmanager
     def recording(self, trace: Trace | None, graphs: Graphs | None = None) -> Iterator[None]:

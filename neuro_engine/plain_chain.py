@@ -1,17 +1,14 @@
 """Predicts with a plain chain of layers in one kernel call, if there are few examples.
 
-Python's share of each layer would take longer than its kernels. The results are those of the layers, bit for
-bit: if one of them would multiply everything in torch, they run one by one.
+Python's share of each layer would take longer than its kernels. The equations and the counts are those of the layers.
+The last bits can differ from theirs. They depend on no crossover, because torch computes nothing.
 """
 
 from __future__ import annotations
 
-import ctypes
-import math
 import weakref
-from collections.abc import Sequence
-from functools import lru_cache
-from typing import Any, NamedTuple, Protocol, TypeVar
+from dataclasses import dataclass
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -19,22 +16,32 @@ from torch.nn.modules import module as torch_module
 
 from neuro_engine import layers
 from neuro_engine.engines.operand import is_constant
-from neuro_engine.engines.plan import plan_synapse
-from neuro_engine.engines.prepared import hash_memory, view_memory
+from neuro_engine.engines.prediction_plan import (
+    FlattenSettings,
+    GlobalPoolSettings,
+    LayerSettings,
+    PoolSettings,
+    PredictionPlan,
+    Settings,
+    plan_prediction,
+)
+from neuro_engine.engines.prepared import FixedWeights, get_fixed_weights, hash_memory, view_memory
+from neuro_engine.engines.storage import round_weights
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import is_exporting, kernels_of
-from neuro_engine.kernels.crossover import GATHER, VALUED, find_limit, read_setting
-from neuro_engine.kernels.native.chain import BoundWeights, ChainStage, KernelChain, StageKind
-from neuro_engine.kernels.native.neuron import neuron_struct
-from neuro_engine.layers.norms import FrozenAffine, Norm, WeightNorm
-from neuro_engine.neuron import LIF
-from neuro_engine.precision import FP16, FP32, Precision
-from neuro_engine.surrogate import Surrogate, triangle
-from neuro_engine.synapse import Synapse
+from neuro_engine.kernels.native.chain import BoundWeights, StageTensors, arrange_depthwise, arrange_recurrent
+from neuro_engine.layers.norms import BatchNorm, FrozenAffine, Norm, WeightNorm
 
 MAX_EXAMPLES = 4
-_WEIGHTED = (layers.SpikingConv2d, layers.SpikingLinear, layers.Readout)
-_NORMS = (type(None), Norm, WeightNorm, FrozenAffine)
+INPUT_AXES = {
+    layers.SpikingLinear: 1,
+    layers.SpikingRecurrent: 1,
+    layers.Readout: 1,
+    layers.SpikingConv1d: 2,
+    layers.SpikingConv2d: 3,
+}
+"""The layers with weights, and the axes of their input after time and batch."""
+_NORMS = (Norm, WeightNorm, FrozenAffine, BatchNorm)
 _GLOBAL_HOOKS = (
     torch_module._global_forward_hooks,
     torch_module._global_forward_pre_hooks,
@@ -43,36 +50,45 @@ _GLOBAL_HOOKS = (
 )
 
 
-class _HasWeights(Protocol):
-    @property
-    def surrogate(self) -> Surrogate | None: ...
-    @property
-    def precision(self) -> Precision: ...
+@dataclass(frozen=True, slots=True)
+class _ReadyChain:
+    """A chain's kernels and weights.
 
+    Attributes:
+        settings: of its modules.
+        input_form: the shape, strides and type of the input.
+        plan: for these two.
+        weighted: the layers with weights.
+        version: of their tensors, from `_read_version`.
+        weights: those tensors as the kernels read them.
+        hooks: the tables of all hooks that a prediction would call.
+        fixed: the promise under which all this was checked.
+    """
 
-_Weighted = TypeVar("_Weighted", bound=_HasWeights)
-
-
-class _LayerSettings(NamedTuple):
-    synapse: Synapse
-    neuron: LIF
-    surrogate: Surrogate | None
-    precision: Precision
-    weight_shape: torch.Size
-    norm: type
-
-
-_Settings = _LayerSettings | int
-"""Of a module. A number is the side of a pool's window; 0 flattens."""
-
-
-class _ReadyChain(NamedTuple):
-    """A chain's kernels and weights. They serve while the key and the hashes of its tensors' memory stay the same."""
-
-    key: object
-    memory: list[ctypes.Array[ctypes.c_char]]
-    hashes: list[int]
+    settings: tuple[Settings, ...]
+    input_form: object
+    plan: PredictionPlan
+    weighted: list[Any]
+    version: object
     weights: BoundWeights
+    hooks: list[object]
+    fixed: FixedWeights | None
+
+    def is_promised(self, x: Tensor) -> bool:
+        """Whether it serves this input without a look at settings and weights. Watchers may still come and go."""
+        if self.fixed is None or self.fixed is not get_fixed_weights() or type(x) is not Tensor:
+            return False
+        if _read_form(x) != self.input_form or any(self.hooks):
+            return False
+        return _are_unwatched(self.weighted)
+
+    def predict(self, x: Tensor) -> Tensor:
+        """Run the kernels, and count if the layers have a trace."""
+        readout = self.weighted[-1]
+        output, numbers = self.plan.kernels.run(x, self.weights, mean=bool(readout.mean))
+        if readout.trace is not None:
+            readout.trace.record_later(self.plan.record, numbers)
+        return output
 
 
 _ready: weakref.WeakKeyDictionary[layers.Chain, _ReadyChain] = weakref.WeakKeyDictionary()
@@ -82,28 +98,55 @@ def predict_at_once(chain: layers.Chain, x: Tensor) -> Tensor | None:
     """The output for an input (T, B, ...); None if the layers must run one by one, or need gradients."""
     if torch.compiler.is_compiling():  # before the table, which it would trace
         return None
-    ready = _ready.pop(chain, None)  # any other call frees it, as the weights may then change
-    if torch.is_grad_enabled() or not (modules := list_plain_modules(chain, x)) or x.shape[1] > MAX_EXAMPLES:
+    if torch.is_grad_enabled():
+        _ready.pop(chain, None)  # training needs the memory
         return None
-    tensors: list[Tensor] = []
-    settings = tuple([_read_settings(module, tensors) for module in modules])
-    if None in settings:
-        return None
-    arguments = settings, x.shape, is_constant(x), read_setting()
-    key = arguments, [(t.data_ptr(), t.shape, t.stride(), t.dtype) for t in tensors]
-    if ready is None or ready.key != key or ready.hashes != hash_memory(ready.memory):
-        if not all(map(_is_hashable, tensors)) or not (planned := _plan(*arguments)):
+    ready = _ready.get(chain)
+    if ready is None or not ready.is_promised(x):
+        ready = _make_ready(chain, x, _ready.pop(chain, None))
+        if ready is None:
             return None
-        memory = list(map(view_memory, tensors))
-        hashes, prepared = hash_memory(memory), [m._prepare_weights() for m in modules if type(m) in _WEIGHTED]
-        ready = _ReadyChain(key, memory, hashes, planned.bind([(weights.rows, bias) for weights, bias in prepared]))
-    _ready[chain] = ready
-    return ready.weights.chain.run(x, ready.weights, mean=bool(modules[-1].mean))
+        _ready[chain] = ready
+    return ready.predict(x)
 
 
-def _is_hashable(x: Tensor) -> bool:
-    is_packed = x.is_contiguous() or x.is_contiguous(memory_format=torch.channels_last)
-    return is_packed and x.is_cpu and x.dtype == torch.float32
+def _make_ready(chain: layers.Chain, x: Tensor, before: _ReadyChain | None) -> _ReadyChain | None:
+    """Plan and prepare what has changed since the call before. None if the chain is not plain."""
+    modules = list_plain_modules(chain, x)
+    weighted = [module for module in modules if type(module) in INPUT_AXES]
+    if not weighted or x.shape[1] > MAX_EXAMPLES or not _are_unwatched(weighted):
+        return None
+    settings = _read_settings(modules)
+    if before and before.settings != settings:
+        before = None
+    form = _read_form(x)
+    plan = before.plan if before and before.input_form == form else plan_prediction(settings, x.shape, is_constant(x))
+    if plan is None:
+        return None
+    fixed = get_fixed_weights()
+    version = before.version if before and fixed and fixed is before.fixed else _read_version(weighted)
+    if before and version == before.version:
+        weights = before.weights if plan is before.plan else plan.kernels.bind(before.weights.tensors)
+    elif version and all(map(_learns_by_channel, weighted)):
+        weights = plan.kernels.bind(list(map(_prepare_tensors, weighted)))
+    else:
+        return None
+    return _ReadyChain(settings, form, plan, weighted, version, weights, _list_hooks(chain) if fixed else [], fixed)
+
+
+def _read_form(x: Tensor) -> object:
+    return x.shape, x.stride(), x.dtype
+
+
+def _list_hooks(chain: layers.Chain) -> list[object]:
+    own = [table for module in chain.modules() for table in (module._forward_hooks, module._forward_pre_hooks)]
+    return [*_GLOBAL_HOOKS, *own]
+
+
+def _are_unwatched(weighted: list[Any]) -> bool:
+    """Whether all layers count into one trace, and none has a mask, keeps a state or records its membranes."""
+    trace = weighted[-1].trace
+    return not [layer for layer in weighted if layer.trace is not trace or layer._watched or layer._mask is not None]
 
 
 def list_plain_modules(chain: layers.Chain, x: Tensor) -> list[Any]:
@@ -122,73 +165,88 @@ def is_changed(module: nn.Module) -> bool:
     return bool(hooks or "forward" in vars(module))
 
 
-def _read_settings(module: Any, tensors: list[Tensor]) -> _Settings | None:
-    """None for a module that is not plain; subclasses are not. What its weights depend on is added to `tensors`."""
-    kind = type(module)
-    if kind is layers.Flatten:
-        return 0
-    if kind is layers.MaxPool2d:
-        return module.kernel_size if (module.stride, module.padding) == (module.kernel_size, 0) else None
-    if kind not in _WEIGHTED or module.trace is not None or module._watched or module._mask is not None:
-        return None
-    own, norm = module._parameters, module._modules.get("norm")  # a module's attributes are slow
-    if type(norm) not in _NORMS or "weight" not in own or "bias" not in own:
-        return None
-    tensors += [x for x in (*own.values(), *(norm._buffers.values() if norm else ())) if x is not None]
-    parts = module.synapse, module.neuron, module.surrogate, module.precision
-    return _LayerSettings(*parts, own["weight"].shape, type(norm))
+def _read_settings(modules: list[Any]) -> tuple[Settings, ...]:
+    """Empty if a module is not plain; subclasses are not. Modules that pass their input on are left out."""
+    settings: list[Settings] = []
+    for module in modules:
+        kind = type(module)
+        if kind in INPUT_AXES and _is_plain_layer(module):
+            settings.append(
+                LayerSettings(
+                    module.name, module.synapse, module.neuron, module.surrogate, module.analog_input, module.precision,
+                    module.input_spikes, module._parameters["weight"].shape, INPUT_AXES[kind],
+                    kind is layers.SpikingRecurrent,
+                )
+            )  # fmt: skip
+        elif kind is layers.Flatten:
+            settings.append(FlattenSettings())
+        elif kind in (layers.MaxPool2d, layers.AvgPool2d, layers.SumPool2d):
+            divisors = {layers.MaxPool2d: 0, layers.SumPool2d: 1, layers.AvgPool2d: module.kernel_size**2}
+            settings.append(PoolSettings(module.kernel_size, module.stride, module.padding, divisors[kind]))
+        elif kind is layers.GlobalAvgPool2d:
+            settings.append(GlobalPoolSettings(module.keepdim))
+        elif not (kind is nn.Identity or (kind in (layers.Dropout, nn.Dropout) and not module.training)):
+            return ()
+    return tuple(settings)
 
 
-def list_weighted(settings: Sequence[object], kind: type[_Weighted]) -> list[_Weighted]:
-    """The layers with weights. Empty unless one is first, the only readout is last, and all are in fp16 or in fp32."""
-    weighted = [part for part in settings if isinstance(part, kind)]
-    readouts = [part for part in weighted if part.surrogate is None]
-    is_chain = len(weighted) > 1 and settings[0] is weighted[0] and readouts == [settings[-1]]
-    return weighted if is_chain and {part.precision for part in weighted} in ({FP16}, {FP32}) else []
+def _is_plain_layer(layer: Any) -> bool:
+    norm = layer._modules.get("norm")  # a module's attributes are slow
+    if "weight" not in layer._parameters or "bias" not in layer._parameters:
+        return False
+    if norm is None:
+        return True
+    return type(norm) in _NORMS and not is_changed(norm) and not (norm.on_current and norm.training)
 
 
-@lru_cache(maxsize=64)
-def _plan(
-    settings: tuple[_Settings, ...], input_shape: torch.Size, constant: bool, _crossover: str | None
-) -> KernelChain | None:
-    """None if the kernels cannot run these modules, or the input does not fit them."""
-    if not (weighted := list_weighted(settings, _LayerSettings)):
-        return None
-    steps, batch = input_shape[:2]
-    stages, features = list[ChainStage](), input_shape[2:]
-    for part in settings:
-        repeats = steps if constant and not stages else 1
-        shape = torch.Size((steps // repeats * batch, *features))
-        planned = _plan_layer(part, shape, repeats) if isinstance(part, _LayerSettings) else plan_reshaping(part, shape)
-        if planned is None:
+def _read_version(weighted: list[Any]) -> object | None:
+    """A value that changes with anything that `_prepare_tensors` reads. None if a tensor cannot be hashed."""
+    version: list[object] = []
+    for layer in weighted:
+        tensors = list(layer._parameters.values())
+        if (norm := layer._modules.get("norm")) is not None:
+            tensors += [*norm._parameters.values(), *norm._buffers.values()]
+            version.append((type(norm), vars(norm).get("factor")))
+        tensors = [x for x in tensors if x is not None]
+        if not all(map(_is_hashable, tensors)):
             return None
-        stage, features = planned
-        stage.steps, stage.repeats = steps // repeats, repeats
-        stages.append(stage)
-    return KernelChain(stages, weighted[0].precision.storage)
+        version += [(x.data_ptr(), x.shape, x.stride()) for x in tensors]
+        version += hash_memory(list(map(view_memory, tensors)))
+    return version
 
 
-def _plan_layer(layer: _LayerSettings, shape: torch.Size, repeats: int) -> tuple[ChainStage, torch.Size] | None:
-    """The stage, and the features of its output."""
-    synapse, neuron, surrogate, _, weight_shape, _ = layer
-    supported = synapse.plain and native.supports(neuron, surrogate or triangle()) and not neuron.learn_threshold
-    fits = len(shape) == len(weight_shape) and shape[1] == weight_shape[1]
-    if not (supported and fits) or min(synapse.output_shape(shape, weight_shape)) < 1:
-        return None
-    plan, kind = plan_synapse(synapse, shape, weight_shape), StageKind.LAYER if surrogate else StageKind.READOUT
-    stage = ChainStage(kind, plan.forward, neuron_struct(neuron, surrogate or triangle()))
-    limits = find_limit(GATHER, plan.forward, values=False), find_limit(VALUED, plan.forward, values=True)
-    takes_all = surrogate and repeats == 1 and plan.forward.has_few_rows  # as in `whole_layer`
-    stage.limits = (math.inf, math.inf) if takes_all else limits
-    return stage, plan.output_shape[1:]
+def _is_hashable(x: Tensor) -> bool:
+    is_packed = x.is_contiguous() or x.is_contiguous(memory_format=torch.channels_last)
+    return is_packed and x.is_cpu and x.dtype == torch.float32
 
 
-def plan_reshaping(window: int, shape: torch.Size) -> tuple[ChainStage, torch.Size] | None:
-    """The stage of a pool, or with a window of 0 of flattening, and the features of its output."""
-    if len(shape) != 4 or window > min(*shape[2:], native.WIDEST_POOL):
-        return None
-    n, c, h, w = shape
-    if not window:
-        return ChainStage(StageKind.FLATTEN, native.Geometry(n, h, w, c, h, w, c)), torch.Size((c * h * w,))
-    geometry = native.Geometry(n, h, w, c, h // window, w // window, c, window, window)
-    return ChainStage(StageKind.POOL, geometry), torch.Size((c, geometry.oh, geometry.ow))
+def _learns_by_channel(layer: Any) -> bool:
+    """Whether a layer has the leak and threshold that its neuron learns, and at most one of each for a channel."""
+    by_channel = (len(layer.weight), *[1] * (layer.weight.dim() - 2))
+    for name, is_learned in (("leak_logit", layer.neuron.learn_leak), ("threshold", layer.neuron.learn_threshold)):
+        x = layer._parameters.get(name)
+        if (x is not None) != is_learned or (is_learned and x.numel() > 1 and x.shape != by_channel):
+            return False
+    return True
+
+
+def _prepare_tensors(layer: Any) -> StageTensors:
+    def copy_by_channel(x: Tensor | None) -> Tensor | None:
+        return None if x is None else x.flatten().expand(len(layer.weight)).clone()
+
+    weights, bias = layer._prepare_weights()
+    scale = recurrent = None
+    if isinstance(norm := getattr(layer, "norm", None), BatchNorm):
+        affine = norm.frozen()
+        scale = affine.scale
+        bias = affine.shift if bias is None else affine.shift + scale * bias
+    if isinstance(layer, layers.SpikingRecurrent):
+        recurrent = arrange_recurrent(round_weights(layer.recurrent_weight, layer.precision))
+    return StageTensors(
+        rows=weights.rows if layer.synapse.plain else arrange_depthwise(weights.values),
+        bias=copy_by_channel(bias),
+        scale=scale,
+        leak=copy_by_channel(getattr(layer, "leak", None)),
+        threshold=copy_by_channel(getattr(layer, "threshold", None)),
+        recurrent=recurrent,
+    )

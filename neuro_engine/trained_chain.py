@@ -33,17 +33,14 @@ from neuro_engine.kernels.native.sequence import sequence_struct
 from neuro_engine.kernels.native.training import LEARNED, ForwardPass, SynapseCounts, TrainingChain, TrainingStage
 from neuro_engine.layers.norms import EPSILON, BatchNorm, Norm, WeightNorm
 from neuro_engine.neuron import LIF
-from neuro_engine.plain_chain import is_changed, list_plain_modules, list_weighted, plan_reshaping
-from neuro_engine.precision import Precision
+from neuro_engine.plain_chain import INPUT_AXES, is_changed, list_plain_modules
+from neuro_engine.precision import FP16, FP32, Precision
 from neuro_engine.surrogate import Surrogate
 from neuro_engine.synapse import Synapse
 from neuro_engine.trace import Trace, batch_norm_passes
 
 MAX_VALUES, MAX_WEIGHTS = 1 << 21, 1 << 23
 """Of all outputs, and all weights. In a larger step Python hardly counts, and the layers need less memory."""
-_AXES = {layers.SpikingLinear: 1, layers.SpikingRecurrent: 1, layers.Readout: 1, layers.SpikingConv1d: 2}
-_AXES[layers.SpikingConv2d] = 3
-"""Axes of the input after time and batch."""
 _POOLS = {layers.MaxPool2d: StageKind.POOL, layers.AvgPool2d: StageKind.MEAN_POOL}
 _NORMS = {Norm: training.NO_NORM, WeightNorm: training.WEIGHT_NORM, BatchNorm: training.BATCH_NORM}
 
@@ -123,7 +120,7 @@ def _read_settings(module: Any, trace: Trace | None, learned: list[Tensor], buff
     if kind in _POOLS:
         side = module.kernel_size
         return (_POOLS[kind], side) if (module.stride, module.padding) == (side, 0) else None
-    if kind not in _AXES or module.trace is not trace or module._watched or module._mask is not None:
+    if kind not in INPUT_AXES or module.trace is not trace or module._watched or module._mask is not None:
         return None
     find, norm = module._parameters.get, module._modules.get("norm")  # a module's attributes are slow
     gain, bias = find("gain"), find("bias")
@@ -143,7 +140,7 @@ def _read_settings(module: Any, trace: Trace | None, learned: list[Tensor], buff
     learned += [x for x in tensors if x is not None]
     shapes = tuple([None if x is None else x.shape for x in (*tensors, *statistics)])
     parts = module.name, module.synapse, module.neuron, module.surrogate, module.analog_input, module.precision
-    return _LayerSettings(*parts, _AXES[kind], described, shapes, module.input_spikes)
+    return _LayerSettings(*parts, INPUT_AXES[kind], described, shapes, module.input_spikes)
 
 
 class _CountedLayer(NamedTuple):
@@ -207,7 +204,7 @@ def _plan(
     settings: tuple[_Settings, ...], input_shape: torch.Size, constant: bool, _crossover: str | None
 ) -> _Plan | None:
     """None if the kernels cannot run these modules, if the input does not fit them, or if the step is large."""
-    if not (weighted := list_weighted(settings, _LayerSettings)):
+    if not (weighted := _list_weighted(settings)):
         return None
     stages, counted, owners = list[TrainingStage](), list[_CountedLayer](), list[native.Layer]()
     (steps, batch), features = input_shape[:2], input_shape[2:]
@@ -221,11 +218,11 @@ def _plan(
             counted.append(layer)
             features = layer.membrane.shape[2::2] if part.axes == 2 else layer.membrane.shape[2:]
         elif part[1] or len(features) > 1:
-            reshaped = plan_reshaping(part[1], torch.Size((steps * batch, *maps)))
+            reshaped = _plan_reshaping(part[1], torch.Size((steps * batch, *maps)))
             if reshaped is None or (part[1] and len(features) != 3):
                 return None
             stages.append(TrainingStage(part[0], places=(-1,) * len(training.TENSORS)))
-            stages[-1].layer.forward, features = reshaped[0].geometry, reshaped[1]
+            stages[-1].layer.forward, features = reshaped
     values, weights = (
         sum(x.numel() for x in xs) for xs in zip(*((c.membrane, c.weight) for c in counted), strict=True)
     )
@@ -238,6 +235,25 @@ def _plan(
                 stages[layer.stage].places[slot] = -1 if (found := part.shapes[slot]) is None else len(shapes)
                 shapes += [] if found is None else [found]
     return _Plan(TrainingChain(stages, shapes, weighted[0].precision.storage), counted, owners)
+
+
+def _list_weighted(settings: Sequence[_Settings]) -> list[_LayerSettings]:
+    """The layers with weights. Empty unless one is first, the only readout is last, and all are in fp16 or in fp32."""
+    weighted = [part for part in settings if isinstance(part, _LayerSettings)]
+    readouts = [part for part in weighted if part.surrogate is None]
+    is_chain = len(weighted) > 1 and settings[0] is weighted[0] and readouts == [settings[-1]]
+    return weighted if is_chain and {part.precision for part in weighted} in ({FP16}, {FP32}) else []
+
+
+def _plan_reshaping(window: int, shape: torch.Size) -> tuple[native.Geometry, torch.Size] | None:
+    """The geometry of a pool, or with a window of 0 of flattening, and the features of its output."""
+    if len(shape) != 4 or window > min(*shape[2:], native.WIDEST_POOL):
+        return None
+    n, c, h, w = shape
+    if not window:
+        return native.Geometry(n, h, w, c, h, w, c), torch.Size((c * h * w,))
+    geometry = native.Geometry(n, h, w, c, h // window, w // window, c, window, window)
+    return geometry, torch.Size((c, geometry.oh, geometry.ow))
 
 
 def _shape_layer(layer: _LayerSettings, stage: int, shape: torch.Size, constant: bool) -> _CountedLayer | None:

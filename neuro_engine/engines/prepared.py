@@ -1,7 +1,7 @@
 """Weights that are normalised, rounded and arranged once, for all calls that need no gradient.
 
 A change is found by a hash of the weights. Torch's own version counter misses `.data`, NumPy's views and optimizers of
-other libraries.
+other libraries. The hash reads all weights, so an owner who knows that they stay uses `FixedWeights`.
 """
 
 from __future__ import annotations
@@ -9,15 +9,49 @@ from __future__ import annotations
 import ctypes
 import weakref
 from collections.abc import Callable, Hashable, Sequence
-from typing import NamedTuple, Protocol
+from contextvars import ContextVar
+from typing import NamedTuple, Protocol, TypeVar
 
 import xxhash
-from torch import Tensor
+from torch import Tensor, nn
 
 from neuro_engine.engines.storage import round_weights
 from neuro_engine.kernels import native
 from neuro_engine.precision import Precision
 from neuro_engine.synapse import ConvTransposeSynapse, Synapse
+
+T = TypeVar("T")
+
+
+class FixedWeights:
+    """The promise that weights and layers stay the same between the calls of `run`. A change needs a new object."""
+
+    def __init__(self) -> None:
+        self._hashes: dict[nn.Parameter, Hashable] = {}
+
+    def run(self, function: Callable[..., T], *arguments: object) -> T:
+        """Call a function. Networks in it do not look for changes of weights that an earlier call has seen."""
+        token = _fixed_weights.set(self)
+        try:
+            return function(*arguments)
+        finally:
+            _fixed_weights.reset(token)
+
+    def hash_once(self, x: Tensor) -> Hashable:
+        """The hash of a tensor. That of a parameter is remembered."""
+        if not isinstance(x, nn.Parameter):
+            return _hash_values(x)
+        if x not in self._hashes:
+            self._hashes[x] = _hash_values(x)
+        return self._hashes[x]
+
+
+_fixed_weights: ContextVar[FixedWeights | None] = ContextVar("fixed_weights", default=None)
+
+
+def get_fixed_weights() -> FixedWeights | None:
+    """The promise under which this call runs, if any."""
+    return _fixed_weights.get()
 
 
 class _Layer(Protocol):
@@ -51,7 +85,8 @@ def prepare_weights(layer: _Layer, sources: Sequence[Tensor], compute: Callable[
         ValueError: as `round_weights` does.
     """
     synapse, precision = layer.synapse, layer.precision
-    version = synapse, precision.storage, *map(_hash_values, sources)
+    fixed = get_fixed_weights()
+    version = synapse, precision.storage, *map(fixed.hash_once if fixed else _hash_values, sources)
     kept = _prepared.get(layer)
     if kept is None or kept[0] != version:
         values, transposed = round_weights(compute(), precision), isinstance(synapse, ConvTransposeSynapse)

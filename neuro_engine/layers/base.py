@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from typing import Protocol, runtime_checkable
 
 import torch
@@ -135,19 +135,30 @@ def engine_layers(module: nn.Module) -> Iterator[tuple[str, EngineLayer]]:
             yield name, layer
 
 
-@contextmanager
 def counting_into(
     layers: Iterable[tuple[str, EngineLayer]], trace: Trace | None, deferred: DeferredReads
-) -> Iterator[None]:
+) -> AbstractContextManager[None]:
     """Context manager: the layers count into `trace`, and their numbers on a GPU wait in `deferred`."""
-    before = [(layer, layer.trace, layer._deferred) for _, layer in layers]
-    for layer, _, _ in before:
-        vars(layer).update(trace=trace, _deferred=deferred)  # setting an attribute of a module is slow
-    try:
-        yield
-    finally:
-        for layer, old_trace, old_deferred in before:
-            vars(layer).update(trace=old_trace, _deferred=old_deferred)
+    return _Counting(layers, trace, deferred)
+
+
+class _Counting:
+    """A generator, or setting a module's attributes, would take as long as the prediction of a small network."""
+
+    def __init__(self, layers: Iterable[tuple[str, EngineLayer]], trace: Trace | None, deferred: DeferredReads) -> None:
+        self._before = [(layer.__dict__, layer.trace, layer._deferred) for _, layer in layers]
+        self._trace = trace
+        self._deferred = deferred
+
+    def __enter__(self) -> None:
+        for attributes, _, _ in self._before:
+            attributes["trace"] = self._trace
+            attributes["_deferred"] = self._deferred
+
+    def __exit__(self, *_: object) -> None:
+        for attributes, trace, deferred in self._before:
+            attributes["trace"] = trace
+            attributes["_deferred"] = deferred
 
 
 @runtime_checkable

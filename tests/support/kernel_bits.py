@@ -11,6 +11,7 @@ from pathlib import Path
 
 import numpy as np
 import torch
+from random_chains import draw_chain
 
 from neuro_engine import layers
 from neuro_engine.engines.forward import LayerSpec
@@ -21,6 +22,7 @@ from neuro_engine.kernels.integer_check import choose_instructions, draw_example
 from neuro_engine.models.pretrained import load_backbone
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
+from neuro_engine.plain_chain import predict_at_once
 from neuro_engine.precision import precision
 from neuro_engine.surrogate import Surrogate
 from neuro_engine.synapse import ConvSynapse, ConvTransposeSynapse, LinearSynapse
@@ -129,6 +131,10 @@ def main():
     ):
         os.environ["NEUROFED_CROSSOVER"] = crossover
         _print_digest(number, *_chain(np.random.RandomState(number), *case))
+    for number in range(40):
+        network, x = draw_chain(number)
+        with torch.no_grad(), network.recording(trace := Trace()):
+            _print_digest(number, [predict_at_once(network.layers, x)], repr(list(trace)))
     images = torch.from_numpy(np.random.RandomState(0).uniform(-2, 2, (1, 2, 3, 40, 40)).astype(np.float32))
     for number, (channels, max_spikes) in enumerate(itertools.product((3, 134), (31, 127, 255))):
         network, x, operands = draw_example(number, (2, 3, 21, 30), channels, max_spikes, dot=True)

@@ -22,8 +22,11 @@ from workloads.notices import warn_once
 from workloads.own_data import KINDS, describe_read_error
 from workloads.prediction import FileAnswer, FileInput, Prediction
 from workloads.prediction.chip_cost import prediction_cost
+from workloads.prediction.counted_network import CountedNetwork
 from workloads.prediction.timeline import ASSUMED_CLIP_S, check_window, is_long
 from workloads.training.parameters import load_state
+
+_Counted = tuple[Prediction, Trace]
 
 
 class Predictor:
@@ -37,7 +40,7 @@ class Predictor:
         clip_s: usual length of the videos that the model was trained on, if it is known.
 
     Attributes:
-        trained: the task's model, which has the weights.
+        trained: the task's model, which has the weights. Change them only with `load_weights`.
         network: the whole network, from what `reading` reads to the answer. Most tasks train all of it.
 
     Raises:
@@ -65,6 +68,7 @@ class Predictor:
         Raises:
             CheckpointError: if the weights belong to another network.
         """
+        self._counted = CountedNetwork(self.network)
         try:
             load_state(self.trained, weights)
         except RuntimeError as error:
@@ -148,41 +152,37 @@ class Predictor:
             )
         return self.clip_s or ASSUMED_CLIP_S
 
-    def _add_cost(self, run_model: Callable[[Trace], Prediction]) -> Prediction:
-        trace = Trace()
-        trace.steps = trace.samples = 1
+    def _add_cost(self, run_model: Callable[[], _Counted]) -> Prediction:
         with torch.no_grad():
-            prediction = run_model(trace)
+            prediction, trace = run_model()
         cost = prediction_cost(trace, self.chip)
         return replace(prediction, chip_s=cost.seconds(self.chip), energy_j=cost.energy_j)
 
-    def _run_on_file(self, file: Path, draw: bool, trace: Trace) -> Prediction:
+    def _run_on_file(self, file: Path, draw: bool) -> _Counted:
         if isinstance(self.reading, FileInput):
-            return self._classify(file, self.reading, self.reading.read(file), draw, trace)
-        with self.network.recording(trace):
-            answer = self.reading.answer(self.network, file)
+            return self._classify(file, self.reading, self.reading.read(file), draw)
+        answer, trace = self._counted.run(self.reading.answer, file)
         empty = Prediction(file, (), warning=self.reading.warning(file) if self.reading.warning else "")
-        return replace(empty, caption=answer) if isinstance(answer, str) else replace(empty, png=answer)
+        if isinstance(answer, str):
+            return replace(empty, caption=answer), trace
+        return replace(empty, png=answer), trace
 
-    def _run_on_window(
-        self, file: Path, window: VideoWindow, draw: bool, boxes: Path | None, trace: Trace
-    ) -> Prediction:
+    def _run_on_window(self, file: Path, window: VideoWindow, draw: bool, boxes: Path | None) -> _Counted:
         reading = self.reading
         if isinstance(reading, FileInput):
             assert reading.windows
-            return self._classify(file, reading, reading.windows.read(window), draw, trace)
+            return self._classify(file, reading, reading.windows.read(window), draw)
         assert reading.windows
-        with self.network.recording(trace):
-            caption = reading.windows.caption(self.network, window, boxes)
-        return Prediction(file, (), caption=caption.text, png=caption.draw() if draw else b"", warning=caption.warning)
+        caption, trace = self._counted.run(reading.windows.caption, window, boxes)
+        png = caption.draw() if draw else b""
+        return Prediction(file, (), caption=caption.text, png=png, warning=caption.warning), trace
 
-    def _classify(self, file: Path, reading: FileInput, inputs: torch.Tensor, draw: bool, trace: Trace) -> Prediction:
-        with self.network.recording(trace):
-            outputs, (unknown_score,) = reading.apply(self.network, inputs)
+    def _classify(self, file: Path, reading: FileInput, inputs: torch.Tensor, draw: bool) -> _Counted:
+        (outputs, (unknown_score,)), trace = self._counted.run(reading.apply, inputs)
         confidences = outputs[0].softmax(0).tolist()
         scores = sorted(zip(reading.classes, confidences, strict=True), key=lambda score: -score[1])
         png = reading.attention(self.network, inputs) if draw and reading.attention else b""
-        return Prediction(file, tuple(scores), png=png, unknown_score=unknown_score)
+        return Prediction(file, tuple(scores), png=png, unknown_score=unknown_score), trace
 
     def _check_file_kind(self, file: Path) -> None:
         """Refuse folders and files of other kinds. An unknown ending is no reason, because people rename files."""

@@ -1,64 +1,140 @@
-/* A prediction of a plain chain of layers in one call. For one example, a call for each layer would take longer than
- * what it computes. */
-#include "layer.h"
+/* A prediction of a plain chain of layers in one call, with its counts. For one example, a call for each layer would take
+ * longer than what it computes. All ways to compute a synapse add in the same order, so the choice changes no bit. */
+#include "chain.h"
 
-enum { LAYER, POOL, FLATTEN, READOUT };
-
-/* Matches `ChainStage` in native/chain.py. */
+/* The memory that all stages use in turn. */
 typedef struct {
-    int64_t kind;
-    geometry g;
-    neuron n;
-    int64_t steps, repeats; /* as in `target` */
-    double limits[2];       /* densities of spikes and of values below which events are followed */
-} stage;
+    float *state; /* of neurons; or the current and the membranes of a recurrent layer or the readout */
+    uint64_t *bits;
+    int32_t *counts;
+} workspace;
 
-/* Runs a stage from the map x to `out`. `spare` is memory for a map. *dense is set instead if x has too many events. */
-static int run_stage(const stage *s, weights w, const float *bias, const void *x, void *out, void *spare, int32_t *dense,
-                     int threads) {
-    const geometry *g = &s->g;
-    int64_t pixels = g->n * g->h * g->w, steps = s->steps * s->repeats;
-    if (s->kind == POOL) return pool_forward(x, w.is_half, g->n, g->h, g->w, g->c, g->kh, out, spare, threads);
-    if (s->kind == FLATTEN) return transpose_maps(x, out, w.is_half, g->n, g->h * g->w, g->c, threads);
-    int64_t *fired = scratch((steps + pixels * (words(g->c) + 1)) * sizeof(int64_t));
-    if (!fired) return 1;
-    uint64_t *bits = (uint64_t *)fired + steps;
-    int32_t graded = 0, *counts = (int32_t *)(bits + pixels * words(g->c));
-    int64_t events = 0;
-    memset(fired, 0, steps * sizeof(int64_t));
-    pack(x, w.is_half, pixels, g->c, bits, counts, &graded, threads);
-    for (int64_t p = 0; p < pixels; p++) events += counts[p];
-    *dense = !is_sparse(events, g, s->limits[graded]);
-    const target neurons = {bias, &s->n, s->steps, s->repeats, out, spare, w.is_half, fired};
-    const target current = {bias, NULL, 1, 1, spare, NULL, 0, NULL};
-    int failed = !*dense && gather(g, !graded ? BITS : w.is_half ? HALVES : FLOATS, graded ? x : bits, w,
-                                   s->kind == LAYER ? &neurons : &current, threads);
-    if (!failed && !*dense && s->kind == READOUT)
-        integrate(spare, s->n.leak, s->n.gain, 0, steps, g->n / steps * g->oc, out, threads);
-    free(fired);
-    return failed;
+static const double DENSE_VALUES = 0.4; /* density from which multiplying all values is faster than following them */
+enum { MANY_PIXELS = 24 };              /* from so many, `narrow_gather` uses each weight often enough */
+enum { FEW_USES = 4 };                  /* of a row of weights: up to so many, `linear_gather` is faster than `gather` */
+
+/* `is_usual` promises halves, and windows of 2 x 2 without padding. */
+INLINE void pool_windows(const stage *s, int is_max, int is_usual, const void *x, int is_half, void *out) {
+    const geometry g = s->g;
+    const float divisor = (float)s->divisor;
+    for (int64_t line = 0, to = 0; line < g.n * g.oh; line++) {
+        int64_t top = line % g.oh * g.stride - g.padding, first_row = line / g.oh * g.h + maximum(top, 0);
+        int64_t high = is_usual ? 2 : minimum(top + g.kh, g.h) - maximum(top, 0);
+        for (int64_t ox = 0, left = -g.padding; ox < g.ow; ox++, left += g.stride, to += g.c) {
+            int64_t wide = is_usual ? 2 : minimum(left + g.kw, g.w) - maximum(left, 0);
+            int64_t corner = (first_row * g.w + maximum(left, 0)) * g.c;
+            for (int64_t i = 0; i < g.c; i += LANES) {
+                vec result = splat(0.f); /* spikes are not negative */
+                for (int64_t y = 0; y < high; y++)
+                    for (int64_t k = 0; k < wide; k++) {
+                        vec v = load(x, corner + (y * g.w + k) * g.c + i, is_half, LANES);
+                        result = is_max ? larger(v, result) : result + v;
+                    }
+                /* Lanes after the last channel are overwritten by the next pixel, or lie in the map's margin. */
+                store(out, to + i, is_half, LANES, is_max ? result : result / divisor);
+            }
+        }
+    }
 }
 
-/* input [n][c][h][w] -> the membranes of the last stage, a readout, or their `mean` over time. Each stage has its rows of
- * weights and its bias, or NULL. No map has more than `most` values. It stops and sets *dense at a map with too many
- * events. */
-int run_chain(const stage *stages, int64_t count, const void *const *rows, const float *const *biases,
-              const float *input, int is_half, int64_t most, int mean, float *out, int32_t *dense, int threads) {
-    most = padded(most);
-    float *maps = scratch(3 * most * sizeof(float));
+SEPARATE void pool(const stage *s, const void *x, int is_half, void *out) {
+    int is_usual = is_half && s->g.kh == 2 && s->g.kw == 2 && !s->g.padding;
+    if (is_usual && s->kind == MAX_POOL) pool_windows(s, 1, 1, x, 1, out);
+    else if (is_usual) pool_windows(s, 0, 1, x, 1, out);
+    else pool_windows(s, s->kind == MAX_POOL, 0, x, is_half, out);
+}
+
+/* x [n][rows][columns] -> out [n][columns][rows]. Starting threads for so little would take longer. */
+static void transpose_each(const void *x, void *out, int is_half, int64_t n, int64_t rows, int64_t columns) {
+    int64_t size = is_half ? sizeof(half) : sizeof(float), bytes = rows * columns * size;
+    if (rows == 1 || columns == 1) {
+        memcpy(out, x, n * bytes);
+        return;
+    }
+    for (int64_t i = 0; i < n; i++)
+        transpose((const char *)x + i * bytes, NULL, rows, columns, (char *)out + i * bytes, NULL, size);
+}
+
+/* Counts the events of x and their operations, and hands the sums to their target. */
+static int run_synapse(const stage *s, weights w, const void *x, const workspace *space, const target *to,
+                       int64_t *events, int64_t *ops, int threads) {
+    const geometry *g = &s->g;
+    int graded = pack_range(x, w.is_half, 0, g->n * g->h * g->w, g->c, space->bits, space->counts);
+    int64_t total = tallied(space->counts, s->steps, g, s->by_row, s->by_column, s->factor, events, ops);
+    if (s->is_depthwise) return depthwise_gather(g, s->dilation, x, w.is_half, w.rows, to, threads);
+    int is_linear = g->h * g->w * g->kh * g->kw * g->oh * g->ow == 1 && !g->padding && !g->more_above;
+    int is_dense = !is_sparse(total, g, DENSE_VALUES);
+    if (is_linear && total <= FEW_USES * g->c) return linear_gather(g, space->bits, x, is_dense, w, to);
+    if (!graded) return gather(g, BITS, space->bits, w, to, threads);
+    if (g->oh * g->ow >= MANY_PIXELS && is_dense) return narrow_gather(g, x, w.is_half, w, to, threads);
+    return gather(g, w.is_half ? HALVES : FLOATS, x, w, to, threads);
+}
+
+static void normalise(float *current, const tensors *t, int64_t pixels, int64_t c) {
+    for (int64_t p = 0; p < pixels; p++)
+        for (int64_t i = 0; i < c; i++) current[p * c + i] = current[p * c + i] * t->scale[i] + t->bias[i];
+}
+
+/* Runs a layer or the readout from the map x to `out`. numbers [3][all steps] get its events, operations and spikes. */
+static int run_layer(const stage *s, const tensors *t, const void *x, void *out, const workspace *space,
+                     int64_t *numbers, int threads) {
+    sequence neurons = s->neurons;
+    const weights w = {t->rows, neurons.is_half};
+    int64_t *ops = numbers + neurons.steps, *fired = ops + neurons.steps;
+    if (s->kind == LAYER && !t->recurrent) {
+        const neuron_context context = {s, t, space->state};
+        const target to = {NULL, &neurons.n, s->steps, s->repeats, out, NULL, w.is_half, fired, fire_for_prediction, &context};
+        return run_synapse(s, w, x, space, &to, numbers, ops, threads);
+    }
+    float *current = space->state;
+    const int64_t size = neurons.pixels * neurons.c;
+    const target to = {.bias = t->scale ? NULL : t->bias, .steps = 1, .repeats = 1, .values = current};
+    if (run_synapse(s, w, x, space, &to, numbers, ops, threads)) return 1;
+    if (s->kind == READOUT) return integrate(current, neurons.n.leak, neurons.n.gain, 0, s->steps, size, out, 1);
+    if (t->scale) normalise(current, t, s->steps * neurons.pixels, neurons.c);
+    neurons.leak = t->leak;
+    neurons.threshold = t->threshold;
+    neurons.spikes = out;
+    neurons.membrane = current + neurons.steps * size;
+    return fire_sequence(&neurons, t->recurrent, current, s->repeats > 1, NULL, fired, 1);
+}
+
+/* input [n][c][h][w] -> the membranes of the last stage, a readout, or their `mean` over time. No map has more than `most`
+ * values. `numbers` must be zeros, and get those of `run_layer` for each stage with weights. */
+int run_chain(const stage *stages, int64_t count, const tensors *all, const float *input, int64_t most, int mean,
+              float *out, int64_t *numbers, int threads) {
+    most = padded(most) + UNIT;
+    int64_t most_words = 0, most_state = 2 * most;
+    for (const stage *s = stages; s < stages + count; s++) {
+        most_words = maximum(most_words, s->g.n * s->g.h * s->g.w * words(s->g.c));
+        most_state = maximum(most_state, s->neurons.pixels * padded(s->neurons.c) * MORE_VARIABLES);
+    }
+    float *maps = scratch((2 * most + most_state) * sizeof(float) + most_words * (sizeof(uint64_t) + sizeof(int32_t)));
     if (!maps) return 1;
+    uint64_t *bits = (uint64_t *)(maps + 2 * most + most_state);
+    const workspace space = {maps + 2 * most, bits, (int32_t *)(bits + most_words)};
     const geometry *g = &stages->g;
-    int32_t overflow;
-    void *x = maps + most, *stored = maps + 2 * most;
-    if (is_half) to_half(input, g->n * g->c * g->h * g->w, stored, &overflow, threads);
-    int failed = transpose_maps(is_half ? stored : input, x, is_half, g->n, g->c, g->h * g->w, threads);
-    for (int64_t k = 0; !failed && !*dense && k < count; k++) {
+    const int is_half = stages->neurons.is_half;
+    void *x = maps + most;
+    for (int64_t i = 0, size = g->n * g->c * g->h * g->w; is_half && i < size; i += LANES)
+        store_half((half *)maps + i, load(input, i, 0, size - i));
+    transpose_each(is_half ? maps : input, x, is_half, g->n, g->c, g->h * g->w);
+    int failed = 0;
+    for (int64_t k = 0; !failed && k < count; k++) {
+        const stage *s = stages + k;
         void *next = k == count - 1 && !mean ? out : maps + k % 2 * most;
-        failed = run_stage(stages + k, (weights){rows[k], is_half}, biases[k], x, next, maps + 2 * most, dense, threads);
+        if (s->kind == FLATTEN) {
+            transpose_each(x, next, is_half, s->g.n, s->g.h * s->g.w, s->g.c);
+        } else if (s->kind == MAX_POOL || s->kind == MEAN_POOL) {
+            pool(s, x, is_half, next);
+        } else {
+            failed = run_layer(s, all++, x, next, &space, numbers, threads);
+            numbers += 3 * s->neurons.steps;
+        }
         x = next;
     }
-    const stage *last = stages + count - 1;
-    for (int64_t i = 0, size = last->g.n / last->steps * last->g.oc; mean && !failed && !*dense && i < size; i++) {
+    const sequence *last = &stages[count - 1].neurons;
+    for (int64_t i = 0, size = last->pixels * last->c; mean && !failed && i < size; i++) {
         float sum = 0.f;
         for (int64_t t = 0; t < last->steps; t++) sum += ((const float *)x)[t * size + i];
         out[i] = sum / (float)last->steps;

@@ -13,17 +13,22 @@ typedef struct {
 
 /* What becomes of the sums of a synapse. The geometry's images are `steps` x batch, and each of these steps is the
  * current of `repeats` steps of the neurons. Without neurons, the sums are stored as `values`. */
-typedef struct {
+typedef struct target target;
+typedef void finisher(const geometry *g, const target *to, int64_t step, int64_t begin, int64_t pixels, const float *acc,
+                      int64_t width, int64_t column, float *state);
+struct target {
     const float *bias;
     const neuron *n;
     int64_t steps, repeats;
     void *values, *membrane;
     int is_half;
-    int64_t *fired; /* by step of the neurons */
-} target;
+    int64_t *fired;      /* by step of the neurons */
+    finisher *finish;    /* takes the sums instead of `finish_block`, or NULL */
+    const void *context; /* for `finish` */
+};
 
-void finish_block(const geometry *g, const target *to, int64_t step, int64_t begin, int64_t pixels, const float *acc,
-                  int64_t width, int64_t column, float *state);
+finisher finish_block;
+int pack_range(const void *x, int is_half, int64_t begin, int64_t end, int64_t c, uint64_t *bits, int32_t *counts);
 int pack(const void *x, int is_half, int64_t pixels, int64_t c, uint64_t *bits, int32_t *counts, int32_t *graded,
          int threads);
 int tally(const int32_t *counts, int64_t steps, int64_t rows, int64_t h, int64_t w, const int32_t *by_row,

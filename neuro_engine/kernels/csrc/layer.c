@@ -29,7 +29,7 @@ int whole_forward(const layer *l, const void *x, const void *weight, void *rows,
     int follow = is_sparse(total, g, graded ? l->values_limit : l->spikes_limit);
     found[0] = graded, found[1] = follow || l->narrow;
     if (!found[1]) return 0;
-    const target to = {bias, &l->neuron, steps, l->repeats, spikes, membrane, is_half, events + 2 * steps};
+    const target to = {bias, &l->neuron, steps, l->repeats, spikes, membrane, is_half, events + 2 * steps, NULL, NULL};
     int kind = follow && !graded ? BITS : is_half ? HALVES : FLOATS;
     return (weight && arranged(l, weight, 0, rows, threads)) ||
            gather(g, kind, kind == BITS ? bits : x, (weights){rows, is_half}, &to, threads);
@@ -75,7 +75,7 @@ int whole_backward(const layer *l, const void *grad, const void *membrane, const
     int64_t live = run_neurons(l, grad, membrane, counts, more, total, grad_current, bias_grad, found + 2, threads);
     if (live < 0) return 1;
     found[0] = error && is_sparse(live, back, l->gradient_limit);
-    const target to = {NULL, NULL, 1, 1, error, NULL, is_half, NULL};
+    const target to = {NULL, NULL, 1, 1, error, NULL, is_half, NULL, NULL, NULL};
     if (found[0] && (arranged(l, weight, 1, space, threads) ||
                      gather(back, is_half ? HALVES : FLOATS, grad_current, (weights){space, is_half}, &to, threads)))
         return 1;

@@ -28,7 +28,7 @@ typedef struct {
     const float *before;           /* the state before the first step [VARIABLES][pixels][c], or NULL */
     const void *spikes_before;     /* [pixels][c], or NULL */
     void *spikes, *membrane;
-    float *adapted;                /* the adaptation at each step, if there is one */
+    float *adapted;                /* the adaptation at each step, if there is one and BP needs it */
 } sequence;
 
 int64_t tallied(const int32_t *counts, int64_t steps, const geometry *g, const int32_t *by_row,
@@ -46,6 +46,8 @@ int neuron_forward(const neuron *n, const void *current, int current_is_half, in
                    const float *shift, void *spikes, void *membrane, int is_half, int64_t *fired, int64_t steps,
                    int64_t pixels, int64_t c, int threads);
 int sequence_tasks(const sequence *s);
+int fire_sequence(const sequence *given, const float *rows, const float *current, int constant, float *after,
+                  int64_t *fired, int threads);
 int sequence_forward(const sequence *given, const float *current, int constant, float *after, int64_t *fired,
                      int threads);
 int sequence_backward(const sequence *given, const void *grad, const float *grad_after, float *grad_current,

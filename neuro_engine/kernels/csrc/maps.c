@@ -40,6 +40,14 @@ INLINE int pack_few(const void *x, int is_half, int64_t begin, int64_t end, int6
     return any(other);
 }
 
+/* `pack_pixels` in the fastest way. */
+int pack_range(const void *x, int is_half, int64_t begin, int64_t end, int64_t c, uint64_t *bits, int32_t *counts) {
+    if (c && c < LANES) return pack_few(x, is_half, begin, end, c, bits, counts);
+    if (is_half && c % LANES == 0) return pack_pixels(x, 1, 1, begin, end, c, bits, counts);
+    if (is_half) return pack_pixels(x, 1, 0, begin, end, c, bits, counts);
+    return pack_pixels(x, 0, 0, begin, end, c, bits, counts);
+}
+
 /* x [pixels][c] -> bits [pixels][words(c)], counts[pixels] of the non-zeros; *graded is set where a value is neither 0
  * nor 1. */
 int pack(const void *x, int is_half, int64_t pixels, int64_t c, uint64_t *bits, int32_t *counts, int32_t *graded,
@@ -48,10 +56,7 @@ int pack(const void *x, int is_half, int64_t pixels, int64_t c, uint64_t *bits, 
         int other = 0;
         for (int64_t task; (task = take(&counter)) * ROWS < pixels;) {
             int64_t begin = task * ROWS, end = begin + ROWS < pixels ? begin + ROWS : pixels;
-            if (c && c < LANES) other |= pack_few(x, is_half, begin, end, c, bits, counts);
-            else if (is_half && c % LANES == 0) other |= pack_pixels(x, 1, 1, begin, end, c, bits, counts); /* faster */
-            else if (is_half) other |= pack_pixels(x, 1, 0, begin, end, c, bits, counts);
-            else other |= pack_pixels(x, 0, 0, begin, end, c, bits, counts);
+            other |= pack_range(x, is_half, begin, end, c, bits, counts);
         }
         if (other) __atomic_store_n(graded, 1, __ATOMIC_RELAXED);
     }

@@ -84,7 +84,8 @@ INLINE int step_forward(const sequence *s, vec x, float *state, int64_t at, int6
     if (s->late) h -= load_float(state + LATE * row);
     h = store_rounded(s->membrane, at, is_half, left, h);
     vec a = load_float(state + A * row);
-    if (s->adaptation) store(s->adapted, at, 0, left, a), threshold += unfused(s->adaptation * a);
+    if (s->adaptation && s->adapted) store(s->adapted, at, 0, left, a);
+    if (s->adaptation) threshold += unfused(s->adaptation * a);
     mask fires = h >= threshold, passed = fires & 1;
     if (fires_several(&s->n))
         passed = fires & (__builtin_convertvector(clamp_level((h - threshold) / f.drop, &s->n), mask) + 1);
@@ -96,17 +97,16 @@ INLINE int step_forward(const sequence *s, vec x, float *state, int64_t at, int6
 }
 
 /* current [steps, or 1 if it is constant][pixels][c] -> spikes, membrane, adapted, and the state `after` the last step
- * unless that is NULL. fired[steps] counts who fired. */
-int sequence_forward(const sequence *given, const float *current, int constant, float *after, int64_t *fired,
-                     int threads) {
+ * unless that is NULL. fired[steps] counts who fired. `rows` are the recurrent weights after `cut_weights`, or NULL. */
+int fire_sequence(const sequence *given, const float *rows, const float *current, int constant, float *after,
+                  int64_t *fired, int threads) {
     const sequence copy = *given, *s = &copy;
     const int64_t c = s->c, row = padded(c), block = task_pixels(s);
-    float *rows = s->recurrent ? cut_weights(s, 0, BLOCK) : NULL;
     TEAM {
         float *state = scratch(((block * VARIABLES + 2) * row + BLOCK) * sizeof(float));
         float *values = state + block * VARIABLES * row, *more = values + row;
         int32_t *events = scratch(row * sizeof(int32_t));
-        failed = !state || !events || (s->recurrent && !rows);
+        failed = !state || !events;
         for (int64_t begin; !failed && (begin = take(&counter) * block) < s->pixels;) {
             int64_t count = minimum(block, s->pixels - begin);
             read_state(s, s->before, begin, count, state);
@@ -131,6 +131,13 @@ int sequence_forward(const sequence *given, const float *current, int constant, 
         free(events);
         free(state);
     }
+    return failed;
+}
+
+/* `fire_sequence` with the recurrent weights of `s`. */
+int sequence_forward(const sequence *s, const float *current, int constant, float *after, int64_t *fired, int threads) {
+    float *rows = s->recurrent ? cut_weights(s, 0, BLOCK) : NULL;
+    int failed = (s->recurrent && !rows) || fire_sequence(s, rows, current, constant, after, fired, threads);
     free(rows);
     return failed;
 }

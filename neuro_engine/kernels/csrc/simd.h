@@ -36,6 +36,15 @@ INLINE vec absolute(vec x) { return (vec)((mask)x & 0x7fffffff); }
 INLINE vec positive(vec x) { return blend(x > 0.f, x, splat(0.f)); }
 INLINE vec at_most(vec x, float limit) { return blend(x < limit, x, splat(limit)); }
 
+/* The maximum of numbers that are not NaN. */
+INLINE vec larger(vec a, vec b) {
+#if LANES == 8
+    return (vec)_mm256_max_ps((__m256)a, (__m256)b);
+#else
+    return blend(a > b, a, b);
+#endif
+}
+
 /* A product that is rounded: the compiler cannot fuse it with a sum. */
 INLINE vec unfused(vec x) {
 #if defined(__aarch64__)

@@ -176,6 +176,10 @@ static void write_block(const geometry *g, int64_t pixels, const float *acc, int
  * the channels from `column` on. `state` is as large, and keeps the membranes from step to step. */
 void finish_block(const geometry *g, const target *to, int64_t step, int64_t begin, int64_t pixels, const float *acc,
                   int64_t width, int64_t column, float *state) {
+    if (to->finish) {
+        to->finish(g, to, step, begin, pixels, acc, width, column, state);
+        return;
+    }
     int64_t of_step = g->n / to->steps * g->oh * g->ow;
     if (!to->n) write_block(g, pixels, acc, width, to->bias, column, to->values, to->is_half, step * of_step + begin);
     for (int64_t t = step * to->repeats; to->n && t < (step + 1) * to->repeats; t++) {
@@ -221,7 +225,7 @@ int gather(const geometry *g, int kind, const void *source, weights w, const tar
 int synapse_gather(const geometry *g, int kind, const void *source, const void *rows, int rows_are_half,
                    const float *bias, const neuron *n, int64_t steps, void *values, void *membrane, int is_half,
                    int64_t *fired, int threads) {
-    const target to = {bias, n, steps, 1, values, membrane, is_half, fired};
+    const target to = {bias, n, steps, 1, values, membrane, is_half, fired, NULL, NULL};
     return gather(g, kind, source, (weights){rows, rows_are_half}, &to, threads);
 }
 

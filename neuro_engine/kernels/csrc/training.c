@@ -212,9 +212,9 @@ static int forward_layer(const stage *s, const record *r, const void *x, void *o
 
     const int64_t events = read_input(l, x, &r->synapse, numbers, steps, threads), graded = *r->synapse.graded;
     const int fires = s->kind == LAYER && !s->has_state && !has_batch_norm;
-    const target neurons = {bias, &l->neuron, l->steps, l->repeats, out, r->membrane, is_half, numbers + FIRED * steps};
+    const target neurons = {bias, &l->neuron, l->steps, l->repeats, out, r->membrane, is_half, numbers + FIRED * steps, NULL, NULL};
     const target current = {bias, NULL, 1, 1, has_batch_norm ? r->current : w->wide[0], NULL,
-                            has_batch_norm && !s->has_state && is_half, NULL};
+                            has_batch_norm && !s->has_state && is_half, NULL, NULL, NULL};
     const target *to = fires ? &neurons : &current;
     const geometry images = as_images(g, to->steps);
     const weights rows = {w->rows, is_half};
@@ -380,7 +380,7 @@ static void flip_taps(const geometry *g, char *rows, int64_t size, char *spare) 
 /* The synapse's part of BP, from the stored gradient with `live` non-zeros. */
 static int propagate(const layer *l, const void *weight, int64_t live, void *error, const workspace *w) {
     const geometry *g = &l->backward;
-    const target to = {NULL, NULL, 1, 1, error, NULL, (int)l->is_half, NULL};
+    const target to = {NULL, NULL, 1, 1, error, NULL, (int)l->is_half, NULL, NULL, NULL};
     const weights rows = {w->rows, to.is_half};
     if (arranged(l, weight, 1, w->rows, w->threads)) return 1;
     if (is_sparse(live, g, l->gradient_limit) || g->stride > 1 || g->padding >= g->kw || can_spread(g, &to))

@@ -6,10 +6,12 @@ import weakref
 
 import pytest
 import torch
+from support.random_chains import draw_chain
 from torch.nn.utils import prune
 
 from neuro_engine import layers
 from neuro_engine.calibration import calibrate
+from neuro_engine.engines import prepared
 from neuro_engine.kernels import native
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
@@ -36,7 +38,7 @@ def build(precision="fp16", norm="weight", batch=2):
             "conv2": layers.SpikingConv2d(20, 70, (2, 3), padding="same", norm=norm, neuron=several),
             "flatten": layers.Flatten(),
             "linear": layers.SpikingLinear(70 * 4 * 4, 32, norm=norm),
-            "readout": layers.Readout(32, 5, leak=0.7),
+            "readout": layers.Readout(32, 5, leak=0.7, mean=False),
         }
     )
     network.set_precision(precision)
@@ -88,16 +90,17 @@ def test_one_call_has_the_bits_of_training(norm, precision, constant):
     with torch.no_grad():
         found = predict_at_once(network.layers, x)
     assert torch.equal(found, network(x))
-    assert found.std(0).min() > 0 or norm == "affine"  # nothing scales its neurons
+    assert found.std(1).min() > 0 or norm == "affine"  # nothing scales its neurons
 
 
 @pytest.mark.parametrize("crossover", ["0", "0.2", "0.4", "0.6", "0.9"])
 @pytest.mark.parametrize("constant", [False, True])
-def test_a_prediction_has_the_bits_of_the_layers_at_any_crossover(crossover, constant, monkeypatch):
+def test_no_crossover_changes_a_prediction(crossover, constant, monkeypatch):
     network, x = build("fp32")
     x = x[0].expand(x.shape) if constant else x
+    expected = network.layers(x)
     monkeypatch.setenv("NEUROFED_CROSSOVER", crossover)
-    assert torch.equal(predict(network, x), network.layers(x))
+    assert torch.equal(predict(network, x), expected)
 
 
 @pytest.mark.parametrize("steps", [1, 2, 3])
@@ -185,3 +188,71 @@ def test_layers_that_leave_the_fast_path_are_named():
     assert list(find_slow_layers(network)) == ["grouped", "gaussian", "lstm"]
     assert "slower to emulate, because the kernels have no surrogate 'erf': gaussian" in describe_slow_layers(network)
     assert not find_slow_layers(build()[0])
+
+
+@pytest.mark.parametrize("seed", [*range(20), *(pytest.param(n, marks=pytest.mark.slow) for n in range(20, 150))])
+@torch.no_grad()
+def test_one_call_has_the_outputs_and_counts_of_the_layers(seed):
+    network, x = draw_chain(seed)
+    with network.recording(found := Trace()):
+        outputs = [predict_at_once(network.layers, inputs) for inputs in (x, x, x[:1, :1])]
+    with network.recording(expected := Trace()):
+        torch.testing.assert_close(outputs, [network.layers(inputs) for inputs in (x, x, x[:1, :1])])
+    assert list(found) == list(expected)
+    assert found.geometry == expected.geometry
+
+
+@pytest.mark.slow
+def test_threads_do_not_change_a_prediction(monkeypatch):
+    for network, x in map(draw_chain, range(20)):
+        results = []
+        for threads in (1, 3):
+            monkeypatch.setattr(torch, "get_num_threads", lambda threads=threads: threads)
+            with network.recording(trace := Trace()):
+                results.append((predict(network, x).tolist(), list(trace)))
+        assert results[0] == results[1]
+
+
+@pytest.mark.parametrize("name", ["recurrent_weight", "leak_logit", "threshold", "norm.running_mean", "norm.weight"])
+@torch.no_grad()
+def test_a_change_of_neurons_or_of_a_batch_norm_is_noticed(name):
+    torch.manual_seed(0)
+    layer = layers.SpikingRecurrent(9, 40, norm="batch", neuron=LIF(learn_leak=True, learn_threshold=True))
+    network, x = SpikingNetwork({"a": layer, "b": layers.Readout(40, 3, mean=False)}).eval(), 3 * torch.randn(6, 1, 9)
+    before = predict_at_once(network.layers, x)
+    layer.state_dict()[name].numpy()[...] += 0.8
+    assert not torch.equal(network(x), before)
+    assert torch.equal(network(x), network.layers(x))
+    assert predict_at_once(network.train().layers, x) is None
+
+
+@pytest.mark.parametrize("batch", [1, 6], ids=["one call", "layer by layer"])
+def test_fixed_weights_are_hashed_once(batch, monkeypatch):
+    (network, x), fixed = build(batch=batch), prepared.FixedWeights()
+    before = fixed.run(predict, network, x)
+    with monkeypatch.context() as patch:
+        patch.setattr(prepared, "xxhash", None)
+        assert torch.equal(fixed.run(predict, network, x), before)
+        assert torch.equal(fixed.run(predict, network, x[:2]), before[:2])
+    CHANGES["through NumPy"](network.layers["conv2"])
+    assert torch.equal(prepared.FixedWeights().run(predict, network, x), network(x))
+
+
+def test_hooks_and_state_work_with_fixed_weights():
+    (network, x), fixed = build(), prepared.FixedWeights()
+    plain = fixed.run(predict, network, x)
+    with network.layers["pool"].register_forward_hook(lambda _pool, _inputs, spikes: 1 - spikes):
+        assert not torch.equal(fixed.run(predict, network, x), plain)
+    assert torch.equal(fixed.run(predict, network, x), plain)
+    with layers.keep_state(network):
+        assert not torch.equal(fixed.run(predict, network, x), fixed.run(predict, network, x))
+
+
+@pytest.mark.parametrize("steps", [1, 2, 4, 9])
+@torch.no_grad()
+def test_each_kernel_for_dense_values_has_the_bits_of_the_layers(steps):
+    torch.manual_seed(0)
+    network = SpikingNetwork({"a": layers.SpikingLinear(150, 140), "b": layers.Readout(140, 70, mean=False)})
+    network.set_precision("fp16")
+    x = 5 * torch.randn(steps, 1, 150)
+    assert torch.equal(predict_at_once(network.layers, x), network.layers(x))

@@ -59,7 +59,8 @@ def same(network: SpikingNetwork, x: Tensor, **options: float) -> SpikingNetwork
     with torch.no_grad():
         expected = network.eval()(x)
         assert expected.count_nonzero()
-        assert torch.equal(back(x), expected)
+        assert torch.equal(back.layers(x), network.layers(x))  # only one of them may predict in one call
+        torch.testing.assert_close(back(x), expected)
     return back
 
 

@@ -16,6 +16,8 @@ from support.predict import film
 
 from neuro_engine.chip import Chip
 from neuro_engine.chip.schema import MembranePolicy
+from neuro_engine.kernels import native
+from neuro_engine.layers import Chain
 from neuro_engine.trace import TensorClass, Trace
 from neurofed.errors import CheckpointError, ConfigError
 from workloads import image_classification, registry, tclsta, video_classification
@@ -176,3 +178,17 @@ def test_an_unknown_ending_is_no_reason_to_refuse_a_picture(tmp_path: Path) -> N
     predictor = Predictor(task, task.file_input(), state_arrays(task.build_model()), CHIP)
     (pictures(tmp_path, "red", 1) / "red" / "0-000.png").rename(tmp_path / "IMG 0001")
     assert predictor.predict(tmp_path / "IMG 0001").label
+
+
+@pytest.mark.skipif(native.library() is None, reason="no kernels for this machine and no compiler")
+def test_a_predictor_counts_in_one_call_and_takes_new_weights(tmp_path, monkeypatch):
+    task = prepare(image_classification)
+    file = next(path for path in pictures(tmp_path, "blue", 1).rglob("*") if path.is_file())
+    task.calibrate(model := task.build_model())
+    monkeypatch.delattr(Chain, "forward")
+    predictor = Predictor(task, task.file_input(), state_arrays(task.build_model()), CHIP)
+    before = predictor.predict(file)
+    weights = {name: -x for name, x in state_arrays(model).items()}
+    predictor.load_weights(weights)
+    assert predictor.predict(file) == Predictor(task, task.file_input(), weights, CHIP).predict(file) != before
+    assert before.energy_j > 0
