@@ -1,0 +1,60 @@
+/* The AVX-512 instructions of the kernels in plain C, lane by lane, for a processor with AVX2. */
+#include <immintrin.h>
+#include <stdint.h>
+
+#define EMULATED static __attribute__((noinline, unused))
+#define EACH(COUNT) for (int k = 0; k < COUNT; k++)
+
+typedef int32_t zmm __attribute__((vector_size(64)));
+typedef union {
+    zmm all;
+    __m512 floats;
+    __m256i parts[2];
+    float f32[16];
+    int32_t i32[16];
+    uint32_t u32[16];
+    int16_t i16[32];
+    int8_t i8[64];
+    uint8_t u8[64];
+} lanes_of;
+
+#define CONVERSION(NAME, FROM, FROM_FIELD, TO, TO_FIELD, STATEMENT) \
+    EMULATED TO NAME(FROM given) {                                  \
+        lanes_of x, y = {0};                                        \
+        x.FROM_FIELD = given;                                       \
+        EACH(16) STATEMENT;                                         \
+        return y.TO_FIELD;                                          \
+    }
+CONVERSION(widen_halves, __m256i, parts[0], __m512, floats, y.f32[k] = _cvtsh_ss(x.i16[k]))
+CONVERSION(round_floats, __m512, floats, __m256i, parts[0], y.i16[k] = _cvtss_sh(x.f32[k], _MM_FROUND_TO_NEAREST_INT))
+CONVERSION(widen_shorts, __m256i, parts[0], zmm, all, y.i32[k] = x.i16[k])
+CONVERSION(cut_words, zmm, all, __m256i, parts[0], y.i16[k] = (int16_t)x.i32[k])
+CONVERSION(collect_signs, zmm, all, uint32_t, u32[0], y.u32[0] |= (x.i32[k] < 0) << k)
+CONVERSION(repeat_float, float, f32[0], __m512, floats, y.u32[k] = x.u32[0])
+
+#undef _mm512_cvtps_ph
+#undef _mm512_cmp_ps_mask
+#undef _mm512_extracti64x4_epi64
+#define _mm512_cvtph_ps widen_halves
+#define _mm512_cvtps_ph(X, TO_NEAREST) round_floats(X)
+#define _mm512_cvtepi16_epi32 widen_shorts
+#define _mm512_cvtepi32_epi16(X) cut_words((zmm)(X))
+#define _mm512_movepi32_mask(X) collect_signs((zmm)(X))
+#define _mm512_cmp_ps_mask(X, ZERO, NOT_EQUAL) collect_signs((X) != 0.f)
+#define _mm512_set1_ps repeat_float
+#define _mm512_extracti64x4_epi64(X, PART) (lanes_of){(zmm)(X)}.parts[PART]
+#define _mm512_castsi512_si256(X) _mm512_extracti64x4_epi64(X, 0)
+
+static inline int saturate(int x) { return x < INT16_MIN ? INT16_MIN : x > INT16_MAX ? INT16_MAX : x; }
+
+/* The products of integers, each with the addition to its sums. */
+#define PRODUCT(NAME, COUNT, STATEMENT)                       \
+    EMULATED zmm NAME(zmm sums, zmm inputs, zmm weights) {    \
+        lanes_of sum = {sums}, x = {inputs}, w = {weights};   \
+        EACH(COUNT) STATEMENT;                                \
+        return sum.all;                                       \
+    }
+PRODUCT(vpmaddubsw, 32, sum.i16[k] += saturate(x.u8[2 * k] * w.i8[2 * k] + x.u8[2 * k + 1] * w.i8[2 * k + 1]))
+PRODUCT(vpmaddwd, 32, sum.u32[k / 2] += x.i16[k] * w.i16[k])
+PRODUCT(vpdpbusd, 64, sum.u32[k / 4] += x.u8[k] * w.i8[k])
+#define vpdpwssd vpmaddwd
