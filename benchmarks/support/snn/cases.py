@@ -23,6 +23,7 @@ from workloads import registry
 from workloads.data.distortion import normalize_contrast
 from workloads.image_classification.datasets import generate_calibration_images
 
+_BUSY_RATE = 0.2
 _SEVERAL_SPIKES_RATE = 0.42
 """Spikes of a neuron in a step. About 30 % of the neurons then fire."""
 
@@ -77,6 +78,38 @@ def _build_recurrent() -> SpeedCase:
     return _make_case(parts, _draw_spikes(100, 32, 700, rate=0.05))
 
 
+def _build_two_recurrent() -> SpeedCase:
+    parts = {
+        "recurrent1": layers.SpikingRecurrent(140, 128, neuron=alif()),
+        "recurrent2": layers.SpikingRecurrent(128, 128, neuron=LIF(leak=0.9)),
+        "readout": layers.Readout(128, 20),
+    }
+    return _make_case(parts, _draw_spikes(50, 32, 140, rate=_BUSY_RATE), _BUSY_RATE)
+
+
+def _build_lenet() -> SpeedCase:
+    parts = {
+        "conv1": layers.SpikingConv2d(1, 6, 5, padding=2, analog_input=True),
+        "pool1": layers.AvgPool2d(2),
+        "conv2": layers.SpikingConv2d(6, 16, 5),
+        "pool2": layers.AvgPool2d(2),
+        "flatten": layers.Flatten(),
+        "linear1": layers.SpikingLinear(400, 120),
+        "linear2": layers.SpikingLinear(120, 84),
+        "readout": layers.Readout(84, 10),
+    }
+    return _make_case(parts, torch.randn(32, 1, 28, 28).expand(4, -1, -1, -1, -1), _BUSY_RATE)
+
+
+def _build_depthwise() -> SpeedCase:
+    parts: dict[str, nn.Module] = {"stem": layers.SpikingConv2d(3, 32, 3, 1, 1, analog_input=True)}
+    for n, (inputs, outputs, stride) in enumerate(((32, 64, 1), (64, 128, 2), (128, 128, 2)), 1):
+        parts[f"depthwise{n}"] = layers.SpikingConv2d(inputs, inputs, 3, stride, 1, groups=inputs)
+        parts[f"pointwise{n}"] = layers.SpikingConv2d(inputs, outputs, 1)
+    parts |= {"mean": layers.GlobalAvgPool2d(), "readout": layers.Readout(128, 10)}
+    return _make_case(parts, torch.randn(32, 3, 32, 32).expand(4, -1, -1, -1, -1), _BUSY_RATE)
+
+
 def _build_conv1d() -> SpeedCase:
     parts = {
         "conv1": layers.SpikingConv1d(9, 32, 5, 1, 2, analog_input=True),
@@ -105,6 +138,9 @@ _BUILDERS: Mapping[str, Callable[[], SpeedCase]] = {
     "traffic-signs": partial(_build_image_classifier, "conv3_fc", 43, 2),
     "MLP": _build_mlp,
     "recurrent": _build_recurrent,
+    "two recurrent layers": _build_two_recurrent,
+    "LeNet": _build_lenet,
+    "depthwise": _build_depthwise,
     "1-D convolutions": _build_conv1d,
     "max_spikes 4": partial(_build_several_spikes, 4, 1, 64, 56),
     "max_spikes 8": partial(_build_several_spikes, 8, 2, 256, 14),
