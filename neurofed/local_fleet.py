@@ -23,6 +23,7 @@ from neurofed.errors import ConfigError, LinkError, UnfitError
 from neurofed.security.options import NETWORK_VARIABLES
 from neurofed.storage.files import make_folder
 from neurofed.storage.run_folder import STATE_FOLDER
+from neurofed.system.memory import SMALLER_SETTINGS
 from neurofed.v1.control_pb2 import RunSpec
 
 TEST_FOLDER = "test"
@@ -194,6 +195,7 @@ class LocalFleet:
         self._listen, self._out, self._logs, self._chips, self._resume = listen, out, logs, chips, resume
         self._http, self._data, self._devices = http, data, devices
         self._forks: subprocess.Popen[bytes] | None = None
+        self._aggregator = 0
         self.workers: Sequence[int] = ()
         self.address = self.url = ""
 
@@ -209,14 +211,31 @@ class LocalFleet:
         try:
             aggregator = self._start("aggregator", "server", *arguments, *resume, *http, *self._build_device_options(0))
             self.address, _, self.url = self._await_address(aggregator, address_file, log_start).partition("\n")
+            self._aggregator = aggregator
             self.workers = [self._start_worker(worker_index, chip) for worker_index, chip in enumerate(self._chips)]
         except BaseException:
             self.close()
             raise
         return self
 
-    def __exit__(self, *_exception: object) -> None:
-        self.close()
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        try:
+            if isinstance(error, errors.UnreachableError) and self._was_aggregator_killed():
+                raise errors.UnreachableError(
+                    f"the aggregator was killed. If memory was full, use {SMALLER_SETTINGS}, or fewer workers; {error}"
+                ) from None
+        finally:
+            self.close()
+
+    def _was_aggregator_killed(self) -> bool:
+        """That is how Linux ends a process when memory is full. Its connections close a moment before it has ended."""
+        deadline = time.monotonic() + 1
+        with contextlib.suppress(LinkError):
+            while self._forks and time.monotonic() < deadline:
+                if (code := self._send_to_forker(self._aggregator)) is not None:
+                    return code == -signal.SIGKILL
+                time.sleep(0.05)
+        return False
 
     def close(self) -> None:
         """Stop the workers and the aggregator. Kill processes that do not end in time."""
