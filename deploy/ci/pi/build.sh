@@ -42,12 +42,22 @@ build_kernel() (
   rm -rf "$DIR/kernel"
 )
 
+# debootstrap reads the list of all Debian packages again and again, which takes minutes each time under emulation
+shorten_package_list() { # TREE
+  local list
+  for list in "$1"/var/lib/apt/lists/*_Packages; do
+    awk 'NR == FNR {wanted[$1]; next} $2 in wanted' "$1/debootstrap/debpaths" RS= ORS='\n\n' "$list" >"$list.part"
+    mv "$list.part" "$list"
+  done
+}
+
 build_disk() {
   echo "build.sh: installing Debian; see $DIR/disk.log"
   local tree=$DIR/tree mirror
   rm -rf "$tree" "$DIR"/key* "$DIR/disk.part"
   mirror=$(awk '/^URIs:/ {print $2; exit}' /etc/apt/sources.list.d/debian.sources)
   debootstrap --foreign --arch=arm64 --variant=minbase --include=$PACKAGES trixie "$tree" "$mirror" >"$DIR/disk.log"
+  shorten_package_list "$tree"
   ssh-keygen -q -t ed25519 -N '' -f "$DIR/key"
   install -D -m 600 "$DIR/key.pub" "$tree/root/.ssh/authorized_keys"
   install -m 755 "$HERE/first-boot.sh" "$tree"
