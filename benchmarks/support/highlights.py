@@ -130,9 +130,10 @@ def _describe_step(results: Results) -> list[str]:
 
 def _describe_prediction(results: Results) -> list[str]:
     ratios = [row["over_onnx"] for row in results["inference"]["rows"]]
+    with_cost = [row["with_cost_over_onnx"] for row in results["inference"]["rows"]]
     return [
         f"[a prediction](benchmarks/report.md#inference) of {len(ratios)} networks",
-        f"{_format_range(ratios)} times as fast",
+        f"{_format_range(ratios)} times as fast with counting, and {_format_range(with_cost)} with the chip's cost too",
         "the same spiking network in ONNX Runtime",
     ]
 

@@ -143,10 +143,16 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "inference": (
         Table(
-            "One prediction",
+            "One prediction, with counting",
             "measured",
             ("net",),
-            {"ours_ms": "CPU ms", "onnx_ms": "ONNX Runtime's", "over_onnx": "speed", "of_peak": "share of the peak"},
+            {
+                "ours_ms": "CPU ms",
+                "onnx_ms": "ONNX Runtime's",
+                "over_onnx": "speed",
+                "with_cost_over_onnx": "with the cost model",
+                "of_peak": "share of the peak",
+            },
             show=_hundredths,
         ),
     ),
