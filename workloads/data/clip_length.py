@@ -12,14 +12,14 @@ from numpy.typing import NDArray
 
 from neurofed.errors import ConfigError, DataError
 from workloads.data.private.disk_cache import DiskCache
-from workloads.data.videos import ENDINGS, Video
+from workloads.data.videos import Video, is_video
 
 _MAX_VIDEOS = 16
 
 
 def measure_median_length_s(files: Iterable[Path]) -> float | None:
     """The median length of a few of the videos among some files. None if none of them can be read."""
-    videos = [file for file in files if file.suffix.lower() in ENDINGS]
+    videos = [file for file in files if is_video(file)]
     if not videos:
         return None
     lengths_s, cache = [], DiskCache.from_environment()

@@ -22,6 +22,8 @@ MAX_FRAMES = 500_000
 """Most frames of a video: 4.6 hours at 30 frames a second."""
 MAX_PIXELS = 2**26
 """Most pixels in a frame."""
+ROUNDING_S = 1e-3
+"""Files round times to this. A frame that is so little before the start of a window belongs to it."""
 _DECODER_BYTES = 16
 """Memory of a decoder for each pixel of a frame. It holds several frames, from which it predicts others."""
 _PLAYLISTS = frozenset({"concat", "dash", "hls", "imf"})
@@ -75,10 +77,17 @@ class VideoStream:
         seconds: NDArray[np.float64] = stamps.astype(np.float64) * base.numerator / base.denominator
         return seconds
 
+    def decode_first(self) -> Any:
+        """The first frame; None if there is none."""
+        return next(self.decode_all(), None)
+
     def decode_all(self) -> Iterator[Any]:
         """All frames. Damaged ones are left out."""
+        return self._decode_packets(self._demux_from_start())
+
+    def _decode_packets(self, packets: Iterator[Any]) -> Iterator[Any]:
         damage, has_frames = None, False
-        for packet in self._demux_from_start():
+        for packet in packets:
             try:
                 frames = packet.decode()
             except self._av.error.FFmpegError as error:
@@ -100,31 +109,43 @@ class VideoStream:
             first_stamp: time stamp of the first frame that can be decoded.
         """
         self._check_length(self._stream.frames if "mp4" in self._container.format.name else 0)
-        stamps, keys, seeks = array.array("q"), array.array("q"), array.array("q")
-        codec, count, packet = self._stream.codec_context, 0, None
-        reliable = not (codec.has_b_frames and self._container.format.name in _DECODING_ORDER_FORMATS)
-        least_bytes, is_vp8 = _EMPTY_MPEG4_BYTES if codec.name == "mpeg4" else 0, codec.name == "vp8"
         try:
-            for packet in itertools.islice(filter(_has_content, self._demux_from_start()), MAX_FRAMES + 1):
-                count, stamp = count + 1, packet.pts
-                if stamp is None or packet.size <= least_bytes or (is_vp8 and not memoryview(packet)[0] & _VP8_SHOWN):
-                    reliable = False  # it may be no frame
-                if stamp is not None and not packet.is_discard:
-                    stamps.append(stamp)
-                if stamp is not None and packet.is_keyframe:
-                    keys.append(stamp)
-                    seeks.append(stamp if packet.dts is None else min(stamp, packet.dts))
+            index, reliable, last_packet = self._index_packets(self._demux_from_start())
         except self._av.error.FFmpegError:
             return None
-        self._check_length(count)
-        index = FrameIndex(np.sort(stamps), np.array(keys, np.int64), np.array(seeks, np.int64))
-        if packet is not None and stamps:
-            self._warn_if_cut_off(index.frames, packet)
-        if not reliable or first_stamp is None or not keys or keys[0] > first_stamp or first_stamp not in index.frames:
-            return None
-        if (np.diff(index.frames) <= 0).any() or (np.diff(index.keys) <= 0).any():
+        if len(index.frames):
+            self._warn_if_cut_off(index.frames, last_packet)
+        if not reliable or first_stamp is None or index.keys[0] > first_stamp or first_stamp not in index.frames:
             return None
         return index._replace(frames=index.frames[index.frames >= first_stamp])
+
+    def _index_packets(self, packets: Iterator[Any]) -> tuple[FrameIndex, bool, Any]:
+        """The index of some packets, whether it surely lists their frames, and the last packet."""
+        stamps, keys, seeks = array.array("q"), array.array("q"), array.array("q")
+        codec = self._stream.codec_context
+        reliable = not self._has_decoding_order
+        least_bytes = _EMPTY_MPEG4_BYTES if codec.name == "mpeg4" else 0
+        is_vp8 = codec.name == "vp8"
+        packet = None
+        for count, packet in enumerate(filter(_has_content, packets), 1):
+            self._check_length(count)
+            stamp = packet.pts
+            if stamp is None or packet.size <= least_bytes or (is_vp8 and not memoryview(packet)[0] & _VP8_SHOWN):
+                reliable = False  # it may be no frame
+            if stamp is not None and not packet.is_discard:
+                stamps.append(stamp)
+            if stamp is not None and packet.is_keyframe:
+                keys.append(stamp)
+                seeks.append(stamp if packet.dts is None else min(stamp, packet.dts))
+        index = FrameIndex(np.sort(stamps), np.array(keys, np.int64), np.array(seeks, np.int64))
+        if not keys or (np.diff(index.frames) <= 0).any() or (np.diff(index.keys) <= 0).any():
+            reliable = False
+        return index, reliable, packet
+
+    @property
+    def _has_decoding_order(self) -> bool:
+        """Whether the time stamps are in the order in which the frames are decoded, not shown."""
+        return bool(self._stream.codec_context.has_b_frames) and self._container.format.name in _DECODING_ORDER_FORMATS
 
     def decode_from(self, index: FrameIndex, key: int) -> Iterator[Any]:
         """The frames from a key frame on, whose number in `index.keys` is `key`.
@@ -133,13 +154,16 @@ class VideoStream:
             SeekError: if a frame is damaged, or is not the one that the index has in its place.
         """
         key_stamp = int(index.keys[key])
+        first_stamp = max(key_stamp, int(index.frames[0]))
         expected = iter(index.frames[np.searchsorted(index.frames, key_stamp) :])
         try:
             for packet in self._demux_from_key(key_stamp, int(index.seeks[key])):
                 for frame in packet.decode():
-                    if frame.pts is not None and frame.pts < key_stamp:  # it belongs to the key frame before
+                    if key and frame.pts == key_stamp and not frame.key_frame:
+                        raise SeekError
+                    if frame.pts is not None and frame.pts < first_stamp:  # it is before the key frame, or the clip
                         continue
-                    if frame.pts != next(expected, -1) or (key and frame.pts == key_stamp and not frame.key_frame):
+                    if frame.pts != next(expected, -1):
                         raise SeekError
                     self._check_size(frame.width, frame.height)
                     yield frame

@@ -20,8 +20,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from neurofed.errors import DataError
+from workloads.data.clip_paths import ClipPath, find_source
 from workloads.data.fit import Fit, find_content_size, pad_to_square
+from workloads.data.frame_folders import FrameFolderStream
+from workloads.data.video_range import RangeStream
 from workloads.data.video_stream import (
+    ROUNDING_S,
     FrameIndex,
     SeekError,
     VideoStream,
@@ -45,15 +49,13 @@ _SLOW_SCAN_PIXELS = 2 * 10**9
 """Decoding so many pixels takes some seconds: 80 s of 720p."""
 _REORDERED_FRAMES = 16
 """A decoder changes the order of at most so many frames."""
-_ROUNDING_S = 1e-3
-"""Files round times to this. A frame that is so little before the start of a window belongs to it."""
 
 
 class Video:
     """An open video file, and a context manager that closes it. Damaged frames are left out.
 
     Args:
-        path: the file.
+        path: the file; or a time range or a folder of frames, as `workloads.data.clip_paths` writes them.
         size: rows and columns S of the frames that are returned.
         colour: whether frames are RGB, (S, S, 3), or grey, (S, S).
         fit: how a frame becomes square.
@@ -70,9 +72,9 @@ class Video:
         self._kept: list[Bytes] = []
         self._last_read: dict[int, Bytes] = {}  # the next window may need them, and going back needs a key frame
         with convert_video_errors(path):
-            self._stream = VideoStream(path)
+            self._stream = _open_stream(path)
             try:
-                if (first := next(self._stream.decode_all(), None)) is None:
+                if (first := self._stream.decode_first()) is None:
                     raise create_video_error(path, "it has no frames")
             except BaseException:
                 self.close()
@@ -120,7 +122,7 @@ class Video:
         while start_s < self.length_s:  # the length can shrink when a window finds damage
             following = self._count_before(start_s)
             next_s = self.times_s[following] - self.times_s[0] if following < len(self.times_s) else self.length_s
-            number = max(number + 1, int((next_s + _ROUNDING_S) / window_s))
+            number = max(number + 1, int((next_s + ROUNDING_S) / window_s))
             end_s = number * window_s if number < round(self.length_s / window_s) else self.length_s
             yield VideoWindow(self, start_s, end_s)
             start_s = end_s
@@ -181,7 +183,7 @@ class Video:
         return float(np.median(gaps_s[gaps_s > 0])) if gaps_s.any() else 1 / self._stream.frame_rate
 
     def _count_before(self, time_s: float) -> int:
-        return int(np.searchsorted(self.times_s, self.times_s[0] + time_s - _ROUNDING_S))
+        return int(np.searchsorted(self.times_s, self.times_s[0] + time_s - ROUNDING_S))
 
     @cached_property
     def _index(self) -> FrameIndex | None:
@@ -331,6 +333,11 @@ def read_video(path: Path, size: int, *, colour: bool = False) -> DecodedVideo:
         return DecodedVideo(video.read_all(), video.times_s)
 
 
+def is_video(path: Path) -> bool:
+    """Whether a path names a video, a time range of one, or a folder of frames."""
+    return path.suffix.lower() in ENDINGS or find_source(path) != path
+
+
 def find_video(folder: Path, name: str) -> Path | None:
     """Find a clip by its file name, with or without ending. The file may have another ending, also in capitals."""
     stem = Path(name).stem if Path(name).suffix.lower() in ENDINGS else name
@@ -350,6 +357,15 @@ def check_video(path: Path) -> None:
         DataError: if the frame cannot be decoded. The message has the reason.
     """
     Video(path, 1).close()
+
+
+def _open_stream(path: Path) -> VideoStream | FrameFolderStream:
+    clip = ClipPath.parse(path)
+    if clip.frame_rate:
+        return FrameFolderStream(path)
+    if clip.time_range:
+        return RangeStream(path, clip.time_range)
+    return VideoStream(path)
 
 
 def _remove_restarts(times_s: NDArray[np.float64]) -> NDArray[np.float64]:

@@ -10,7 +10,7 @@ from PIL import Image
 
 from neurofed.errors import DataError
 from workloads.data.images import Bytes, read_image
-from workloads.data.videos import read_frames
+from workloads.data.videos import is_video, read_frames
 from workloads.own_data import KINDS
 from workloads.prediction import FileAnswer, FileInput
 
@@ -36,7 +36,7 @@ def draw_thumbnail(path: Path, reading: FileInput | FileAnswer) -> bytes:
 def _read_pixels(path: Path, reading: FileInput | FileAnswer) -> Bytes | None:
     if path.suffix.lower() in KINDS["images"]:
         return read_image(path, at_least=_SIDE)
-    if path.suffix.lower() in KINDS["clips"]:
+    if is_video(path):
         return _tile(read_frames(path, _FRAMES, _SIDE // 2 - 1, colour=True, fit="pad"))
     inputs = reading.read(path) if isinstance(reading, FileInput) else None
     if inputs is None or inputs.dim() != 5:

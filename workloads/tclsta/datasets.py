@@ -28,9 +28,9 @@ from workloads.data.private.examples import Decode
 from workloads.data.synthetic import moving_actions
 from workloads.data.synthetic.actions import ALL_MOTIONS, MOTIONS, Actions
 from workloads.data.synthetic.moving_actions import MovingActions, Split
-from workloads.data.videos import FrameFormat, VideoWindow
+from workloads.data.videos import FrameFormat, VideoWindow, is_video
 from workloads.dataset_task import parse_classes
-from workloads.own_data import KINDS, OwnData, describe_read_error
+from workloads.own_data import OwnData, describe_read_error
 from workloads.settings import data_folder, require
 from workloads.tclsta import videos
 from workloads.tclsta.cameras import create_cameras
@@ -329,7 +329,7 @@ class FileDecoder:
 
     def __call__(self, path: Path) -> NDArray[np.float16]:
         """(T, F + 2, S, S). Errors are as in `Video` and `read_recording`."""
-        if path.suffix.lower() in KINDS["clips"]:
+        if is_video(path):
             with self.frame_format.open(path) as video:
                 return self.read_window(video.as_window())
         if self.motion != "events":

@@ -12,7 +12,8 @@ from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_SPIKES, MAX_SP
 from neuro_engine.models.topology import Conv, Flatten, Layer, Pool, output_shape
 from workloads.backbones import choose_width
 from workloads.data.fit import Fit
-from workloads.own_data import KINDS, Layout
+from workloads.data.videos import is_video
+from workloads.own_data import Layout
 from workloads.pretrained.frozen import FrozenFile
 from workloads.pretrained.settings import FROZEN_FILES, VIDEO_BACKBONE, check_backbone_settings
 from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, Range, Rounds, require
@@ -183,7 +184,7 @@ class Settings(ClassificationSettings):
         return Conv(self.channels, 5, 2), Pool(), Conv(2 * self.channels, 3, 2), Flatten()
 
     def advise_on_files(self, paths: Sequence[Path]) -> str:
-        if self.backbone or not all(path.suffix.lower() in KINDS["clips"] for path in paths):
+        if self.backbone or not all(is_video(path) for path in paths):
             return ""
         return (
             f"the network sees these videos at {self.size}x{self.size} pixels, and starts from random weights: "

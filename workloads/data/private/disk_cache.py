@@ -33,6 +33,8 @@ from neuro_engine.kernels.build import cache_folder
 from neurofed import revision
 from neurofed.errors import ConfigError
 from neurofed.storage.npy_lock import NPY_LOCK
+from workloads.data.clip_paths import find_source
+from workloads.data.frame_folders import list_source_files
 from workloads.notices import warn_once
 
 Array = npt.NDArray[Any]
@@ -98,7 +100,9 @@ class DiskCache:
 
     def locate(self, path: Path, key: str) -> CacheEntry:
         """The entry for `load` and `store`. With these, arrays that are missing can be computed in batches."""
-        source, name = os.path.split(os.path.realpath(path))
+        file = find_source(path)
+        key += path.name.removeprefix(file.name)  # each time range has its own entry
+        source, name = os.path.split(os.path.realpath(file))
         version = f"{read_file_version(path)} {_read_decoder_versions()} {key}"
         return CacheEntry(source, f"{_hash(source)}/{_hash(name)}-{_hash(key)}", os.fsencode(version))
 
@@ -218,13 +222,14 @@ def read_file_version(path: Path) -> tuple[int, ...]:
     """Size and times of a file, which show whether it has changed; empty for a missing file.
 
     Files from an archive often have the same size and time of modification. The time of the last change of the inode
-    shows that one of them was renamed to another.
+    shows that one of them was renamed to another. A folder of frames has the sums over its frames.
     """
     try:
-        status = path.stat()
+        statuses = [file.stat() for file in list_source_files(path)]
     except OSError:
         return ()
-    return status.st_size, status.st_mtime_ns, status.st_ctime_ns
+    versions = [(status.st_size, status.st_mtime_ns, status.st_ctime_ns) for status in statuses]
+    return tuple(map(sum, zip(*versions, strict=True)))
 
 
 def _sweep_folder(folder: Path) -> list[tuple[float, int, str]]:

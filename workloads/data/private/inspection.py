@@ -15,7 +15,7 @@ from workloads.data.private.duplicates import THUMBNAIL_SIDE, create_thumbnail
 from workloads.data.private.examples import Decode, describe_read_error
 from workloads.data.private.listing import KINDS, Example
 from workloads.data.transforms import SquareReader, read_reduced
-from workloads.data.videos import Video
+from workloads.data.videos import Video, is_video
 from workloads.notices import collect_warnings
 
 _BATCH_FILES: Final = 256
@@ -88,7 +88,7 @@ def _read_thumbnail(read: Decode | None, path: Path) -> tuple[bytes, tuple[int, 
         if content is None or content.dtype != "uint8" or content.shape[2:] != (3,):
             content = read_reduced(path, 4 * THUMBNAIL_SIDE)
         return create_thumbnail(content), content.shape[:2]
-    if ending in KINDS["clips"]:
+    if is_video(path):
         with Video(path, 4 * THUMBNAIL_SIDE) as video:
             return create_thumbnail(*video.sample_frames(_THUMBNAIL_FRAMES)), video.scaler.upright_size
     if not read:
