@@ -15,8 +15,8 @@ from neurofed.v1.fleet_pb2 import DataOffer
 from worker.continual.turnover import DeletionCounter
 from workloads.data.camera.limits import UNLABELLED_FOLDER
 from workloads.data.camera.unlabelled import list_unlabelled
-from workloads.data.private.listing import scan_folder
-from workloads.offer import create_offer
+from workloads.data.private.listing import read_content
+from workloads.offer import create_offer_of_all_kinds
 
 Disclosure = Literal["counts", "classes", "size", "name"]
 """What the aggregator learns: only the name (`name`), also the number of examples (`size`), also the names of the
@@ -92,14 +92,17 @@ class FolderWatch:
 
     def _scan_folder(self, name: str, folder: Path) -> DataOffer | None:
         try:
-            found, listing = scan_folder(folder)
+            content = read_content(folder)
+            kind = content.find_usable_kind()
         except ConfigError as error:
             self._log(name, f"data {name}: {folder} is not offered, because {error}")
             return None
         except OSError as error:
             self._log(name, f"data {name}: {folder} cannot be read ({error.strerror}), so it is not offered")
             return None
-        self._kinds[name] = found.kind
+        found = content.summarize(kind)
+        listing = content.listings[kind]
+        self._kinds[name] = kind
         unusable = [
             f"the class {label!r}, whose name is unusable" for label in found.classes if not is_class_name(label)
         ]
@@ -107,10 +110,15 @@ class FolderWatch:
         if not found.examples:
             self._log(name, f"data {name}: {folder} has no examples yet{left_out}")
             return None
-        content = f"{found.examples} {found.kind}, {len(found.classes)} classes"
-        self._log(name, f"data {name}: {content} in {folder}; layout: {listing.description}{left_out}")
+        lines = [f"{found.examples} {kind}, {len(found.classes)} classes in {folder}", f"layout: {listing.description}"]
+        if groups := listing.describe_groups():
+            lines.append(f"groups: {groups}")
+        lines += listing.list_warnings()
+        lines += [f"its {other} are not offered, because {error}" for other, error in content.errors.items()]
+        self._log(name, f"data {name}: {'; '.join(lines)}{left_out}")
         files = [f"{entry.label}/{entry.name}".lstrip("/") for entry in listing.entries.values()]
-        return self._disclose(create_offer(name, folder, found), self._turnover[name].count_deleted(files))
+        offer = create_offer_of_all_kinds(name, folder, content)
+        return self._disclose(offer, self._turnover[name].count_deleted(files))
 
     def _disclose(self, found: DataOffer, deleted: int) -> DataOffer:
         """The part of a full offer that the aggregator may learn."""
@@ -120,6 +128,9 @@ class FolderWatch:
         if self._disclosure in ("classes", "counts"):
             offer.labels = found.labels
             offer.classes.extend(label for label in found.classes if is_class_name(label))
+        for other in found.others:
+            if offer.labels or other.classes:  # else a run could not tell that they have no labels
+                offer.others.append(self._disclose(other, deleted))
         return limit_offer_size(offer, len(self._folders))
 
     def _log(self, name: str, text: str) -> None:

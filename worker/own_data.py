@@ -27,8 +27,11 @@ from neurofed.system.memory import is_shortage
 from worker.jobs import TaskCancelled
 from worker.split_history import STATE_PREFIX, SplitHistory, find_history, read_history
 from worker.state import State, StateStore
+from workloads.data.frame_folders import list_source_files
+from workloads.data.private.groups import find_private_group
 from workloads.data.private.held_out import describe_imbalance, is_held_out, set_sides
 from workloads.data.private.listing import Listing, read_folder
+from workloads.data.private.reading_options import advise_option
 from workloads.own_data import DecodeCache, Example, Layout, OwnData
 
 FOLDER_PREFIX: Final = "data-"
@@ -87,15 +90,20 @@ class OwnFolder:
         """The training examples for differential privacy, and whether they have groups. Nothing is held out.
 
         A held-out set would not be scored, and balancing it would let one example change the sides of others. An
-        example's unit is its group, also across classes, or else its file. Later runs will not hold these out.
+        example's unit is its group, or else its file, whatever other files there are. Later runs will not hold these
+        out.
         """
         listing = self._read_listing(layout)
         examples = [e._replace(held_out=False) for e in listing.examples if not (listing.divided and e.held_out)]
         store.save(run_id, f"{STATE_PREFIX}{self._name}", SplitHistory().record(examples).add_to(State(0)))
-        entries = [listing.entries[example.path] for example in examples]
-        groups = [entry.group or ("/" in entry.name and e.unit) for e, entry in zip(examples, entries, strict=True)]
-        units = [e._replace(unit=group or f"/{e.path}") for e, group in zip(examples, groups, strict=True)]
-        return OwnData(self._folder, units, DecodeCache(0)), any(groups)
+        groups = {e.path: find_private_group(listing.entries[e.path], listing.options) for e in examples}
+        if ungrouped := [path for path, group in groups.items() if listing.entries[path].group and not group]:
+            _LOG.warning(
+                "data %s: names such as %s look like TRACK_FRAME, but epsilon covers single files: to cover tracks, %s",
+                *(self._name, ungrouped[0], advise_option("tracks", True)),
+            )
+        units = [example._replace(unit=groups[example.path] or f"/{example.path}") for example in examples]
+        return OwnData(self._folder, units, DecodeCache(0)), any(groups.values())
 
     def _read_listing(self, layout: Layout) -> Listing:
         try:
@@ -122,17 +130,25 @@ def choose_examples(
     if has_state := any(states.glob("round-*")):
         history = read_history(states)
     elif initial:
-        history = find_history({run.name: [run] for run in store.folder.glob("*/")}, initial)
+        history = find_history({run.name: [run] for run in store.folder.glob("*/")}, initial).translate(listing)
     else:
         history = SplitHistory()
     if history is None:
         return _restore_sides(listing, None), None
-    examples = history.choose_sides(listing, may_add=has_state or not is_late)
+    examples = history.choose_sides(_apply_rules(listing, history), may_add=has_state or not is_late)
     return examples, history.record(examples)
+
+
+def _apply_rules(listing: Listing, history: SplitHistory | None) -> Listing:
+    """A run keeps the splits and groups of the version that began it."""
+    if history is None or history.earlier_rules:
+        return listing.apply_earlier_rules()
+    return listing.hold_out_validation()
 
 
 def _restore_sides(listing: Listing, history: SplitHistory | None) -> list[Example]:
     """The sides of a stored round. Without a history, the names alone decide."""
+    listing = _apply_rules(listing, history)
     if listing.divided:
         return listing.examples
     if history:
@@ -179,7 +195,7 @@ def _hash_file_list(own_data: OwnData, folder: Path) -> int:
     digest = hashlib.blake2b(key=_load_or_create_key(folder / _KEY_FILE), digest_size=_DIGEST_BYTES)
     for example in (*own_data.train, *own_data.test):
         with contextlib.suppress(OSError):
-            size_bytes = (own_data.folder / example.path).stat().st_size
+            size_bytes = sum(file.stat().st_size for file in list_source_files(own_data.folder / example.path))
             digest.update(f"{example.path}\0{size_bytes}\0".encode(errors="surrogateescape"))
     return int.from_bytes(digest.digest(), "big")
 

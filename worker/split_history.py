@@ -19,6 +19,7 @@ import xxhash
 from neurofed.errors import DataError
 from neurofed.storage import state_file
 from worker.state import State
+from workloads.data.private.class_names import normalize_name
 from workloads.data.private.held_out import Example, balance_sides, is_held_out, set_sides
 from workloads.data.private.listing import Listing
 
@@ -32,33 +33,38 @@ class SplitHistory:
     """The sides that the units (sessions and single files) have had for a model, as digests of their names.
 
     Attributes:
-        trained: the units that it may have been trained on.
+        trained: the units that it may have been trained on, and the paths of their examples. A path still tells if the
+            owner states other groups later.
         held_out: the units that were always held out.
         complete: False if it was also trained without a record. Then only what the names hold out is safe.
+        earlier_rules: True if it has units of version 0.4 or earlier, see `Listing.apply_earlier_rules`.
     """
 
     trained: Digests = field(default_factory=lambda: _hash_units(()))
     held_out: Digests = field(default_factory=lambda: _hash_units(()))
     complete: bool = True
+    earlier_rules: bool = False
 
     @classmethod
     def from_state(cls, state: State) -> SplitHistory | None:
         """None for the state of a run that began with a version in which the names alone decided."""
         if "trained" not in state.arrays:
             return None
-        return cls(state.arrays["trained"], state.arrays["held-out"], state.facts["complete"])
+        earlier_rules = state.facts.get("earlier-rules", True)
+        return cls(state.arrays["trained"], state.arrays["held-out"], state.facts["complete"], earlier_rules)
 
     def add_to(self, state: State) -> State:
         """The state with this history."""
         arrays = {**state.arrays, "trained": self.trained, "held-out": self.held_out}
-        return State(state.round_number, arrays, {"complete": self.complete})
+        return State(state.round_number, arrays, {"complete": self.complete, "earlier-rules": self.earlier_rules})
 
     def choose_sides(self, listing: Listing, *, may_add: bool = True) -> list[Example]:
         """The examples of a folder, with the best held-out set that this history allows."""
         if listing.divided:
             return listing.examples
         units = list({example.unit for example in listing.examples})
-        trained = _select_units(units, self.trained)
+        paths = _select_units([_name_path(example) for example in listing.examples], self.trained)
+        trained = _select_units(units, self.trained) | {e.unit for e in listing.examples if _name_path(e) in paths}
         proposed = {e.unit for e in listing.examples if e.held_out and (self.complete or is_held_out(e.unit))}
         examples = set_sides(listing.examples, (proposed | _select_units(units, self.held_out)) - trained)
         return balance_sides(examples, {*trained, *listing.settled}, may_add=may_add and self.complete)
@@ -69,14 +75,31 @@ class SplitHistory:
 
     def record(self, examples: Collection[Example]) -> SplitHistory:
         """The history after a round with these examples."""
-        held_out, trained = (_hash_units(e.unit for e in examples if e.held_out == side) for side in (True, False))
+        held_out = _hash_units(example.unit for example in examples if example.held_out)
+        trained = _hash_units(name for e in examples if not e.held_out for name in (e.unit, _name_path(e)))
         return self.merge(SplitHistory(trained, held_out))
+
+    def translate(self, listing: Listing) -> SplitHistory:
+        """The history for a new run, in which a model of an earlier version meets today's groups."""
+        if self.complete and not self.earlier_rules:
+            return self
+        units = {example.path: example.unit for example in listing.examples}
+        regrouped = [e for e in listing.apply_earlier_rules().examples if units.get(e.path, e.unit) != e.unit]
+        trained = _select_units([example.unit for example in regrouped], self.trained)
+        seen = (e for e in regrouped if e.unit in trained or not (self.complete or is_held_out(e.unit)))
+        return replace(self.merge(SplitHistory(_hash_units(map(_name_path, seen)))), earlier_rules=False)
 
     def merge(self, other: SplitHistory) -> SplitHistory:
         """The history of a model that has both."""
         trained = np.union1d(self.trained, other.trained)
         held_out = np.setdiff1d(np.union1d(self.held_out, other.held_out), trained)
-        return SplitHistory(trained, held_out, self.complete and other.complete)
+        return SplitHistory(
+            trained, held_out, self.complete and other.complete, self.earlier_rules or other.earlier_rules
+        )
+
+
+def _name_path(example: Example) -> str:
+    return f"\0{normalize_name(example.path)}"  # no unit has this character
 
 
 def _hash_units(units: Iterable[str]) -> Digests:

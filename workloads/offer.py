@@ -5,7 +5,19 @@ from __future__ import annotations
 from pathlib import Path
 
 from neurofed.v1.fleet_pb2 import DataOffer, LabelKind
+from workloads.data.private.listing import FolderContent
 from workloads.own_data import CAPTIONS, FolderSummary
+
+
+def create_offer_of_all_kinds(data_name: str, folder: Path, content: FolderContent) -> DataOffer:
+    """The full offer of the first kind in a folder, with the others. A single folder of stray files is not offered."""
+    main, *others = map(content.summarize, content.listings)
+    offer = create_offer(data_name, folder, main)
+    for other in others:
+        is_stray = len(other.classes) == 1 and len(main.classes) > 1 and other.classes[0] not in main.classes
+        if other.examples and not is_stray:
+            offer.others.append(create_offer(data_name, folder, other))
+    return offer
 
 
 def create_offer(data_name: str, folder: Path, summary: FolderSummary) -> DataOffer:

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import itertools
-import logging
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from neurofed.api.memory_check import require_memory
 from neurofed.client import AggregatorClient
-from neurofed.errors import ConfigError, RunNotFoundError, RunStateError
+from neurofed.errors import RunNotFoundError, RunStateError
 from neurofed.events.log import fold_log
 from neurofed.local_fleet import LocalData, LocalFleet, find_worker_folders, require_same_data
 from neurofed.options import spec
@@ -41,6 +40,7 @@ class LocalRun:
         baselines: whether baselines are trained after it.
         completed: whether it had done all its rounds before.
         strategy: the object that its strategy names, if it is one.
+        reading: lines that say how the workers' folders are read; empty for a resumed run.
     """
 
     spec: RunSpec
@@ -52,6 +52,7 @@ class LocalRun:
     baselines: bool = False
     completed: bool = False
     strategy: StrategyObject | None = None
+    reading: Sequence[str] = ()
 
     @property
     def folder(self) -> Path:
@@ -178,52 +179,13 @@ def prepare_local_run(
         check_initial(out, run_spec, run_spec.rounds or settings.rounds)
     data = find_worker_folders(run_spec.data, data_folder, run_spec.workers) if data_folder else None
     data = replace(data, tells="name") if data and protects_examples(run_spec) else data
+    reading: Sequence[str] = ()
     if data and not resume:
-        _require_examples(data, run_spec)
-        _advise_on_examples(data, run_spec)
+        from neurofed.api.local_examples import check_examples  # it imports the decoders
+
+        reading = check_examples(data, run_spec)
     name = resume or run_id or reserve_run_id(out)
-    return LocalRun(run_spec, tuple(chips), out, name, bool(resume), data, baselines, completed, strategy)
-
-
-def _require_examples(data: LocalData, run_spec: RunSpec) -> None:
-    """Refuse a run for which too few workers have examples: the others would not join it, and it would time out."""
-    from server.own_data import Participants
-    from workloads.own_data import summarize_folder
-
-    kinds, unusable = Participants.from_run(run_spec).kinds, []
-    for folder in data.list_folders(run_spec.workers):
-        try:
-            content = summarize_folder(folder)
-        except OSError as error:
-            unusable.append(f"{folder} cannot be read ({error.strerror})")
-            continue
-        except ConfigError as error:
-            raise ConfigError(f"--data: {folder}: {error}") from None
-        if not content.examples or content.kind not in kinds:
-            unusable.append(f"{folder} has no {' or '.join(kinds)}")
-    if run_spec.workers - len(unusable) < (run_spec.min_workers or run_spec.workers):
-        raise ConfigError(f"--data: {unusable[0]}: give each worker examples, for instance with `neurofed data split`")
-
-
-def _advise_on_examples(data: LocalData, run_spec: RunSpec) -> None:
-    """Workers give this advice only in their logs."""
-    from workloads import registry
-    from workloads.data.private.listing import KINDS, Layout, read_folder
-    from workloads.data.private.walk import Reason
-
-    settings, log = registry.resolve_settings(run_spec), logging.getLogger(__name__)
-    layout, endings = registry.find_layout(settings) or Layout(()), frozenset().union(*KINDS.values())
-    unread: list[Path] = []
-    for number, folder in enumerate(data.list_folders(run_spec.workers)):
-        with suppress(OSError):
-            listing = read_folder(folder, layout)
-            others = ((path, why.detail) for path, why in listing.left_out.items() if why.reason == Reason.OTHER_FILE)
-            unread += [folder / path for path, ending in others if ending in endings]
-            if not number and (advice := registry.advise_on_files(settings, folder, listing.examples)):
-                log.warning("%s", advice)
-    if unread and layout.kinds:
-        kinds = " and ".join(layout.kinds)
-        log.warning("this run reads only %s, and leaves out other data (%d), such as %s", kinds, len(unread), unread[0])
+    return LocalRun(run_spec, tuple(chips), out, name, bool(resume), data, baselines, completed, strategy, reading)
 
 
 def _get_worker_chips(snapshot: Snapshot) -> tuple[str, ...]:

@@ -70,6 +70,8 @@ def run(
         baselines=baselines,
         devices=device,
     )
+    for line in local_run.reading:
+        click.echo(line, err=True)
     if not resume:
         warn_of_settings(local_run.spec)
     name, snapshot = local_run.run_id, Snapshot()

@@ -47,8 +47,9 @@ def is_class_name(name: str) -> bool:
 
 def limit_offer_size(offer: fleet_pb2.DataOffer, count: int) -> fleet_pb2.DataOffer:
     """One of `count` offers. If its list of classes is too long, the list is removed."""
-    if len(offer.classes) > MAX_CLASSES or offer.ByteSize() > MAX_OFFERS_BYTES // count:
-        del offer.classes[:]
+    for part in (*reversed(offer.others), offer):
+        if len(part.classes) > MAX_CLASSES or offer.ByteSize() > MAX_OFFERS_BYTES // count:
+            del part.classes[:]
     return offer
 
 
@@ -64,7 +65,7 @@ def validate_offers(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb
             f"a worker may offer at most {MAX_OFFERS} data sets, described in {MAX_OFFERS_BYTES} bytes, but offers "
             f"{len(offers)}: remove some of its --data options"
         )
-    for offer in offers:
+    for offer in (part for whole in offers for part in (whole, *whole.others)):
         classes = list(offer.classes)
         if (
             not _DATA_NAME_PATTERN.fullmatch(offer.name)

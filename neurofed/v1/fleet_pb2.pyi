@@ -217,6 +217,7 @@ class DataOffer(_message.Message):
     CLASSES_FIELD_NUMBER: _builtins.int
     DELETED_FIELD_NUMBER: _builtins.int
     LABELS_FIELD_NUMBER: _builtins.int
+    OTHERS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name is the name by which runs select the data."""
     kind: _builtins.str
@@ -231,6 +232,10 @@ class DataOffer(_message.Message):
     def classes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """classes are the names of the classes, sorted; empty if the worker does not report them."""
 
+    @_builtins.property
+    def others(self) -> _containers.RepeatedCompositeFieldContainer[Global___DataOffer]:
+        """others are the other kinds of examples in the same folder, for runs that cannot use this kind. They have no others."""
+
     def __init__(
         self,
         *,
@@ -240,10 +245,11 @@ class DataOffer(_message.Message):
         classes: _abc.Iterable[_builtins.str] | None = ...,
         deleted: _builtins.int = ...,
         labels: Global___LabelKind.ValueType = ...,
+        others: _abc.Iterable[Global___DataOffer] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "deleted", b"deleted", "examples", b"examples", "kind", b"kind", "labels", b"labels", "name", b"name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "deleted", b"deleted", "examples", b"examples", "kind", b"kind", "labels", b"labels", "name", b"name", "others", b"others"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

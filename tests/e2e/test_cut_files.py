@@ -40,6 +40,7 @@ from worker.state import StateStore
 from worker.trainer import Trainer
 from workloads import registry
 from workloads.data.private.held_out import SIDES_FILE
+from workloads.data.private.reading_options import RECORD_FILE
 from workloads.data.private.split import partition_folder, write_partition
 from workloads.own_data import Layout, OwnData, list_examples
 from workloads.prediction import model_file
@@ -127,6 +128,7 @@ READERS = {
     "cache/frozen/*": _convert_backbone,
     "*/frozen/*": lambda path: frozen_store.FrozenStore(path.parent.parent).adopt(path.name) or path.read_bytes(),
     f"parts/*/{SIDES_FILE}": lambda path: list_examples(path.parent, Layout(("images",))),
+    f"parts/*/{RECORD_FILE}": lambda path: list_examples(path.parent, Layout(("images",))),
     "runs/index.sqlite*": _read_index,
     "runs/fleet.json": lambda path: sorted(load_roster(path, None)),
     "runs/in-use.json": lambda _: ModelsInUse(RUNS, list).list_models(),

@@ -4,23 +4,24 @@
     labels = {row["file"]: row["label"] for row in table.rows}
 
 Columns are found by their titles, and other columns are ignored. A table without titles has the columns in the given
-order. A table with two possible readings is refused.
+order. A table with two possible readings is refused. `stream_table` reads a table of any size row by row.
 """
 
 from __future__ import annotations
 
+import codecs
 import csv
 import itertools
 import math
 import re
 import unicodedata
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, TextIO
 
 from neurofed.errors import DataError
-from neurofed.storage.text_files import ErrorClass, read_text
+from neurofed.storage.text_files import CELL_PADDING, ErrorClass, read_text
 
 _DELIMITERS = ",;\t|"
 _HEAD_ROWS = 50
@@ -30,6 +31,10 @@ _FILE_NAME = re.compile(r".*\.[A-Za-z][A-Za-z0-9]{0,5}")
 _NUMBER = re.compile(r"[-+]?(?:\d+(?:([.,])\d*)?|([.,])\d+)(?:[eE][-+]?\d+)?")
 _THOUSANDS = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}")
 _INDEX_TITLE = re.compile(r"|unnamed\d+|index|level0")
+_CLOCK = re.compile(r"(?:([0-9]{1,4}):)?([0-9]{1,6}):([0-5]?[0-9](?:[.,][0-9]+)?)")
+_CHUNK_CHARS = 1 << 17
+"""A stream parses about so much text at once, and no longer line."""
+_NOT_TEXT = re.compile(r"[\x00\udc80-\udcff]")
 ExtraCells = Literal["refuse", "ignore", "join"]
 
 
@@ -43,6 +48,7 @@ class Column:
         kind: `str`, `int` or `float`.
         required: False if the table may lack the column, and if a cell with a number may be empty.
         needs_title: True if the column is never found by its position. Such columns come last.
+        is_time: True if a number of seconds may also be written as `1:02.5` or `0:01:02.5`.
     """
 
     name: str
@@ -50,6 +56,7 @@ class Column:
     kind: type = str
     required: bool = True
     needs_title: bool = False
+    is_time: bool = False
 
 
 FILE = Column(
@@ -90,11 +97,51 @@ class Table:
     rows: Sequence[Row]
 
 
-class _Record(NamedTuple):
+class Record(NamedTuple):
     """The cells of a row, without the empty ones at its end."""
 
     line: int
     cells: list[str]
+
+    def get(self, position: int) -> str:
+        """A cell; empty beyond the end of the row."""
+        return self.cells[position] if position < len(self.cells) else ""
+
+
+@dataclass(frozen=True, slots=True)
+class TableStream:
+    """A table that is not kept in memory.
+
+    Attributes:
+        titles: all its titles; empty if it has none.
+        iter_records: gives the rows below them, from the first on.
+        delimiter: it tells how numbers are written.
+    """
+
+    titles: Sequence[str]
+    iter_records: Callable[[], Iterator[Record]]
+    delimiter: str = ","
+
+    def read_columns(self, columns: Sequence[Column], positions: Mapping[str, int]) -> Table:
+        """Load the columns at some positions. Those without a position are empty.
+
+        Raises:
+            DataError: if a row cannot be read. The message names the line and the cause.
+        """
+        positions = dict(sorted(positions.items(), key=lambda item: item[1]))
+        titles = {name: self.titles[at] for name, at in positions.items()}
+        records = []
+        try:
+            _require_text(Record(1, list(self.titles)))
+            _refuse_equal_titles(Record(1, list(self.titles)), positions.values())
+            for record in self.iter_records():
+                _refuse_extra_cells([record], len(self.titles), titled=True)
+                records.append(Record(record.line, [record.get(at) for at in positions.values()]))
+                _require_text(records[-1])
+            order = {name: at for at, name in enumerate(positions)}
+            return Table(titles, _convert(records, columns, order, self.delimiter))
+        except _LineError as problem:
+            raise DataError("line {}: {}".format(*problem.args)) from None
 
 
 class _LineError(Exception):
@@ -124,10 +171,7 @@ def read_table(
     lines = unicodedata.normalize("NFC", read_text(path, what, error)).split("\n")
     ordered = [column for column in columns if not column.needs_title]
     try:
-        if stated := _SEP_LINE.fullmatch(lines[0].strip(" ")):
-            delimiter, lines[0] = stated[1], ""
-        else:
-            delimiter = _choose_delimiter(lines, columns)
+        delimiter = _pop_stated_delimiter(lines) or _choose_delimiter(lines, columns)
         header, records = _split_header(list(_parse(lines, delimiter)), columns)
         if header:
             header, positions = _locate_columns(header, records, columns)
@@ -152,7 +196,95 @@ def read_table(
         raise error(f"{path}, line {line}: {cause}") from None
 
 
-def _parse(lines: Sequence[str], delimiter: str) -> Iterator[_Record]:
+def stream_table(path: Path, columns: Sequence[Column]) -> TableStream:
+    """Find the delimiter and the titles in the first lines of a CSV file. `columns` are those that it probably has.
+
+    Raises:
+        DataError: if a line is too long, also while the rows are read.
+        OSError: if the file cannot be read.
+    """
+    lines = next(_iter_chunks(path), [""])
+    stated = _pop_stated_delimiter(lines)
+    delimiter = stated or _choose_delimiter(lines, columns)
+    header, records = _split_header(list(_parse(lines, delimiter)), columns)
+    if header is None and records and _has_only_titles(records):
+        header = records.pop(0)
+    titles = header.cells if header else []
+    titles_line = header.line if header else int(bool(stated))
+
+    def iter_records() -> Iterator[Record]:
+        lines_before = 0
+        for chunk in _iter_chunks(path):
+            for line, cells in _parse(chunk, delimiter):
+                if lines_before + line > titles_line and cells != titles:
+                    yield Record(lines_before + line, cells)
+            lines_before += len(chunk)
+
+    has_row_numbers = header and _has_index(records, len(titles))  # R writes no title for them
+    return TableStream(["", *titles] if has_row_numbers else titles, iter_records, delimiter)
+
+
+def stream_lines(path: Path) -> TableStream:
+    """A list as a table with one column and no title. Its rows raise the errors of `stream_table`."""
+
+    def iter_records() -> Iterator[Record]:
+        for number, line in enumerate(itertools.chain.from_iterable(_iter_chunks(path)), 1):
+            yield from _trim(number, [line.strip(CELL_PADDING)])
+
+    return TableStream([], iter_records)
+
+
+def open_text(path: Path) -> TextIO:
+    """Open a file in the encodings of `read_text`. Bytes that are not UTF-8 raise no error."""
+    with path.open("rb") as file:
+        if file.read(2) in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
+            return path.open(encoding="utf-16", errors="replace")
+    return path.open(encoding="utf-8-sig", errors="surrogateescape")
+
+
+def _iter_chunks(path: Path) -> Iterator[list[str]]:
+    """The lines of a file in chunks, which end outside of quotes unless a quotation mark is stray."""
+    lines: list[str] = []
+    chars = quotes = 0
+    with open_text(path) as file:
+        while line := file.readline(_CHUNK_CHARS):
+            if len(line) == _CHUNK_CHARS:
+                raise DataError(f"{path}: a line has more than {_CHUNK_CHARS:,} characters")
+            lines.append(unicodedata.normalize("NFC", line.removesuffix("\n").replace("\ufeff", "")))
+            chars += len(line)
+            quotes += line.count('"')
+            if chars > (2 * _CHUNK_CHARS if quotes % 2 else _CHUNK_CHARS):
+                yield lines
+                lines = []
+                chars = quotes = 0
+    if lines:
+        yield lines
+
+
+def _has_only_titles(records: Sequence[Record]) -> bool:
+    """Whether the first row has unknown titles: no file name, no digit at a cell's end, and no cell that repeats."""
+    first, *others = records
+    below = {cell for record in others for cell in record.cells}
+    cells = [cell for cell in first.cells if cell]
+    is_data = any(_FILE_NAME.fullmatch(cell) or cell[-1].isdigit() or cell in below for cell in cells)
+    has_names = any(_FILE_NAME.fullmatch(cell) or cell[-1:].isdigit() for cell in below)
+    return len(cells) > 1 and has_names and not is_data
+
+
+def _require_text(record: Record) -> None:
+    if any(map(_NOT_TEXT.search, record.cells)):
+        raise _LineError(record.line, "it is not UTF-8 text: save the file as UTF-8")
+
+
+def _pop_stated_delimiter(lines: list[str]) -> str:
+    """The delimiter of a first line like Excel's `sep=;`, which is emptied; "" without such a line."""
+    if stated := _SEP_LINE.fullmatch(lines[0].strip(" ")):
+        lines[0] = ""
+        return stated[1]
+    return ""
+
+
+def _parse(lines: Sequence[str], delimiter: str) -> Iterator[Record]:
     """The rows that are not empty. A stray quotation mark affects only its own line."""
     at = 0
     while at < len(lines):
@@ -170,12 +302,12 @@ def _parse(lines: Sequence[str], delimiter: str) -> Iterator[_Record]:
             at += 1
 
 
-def _trim(line: int, cells: Iterable[str]) -> Iterator[_Record]:
+def _trim(line: int, cells: Iterable[str]) -> Iterator[Record]:
     bare = [cell.strip() for cell in cells]
     while bare and not bare[-1]:
         bare.pop()
     if bare and not bare[0].startswith("```"):  # a table that was copied from Markdown
-        yield _Record(line, bare)
+        yield Record(line, bare)
 
 
 def _choose_delimiter(lines: Sequence[str], columns: Sequence[Column]) -> str:
@@ -205,28 +337,34 @@ def _is_data(cells: Sequence[str], columns: Sequence[Column]) -> bool:
     return all(_NUMBER.fullmatch(cell) for cell, column in pairs if column.required and column.kind is not str)
 
 
-def _normalize_title(title: str) -> str:
+def normalize_title(title: str) -> str:
     """`Start time (s)` becomes `starttime`."""
     return "".join(filter(str.isalnum, re.sub(r"\(.*?\)|\[.*?\]", "", title[:100]).casefold()))
 
 
-def _match_titles(cells: Sequence[str], columns: Sequence[Column]) -> dict[str, int]:
-    titles, positions = [_normalize_title(cell) for cell in cells], {}
+def is_index_title(title: str) -> bool:
+    """Whether a title is one that pandas or R give to the numbers of the rows."""
+    return bool(_INDEX_TITLE.fullmatch(normalize_title(title)))
+
+
+def match_titles(cells: Sequence[str], columns: Sequence[Column]) -> dict[str, int]:
+    """The position of each column that has one of its titles among the cells."""
+    titles, positions = [normalize_title(cell) for cell in cells], {}
     for column in columns:
-        known = (_normalize_title(title) for title in (column.name, *column.synonyms.split()))
+        known = (normalize_title(title) for title in (column.name, *column.synonyms.split()))
         if title := next((title for title in known if title in titles), ""):
             positions[column.name] = titles.index(title)
     return positions
 
 
 def _has_all_titles(cells: Sequence[str], columns: Sequence[Column]) -> bool:
-    return {column.name for column in columns if column.required} <= _match_titles(cells, columns).keys()
+    return {column.name for column in columns if column.required} <= match_titles(cells, columns).keys()
 
 
-def _split_header(records: list[_Record], columns: Sequence[Column]) -> tuple[_Record | None, list[_Record]]:
+def _split_header(records: list[Record], columns: Sequence[Column]) -> tuple[Record | None, list[Record]]:
     """The row of titles, if one is known, and the rows of data. Headings above the table are left out."""
     if records and _is_numbered_header(records[0].cells):
-        records = [_Record(line, cells[0 if records[0].cells[0] else 1 :]) for line, cells in records[1:]]
+        records = [Record(line, cells[0 if records[0].cells[0] else 1 :]) for line, cells in records[1:]]
     head = list(itertools.takewhile(lambda record: not _is_data(record.cells, columns), records[:_HEAD_ROWS]))
     header = next((record for record in head if _has_all_titles(record.cells, columns)), None)
     if columns[0].kind is str:  # a file name may lack its extension, so only the first full row can hold other titles
@@ -235,7 +373,7 @@ def _split_header(records: list[_Record], columns: Sequence[Column]) -> tuple[_R
     else:
         above = list(itertools.takewhile(lambda record: not any(map(_NUMBER.fullmatch, record.cells)), head))
         candidates = [record for record in above[-1:] if len(record.cells) > 1]
-    header = header or next((record for record in candidates if _match_titles(record.cells, columns)), None)
+    header = header or next((record for record in candidates if match_titles(record.cells, columns)), None)
     if header is None:
         return None, records[len(above) :] or records[1:]
     return header, [record for record in records if record.line > header.line and record.cells != header.cells]
@@ -247,13 +385,13 @@ def _is_numbered_header(cells: Sequence[str]) -> bool:
     return len(numbers) >= (5 if cells[0] else 2) and list(numbers) == [str(n) for n in range(len(numbers))]
 
 
-def _put_file_first(records: list[_Record]) -> list[_Record]:
+def _put_file_first(records: list[Record]) -> list[Record]:
     """Swap two columns without titles, if only the second one has names of files."""
     swapped = all([bool(_FILE_NAME.fullmatch(cell)) for cell in cells] == [False, True] for _, cells in records)
-    return [_Record(line, cells[::-1]) for line, cells in records] if swapped else records
+    return [Record(line, cells[::-1]) for line, cells in records] if swapped else records
 
 
-def _has_index(records: Sequence[_Record], width: int) -> bool:
+def _has_index(records: Sequence[Record], width: int) -> bool:
     """Whether each row has one cell more than `width`, and starts with its number."""
     return bool(records) and any(
         all(len(cells) == width + 1 and cells[0] == str(number) for number, (_, cells) in enumerate(records, first))
@@ -262,18 +400,16 @@ def _has_index(records: Sequence[_Record], width: int) -> bool:
 
 
 def _locate_columns(
-    header: _Record, records: Sequence[_Record], columns: Sequence[Column]
-) -> tuple[_Record, dict[str, int]]:
+    header: Record, records: Sequence[Record], columns: Sequence[Column]
+) -> tuple[Record, dict[str, int]]:
     """The titles, and the position of each column. A column with an unknown title is found if no other one is left."""
     if columns[0].kind is str and _has_index(records, len(header.cells)):  # R writes no title for its row numbers
-        header = _Record(header.line, ["", *header.cells])
-    titles, positions = [_normalize_title(cell) for cell in header.cells], _match_titles(header.cells, columns)
-    for at in positions.values():
-        if titles.count(titles[at]) > 1:
-            raise _LineError(header.line, f"two columns have the title {header.cells[at]!r}: rename or remove one")
+        header = Record(header.line, ["", *header.cells])
+    titles, positions = [normalize_title(cell) for cell in header.cells], match_titles(header.cells, columns)
+    _refuse_equal_titles(header, positions.values())
     missing = [column.name for column in columns if column.required and column.name not in positions]
     unknown = [at for at, title in enumerate(titles) if at not in positions.values()]
-    unknown = [at for at in unknown if not _INDEX_TITLE.fullmatch(titles[at])]
+    unknown = [at for at in unknown if not is_index_title(titles[at])]
     order = {column.name: at for at, column in enumerate(columns)}
     if len(missing) == len(unknown) and (len(missing) == 1 or unknown == [order[name] for name in missing]):
         positions.update(zip(missing, unknown, strict=True))
@@ -283,25 +419,32 @@ def _locate_columns(
     return header, dict(sorted(positions.items(), key=lambda item: item[1]))
 
 
-def _refuse_extra_cells(records: Iterable[_Record], width: int, titled: bool) -> None:
+def _refuse_equal_titles(header: Record, positions: Iterable[int]) -> None:
+    titles = [normalize_title(cell) for cell in header.cells]
+    for at in positions:
+        if titles.count(titles[at]) > 1:
+            raise _LineError(header.line, f"two columns have the title {header.cells[at]!r}: rename or remove one")
+
+
+def _refuse_extra_cells(records: Iterable[Record], width: int, titled: bool) -> None:
     for line, cells in records:
         if len(cells) > width:
             advice = "put quotes around a cell that contains the delimiter" + ("" if titled else ", or add titles")
             raise _LineError(line, f"expected {width} cells, got {len(cells)} in {_quote_row(cells)}: {advice}")
 
 
-def _join_prose(records: Sequence[_Record], width: int, delimiter: str, lines: Sequence[str]) -> list[_Record]:
+def _join_prose(records: Sequence[Record], width: int, delimiter: str, lines: Sequence[str]) -> list[Record]:
     """Join the cells from the last column on, unless all rows have more columns."""
     if delimiter != " " and len({len(cells) for _, cells in records}) == 1:
         line = lines[records[0].line - 1]
         if '"' in line or line.count(f"{delimiter} ") != len(records[0].cells) - width:  # prose has a space there
             _refuse_extra_cells(records, width, titled=False)
     glue = f"{delimiter.strip()} "
-    return [_Record(line, [*cells[: width - 1], glue.join(cells[width - 1 :])]) for line, cells in records]
+    return [Record(line, [*cells[: width - 1], glue.join(cells[width - 1 :])]) for line, cells in records]
 
 
 def _convert(
-    records: Sequence[_Record], columns: Sequence[Column], positions: Mapping[str, int], delimiter: str
+    records: Sequence[Record], columns: Sequence[Column], positions: Mapping[str, int], delimiter: str
 ) -> list[Row]:
     numeric = [positions[column.name] for column in columns if column.kind is not str and column.name in positions]
     marks = _find_decimal_marks(cells[at] for _, cells in records for at in numeric if at < len(cells))
@@ -329,12 +472,16 @@ def _find_decimal_marks(cells: Iterable[str]) -> set[str]:
 
 def _parse_number(cell: str, column: Column, marks: set[str], line: int) -> float:
     cell = unicodedata.normalize("NFKC", cell).replace("\N{MINUS SIGN}", "-")
+    if column.is_time and (clock := _CLOCK.fullmatch(cell)):
+        return 3600 * int(clock[1] or 0) + 60 * int(clock[2]) + float(clock[3].replace(",", "."))
     if _THOUSANDS.fullmatch(cell) and cell[-4] not in marks:
         readings = f"{cell.replace(cell[-4], '')} or {float(cell.replace(',', '.')):.4f}"
         raise _LineError(line, f"{column.name} {cell!r} has two readings: write {readings}")
     value = float(cell.replace(",", ".")) if _NUMBER.fullmatch(cell) else math.nan
     if not math.isfinite(value) or (column.kind is int and not value.is_integer()):
         expected = "a whole number" if column.kind is int else "a number"
+        if column.is_time:
+            expected = "a time such as 62.5 or 1:02.5"
         raise _LineError(line, f"expected {expected} for {column.name}, got {repr(cell[:40]) if cell else 'nothing'}")
     return int(value) if column.kind is int else value
 

@@ -15,6 +15,7 @@ from neurofed.scoring.evaluation import Comparison, FolderEvaluation, ScoredFile
 from neurofed.scoring.scores import MIN_CLASS_EXAMPLES, Scores, ScoreWarning, Tally
 from neurofed.units import format_quantity
 from workloads import registry
+from workloads.data.clip_paths import ClipPath
 from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.listing import Listing, read_folder
 from workloads.data.private.walk import Reason
@@ -70,7 +71,7 @@ def evaluate_folder(
         run=model.run,
         round_number=model.round_number,
         selected=model.selected,
-        layout=listing.description.partition("; held out")[0],
+        layout=_describe_layout(listing),
         scored=_describe_scored(listing, len(examples) - len(scan.failed)),
         scores=scores,
         comparison=comparison,
@@ -163,14 +164,23 @@ def _list_unused(listing: Listing) -> dict[str, tuple[Reason, str]]:
     return {path: why for path, why in sorted(listing.left_out.items()) if why.reason != Reason.SYSTEM}
 
 
+def _describe_layout(listing: Listing) -> str:
+    layout = listing.description.partition("; held out")[0]
+    groups = {listing.entries[example.path].group for example in listing.test_examples()} - {""}
+    return f"{layout}; groups: {len(groups)}" if groups else layout
+
+
 def _describe_scored(listing: Listing, count: int) -> str:
-    files = format_quantity(count, "file")
+    has_clips = any(ClipPath.parse(example.path).source != example.path for example in listing.examples)
+    files = format_quantity(count, "clip" if has_clips else "file")
     if not listing.divided:
         return f"{files} of the whole folder. If the model was trained on some of them, the scores are too high."
     examples = listing.test_examples()
     splits = [split for split in listing.splits if any(e.path.startswith(f"{split}/") for e in examples)]
     training = len(listing.examples) - len(examples)
     rest = f" The {training} for training are not scored." if training else ""
+    if listing.validation:
+        rest += f" Neither are the {len(listing.validation)} for validation."
     return f"{files} of the test split{f' ({_list_names(splits)})' if splits else ''}.{rest}"
 
 
@@ -202,7 +212,7 @@ def _warn_of_left_out(
         yield ScoreWarning("unreadable", f"The scores leave out files that cannot be used ({len(failed)}): {names}.")
     others = [f"{place}: {reason}" for place, reason in listing.unused_rows]
     rows = [f"rows of tables ({len(others)}): {_list_names(others)}"] if others else []
-    if lines := [*listing.describe_left_out(), *rows]:
+    if lines := [*listing.describe_left_out(), *rows, *listing.doubts]:
         yield ScoreWarning("unused-files", f"Not used: {'; '.join(lines)}.")
 
 

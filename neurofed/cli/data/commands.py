@@ -23,6 +23,16 @@ if TYPE_CHECKING:
     from workloads.partition import Scheme
 
 _FOLDER_ARGUMENT = click.argument("folder", type=click.Path(path_type=Path))
+_READ_OPTION = click.option(
+    "--read",
+    "read_pairs",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help=(
+        "State how FOLDER is read, as its neurofed-data.toml does: label=TITLE names a column of its table, and so do "
+        "file, split, group, start and end. Other keys: layout, tables, sessions, tracks, frame_rate. Repeatable."
+    ),
+)
 
 
 @click.group()
@@ -47,8 +57,11 @@ def data() -> None:
     metavar="workload.KEY=VALUE",
     help="Change a setting as the run will, such as workload.sensor=640x480; repeatable.",
 )
+@_READ_OPTION
 @json_option
-def check(folder: Path, workload: str, preset: str, pairs: tuple[str, ...], as_json: bool) -> None:
+def check(
+    folder: Path, workload: str, preset: str, pairs: tuple[str, ...], read_pairs: tuple[str, ...], as_json: bool
+) -> None:
     """Check that a workload can train on FOLDER. Opens every file and lists the problems.
 
     The exit code is 0 if the workload can train on the folder, else 10.
@@ -59,8 +72,10 @@ def check(folder: Path, workload: str, preset: str, pairs: tuple[str, ...], as_j
     from workloads.data.private.check import Finding, FolderReport, check_folder
     from workloads.data.private.inspection import inspect_files
     from workloads.data.private.listing import Layout, read_folder
+    from workloads.data.private.reading_options import parse_options
     from workloads.own_data import parse_class_names
 
+    stated = parse_options(read_pairs)
     changed = spec.parse_settings(pairs)
     if others := [name for name in changed if not name.startswith("workload.")]:
         raise ConfigError(f"--set: {others[0]} has no effect on the check; give only settings workload.KEY=VALUE")
@@ -74,10 +89,11 @@ def check(folder: Path, workload: str, preset: str, pairs: tuple[str, ...], as_j
         raise ConfigError(f"setting 'classes': {error}") from None
     with _convert_read_errors(folder):
         try:
-            listing = read_folder(folder, layout).balance()
+            listing = read_folder(folder, layout, stated).balance()
         except ConfigError as error:  # such as an ambiguous layout
             report = FolderReport(obstacle=str(error))
         else:
+            listing = replace(listing, examples=[*listing.examples, *listing.validation])
             read = registry.create_file_reader(workload, settings)
             with show_progress(len(listing.examples), "opening files") as step:
                 inspections = inspect_files(folder, listing.examples, read, step)
@@ -127,6 +143,7 @@ def check(folder: Path, workload: str, preset: str, pairs: tuple[str, ...], as_j
     show_default=True,
     help="Number of the first worker's folder.",
 )
+@_READ_OPTION
 @json_option
 def split(
     folder: Path,
@@ -137,16 +154,20 @@ def split(
     classes_per_worker: int | None,
     seed: int,
     first: int,
+    read_pairs: tuple[str, ...],
     as_json: bool,
 ) -> None:
     """Split FOLDER between workers: TARGET/worker-0, TARGET/worker-1 and so on.
 
     TARGET must be new or empty. FOLDER does not change: the new files are hard links, or copies if TARGET is on another
-    disk. A session goes to one worker as a whole. If FOLDER has a test split, that becomes TARGET/test.
+    disk. A group, such as a session or a recording, goes to one worker as a whole. If FOLDER has a test split, that
+    becomes TARGET/test. A validation split beside it becomes TARGET/val.
     """
-    from neurofed.cli.data.tables import layout_json, print_layout, print_left_out, print_partitions
+    from neurofed.cli.data.tables import layout_json, print_layout, print_left_out, print_partitions, print_warnings
     from workloads.data.private import split
+    from workloads.data.private.reading_options import parse_options
 
+    stated = parse_options(read_pairs)
     for name, value, scheme in (
         ("--alpha", alpha, "dirichlet"),
         ("--classes-per-worker", classes_per_worker, "classes"),
@@ -156,20 +177,20 @@ def split(
     names = [f"worker-{index}" for index in range(first, first + workers)]
     alpha, classes = 0.3 if alpha is None else alpha, classes_per_worker or 2
     with _convert_read_errors(folder):
-        division = split.partition_folder(folder, names, partition, seed, alpha=alpha, classes=classes)
+        division = split.partition_folder(folder, names, partition, seed, alpha=alpha, classes=classes, stated=stated)
         with show_progress(division.files, "writing files") as step:
             copied = split.write_partition(division, target, step)
     listing = division.listing
     if as_json:
+        reading = layout_json(listing.description, listing.left_out, listing.describe_groups())
         click.echo(
-            json.dumps(
-                {"parts": division.classes(), "copied": copied, **layout_json(listing.description, listing.left_out)}
-            )
+            json.dumps({"parts": division.classes(), "copied": copied, **reading, "warnings": division.warnings})
         )
         return
-    print_layout(listing.description)
+    print_layout(listing.description, listing.describe_groups())
     print_partitions(division.classes())
     print_left_out(listing)
+    print_warnings(division.warnings)
     if copied:
         click.echo(f"{copied} files were copied, because the target cannot hold hard links to them")
     if first <= 1:

@@ -36,21 +36,29 @@ def report_json(report: FolderReport) -> dict[str, Any]:
         "total": report.total._asdict(),
         "classes": {label: sides._asdict() for label, sides in report.classes.items()},
         "findings": {name: finding._asdict() for name, finding in report.findings.items()},
-        **layout_json(report.layout, report.left_out),
+        **layout_json(report.layout, report.left_out, report.groups),
     }
 
 
-def layout_json(description: str, left_out: Mapping[str, LeftOut]) -> dict[str, Any]:
+def layout_json(description: str, left_out: Mapping[str, LeftOut], groups: str = "") -> dict[str, Any]:
     """The layout of a folder, and the paths that are left out for each reason, as JSON data."""
     paths: dict[str, list[str]] = {}
     for path, (reason, _) in sorted(left_out.items()):
         paths.setdefault(reason.value, []).append(path)
-    return {"layout": description, "left_out": paths}
+    return {"layout": description, "groups": groups, "left_out": paths}
 
 
-def print_layout(description: str) -> None:
-    """Print the layout that was recognised."""
+def print_layout(description: str, groups: str = "") -> None:
+    """Print the layout that was recognised, and the groups if there are any."""
     click.echo(f"layout: {one_line(description, _MAX_LINE_CHARS)}")
+    if groups:
+        click.echo(f"groups: {one_line(groups, _MAX_LINE_CHARS)}")
+
+
+def print_warnings(warnings: Sequence[str]) -> None:
+    """Print a line for each warning."""
+    for warning in warnings:
+        click.echo(f"warning: {one_line(warning, _MAX_LINE_CHARS)}")
 
 
 def print_left_out(listing: Listing) -> None:
@@ -62,13 +70,13 @@ def print_left_out(listing: Listing) -> None:
 def print_report(report: FolderReport) -> None:
     """Print a table of the classes, then each finding with its first files."""
     if report.layout:
-        print_layout(report.layout)
+        print_layout(report.layout, report.groups)
     if sum(report.total):
         _print_counts(["training", "held out"], report.classes or {"all": report.total})
     for name, (advice, items) in report.findings.items():
         click.echo(f"{name.replace('doubles', 'duplicates')} ({len(items)}): {advice}")  # JSON keeps its released keys
         for item in items[:_MAX_LISTED_FILES]:
-            click.echo(f"  {' | '.join(map(one_line, item))}")
+            click.echo(f"  {' | '.join(one_line(text, _MAX_LINE_CHARS) for text in item)}")
         if len(items) > _MAX_LISTED_FILES:
             click.echo(f"  and {len(items) - _MAX_LISTED_FILES} more: use --json to see all")
         click.echo()

@@ -51,6 +51,20 @@ def test_another_worker_tells_the_same_files_by_another_number(tmp_path):
     assert (tmp_path / "one" / "own.key").stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.parametrize("pattern", ["images/{0}{1}.png", "train/{0}{1}.png", "{0}_{1}.png", "{0:05}_{1:05}.ppm"])
+def test_the_unit_of_privacy_does_not_depend_on_other_files(tmp_path, pattern):
+    def read_units():
+        own, _ = OwnFolder("a", {"data-a": str(tmp_path / "data")}).load_units(IMAGES, StateStore(tmp_path), "run")
+        return {(example.path, example.unit) for example in own.train}
+
+    _fill(tmp_path / "data", " ".join(f"{c}/{pattern.format(n // 2, n % 2)}" for c in ("a", "b") for n in range(4)))
+    before = read_units()
+    assert len({unit for _, unit in before}) == (4 if pattern.endswith("ppm") else 8)
+    for number in range(9):
+        _fill(tmp_path / "data", f"a/other{number}.png")
+        assert before < read_units()
+
+
 def test_a_worker_without_the_data_says_how_to_bring_them():
     with pytest.raises(PrivateError, match="--data camera=FOLDER"):
         OwnFolder("camera", {})

@@ -15,6 +15,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from server.rounds.lineage import Lineage
 from worker.local_splits import continue_splits
 from worker.own_data import OwnFolder, _pack_paths
+from worker.split_history import _hash_units
 from worker.state import State, StateStore
 from workloads.data.private.held_out import SIDES_FILE
 from workloads.data.private.listing import read_folder
@@ -93,6 +94,31 @@ def test_a_run_of_a_released_worker_keeps_its_split_and_warns(folder, tmp_path, 
         assert _held(_load(again, tmp_path / "state", "old", number)) == set(HELD[:2])
     assert "does not represent cat (21 of 30 held out), dog (0 of 20 held out)" in caplog.text
     assert _held(_load(again, tmp_path / "state", "next", 1, initial="old")) == {HELD[1]}
+
+
+@pytest.mark.parametrize("earlier", [True, False])
+def test_other_groups_hold_out_nothing_that_was_trained_on_and_an_earlier_run_keeps_its_own(folder, tmp_path, earlier):
+    before = _load(folder, tmp_path / "state", "old", 1)
+    if earlier:
+        arrays = {"trained": _hash_units(e.unit for e in before.train), "held-out": _hash_units(_held(before))}
+        StateStore(tmp_path / "state").save("old", "data-camera", State(1, arrays, {"complete": True}))
+    rows = (f"{one.path},{HELD[5 + number % 20]}\n" for number, one in enumerate(before.train))
+    (folder / "people.csv").write_text(f"file,group\n{before.test[0].path},{KEPT[30]}\n" + "".join(rows))
+    resumed = _load(folder, tmp_path / "state", "old", 2)
+    assert (resumed.train == before.train) == earlier
+    continued = _load(folder, tmp_path / "state", "new", 1, initial="old")
+    assert HELD[5] in {example.unit for example in continued.train}
+    for own in (resumed, continued):
+        assert {example.path for example in before.train}.isdisjoint(example.path for example in own.test)
+
+
+def test_a_new_run_holds_out_the_validation_split_and_a_stored_one_the_test_split(tmp_path):
+    for split in ("train", "val", "test"):
+        _fill(tmp_path / "data" / split, "cat", {f"in {split}": 1})
+    StateStore(tmp_path / "state").save("old", "data-camera", State(1, {"list": _pack_paths([])}))
+    for _ in range(2):
+        assert _held(_load(tmp_path / "data", tmp_path / "state", "new", 1)) == {"in val"}
+        assert _held(_load(tmp_path / "data", tmp_path / "state", "old", 2)) == {"in test"}
 
 
 def test_a_worker_that_has_lost_its_state_holds_out_nothing_new(folder, tmp_path):

@@ -13,9 +13,11 @@ from neurofed.errors import DataError
 from neurofed.options.own_data import MAX_CLASSES, is_class_name
 from workloads.data.private.class_names import create_class_matcher, find_similar_names
 from workloads.data.private.duplicates import find_equal_files, find_near_duplicates, group_by
+from workloads.data.private.groups import find_leaking_groups
 from workloads.data.private.inspection import Inspection
-from workloads.data.private.label_tables import LABELS
+from workloads.data.private.labels.table_names import LABELS
 from workloads.data.private.listing import CAPTIONS, Example, Layout, Listing
+from workloads.data.private.reading_options import advise_option
 from workloads.data.private.split_names import match_splits
 from workloads.data.private.walk import LeftOut, Reason
 
@@ -78,6 +80,7 @@ class FolderReport:
         left_out: the reason for each file or folder that is not used, by its path.
         findings: problems by name, the most harmful first.
         obstacle: why the folder cannot be used for training; empty if it can.
+        groups: the groups, for the user; empty if there are none.
     """
 
     layout: str = ""
@@ -86,6 +89,7 @@ class FolderReport:
     left_out: Mapping[str, LeftOut] = field(default_factory=dict)
     findings: Mapping[str, Finding] = field(default_factory=dict)
     obstacle: str = ""
+    groups: str = ""
 
 
 def check_folder(
@@ -114,9 +118,14 @@ def check_folder(
     by_reason = group_by(left_out.items(), lambda item: item[1].reason)
     found = {
         **_find_duplicates(folder, used, inspected),
+        "unread labels": Finding("these tables may have the classes", [(doubt,) for doubt in listing.doubts]),
+        "groups on both sides": Finding(
+            "these are trained and tested on, which makes the scores too good: put each group into one split",
+            [(group,) for group in find_leaking_groups(listing.entries.values())],
+        ),
         "frames of one track": Finding(
             "names like these look like TRACK_FRAME, but each file is held out on its own, which makes the scores too "
-            "good: put each track into a folder, as `neurofed data split` does",
+            f"good: put each track into a folder, as `neurofed data split` does, or {advise_option('tracks', True)}",
             [(example.path,) for example in used[:1] if listing.ungrouped_tracks],
         ),
         **{
@@ -151,6 +160,7 @@ def check_folder(
         left_out,
         {name: finding for name, finding in found.items() if finding.items},
         no_captions if readable and no_captions else _find_obstacle(layout, used, left_out),
+        listing.describe_groups(),
     )
 
 

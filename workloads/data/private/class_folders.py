@@ -76,9 +76,11 @@ def find_class_folders(folder: Path) -> ClassFolders:
         OSError: if the folder cannot be read.
     """
     _, listing = scan_folder(folder)
-    if listing.tables:
-        raise ConfigError(f"the labels in {folder} come from {listing.tables[0]}: use a folder for each class instead")
     entries = [entry for entry in listing.entries.values() if entry.label]
+    if listing.frames:
+        raise ConfigError(f"the examples in {folder} are folders of frames: use a folder with videos or images instead")
+    if listing.tables and any(f"/{entry.label}/" not in normalize_name(f"/{entry.path}") for entry in entries):
+        raise ConfigError(f"the labels in {folder} come from {listing.tables[0]}: use a folder for each class instead")
     places = {e.label: Path(e.path.removesuffix(e.name)).parts for e in entries if e.split in ("", TRAIN)}
     found = ClassFolders(
         folder.joinpath(*listing.splits[:1]), "", {}, Counter(entry.label for entry in entries), listing

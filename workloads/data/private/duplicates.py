@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final, TypeVar
 
 import numpy as np
 from PIL import Image
 
+from workloads.data.clip_paths import ClipPath
+from workloads.data.frame_folders import list_source_files
 from workloads.data.images import Bytes
 from workloads.data.private.listing import Example
 
@@ -20,6 +23,7 @@ _MAX_DIFFERENCE: Final = 0.1
 """Of two near duplicates: root mean square of the difference, over the standard deviation of the pixels."""
 _MAX_BRIGHTNESS_DIFFERENCE: Final = 1.5
 """In grey levels. Only thumbnails of about the same brightness are compared, which spares most pairs."""
+_START_BYTES: Final = 1 << 16
 _BLOCK_ROWS, _BLOCK_COLUMNS = 256, 4096
 
 
@@ -31,20 +35,40 @@ def group_by(values: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
     return groups
 
 
-def find_equal_files(folder: Path, examples: Sequence[Example]) -> list[list[Example]]:
-    """Groups of files with the same content. Only files of the same size are read.
+def find_equal_files(folder: Path, examples: Sequence[Example], *, across_sides: bool = False) -> list[list[Example]]:
+    """Groups of examples with the same content. A file is read whole only if another has its size and its start.
+
+    Args:
+        folder: the folder of the examples.
+        examples: files, folders of frames, or time ranges, which are equal only if their times are.
+        across_sides: True for only the groups with both held-out and training examples.
 
     Raises:
         OSError: if a file was deleted in the meantime.
     """
-    sizes = group_by(examples, lambda example: (folder / example.path).stat().st_size)
-    return [
-        same
-        for equal in sizes.values()
-        if len(equal) > 1
-        for same in group_by(equal, lambda example: _hash_file(folder / example.path)).values()
-        if len(same) > 1
-    ]
+    groups = [list(examples)]
+    for describe in (_read_size, _hash_start, _hash_file):
+        key = partial(_describe_example, folder, lru_cache(maxsize=16)(describe))  # ranges share their recording
+        groups = [same for group in groups for same in group_by(group, key).values() if len(same) > 1]
+        if across_sides:
+            groups = [group for group in groups if len({example.held_out for example in group}) > 1]
+    return groups
+
+
+def _describe_example(folder: Path, describe: Callable[[Path], Hashable], example: Example) -> Hashable:
+    return ClipPath.parse(example.path).time_range, *map(describe, list_source_files(folder / example.path))
+
+
+def _read_size(path: Path) -> int:
+    return path.stat().st_size
+
+
+def _hash_start(path: Path) -> Hashable:
+    try:
+        with path.open("rb") as file:
+            return hashlib.sha256(file.read(_START_BYTES)).digest()
+    except PermissionError:  # it equals no other file
+        return path
 
 
 def _hash_file(path: Path) -> bytes:

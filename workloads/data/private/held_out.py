@@ -26,13 +26,13 @@ _MIN_UNITS, _MIN_EXAMPLES = 5, 10
 
 
 class Example(NamedTuple):
-    """A file: its path in the folder, its class, whether it is held out, and its unit."""
+    """A file or a clip: its path in the folder, its class, whether it is held out, and its unit."""
 
     path: str
     label: str = ""
     held_out: bool = False
     unit: str = ""
-    """The session, or the file without its ending. A unit is held out as a whole."""
+    """Its group, or else the file without its ending. A unit is held out as a whole."""
 
 
 def is_held_out(unit: str) -> bool:

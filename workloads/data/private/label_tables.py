@@ -1,257 +1,209 @@
-"""Gives files their classes from tables such as `labels.csv`, `train.csv` or `GT-final_test.csv`."""
+"""Gives files their classes, splits, groups and time ranges from tables. The steps are in the package `labels`."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
+import itertools
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
-from neurofed.errors import DataError
-from workloads.data.private.class_names import create_class_matcher, normalize_name
-from workloads.data.private.layouts import Entry, create_ambiguity_error
-from workloads.data.private.split_names import TRAIN, is_container, parse_split, split_into_words
-from workloads.data.private.walk import LeftOut, Reason, get_ending, remove_ending
-from workloads.data.tables import FILE, LABEL, SPLIT, Column, Table, read_table
-
-LABELS: Final = "labels.csv"
-GROUP: Final = Column(
-    "group", "session group_id session_id track track_id subject subject_id patient_id", required=False
+from neurofed.errors import ConfigError, DataError
+from workloads.data import images, videos
+from workloads.data.private.labels.assignment import Match, TableReport, assign_rows, match_rows
+from workloads.data.private.labels.doubts import check_unread_labels
+from workloads.data.private.labels.file_index import FileIndex
+from workloads.data.private.labels.rows import LabelTable, read_rows
+from workloads.data.private.labels.survey import TableSurvey, describe_problem, survey_table
+from workloads.data.private.labels.table_names import (
+    CSV_ENDINGS,
+    EXPORT_NAMES,
+    find_table_split,
+    has_label_name,
+    select_dividing_tables,
 )
-_LABEL_WORDS: Final = frozenset({"label", "labels", "gt", "ground", "truth", "groundtruth", "annotations"})
-_OTHER_WORDS: Final = frozenset({"submission", "prediction", "predictions", "captions"})
-"""A table with such a word in its name has the columns of labels, but no true ones."""
+from workloads.data.private.labels.table_names import LABELS as LABELS  # noqa: PLC0414 (a released path)
+from workloads.data.private.layouts import Entry
+from workloads.data.private.reading_options import ReadingOptions, advise_option
+from workloads.data.private.walk import LeftOut, Reason, get_ending, get_name, get_parent, remove_ending
+
 _MAX_TABLES: Final = 64
-_WHOLE_NUMBER = re.compile(r"([0-9]+)\.0+")
-"""As pandas writes a column of whole numbers that has a gap."""
-_ABSOLUTE = re.compile(r"/|[A-Za-z]:/|\w+://")
-_SAME_SPLITS: Final = {"validation": "val", "valid": "val", "dev": "val"}
+"""Most files that are searched for labels, apart from those whose names promise some."""
+_MAX_TITLES: Final = 6
+_MAX_LABELS_PER_CLIP: Final = 0.75
 
 
-@dataclass(slots=True)
-class TableReport:
-    """What was done with the tables of a folder.
-
-    Attributes:
-        used: for each table that labels a file, the titles of the columns that were read.
-        left_out: the other tables, and files that have two labels.
-        unused_rows: the place of each such row of a used table, and the reason.
-    """
-
-    used: dict[str, list[str]] = field(default_factory=dict)
-    left_out: dict[str, LeftOut] = field(default_factory=dict)
-    unused_rows: list[tuple[str, str]] = field(default_factory=list)
-
-
-class _Label(NamedTuple):
-    entry: Entry
-    label: str
-    split: str
-    group: str
-    table: str
-    line: int
-
-
-def is_table(path: str) -> bool:
-    """Whether a file may be a table of labels."""
-    ending = get_ending(path)
-    is_candidate = ending in (".csv", ".tsv") or (ending == ".txt" and _has_label_name(path))
-    return is_candidate and _OTHER_WORDS.isdisjoint(split_into_words(_get_stem(path)))
-
-
-def find_table_split(path: str) -> str:
-    """The split in the name of a table, or ""."""
-    return parse_split(_get_stem(path))[0]
-
-
-def _get_stem(path: str) -> str:
-    return remove_ending(path.rpartition("/")[2])
-
-
-def _has_label_name(path: str) -> bool:
-    """Whether the name alone says that a table has labels."""
-    split, words = parse_split(_get_stem(path))
-    return (bool(split) and not words) or not _LABEL_WORDS.isdisjoint(words)
-
-
-def apply_tables(folder: Path, tables: Sequence[str], entries: Sequence[Entry]) -> TableReport:
-    """Give entries the labels, splits and groups of tables. Folders of classes come first.
+def apply_tables(
+    folder: Path, tables: Sequence[str], entries: Sequence[Entry], options: ReadingOptions
+) -> tuple[list[Entry], TableReport]:
+    """The entries with what the tables say of them. If the tables name folders of images, these are the entries.
 
     Raises:
-        ConfigError: if folders and a table give unrelated classes, and the table's name does not decide.
+        ConfigError: if a file seems to have the labels but cannot be used, or the classes have two readings.
     """
     report = TableReport()
-    classes = {entry.label for entry in entries} - {""}
-    labels = _read_labels(folder, _choose_tables(tables, entries, report), entries, report)
-    in_folders = [label for label in labels if label.entry.label]
-    match_class = create_class_matcher(classes)
-    names = {label.label: match_class(label.label) for label in labels}
-    pairs = {(label.entry.label, label.label) for label in in_folders}
-    has_real_folders = not all(map(is_container, classes))
-    if has_real_folders and len(pairs) == len(dict(pairs)) == len({name for _, name in pairs}):
-        if classes.isdisjoint(names.values()):  # the table has the numbers of the folders' names
-            names.update({name: folder_name for folder_name, name in pairs})
-    elif in_folders and classes.isdisjoint(names.values()) and _replaces_folders(in_folders, entries, classes):
-        for entry in entries:
-            entry.name, entry.label = entry.name.rpartition("/")[2], ""
-    _assign_labels([label._replace(label=names[label.label]) for label in labels], report)
-    return report
+    if not tables and not any(options.columns.values()):
+        return list(entries), report
+    index = FileIndex(entries)
+    surveys = [survey_table(folder, path, index, options) for path in _choose_tables(tables, entries, options, report)]
+    if named_folders := _survey_folders(folder, surveys, entries, options):
+        entries, surveys = named_folders
+        report.names_folders = True
+    read: dict[str, LabelTable] = {}
+    matches: list[Match] = []
+    dividing = select_dividing_tables(tables)
+    for survey in surveys:
+        survey.divides = survey.path in dividing
+        try:
+            if survey.stream and survey.named and not survey.problem:
+                table, found = _read_matches(folder, survey, options, report)
+                read[survey.path] = table
+                matches += found
+        except DataError as error:
+            survey.problem = describe_problem(folder / survey.path, error)
+    labelling = {match.table.path for match in matches if match.row.label}
+    if entries:
+        _require_stated(surveys, read, options)
+    if "label" not in options.columns:
+        covered = {match.entry.path for match in matches if match.row.label}
+        unread = [replace(one, named=one.named - covered) for one in surveys if one.path not in labelling]
+        twins = {remove_ending(path) for path, table in read.items() if table.rows}  # `train.json` beside `train.txt`
+        unread = [one for one in unread if one.path in read or remove_ending(one.path) not in twins]
+        report.doubts = check_unread_labels([one for one in unread if one.named or not covered], entries)
+        report.doubts += [f"{one.path} is not used: {one.problem}" for one in surveys if _is_lost(one, covered)]
+    assigned, useful = assign_rows(entries, matches, options, report)
+    for survey in surveys:
+        if survey.path in useful:
+            report.used[survey.path] = _describe_table(survey.path, read[survey.path], survey.path in labelling)
+        else:
+            report.left_out[survey.path] = _explain_unused(survey, survey.path in labelling)
+    return assigned, report
 
 
-def _choose_tables(tables: Sequence[str], entries: Sequence[Entry], report: TableReport) -> list[str]:
-    """The tables that are worth reading. One inside the folder of a class only describes its files."""
-    class_folders = {entry.path.removesuffix(entry.name) for entry in entries if entry.label} if tables else set()
+def _is_lost(survey: TableSurvey, covered: set[str]) -> bool:
+    """Whether a table with splits, groups or ranges cannot be read, while another one has the labels."""
+    return bool(survey.problem and survey.named & covered and survey.positions.keys() & {"split", "group", "start"})
+
+
+def _choose_tables(
+    tables: Sequence[str], entries: Sequence[Entry], options: ReadingOptions, report: TableReport
+) -> list[str]:
+    """The tables that are worth a look. One inside the folder of a class, or named like an example, only describes."""
+    if options.tables is not None:
+        return list(tables)
+    class_folders = {entry.path.removesuffix(entry.name) for entry in entries if entry.label}
     prefixes = tuple(class_folders) if len({entry.label for entry in entries}) > 1 else ()
+    stems = {remove_ending(get_name(entry.path)) for entry in entries}
     chosen: list[str] = []
-    for path in sorted(tables, key=lambda path: not _has_label_name(path)):
-        if path.startswith(prefixes) and not path.endswith(f"/{LABELS}"):
+    for path in sorted(tables, key=lambda path: (not has_label_name(path), get_ending(path) not in CSV_ENDINGS)):
+        is_csv = get_ending(path) in CSV_ENDINGS
+        if get_name(path) in (LABELS, *EXPORT_NAMES):
+            chosen.append(path)
+        elif not is_csv and (path.startswith(prefixes) or remove_ending(get_name(path)) in stems):
+            report.left_out[path] = LeftOut(Reason.OTHER_FILE, get_ending(path))
+        elif path.startswith(prefixes) and get_name(path) != "metadata.csv":
             report.left_out[path] = LeftOut(Reason.UNUSED_TABLE, "the folders give the classes")
-        elif len(chosen) == _MAX_TABLES:
+        elif len(chosen) >= _MAX_TABLES:
             report.left_out[path] = LeftOut(Reason.UNUSED_TABLE, f"only {_MAX_TABLES} tables are read")
         else:
             chosen.append(path)
     return chosen
 
 
-def _read_labels(folder: Path, tables: Sequence[str], entries: Sequence[Entry], report: TableReport) -> list[_Label]:
-    labels: list[_Label] = []
-    index = _FileIndex(entries if tables else ())
-    for path in tables:
-        try:
-            table = read_table(folder / path, (FILE, LABEL, SPLIT, GROUP), "a table of labels")
-            _require_labels(path, table)
-        except DataError as error:
-            detail = str(error).replace(str(folder / path), "").lstrip(":, ")
-            report.left_out[path] = LeftOut(Reason.UNUSED_TABLE, detail)
-            continue
-        found, unused = _match_rows(path, table, index)
-        if found:
-            labels += found
-            report.unused_rows += unused
-            report.used[path] = list(table.titles.values())
-        else:
-            report.left_out[path] = LeftOut(Reason.UNUSED_TABLE, unused[0][1] if unused else "it has no labels")
-    return labels
+def _survey_folders(
+    folder: Path, surveys: Sequence[TableSurvey], entries: Sequence[Entry], options: ReadingOptions
+) -> tuple[list[Entry], list[TableSurvey]] | None:
+    """The folders of images and their surveys, if the tables name most of these rather than files."""
+    folders = {}
+    for entry in entries:
+        parent = get_parent(entry.path)
+        if parent and parent not in folders and get_ending(entry.path) in images.ENDINGS:
+            inner = get_parent(entry.name)
+            folders[parent] = Entry(parent, inner or get_name(parent), entry.split, entry.label if inner else "")
+    file_cells = max((len(survey.cells) for survey in surveys), default=0)
+    if not folders or file_cells > len(folders):
+        return None
+    index = FileIndex(folders.values(), has_folders=True)
+    class_folders = {get_parent(entry.path) for entry in entries if entry.label and "/" not in entry.name}
+    again = [survey_table(folder, survey.path, index, options) for survey in surveys]
+    for survey in again:
+        if options.tables is None and _describes_classes(survey, class_folders):
+            survey.named.clear()
+    named = {path for survey in again for path in survey.named}
+    is_by_file = any(get_ending(cell) in images.ENDINGS for survey in surveys for cell in survey.cells)
+    if is_by_file or 2 * len(named) <= len(folders) or len(named) < file_cells:
+        return None
+    return list(folders.values()), again
 
 
-def _require_labels(path: str, table: Table) -> None:
-    known = {"".join(split_into_words(title)) for title in (LABEL.name, *LABEL.synonyms.split())}
-    if not _has_label_name(path) and "".join(split_into_words(table.titles.get(LABEL.name, ""))) not in known:
-        raise DataError(f"no column has the title 'label': add it, or name the table {LABELS}")
-    rows = table.rows
-    if (
-        len(rows) > 1
-        and all(row["file"].isdigit() for row in rows)
-        and len({row["label"] for row in rows}) == len(rows)
-    ):
-        raise DataError("it numbers the classes, and names no files")
-
-
-def _match_rows(path: str, table: Table, index: _FileIndex) -> tuple[list[_Label], list[tuple[str, str]]]:
-    labels, unused = [], []
-    table_split = find_table_split(path)
-    splits = {cell: parse_split(cell)[0] for cell in {row["split"] for row in table.rows}}
-    has_splits = any(splits.values())
-    for row in table.rows:
-        split = (splits[row["split"]] or row["split"] or "no split") if has_splits else ""
-        entries = index.find(row["file"], path[: path.rfind("/") + 1], split or table_split)
-        if len(entries) != 1:
-            problem = f"{len(entries)} files fit {row['file']!r}: write its folder, too"
-            unused.append((f"{path}, line {row.line}", problem if entries else f"there is no example {row['file']!r}"))
-        elif name := row["label"]:
-            name = number[1] if (number := _WHOLE_NUMBER.fullmatch(name)) else normalize_name(name)
-            split = split or entries[0].split or table_split
-            labels.append(_Label(entries[0], name, split, normalize_name(row["group"]), path, row.line))
-    return labels, unused
-
-
-def _replaces_folders(labels: Sequence[_Label], entries: Sequence[Entry], classes: set[str]) -> bool:
-    """Whether the folders only store the files, as in `images/` or `day1/` and `day2/`."""
-    if 2 * len(labels) < sum(bool(entry.label) for entry in entries) and not all(map(is_container, classes)):
-        return False
-    if len(classes) == 1 or any(map(_has_label_name, {label.table for label in labels})):
+def _describes_classes(survey: TableSurvey, class_folders: Collection[str]) -> bool:
+    """Whether a table that names folders is a list of the classes: clips have numbers, and share their labels."""
+    if survey.stream is None:
         return True
-    table = labels[0].table
-    raise create_ambiguity_error(
-        f"the classes are the folders, such as {labels[0].entry.label!r}",
-        f"they are the labels in {table}, such as {labels[0].label!r}",
-        f"for the first, move {table} elsewhere; for the second, name it {LABELS}",
-    )
+    if survey.named.isdisjoint(class_folders) or "start" in survey.positions:
+        return False
+    if not survey.is_explicit and not any(map(str.isdigit, "".join(survey.cells))):
+        return True
+    at = survey.positions.get("label", survey.positions["file"] + 1)
+    records = (one for one in survey.stream.iter_records() if one.get(survey.positions["file"]) in survey.cells)
+    cells = [record.get(at) for record in itertools.islice(records, 2 * len(survey.cells))]
+    labels = set(cells) - {""}
+    if not labels or len(cells) == 2 * len(survey.cells):  # a column of labels names each class many times
+        return True
+    return not find_table_split(survey.path) and len(labels) > _MAX_LABELS_PER_CLIP * len(survey.cells)
 
 
-def _assign_labels(labels: Iterable[_Label], report: TableReport) -> None:
-    first: dict[str, _Label] = {}
-    useful = set()
-    for label in labels:
-        entry = label.entry
-        if not entry.label:
-            earlier = first.setdefault(entry.path, label)
-            useful.add(label.table)
-            if (earlier.label, earlier.split) != (label.label, label.split):
-                places = (f"{one.label!r} {one.split} in {one.table}, line {one.line}" for one in (earlier, label))
-                detail = " and ".join(place.replace("  ", " ") for place in places)
-                report.left_out[entry.path] = LeftOut(Reason.NO_LABEL, f"two rows differ: {detail}")
-        elif entry.label != label.label:
-            problem = f"{entry.path} has the class of its folder, not {label.label!r}"
-            report.unused_rows.append((f"{label.table}, line {label.line}", problem))
-    for path, label in first.items():
-        if path not in report.left_out:
-            label.entry.label, label.entry.split, label.entry.group = label.label, label.split, label.group
-    for table in report.used.keys() - useful:
-        del report.used[table]
-        report.left_out[table] = LeftOut(Reason.UNUSED_TABLE, "the folders give the classes")
+def _read_matches(
+    folder: Path, survey: TableSurvey, options: ReadingOptions, report: TableReport
+) -> tuple[LabelTable, list[Match]]:
+    assert survey.stream is not None
+    endings = set() if survey.index.has_folders else set(map(get_ending, survey.named))
+    has_time = not endings or not endings.issubset(images.ENDINGS)
+    table = read_rows(folder, survey, survey.stream, options, has_time=has_time)
+    rows = table.rows
+    is_numbered = len(rows) > 1 and all(row.file.isdigit() and not row.time_range for row in rows)
+    if endings and is_numbered and len({row.label for row in rows}) == len(rows):
+        survey.named.clear()
+        raise DataError("it numbers the classes, and names no files")
+    matches, unused = match_rows(survey, table)
+    if unused and not matches:
+        raise DataError(unused[0][1])
+    if endings and any(one.row.time_range and get_ending(one.entry.path) not in videos.ENDINGS for one in matches):
+        raise DataError(f"only videos have time ranges: to use whole files, {advise_option('start', '')}")
+    report.unused_rows += unused
+    return table, matches
 
 
-class _FileIndex:
-    """Finds the files that a cell means: a path from here or from another machine, a name, or a number."""
-
-    def __init__(self, entries: Iterable[Entry]) -> None:
-        self._by_path: dict[str, Entry] = {}
-        self._by_stem: dict[str, list[Entry]] = {}
-        self._splits: set[str] = set()
-        for entry in entries:
-            self._by_path[normalize_name(entry.path)] = entry
-            self._by_stem.setdefault(_simplify_stem(_get_stem(entry.path)), []).append(entry)
-            self._splits.add(_SAME_SPLITS.get(entry.split, entry.split))
-        self._splits.discard("")
-
-    def find(self, cell: str, table_folder: str, split: str) -> list[Entry]:
-        """The entries that fit best. `table_folder` is the table's folder, and `split` that of the row, if known."""
-        name = re.sub(r"^(\.\.?/)+", "", normalize_name(cell).replace("\\", "/"))
-        if exact := self._by_path.get(table_folder + name) or ("/" in name and self._by_path.get(name)):
-            return [exact]
-        folders, _, base = name.rpartition("/")
-        found = self._by_stem.get(_simplify_stem(base)) or [
-            entry
-            for entry in self._by_stem.get(_simplify_stem(remove_ending(base)), ())
-            if _fold(entry.path.rpartition("/")[2]) == _fold(base)
-        ]
-        if folders:
-            fitting = [entry for entry in found if _have_same_end(entry.path.rpartition("/")[0], folders)]
-            found = fitting or (found if _ABSOLUTE.match(name) else [])
-        split = _SAME_SPLITS.get(split, split)
-        if split in self._splits or (self._splits and split == TRAIN):  # `1.png` may be in both train and test
-            same = [entry for entry in found if _SAME_SPLITS.get(entry.split, entry.split) == split]
-            found = same if same or not folders else found
-        if len(found) > 1:
-            found = [entry for entry in found if entry.path.startswith(table_folder)] or found
-        if len(found) > 1:
-            found = [entry for entry in found if base in (_get_stem(entry.path), Path(entry.path).name)] or found
-        return found
+def _require_stated(surveys: Sequence[TableSurvey], read: Mapping[str, LabelTable], options: ReadingOptions) -> None:
+    """Refuse stated tables and columns that cannot be used."""
+    for survey in surveys:
+        is_stated = options.tables is not None or options.columns.keys() & survey.positions.keys()
+        if is_stated and survey.problem:
+            raise ConfigError(f"{survey.path}: {survey.problem}")
+    for name, title in options.columns.items():
+        if title and not any(name in table.titles for table in read.values()):
+            found = [f"; {one.path} has {', '.join(one.stream.titles[:20])}" for one in surveys if one.stream]
+            raise ConfigError(
+                f"the option {name} names the column {title!r}, but no table of these examples has it: correct the "
+                f"option{''.join(found[:2])}"
+            )
 
 
-def _fold(text: str) -> str:
-    return normalize_name(text).casefold()
+def _describe_table(path: str, table: LabelTable, has_labels: bool) -> str:
+    titles = ", ".join(table.titles.values()) or "no titles"
+    if table.other_titles:
+        titles += f"; not used: {', '.join(table.other_titles[:_MAX_TITLES])}"
+    if len(table.other_titles) > _MAX_TITLES:
+        titles += " and others"
+    return f"{'labels from' if has_labels else 'with'} {path} ({titles})"
 
 
-def _simplify_stem(stem: str) -> str:
-    """Spreadsheets remove leading zeros, and Windows ignores case."""
-    return stem.lstrip("0") if stem.isdigit() else _fold(stem)
-
-
-def _have_same_end(first: str, second: str) -> bool:
-    """Whether one path of folders is the end of the other."""
-    return all(
-        a == b for a, b in zip(*(filter(None, _fold(path).split("/")[::-1]) for path in (first, second)), strict=False)
-    )
+def _explain_unused(survey: TableSurvey, has_labels: bool) -> LeftOut:
+    ending = get_ending(survey.path)
+    if not survey.named and ending not in CSV_ENDINGS and not survey.is_explicit:
+        return LeftOut(Reason.OTHER_FILE, ending)
+    if has_labels:
+        return LeftOut(Reason.UNUSED_TABLE, "the folders give the classes")
+    if survey.named:
+        return LeftOut(Reason.UNUSED_TABLE, survey.problem or "no column has the title 'label'")
+    return LeftOut(Reason.UNUSED_TABLE, survey.problem or "it names no example of this folder")

@@ -9,7 +9,7 @@ from typing import Final
 
 from neurofed.errors import ConfigError
 from workloads.data.private.class_names import normalize_name
-from workloads.data.private.split_names import TRAIN, is_container, match_splits
+from workloads.data.private.split_names import TRAIN, is_container, match_splits, parse_split
 
 _MAX_STRAY_FOLDERS: Final = 3
 """If more folders stand beside `train` and `test`, these two may well be classes."""
@@ -27,11 +27,12 @@ class Entry:
     """A file that may become an example.
 
     Attributes:
-        path: its path in the folder.
+        path: its path in the folder; for a time range or a folder of frames, as `clip_paths` writes it.
         name: its path below the folders of its split and its class.
         split: as `parse_split` names it; empty if the owner has not divided the data.
         label: its class; empty if it has none.
-        group: its session, if a table or its name tells it.
+        group: as `groups` defines it; empty if it stands alone.
+        table_group: the group that a table gives it.
     """
 
     path: str
@@ -39,6 +40,7 @@ class Entry:
     split: str = ""
     label: str = ""
     group: str = ""
+    table_group: str = ""
 
 
 @dataclass(slots=True)
@@ -139,6 +141,31 @@ def recognise_layout(
     if _has_splits_below(root, by_class=by_class):
         return _read_splits_below(root, by_class=by_class)
     return Arrangement(root.path + _format_pattern(by_class), _list_entries(root, split, by_class=by_class))
+
+
+def apply_layout(
+    pattern: str, files: Sequence[str], subfolders: Mapping[str, Sequence[str]], *, by_class: bool
+) -> Arrangement:
+    """As `recognise_layout`, for a stated pattern. Each entry follows from its own path."""
+    levels = pattern.split("/")[:-1]
+    arrangement = Arrangement(pattern, [])
+    if levels[:1] == ["SPLIT"]:
+        arrangement.split_folders = {name: split for name in subfolders.get("", ()) if (split := parse_split(name)[0])}
+    for path in files:
+        *folders, name = path.split("/", len(levels))
+        names = dict(zip(levels, folders, strict=False))
+        entry = Entry(path, name)
+        if "SPLIT" in levels:
+            entry.split = parse_split(names.get("SPLIT", ""))[0]
+            if not entry.split:
+                continue
+            arrangement.split_folders[names["SPLIT"]] = entry.split
+        if by_class:
+            entry.label = normalize_name(names.get("CLASS", ""))
+        elif "CLASS" in names:
+            entry.name = f"{names['CLASS']}/{name}"
+        arrangement.entries.append(entry)
+    return arrangement
 
 
 def _is_wrapper_name(name: str) -> bool:

@@ -5,35 +5,49 @@
     FILE and labels.csv                   a table gives the classes
     any folders                           if a workload needs no classes
 
-Unless the owner has divided the data, the name below the class decides whether an example is held out: that of the
-session, or that of the file without its ending. So its side in a listing stays when others are added or removed. A
+Unless the owner has divided the data, a name decides whether an example is held out: that of its
+group, or that of the file without its ending. So its side in a listing stays when others are added or removed. A
 worker corrects these sides for its run, see `held_out`.
 
-`walk` finds the files, `layouts` their splits and classes, and `label_tables` the classes that no folder gives.
+`walk` finds the files, `layouts` their splits and classes, `label_tables` what tables say of them, and `groups` their
+groups. The owner can state `reading_options`.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
-import re
 import stat
-import statistics
 from collections import Counter
-from collections.abc import Collection, Container, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Collection, Container, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from neurofed.errors import ConfigError
 from workloads.data import images, videos
+from workloads.data.clip_paths import ClipPath
 from workloads.data.private.class_names import normalize_name
+from workloads.data.private.frame_entries import find_frames, join_into_folders, label_by_folders
+from workloads.data.private.groups import assign_groups, describe_groups, find_leaking_groups
 from workloads.data.private.held_out import HELD_OUT as HELD_OUT  # noqa: PLC0414 (a released path)
 from workloads.data.private.held_out import SIDES_FILE, balance_sides, read_sides
 from workloads.data.private.held_out import Example as Example  # noqa: PLC0414 (a released path)
 from workloads.data.private.held_out import is_held_out as is_held_out  # noqa: PLC0414 (a released path)
-from workloads.data.private.label_tables import apply_tables, find_table_split, is_table
-from workloads.data.private.layouts import Entry, recognise_layout
-from workloads.data.private.split_names import TEST_SPLITS, TRAIN, VALIDATION_SPLITS, is_container
-from workloads.data.private.walk import FolderTree, LeftOut, Reason, get_ending, remove_ending, walk_folder
+from workloads.data.private.label_tables import apply_tables
+from workloads.data.private.labels.assignment import TableReport
+from workloads.data.private.labels.table_names import CSV_ENDINGS, is_split_table, is_table
+from workloads.data.private.layouts import Arrangement, Entry, apply_layout, recognise_layout
+from workloads.data.private.reading_options import (
+    DEFAULT_FRAME_RATE,
+    OPTIONS_FILE,
+    RECORD_FILE,
+    ReadingOptions,
+    load_options,
+)
+from workloads.data.private.split_names import TEST_SPLITS, TRAIN, VALIDATION_SPLITS
+from workloads.data.private.walk import FolderTree, LeftOut, Reason, get_ending, get_parent, remove_ending, walk_folder
 
 KINDS: Final[Mapping[str, frozenset[str]]] = {
     "images": frozenset(images.ENDINGS),
@@ -44,7 +58,6 @@ KINDS: Final[Mapping[str, frozenset[str]]] = {
 CAPTIONS: Final = "captions.csv"
 """File with lines FILE,CAPTION. A clip may have several lines. FILE is the path of the clip in the folder."""
 _ARCHIVE_ENDINGS: Final = frozenset({".zip", ".tar", ".gz", ".tgz", ".bz2", ".xz", ".zst", ".7z", ".rar"})
-_FRAME_NAME = re.compile(r"([0-9]+(?:[_-][0-9]+)*)[_-]([0-9]+)\.\w+")
 _MAX_NAMES: Final = 3
 """Number of names that a summary gives for each reason."""
 
@@ -66,7 +79,7 @@ class Layout:
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """Everything in a folder. A file is an example, a table that was used, or left out, alone or with its folder.
+    """Everything in a folder. A file has examples, says how they are read, or is left out, perhaps with its folder.
 
     Attributes:
         description: the layout that was recognised, for the user.
@@ -80,6 +93,11 @@ class Listing:
         ungrouped_tracks: whether names look like TRACK_FRAME, but each file is held out on its own.
         settled: the units whose sides `data split` has chosen, with regard to the folders of all workers.
         validation: the owner's validation split, if another split is held out. These are not among `examples`.
+        options: what the owner or `data split` has stated.
+        frames: the paths of the frames of each folder that is read as a video.
+        names_folders: whether tables label folders of images.
+        doubts: for each unused table that may have labels, what to do.
+        read_again: reads the same files with other options.
     """
 
     description: str
@@ -93,6 +111,46 @@ class Listing:
     ungrouped_tracks: bool
     settled: Collection[str] = ()
     validation: Sequence[Example] = ()
+    options: ReadingOptions = field(default_factory=ReadingOptions)
+    frames: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    names_folders: bool = False
+    doubts: Sequence[str] = ()
+    read_again: Callable[[ReadingOptions], Listing] | None = field(default=None, compare=False, repr=False)
+
+    @property
+    def classes(self) -> set[str]:
+        """The classes of the examples."""
+        return {example.label for example in self.examples} - {""}
+
+    def apply_earlier_rules(self) -> Listing:
+        """The listing with the splits and units that the runs of version 0.4 and earlier have."""
+        if self.read_again is None:
+            return self
+        return self.read_again(replace(self.options, sessions="", tracks=None, earlier_rules=True))
+
+    def hold_out_validation(self) -> Listing:
+        """The listing of a worker. Its held-out examples choose the model, so a validation split replaces the test."""
+        if not self.validation:
+            return self
+        training = [example for example in self.examples if not example.held_out]
+        return replace(self, examples=sorted([*training, *self.validation]), validation=())
+
+    def describe_groups(self) -> str:
+        """A line for the user; empty if there are no groups."""
+        return describe_groups(self.entries.values(), self.options)
+
+    def list_warnings(self) -> list[str]:
+        """What suggests that the labels or the splits are not as their owner wants them."""
+        warnings = list(self.doubts)
+        if self.unused_rows:
+            place, reason = self.unused_rows[0]
+            warnings.append(f"rows of tables are not used ({len(self.unused_rows)}), such as {place}: {reason}")
+        if groups := find_leaking_groups(self.entries.values()):
+            warnings.append(
+                f"groups are both trained and tested on ({len(groups)}), such as {groups[0]!r}, so the scores may be "
+                "too good: put each group into one split"
+            )
+        return warnings
 
     def balance(self) -> Listing:
         """The listing with the sides that a run from random or pretrained weights gives the examples."""
@@ -109,6 +167,8 @@ class Listing:
             paths = {
                 path: why.detail for path, why in self.left_out.items() if why.reason == reason and reason in reasons
             }
+            if reason == Reason.UNUSED_TABLE:
+                paths = {f"{path} ({detail})": detail for path, detail in paths.items()}
             by_folder = reason == Reason.UNUSED_FOLDER
             names = sorted({detail if by_folder and path[-1] != "/" else path for path, detail in paths.items()})
             if names:
@@ -131,14 +191,50 @@ class FolderSummary(NamedTuple):
     classes: tuple[str, ...]
 
 
-def read_folder(folder: Path, layout: Layout) -> Listing:
-    """Recognise the layout of a folder, and account for each file in it.
+class FolderContent(NamedTuple):
+    """Each kind of data in a folder, as the workloads for that kind read it.
+
+    Attributes:
+        listings: by kind, the main one first.
+        errors: why each other kind that has files cannot be read.
+        files: the number of files of each kind.
+    """
+
+    listings: dict[str, Listing]
+    errors: dict[str, ConfigError]
+    files: Mapping[str, int]
+
+    def summarize(self, kind: str) -> FolderSummary:
+        """Count the examples of one of the listings."""
+        listing = self.listings[kind]
+        return FolderSummary(kind, len(listing.examples), tuple(sorted(listing.classes)))
+
+    def find_usable_kind(self) -> str:
+        """As `find_main_kind`, but an error in one kind does not hide the classes of another."""
+        with_classes = (kind for kind, listing in self.listings.items() if len(listing.classes) > 1)
+        return next(with_classes, "") or self.find_main_kind()
+
+    def find_main_kind(self) -> str:
+        """The kind to use if no workload is named. Raises the `ConfigError` of a kind that would be the main one."""
+        main = next(iter(self.listings), "")
+        for kind, error in self.errors.items():
+            if not main:
+                raise error
+            listing = self.listings[main]
+            if not listing.frames and (self.files[kind] > len(listing.examples) or not listing.classes):
+                raise error
+        return main
+
+
+def read_folder(folder: Path, layout: Layout, stated: Mapping[str, Any] | None = None) -> Listing:
+    """Recognise the layout of a folder, and account for each file in it. `stated` has the values of `--read`.
 
     Raises:
-        ConfigError: if the layout is ambiguous, or the file with the sides is damaged.
+        ConfigError: if the layout is ambiguous, labels cannot be used, or a file with options or sides is damaged.
         OSError: if the folder cannot be read.
     """
-    return read_tree(folder, _find_files(folder), layout)
+    tree = _find_files(folder)
+    return read_tree(folder, tree, layout, load_options(folder, tree, stated))
 
 
 def list_examples(folder: Path, layout: Layout) -> list[Example]:
@@ -153,20 +249,59 @@ def summarize_folder(folder: Path) -> FolderSummary:
 
 def scan_folder(folder: Path) -> tuple[FolderSummary, Listing]:
     """The result of `summarize_folder`, and the listing that it counts."""
+    content = read_content(folder)
+    kind = content.find_main_kind()
+    return content.summarize(kind), content.listings[kind]
+
+
+def read_content(folder: Path, stated: Mapping[str, Any] | None = None) -> FolderContent:
+    """Read each kind of data on its own, so that none hides another. Arguments and errors are as in `read_folder`."""
     tree = _find_files(folder)
+    options = load_options(folder, tree, stated)
     endings = Counter(map(get_ending, tree.files))
-    kinds = [kind for kind in KINDS if not KINDS[kind].isdisjoint(endings)] or [next(iter(KINDS))]
-    listings = {kind: read_any_layout(folder, (kind,), tree) for kind in kinds}
-    classes = {kind: {example.label for example in listings[kind].examples} - {""} for kind in kinds}
-    kind = max(kinds, key=lambda kind: (bool(classes[kind]), len(listings[kind].examples)))
-    return FolderSummary(kind, len(listings[kind].examples), tuple(sorted(classes[kind]))), listings[kind]
+    files = {kind: sum(endings[ending] for ending in KINDS[kind]) for kind in KINDS}
+    listings: dict[str, Listing] = {}
+    errors: dict[str, ConfigError] = {}
+    for kind in KINDS:
+        photos = listings.get("images")
+        may_have_frames = "images" in errors or (photos and any(entry.group for entry in photos.entries.values()))
+        try:
+            if files[kind] or not any(files.values()):
+                listings[kind] = _read_any_layout(folder, tree, (kind,), options)
+            elif kind == "clips" and may_have_frames:
+                listing = read_tree(folder, tree, Layout((kind,)), options)
+                if listing.examples:
+                    listings[kind] = listing
+        except ConfigError as error:
+            errors[kind] = error
+    ranked = sorted(listings.items(), key=lambda item: _rank_listing(item[1]), reverse=True)
+    return FolderContent(dict(ranked), errors, files)
+
+
+def _rank_listing(listing: Listing) -> tuple[int, ...]:
+    """Labelled data come first. Sessions of numbered images are mainly clips only if a table or the owner says so."""
+    has_stated_frames = bool(listing.frames and (listing.names_folders or listing.options.frame_rate))
+    return min(2, len(listing.classes)), has_stated_frames, len(listing.examples)
 
 
 def read_any_layout(folder: Path, kinds: tuple[str, ...], tree: FolderTree | None = None) -> Listing:
     """As `read_folder`, if the workload is not known: with classes if the folder has any."""
     tree = tree or _find_files(folder)
-    listing = read_tree(folder, tree, Layout(kinds))
-    return listing if listing.examples else read_tree(folder, tree, Layout(kinds, False, CAPTIONS in tree.files))
+    return _read_any_layout(folder, tree, kinds, load_options(folder, tree))
+
+
+def _read_any_layout(folder: Path, tree: FolderTree, kinds: tuple[str, ...], options: ReadingOptions) -> Listing:
+    try:
+        listing = read_tree(folder, tree, Layout(kinds), options)
+    except ConfigError:
+        if CAPTIONS not in tree.files:
+            raise
+        return read_tree(folder, tree, Layout(kinds, False, True), options)
+    if listing.examples:
+        return listing
+    unlabelled = read_tree(folder, tree, Layout(kinds, False, CAPTIONS in tree.files), options)
+    tables = {path: why for path, why in listing.left_out.items() if why.reason == Reason.UNUSED_TABLE}
+    return replace(unlabelled, left_out={**unlabelled.left_out, **tables}, doubts=listing.doubts)
 
 
 def find_splits(folder: Path) -> list[tuple[str, Path]]:
@@ -188,7 +323,7 @@ def _find_files(folder: Path) -> FolderTree:
     for path in tree.files:
         ending = get_ending(path)
         if (not ending or ending in endings or is_table(path)) and (problem := _find_file_problem(prefix + path)):
-            is_other = not ending and problem.reason != Reason.LINK
+            is_other = ending not in endings and ending not in CSV_ENDINGS and problem.reason != Reason.LINK
             tree.left_out[path] = LeftOut(Reason.OTHER_FILE) if is_other else problem
     tree.files = [path for path in tree.files if path not in tree.left_out]
     return tree
@@ -206,75 +341,188 @@ def _find_file_problem(path: str) -> LeftOut | None:
     return None if status.st_size else LeftOut(Reason.UNREADABLE, "it is empty")
 
 
-def read_tree(folder: Path, tree: FolderTree, layout: Layout) -> Listing:
-    """As `read_folder`, for files that are known. Only tables are opened."""
+def read_tree(folder: Path, tree: FolderTree, layout: Layout, options: ReadingOptions | None = None) -> Listing:
+    """As `read_folder`, for files that are known. Only tables are opened.
+
+    A classifier of videos gets folders of frames, if these have more classes than the video files.
+    """
+    read = partial(_read_examples, folder, tree, layout, options or ReadingOptions())
+    takes_frames = layout.by_class and "clips" in layout.kinds and "images" not in layout.kinds
+    if not takes_frames or KINDS["images"].isdisjoint(map(get_ending, tree.files)):
+        return read(as_frames=False)
+    try:
+        listing = read(as_frames=False)
+    except ConfigError:
+        with contextlib.suppress(ConfigError):  # the options may be meant for the frames, not for a stray video
+            if (frames := read(as_frames=True)).names_folders:
+                return frames
+        raise
+    if len(listing.classes) > 1:
+        return listing
+    try:
+        frames = read(as_frames=True)
+    except ConfigError:
+        if listing.examples:
+            return listing
+        raise
+    return frames if len(frames.classes) > len(listing.classes) else listing
+
+
+@dataclass(slots=True)
+class _Reading:
+    """What is known of a folder's examples before any is held out. `Listing` describes the attributes."""
+
+    arrangement: Arrangement
+    entries: list[Entry]
+    report: TableReport
+    left_out: dict[str, LeftOut]
+    test_split: str = ""
+    has_tracks: bool = False
+    frames: dict[str, list[str]] = field(default_factory=dict)
+
+
+def _read_examples(
+    folder: Path, tree: FolderTree, layout: Layout, options: ReadingOptions, *, as_frames: bool
+) -> Listing:
+    files, tables, left_out = _sort_files(tree, replace(layout, kinds=("images",)) if as_frames else layout, options)
+    if options.layout:
+        arrangement = apply_layout(options.layout, files, tree.subfolders, by_class=layout.by_class)
+    else:
+        split_tables = any(map(is_split_table, tables))
+        arrangement = recognise_layout(files, tree.subfolders, by_class=layout.by_class, split_tables=split_tables)
+    left_out.update(_explain_outside(files, arrangement.entries))
+    reading = _Reading(arrangement, arrangement.entries, TableReport(), left_out)
+    if layout.by_class:
+        reading.entries, reading.report = apply_tables(folder, tables, reading.entries, options)
+        left_out.update(reading.report.left_out)
+    if reading.report.names_folders and not as_frames:
+        reading.entries = label_by_folders(arrangement.entries, reading.entries)
+    _select_splits(reading, by_class=layout.by_class)
+    if layout.by_class:
+        reading.has_tracks = assign_groups(reading.entries, options)
+    if as_frames:
+        _convert_to_clips(reading, files, options.frame_rate or DEFAULT_FRAME_RATE)
+    has_sides = left_out.pop(SIDES_FILE, None) and layout.by_class
+    listing = _create_listing(reading, options, read_sides(folder / SIDES_FILE) if has_sides else {})
+    if layout.captioned and CAPTIONS in tree.files:
+        del left_out[CAPTIONS]
+        listing = replace(listing, tables=[CAPTIONS, *listing.tables])
+    return replace(listing, read_again=partial(read_tree, folder, tree, layout))
+
+
+def _sort_files(
+    tree: FolderTree, layout: Layout, options: ReadingOptions
+) -> tuple[list[str], list[str], dict[str, LeftOut]]:
+    """The files that may be examples, those that may have labels, and the reason for all others."""
     endings = frozenset().union(*(KINDS[kind] for kind in layout.kinds))
-    files, tables, used_tables, left_out = [], [], [], dict(tree.left_out)
+    files, tables = [], []
+    left_out = {path: why for path, why in tree.left_out.items() if path != RECORD_FILE}
     for path in tree.files:
         if (ending := get_ending(path)) in endings:
             files.append(path)
-        elif layout.captioned and path == CAPTIONS:
-            used_tables.append(path)
-        elif layout.by_class and is_table(path):
+        elif layout.by_class and (is_table(path) if options.tables is None else path in options.tables):
             tables.append(path)
-        else:
+        elif path != OPTIONS_FILE:
             left_out[path] = LeftOut(Reason.ARCHIVE) if is_archive(path) else LeftOut(Reason.OTHER_FILE, ending)
-    split_tables = any(map(find_table_split, tables))
-    arrangement = recognise_layout(files, tree.subfolders, by_class=layout.by_class, split_tables=split_tables)
-    entries, split_folders = arrangement.entries, arrangement.split_folders
-    left_out.update(_explain_outside(files, entries))
-    report = apply_tables(folder, tables, entries)
-    left_out.update(report.left_out)
+    return files, tables, left_out
+
+
+def _select_splits(reading: _Reading, *, by_class: bool) -> None:
+    """Choose the test split. Entries without a class, or in an unused split, are left out."""
+    entries = reading.entries
+    split_folders = reading.arrangement.split_folders
     found_splits = {entry.split for entry in entries}
-    if layout.by_class:
-        left_out = _explain_unlabelled(entries, has_tables=bool(report.used)) | left_out
+    if by_class:
+        reading.left_out.update(_explain_unlabelled(entries, has_tables=bool(reading.report.used)))
         entries = [entry for entry in entries if entry.label]
-    test_split = _choose_test_split(entries, found_splits, split_folders.values())
-    validation_splits = {entry.split for entry in entries if entry.split in VALIDATION_SPLITS} - {test_split}
+    reading.test_split = _choose_test_split(entries, found_splits, split_folders.values())
     for entry in entries:
-        if entry.split not in ("", TRAIN, test_split, *validation_splits):
-            left_out[entry.path] = LeftOut(Reason.UNUSED_FOLDER, _name_split(entry, split_folders))
-    entries = [entry for entry in entries if entry.path not in left_out]
-    # Where a released version held out files by their names, they keep their sides. It could not read PPM and PGM.
-    keeps_sides = arrangement.pattern == "CLASS/FILE" and not report.used
-    has_tracks = layout.by_class and _find_groups(entries)
-    ungrouped = has_tracks and keeps_sides and get_ending(entries[0].path) not in (".ppm", ".pgm")
-    has_sides = left_out.pop(SIDES_FILE, None) and layout.by_class
-    sides, examples = read_sides(folder / SIDES_FILE) if has_sides else {}, []
-    validation = []
-    for entry in entries:
-        unit = (not ungrouped and entry.group) or _get_unit(entry.name, by_session=layout.by_class)
-        if entry.split in validation_splits:
+        if entry.split not in ("", TRAIN, reading.test_split, *VALIDATION_SPLITS):
+            reading.left_out[entry.path] = LeftOut(Reason.UNUSED_FOLDER, _name_split(entry, split_folders))
+    reading.entries = [entry for entry in entries if entry.path not in reading.left_out]
+
+
+def _convert_to_clips(reading: _Reading, files: Sequence[str], frame_rate: float) -> None:
+    """Keep an entry for each folder of frames, or each time range of one. Other images are left out."""
+    sequences = find_frames(files)
+    folders = reading.entries if reading.report.names_folders else join_into_folders(reading.entries)
+    reading.entries = []
+    for entry in folders:
+        clip = ClipPath.parse(entry.path)._replace(frame_rate=frame_rate)
+        if clip.source in sequences:
+            reading.frames[clip.source] = sequences[clip.source]
+            reading.entries.append(replace(entry, path=clip.format()))
+    used = {path for frames in reading.frames.values() for path in frames}
+    for path in files:
+        if path not in used and get_parent(path) not in reading.left_out:
+            reading.left_out.setdefault(path, LeftOut(Reason.OTHER_FILE, get_ending(path)))
+
+
+def _create_listing(reading: _Reading, options: ReadingOptions, sides: Mapping[str, bool]) -> Listing:
+    """Give each entry its unit and its side. `sides` are those that `data split` has chosen."""
+    test_split = reading.test_split
+    ungrouped = _has_ungrouped_tracks(reading, options)
+    examples, validation = [], []
+    for entry in reading.entries:
+        unit = entry.group
+        if not unit or (ungrouped and "/" not in entry.name):
+            unit = normalize_name(entry.name if reading.frames else remove_ending(entry.name))
+        if entry.split not in ("", TRAIN, test_split):
             validation.append(Example(entry.path, entry.label, True, unit))
-            continue
-        held_out = entry.split == test_split if test_split else sides.get(unit, is_held_out(unit))
-        examples.append(Example(entry.path, entry.label, held_out, unit))
+        elif test_split:
+            examples.append(Example(entry.path, entry.label, entry.split == test_split, unit))
+        else:
+            examples.append(Example(entry.path, entry.label, sides.get(unit, is_held_out(unit)), unit))
+    split_folders = reading.arrangement.split_folders
     splits = [path for split in (TRAIN, test_split) for path in split_folders if split_folders[path] == split]
-    pattern = arrangement.pattern
-    if report.used and not any(entry.path.endswith(f"{entry.label}/{entry.name}") for entry in entries):
-        pattern = pattern.replace("CLASS/", "")
+    description = _describe_examples(reading, options)
+    if reading.has_tracks and not ungrouped:
+        description.append("files TRACK_FRAME of one track are a session")
     held_out_names = ", ".join(path for path in splits if split_folders[path] != TRAIN) or test_split
-    description = [
-        pattern,
-        *(f"labels from {path} ({', '.join(titles) or 'no titles'})" for path, titles in report.used.items()),
-        *(["files TRACK_FRAME of one track are a session"] if has_tracks and not ungrouped else []),
-        f"held out: {held_out_names or ('as `data split` chose' if sides else 'a tenth, by name')}",
-    ]
-    if validation:
-        description.append(f"validation: {', '.join(sorted(validation_splits))}")
+    description.append(f"held out: {held_out_names or ('as `data split` chose' if sides else 'a tenth, by name')}")
+    if others := {entry.split for entry in reading.entries} - {"", TRAIN, test_split}:
+        description.append(f"validation: {', '.join(sorted(others))}")
     return Listing(
-        "; ".join(description),
-        sorted(examples),
-        {entry.path: entry for entry in entries},
-        [*used_tables, *report.used],
-        left_out,
-        report.unused_rows,
-        splits,
-        bool(test_split),
-        ungrouped,
-        sides.keys(),
-        sorted(validation),
+        description="; ".join(description),
+        examples=sorted(examples),
+        entries={entry.path: entry for entry in reading.entries},
+        tables=list(reading.report.used),
+        left_out=reading.left_out,
+        unused_rows=reading.report.unused_rows,
+        splits=splits,
+        divided=bool(test_split),
+        ungrouped_tracks=ungrouped,
+        settled=sides.keys(),
+        validation=sorted(validation),
+        options=options,
+        frames=reading.frames,
+        names_folders=reading.report.names_folders,
+        doubts=reading.report.doubts,
     )
+
+
+def _has_ungrouped_tracks(reading: _Reading, options: ReadingOptions) -> bool:
+    """Where a released version held out files by their names, they keep their sides. It could not read PPM and PGM."""
+    if not reading.has_tracks or options.tracks or reading.report.used or not reading.entries:
+        return False
+    return reading.arrangement.pattern == "CLASS/FILE" and get_ending(reading.entries[0].path) not in (".ppm", ".pgm")
+
+
+def _describe_examples(reading: _Reading, options: ReadingOptions) -> list[str]:
+    pattern = reading.arrangement.pattern
+    used = reading.report.used
+    if used and not any(f"/{entry.label}/" in normalize_name(f"/{entry.path}") for entry in reading.entries):
+        pattern = pattern.replace("CLASS/", "")
+    parts = [pattern, *list(used.values())[:_MAX_NAMES]]
+    if len(used) > _MAX_NAMES:
+        parts.append(f"further tables: {len(used) - _MAX_NAMES}")
+    if reading.frames:
+        rate = f"{options.frame_rate:g}" if options.frame_rate else f"an assumed frame_rate of {DEFAULT_FRAME_RATE:g}"
+        parts.append(f"{len(reading.frames)} folders of frames are videos, at {rate} frames a second")
+    clips = (ClipPath.parse(entry.path) for entry in reading.entries if used)
+    if ranges := Counter(clip.source for clip in clips if clip.time_range):
+        parts.append(f"{ranges.total()} time ranges of {len(ranges)} recording{'s' * (len(ranges) > 1)}")
+    return parts
 
 
 def _explain_outside(files: Sequence[str], entries: Sequence[Entry]) -> dict[str, LeftOut]:
@@ -320,33 +568,6 @@ def _choose_test_split(entries: Sequence[Entry], with_files: Collection[str], na
 def _name_split(entry: Entry, split_folders: Mapping[str, str]) -> str:
     names = (path for path, split in split_folders.items() if split == entry.split and f"{path}/" in entry.path)
     return next(names, entry.split)
-
-
-def _find_groups(entries: Sequence[Entry]) -> bool:
-    """Make sessions of tracks, and none of folders like `CLASS/images`. Returns whether there are tracks.
-
-    Files are the frames of tracks if most are named like `00003_00017.ppm`, and each track counts them from 0 or 1.
-    """
-    train = [entry for entry in entries if entry.split in ("", TRAIN)]
-    if all("/" in entry.name and is_container(entry.name.partition("/")[0]) for entry in train):
-        for entry in train:
-            entry.name = entry.name.partition("/")[2]
-    names = [(entry, match) for entry in train if not entry.group and (match := _FRAME_NAME.fullmatch(entry.name))]
-    frames: dict[tuple[str, str], list[int]] = {}
-    for entry, match in names:
-        frames.setdefault((entry.label, match[1]), []).append(int(match[2]))
-    counted = sum(len(numbers) for numbers in frames.values() if len(numbers) > 1 and max(numbers) <= 2 * len(numbers))
-    # With one track in a class, the names are CLASS_NUMBER.
-    if 2 * counted <= len(train) or statistics.median(Counter(label for label, _ in frames).values()) < 2:
-        return False
-    for entry, match in names:
-        entry.group = f"{entry.label}-{match[1]}"  # each class counts its tracks from 0, and must hold out others
-    return True
-
-
-def _get_unit(name: str, *, by_session: bool) -> str:
-    session, _, file = name.partition("/")
-    return normalize_name(session if file and by_session else remove_ending(name))
 
 
 listed = list_examples  # its released name

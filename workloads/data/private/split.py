@@ -2,47 +2,33 @@
 
 from __future__ import annotations
 
-import csv
-import io
+import contextlib
 import shutil
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final
 
 import numpy as np
 
 from neurofed.errors import ConfigError
 from neurofed.storage.files import convert_write_errors, write_atomically
-from workloads.data.private.duplicates import group_by
+from workloads.data.clip_paths import ClipPath
+from workloads.data.private.duplicates import find_equal_files, group_by
+from workloads.data.private.groups import advise_on_sessions
 from workloads.data.private.held_out import SIDES_FILE, balance_sides, format_sides, is_held_out, set_sides
-from workloads.data.private.label_tables import LABELS
-from workloads.data.private.listing import (
-    CAPTIONS,
-    KINDS,
-    Example,
-    Layout,
-    Listing,
-    read_any_layout,
-    read_folder,
-    read_tree,
-)
-from workloads.data.private.walk import FolderTree, get_ending, may_be_data, remove_ending
+from workloads.data.private.labels.table_names import LABELS
+from workloads.data.private.listing import CAPTIONS, KINDS, Example, Layout, Listing, read_content, read_folder
+from workloads.data.private.parts import Part, arrange_part
+from workloads.data.private.reading_options import RECORD_FILE, format_options
+from workloads.data.private.walk import get_ending, remove_ending
 from workloads.partition import Scheme, divide
 
 TEST: Final = "test"
 """The folder with the examples that the owner holds out."""
 VALIDATION: Final = "val"
 """The folder with the owner's validation split, if there is one beside the test split."""
-_MAX_NAME_BYTES: Final = 255
-
-
-class Part(NamedTuple):
-    """A new folder: its examples by their new paths, and the text of its `labels.csv` if it needs one."""
-
-    examples: Mapping[str, Example]
-    labels: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,17 +40,19 @@ class FolderPartition:
         listing: how it was read, and what is left out.
         parts: the new folders, by name.
         shared: paths of files that all workers get.
+        warnings: what makes the parts less useful than they seem.
     """
 
     folder: Path
     listing: Listing
     parts: Mapping[str, Part]
     shared: tuple[str, ...] = ()
+    warnings: Sequence[str] = ()
 
     @property
     def files(self) -> int:
         """Number of files in all parts."""
-        return sum(len(part.examples) for part in self.parts.values())
+        return sum(len(part.files) for part in self.parts.values())
 
     def classes(self) -> dict[str, Counter[str]]:
         """Number of examples of each class, for each part."""
@@ -72,9 +60,16 @@ class FolderPartition:
 
 
 def partition_folder(
-    folder: Path, workers: Sequence[str], scheme: Scheme, seed: int, *, alpha: float, classes: int
+    folder: Path,
+    workers: Sequence[str],
+    scheme: Scheme,
+    seed: int,
+    *,
+    alpha: float,
+    classes: int,
+    stated: Mapping[str, Any] | None = None,
 ) -> FolderPartition:
-    """Decide which worker gets which examples. Sessions stay together. No worker gets the owner's test split.
+    """Decide which worker gets which examples. Groups stay together. No worker gets the owner's test split.
 
     Args:
         folder: the folder of the examples.
@@ -83,13 +78,17 @@ def partition_folder(
         seed: the same seed gives the same division.
         alpha: concentration, for the scheme `dirichlet`.
         classes: number of classes per worker, for the scheme `classes`.
+        stated: the values of `--read`.
 
     Raises:
         ConfigError: if the layout is ambiguous, or there are not enough examples.
         OSError: if the folder cannot be read.
     """
-    captioned, kinds = (folder / CAPTIONS).is_file(), tuple(KINDS)
-    listing = read_folder(folder, Layout(kinds, False, True)) if captioned else read_any_layout(folder, kinds)
+    captioned = (folder / CAPTIONS).is_file()
+    if captioned:
+        listing = read_folder(folder, Layout(tuple(KINDS), False, True), stated)
+    else:
+        listing = _read_all_kinds(folder, stated)
     test_examples = listing.test_examples() if listing.divided else []
     examples = [
         _name_unit(example, listing, captioned=captioned)
@@ -97,20 +96,30 @@ def partition_folder(
         if not (listing.divided and example.held_out)
     ]
     examples = balance_sides(examples, listing.settled)
-    groups = _form_groups(examples, listing, len(workers) if scheme == "iid" else 0)
+    groups = list(group_by(examples, lambda one: listing.entries[one.path].group or (one.label, one.unit)).values())
     if not groups:
         raise ConfigError(f"{folder}: there are no examples to divide; see `neurofed data check`")
     trainable = [not group[0].held_out for group in groups]
     if sum(trainable) < len(workers):
-        raise ConfigError(
+        problem = (
             f"{folder} has {len(groups)} sessions or single files to divide, of which {sum(trainable)} are not held "
             f"out, but each of the {len(workers)} workers needs one to train on: add examples, or lower --workers"
         )
+        raise ConfigError("; ".join(filter(None, (problem, _advise_on_groups(listing)))))
+    warnings = [*listing.list_warnings(), *_warn_of_copies(folder, examples, [*test_examples, *listing.validation])]
     rng = np.random.default_rng(seed)
     if scheme == "iid":
         shares = _balance_classes(groups, len(workers), rng)
     else:
-        labels = np.unique([group[0].label for group in groups], return_inverse=True)[1].astype(np.int64)
+        mixtures = [Counter(example.label for example in group) for group in groups]
+        if mixed := sum(len(mixture) > 1 for mixture in mixtures):
+            warnings.append(
+                f"{mixed} of {len(groups)} groups have several classes and stay whole, so the workers differ less than "
+                f"--partition {scheme} asks for"
+            )
+        labels = np.unique([mixture.most_common(1)[0][0] for mixture in mixtures], return_inverse=True)[1].astype(
+            np.int64
+        )
         shares = [share.tolist() for share in divide(scheme, labels, len(workers), rng, alpha=alpha, classes=classes)]
     _ensure_training(shares, trainable, groups)
     members = {
@@ -121,8 +130,48 @@ def partition_folder(
         members[VALIDATION] = list(listing.validation)
     if test_examples:
         members[TEST] = test_examples
-    parts = {name: _arrange(chosen, listing, captioned=captioned) for name, chosen in members.items()}
-    return FolderPartition(folder, listing, parts, (CAPTIONS,) if captioned else ())
+    parts = {name: arrange_part(chosen, listing, captioned=captioned) for name, chosen in members.items()}
+    return FolderPartition(folder, listing, parts, (CAPTIONS,) if captioned else (), warnings)
+
+
+def _read_all_kinds(folder: Path, stated: Mapping[str, Any] | None) -> Listing:
+    """The main kind of data, with other kinds that are labelled like it and do not change how it is read."""
+    content = read_content(folder, stated)
+    main = content.listings[content.find_main_kind()]
+    alike = {}
+    for kind, listing in content.listings.items():
+        has_like_classes = len(listing.classes) > 1 or listing.classes & main.classes or not main.classes
+        if has_like_classes and not listing.frames and not main.frames:
+            alike[kind] = listing
+    if len(alike) > 1:
+        with contextlib.suppress(ConfigError):
+            together = read_folder(folder, Layout(tuple(alike), bool(main.classes)), stated)
+            if set(main.examples).issubset(together.examples):
+                return together
+    return main
+
+
+def _advise_on_groups(listing: Listing) -> str:
+    """How the owner can get more groups, if the safe reading has made few."""
+    entries = listing.entries.values()
+    if any(ClipPath.parse(entry.path).time_range and not entry.table_group for entry in entries):
+        return "the time ranges of a recording are one group: if they are unrelated, give the table a column 'group'"
+    return advise_on_sessions(entries, listing.options)
+
+
+def _warn_of_copies(folder: Path, of_workers: Sequence[Example], tests: Sequence[Example]) -> list[str]:
+    """Without a test split, the examples that the workers hold out are the test."""
+    examples = [*set_sides(of_workers, ()), *tests] if tests else of_workers
+    groups = find_equal_files(folder, examples, across_sides=True)
+    if not groups:
+        return []
+    copies = sum(example.held_out for group in groups for example in group)
+    paths = {example.held_out: example.path for example in groups[0]}
+    return [
+        f"{copies} of {sum(example.held_out for example in examples)} held-out examples are copies of training "
+        f"examples, such as {paths[True]} of {paths[False]}, so the scores will be too good: keep one of each. "
+        "`neurofed data check` lists all duplicates"
+    ]
 
 
 def _name_unit(example: Example, listing: Listing, *, captioned: bool) -> Example:
@@ -132,28 +181,19 @@ def _name_unit(example: Example, listing: Listing, *, captioned: bool) -> Exampl
     return example._replace(unit=unit, held_out=example.held_out if unit in listing.settled else is_held_out(unit))
 
 
-def _form_groups(examples: Sequence[Example], listing: Listing, min_shared: int) -> list[list[Example]]:
-    """The examples that stay together: those of one session in one class.
-
-    A session spans the classes if a table names it, or if all classes have the same sessions, such as people who show
-    every gesture, and there are at least `min_shared` of them. With 0, these sessions do not span classes.
-    """
-    by_class = group_by(examples, lambda example: (example.label, example.unit))
-    units, labels = {unit for _, unit in by_class}, {label for label, _ in by_class}
-    all_sessions = all("/" in listing.entries[example.path].name for example in examples)
-    if all_sessions and len(by_class) == len(units) * len(labels) and 0 < min_shared <= len(units):
-        return list(group_by(examples, lambda example: example.unit).values())
-    return list(group_by(examples, lambda one: listing.entries[one.path].group or (one.label, one.unit)).values())
+def _get_stratum(example: Example) -> tuple[str, bool]:
+    """Images are balanced apart from videos, because a run reads only one of them."""
+    return example.label, get_ending(example.path) in KINDS["images"]
 
 
 def _balance_classes(groups: Sequence[Sequence[Example]], workers: int, rng: np.random.Generator) -> list[list[int]]:
     """Give each group, the largest first, to the worker with the smallest share of its classes, then of all files."""
-    totals = Counter(example.label for group in groups for example in group)
+    totals = Counter(_get_stratum(example) for group in groups for example in group)
     counts = {label: np.zeros(workers) for label in totals}
     sizes = np.zeros(workers)
     shares: list[list[int]] = [[] for _ in range(workers)]
     for index in sorted(rng.permutation(len(groups)).tolist(), key=lambda index: -len(groups[index])):
-        mixture = Counter(example.label for example in groups[index])
+        mixture = Counter(map(_get_stratum, groups[index]))
         load = np.sum([counts[label] * (count / totals[label] ** 2) for label, count in mixture.items()], axis=0)
         worker = int(np.where(load == load.min(), sizes, np.inf).argmin())
         shares[worker].append(index)
@@ -174,43 +214,6 @@ def _ensure_training(shares: list[list[int]], trainable: Sequence[bool], groups:
             for lists in (shares, spare):
                 lists[donor].remove(moved)
                 lists[worker].append(moved)
-
-
-def _arrange(examples: Sequence[Example], listing: Listing, *, captioned: bool) -> Part:
-    """Choose the new paths: CLASS/[SESSION/]FILE if a worker reads that right, else numbered files and a table."""
-    if captioned:  # captions name files by their paths
-        return Part({example.path: example for example in examples})
-    by_path = {}
-    for example in examples:
-        entry = listing.entries[example.path]
-        session = entry.group if entry.group == example.unit else ""
-        by_path["/".join(filter(None, (example.label, session, entry.name)))] = example
-    if not examples[0].label:
-        return Part(by_path if len(by_path) == len(examples) else {example.path: example for example in examples})
-    if len(by_path) == len(examples) and _reads_back(by_path):
-        return Part(by_path)
-    by_path = {f"file-{number}{get_ending(example.path)}": example for number, example in enumerate(examples)}
-    text = io.StringIO()
-    rows = ((path, example.label, example.unit) for path, example in by_path.items())
-    csv.writer(text, quoting=csv.QUOTE_ALL, lineterminator="\n").writerows([("file", "label", "group"), *rows])
-    return Part(by_path, text.getvalue())
-
-
-def _reads_back(by_path: Mapping[str, Example]) -> bool:
-    """Whether a folder with these paths gives the same examples. A class may be called `AC/DC`, `.22` or `train`."""
-    names = {name for path in by_path for name in path.split("/")}
-    if not all(name and "\0" not in name and may_be_data(name) for name in names):
-        return False
-    if max(len(name.encode(errors="surrogateescape")) for name in names) > _MAX_NAME_BYTES:
-        return False
-    try:
-        listing = read_tree(Path(), FolderTree(sorted(by_path)), Layout(tuple(KINDS)))
-    except ConfigError:
-        return False
-    is_same = [(one.path, one.label) for one in listing.examples] == sorted((p, e.label) for p, e in by_path.items())
-    is_test = all(example.held_out for example in by_path.values())
-    has_units = all(one.unit == by_path[one.path].unit for one in listing.examples)
-    return is_same and not listing.divided and (is_test or has_units)
 
 
 def write_partition(partition: FolderPartition, target: Path, on_file: Callable[[], object]) -> int:
@@ -242,10 +245,12 @@ def write_partition(partition: FolderPartition, target: Path, on_file: Callable[
                 with convert_write_errors(target / name / LABELS):
                     (target / name).mkdir(parents=True, exist_ok=True)
                     (target / name / LABELS).write_text(part.labels, encoding="utf-8")
+            if part.options:
+                write_atomically(target / name / RECORD_FILE, f"{format_options(part.options)}\n".encode())
             if name not in (TEST, VALIDATION) and _needs_sides(examples := list(part.examples.values())):
                 write_atomically(target / name / SIDES_FILE, format_sides(examples))
-            for path, example in part.examples.items():
-                copied += not _link_or_copy(partition.folder / example.path, target / name / path)
+            for path, source in part.files.items():
+                copied += not _link_or_copy(partition.folder / source, target / name / path)
                 on_file()
     except BaseException:
         for name in partition.parts:

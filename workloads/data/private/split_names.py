@@ -19,6 +19,10 @@ _CONTAINERS: Final = frozenset(
 )
 """Words that say what a folder contains, and so cannot be a class or a session."""
 _FILLERS: Final = _CONTAINERS | {"image", "video", "set", "split", "final"}
+_STORAGE_WORDS: Final = _CONTAINERS | {
+    *("part", "batch", "chunk", "shard", "disk", "fold", "folder", "day", "cam", "camera", "site", "hospital"),
+    *("session", "patient", "subject"),
+}
 _WORD = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[^\W\d_A-Za-z]+")
 _JOINED = re.compile(rf"\b({'|'.join(_SPELLINGS)})(set|data|images|labels)\b")
 
@@ -36,12 +40,23 @@ def parse_split(name: str) -> tuple[str, tuple[str, ...]]:
     return splits.pop() if len(splits) == 1 else "", others
 
 
+def unify_split(split: str) -> str:
+    """One name for all spellings of the validation split."""
+    return VALIDATION_SPLITS[0] if split in VALIDATION_SPLITS else split
+
+
 def match_splits(names: Iterable[str]) -> dict[str, str]:
     """The split of each name that is one. With other words, names must be a pair: `seg_train`, not `train station`."""
     parsed = {name: found for name in names if (found := parse_split(name))[0]}
     of_train = {others for split, others in parsed.values() if split == TRAIN}
     paired = of_train & {others for split, others in parsed.values() if split != TRAIN}
     return {name: split for name, (split, others) in parsed.items() if not others or others in paired}
+
+
+def are_storage_folders(names: Iterable[str]) -> bool:
+    """Whether folders are named like `images_part_1` and `images_part_2`, and so are hardly classes."""
+    words = {frozenset(word for word in split_into_words(name) if len(word) > 1) for name in names}
+    return len(words) == 1 and not _STORAGE_WORDS.isdisjoint(words.pop())
 
 
 def is_container(name: str) -> bool:

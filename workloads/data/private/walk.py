@@ -146,6 +146,16 @@ def get_ending(path: str) -> str:
     return path[dot:].lower() if dot > path.rfind("/") else ""
 
 
+def get_name(path: str) -> str:
+    """The last part of a path."""
+    return path.rpartition("/")[2]
+
+
+def get_parent(path: str) -> str:
+    """A path without its last part; empty if it has only one."""
+    return path.rpartition("/")[0]
+
+
 def remove_ending(path: str) -> str:
     """A path without its ending."""
     dot = path.rfind(".")

@@ -60,9 +60,50 @@ def test_equal_seeds_divide_alike(photos, tmp_path):
 def test_sessions_stay_together(tmp_path):
     names = [f"{label}/day {day}/{n}.png" for label in ("cat", "dog") for day in range(9) for n in range(4)]
     split(filled(tmp_path / "photos", names), tmp_path / "parts")
+    days = [{name.split("/")[1] for name in files(tmp_path / "parts" / worker)} for worker in WORKERS]
+    assert sum(map(len, days)) == 9
     seen = [Counter(name.rpartition("/")[0] for name in files(tmp_path / "parts" / worker)) for worker in WORKERS]
     assert sum(map(len, seen)) == 18
     assert all(count == 4 for part in seen for count in part.values())
+
+
+def test_equal_names_are_one_group_unless_the_owner_says_that_they_are_unrelated(tmp_path):
+    folder = filled(tmp_path / "photos", [f"{label}/take{n % 2}/{n}.png" for label in "abc" for n in range(4)])
+    with pytest.raises(ConfigError, match=r'has 2 sessions.*`sessions = "per-class"`'):
+        split(folder, tmp_path / "parts")
+    division, _ = split(folder, tmp_path / "two", "classes", workers=WORKERS[:2])
+    assert "2 of 2 groups have several classes" in division.warnings[0]
+    (folder / "neurofed-data.toml").write_text('sessions = "per-class"')
+    split(folder, tmp_path / "parts")
+    units = [{one.unit for one in list_examples(tmp_path / "parts" / name, Layout(("images",)))} for name in WORKERS]
+    assert sum(map(len, units)) == len(set().union(*units)) == 6
+
+
+def test_copies_and_groups_in_both_training_and_test_are_named(tmp_path):
+    folder = filled(tmp_path / "photos", [f"train/cat/p{n}/a.png" for n in range(4)] + ["test/cat/p1/b.png"])
+    (folder / "test/cat/copy.png").write_text("train/cat/p2/a.png")
+    groups, copies = split(folder, tmp_path / "parts")[0].warnings
+    assert "both trained and tested on (1), such as 'p1'" in groups
+    assert (
+        "1 of 2 held-out examples are copies of training examples, such as test/cat/copy.png of train/cat/p2" in copies
+    )
+
+
+def test_each_worker_gets_its_share_of_each_kind_and_stray_kinds_make_no_class(photos, tmp_path):
+    filled(photos, ["cache/features.npy", *(f"{label}/v{n}.mp4" for label in ("cat", "dog") for n in range(3))])
+    split(photos, tmp_path / "parts")
+    for worker in WORKERS:
+        assert Counter(name[-3:] for name in files(tmp_path / "parts" / worker)) == {"png": 20, "mp4": 2}
+
+
+def test_a_part_is_not_guessed_again_but_its_owner_may_divide_it(photos, tmp_path):
+    split(photos, tmp_path / "parts")
+    part = filled(tmp_path / "parts/worker-0", [f"cat/{track}_{n}.ppm" for track in range(9) for n in range(9)])
+    assert all(one.unit == Path(one.path).stem for one in list_examples(part, Layout(("images",))))
+    for label, side in (("cat", "train"), ("dog", "test")):
+        (part / side).mkdir()
+        (part / label).rename(part / side / label)
+    assert {one[1:3] for one in list_examples(part, Layout(("images",)))} == {("cat", False), ("dog", True)}
 
 
 def test_the_owners_test_goes_to_no_worker(tmp_path):

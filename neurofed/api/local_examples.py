@@ -1,0 +1,107 @@
+"""Reads the workers' folders before a run on this machine starts, and says what only their logs would show."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from pathlib import Path
+
+from neurofed.errors import ConfigError
+from neurofed.events.summary import one_line
+from neurofed.local_fleet import LocalData
+from neurofed.options.compatibility import protects_examples
+from neurofed.v1.control_pb2 import RunSpec
+from workloads import registry
+from workloads.data.private.groups import describe_groups, find_private_group
+from workloads.data.private.listing import KINDS, Layout, Listing, read_content, read_folder
+from workloads.data.private.walk import Reason
+
+_MAX_LINE_CHARS = 1000
+_LOG = logging.getLogger(__name__)
+
+
+def check_examples(data: LocalData, run_spec: RunSpec) -> list[str]:
+    """Read each worker's folder as the worker will, and log warnings. Returns lines that say how they are read.
+
+    Raises:
+        ConfigError: if a folder is ambiguous, or too few workers have examples: the run would wait for them in vain.
+    """
+    settings = registry.resolve_settings(run_spec)
+    layout = registry.find_layout(settings) or Layout(())
+    listings: dict[Path, Listing] = {}
+    unusable = []
+    for folder in data.list_folders(run_spec.workers):
+        try:
+            listing = read_folder(folder, layout)
+            if not layout.by_class:
+                read_content(folder).find_usable_kind()  # a worker offers no folder whose labels it must refuse
+        except OSError as error:
+            unusable.append(f"{folder} cannot be read ({error.strerror})")
+            continue
+        except ConfigError as error:
+            raise ConfigError(f"--data: {folder}: {error}") from None
+        if listing.examples:
+            listings[folder] = listing
+        else:
+            unusable.append(_describe_lack(folder, layout, listing))
+    if len(listings) < (run_spec.min_workers or run_spec.workers):
+        raise ConfigError(f"--data: {unusable[0]}: give each worker examples, for instance with `neurofed data split`")
+    first = next(iter(listings))
+    if advice := registry.advise_on_files(settings, first, listings[first].examples):
+        _LOG.warning("%s", advice)
+    for folder, listing in listings.items():
+        for warning in listing.list_warnings():
+            _LOG.warning("%s: %s", folder.name, one_line(warning, _MAX_LINE_CHARS))
+    _warn_of_other_kinds(listings, layout)
+    if protects_examples(run_spec):
+        _warn_of_shared_groups(listings)
+    return _describe_reading(listings)
+
+
+def _describe_reading(listings: Mapping[Path, Listing]) -> list[str]:
+    """The layout of the first worker, and the groups of all."""
+    folder, first = next(iter(listings.items()))
+    lines = [f"layout of {folder.name}: {first.description}"]
+    entries = [entry for listing in listings.values() for entry in listing.entries.values()]
+    if groups := describe_groups(entries, first.options):
+        lines.append(f"groups: {groups}")
+    return [one_line(line, _MAX_LINE_CHARS) for line in lines]
+
+
+def _describe_lack(folder: Path, layout: Layout, listing: Listing) -> str:
+    text = f"{folder} has no {' or '.join(layout.kinds)}"
+    if listing.describe_left_out((Reason.NO_LABEL, Reason.BESIDE_CLASSES)):
+        text += " in folders of classes or in a table of labels"
+    return text
+
+
+def _warn_of_other_kinds(listings: Mapping[Path, Listing], layout: Layout) -> None:
+    endings = frozenset().union(*KINDS.values())
+    unread = [
+        folder / path
+        for folder, listing in listings.items()
+        for path, (reason, ending) in listing.left_out.items()
+        if reason == Reason.OTHER_FILE and ending in endings
+    ]
+    if unread:
+        kinds = " and ".join(layout.kinds)
+        _LOG.warning(
+            "this run reads only %s, and leaves out other data (%d), such as %s", kinds, len(unread), unread[0]
+        )
+
+
+def _warn_of_shared_groups(listings: Mapping[Path, Listing]) -> None:
+    """Each worker clips a group alone. Only the owner knows whether equal names on two workers are one group."""
+    owners: dict[str, Path] = {}
+    shared = set()
+    for folder, listing in listings.items():
+        for entry in listing.entries.values():
+            group = find_private_group(entry, listing.options)
+            if group and owners.setdefault(group, folder) != folder:
+                shared.add(group)
+    if shared:
+        _LOG.warning(
+            "several workers have groups of the same name (%d), such as %r. If these belong together, epsilon does not "
+            "hold for them: repeat `neurofed data split`",
+            *(len(shared), min(shared)),
+        )

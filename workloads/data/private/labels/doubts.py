@@ -1,0 +1,55 @@
+"""Makes sure that no file with labels is ignored: the folder is refused, or its owner is warned."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from neurofed.errors import ConfigError
+from workloads.data.private.labels.survey import TableSurvey, find_label_columns
+from workloads.data.private.labels.table_names import BINARY_ENDINGS
+from workloads.data.private.layouts import Entry
+from workloads.data.private.reading_options import advise_option
+from workloads.data.private.split_names import TRAIN, are_storage_folders
+from workloads.data.private.walk import get_ending
+
+_MAX_TITLES: Final = 8
+
+
+def check_unread_labels(surveys: Sequence[TableSurvey], entries: Sequence[Entry]) -> list[str]:
+    """Check tables that gave no labels. Returns warnings for those beside folders that look like real classes.
+
+    Raises:
+        ConfigError: if they seem to label most examples, which have no classes, or only those of storage folders.
+    """
+    doubts = [(survey, advice) for survey in surveys if (advice := _advise(survey))]
+    named = {path for survey, _ in doubts for path in survey.named}
+    training = [entry for entry in entries if entry.split in ("", TRAIN)] or entries
+    if any(get_ending(survey.path) in BINARY_ENDINGS for survey, _ in doubts):
+        named = {entry.path for entry in training}
+    concerned = [entry for entry in training if entry.path in named]
+    if 2 * len(concerned) <= len(training):
+        return [f"{survey.path} seems to have labels, but {advice}" for survey, advice in doubts if survey.is_explicit]
+    survey, advice = max(doubts, key=lambda doubt: len(doubt[0].named))
+    text = f"{survey.path} seems to have labels, but {advice}. To read no table, {advise_option('tables', [])}"
+    is_split_list = survey.divides and survey.stream and survey.cells
+    is_broken = survey.problem and (survey.positions.keys() & {"split", "group", "start"} or is_split_list)
+    classes = {entry.label for entry in concerned} - {""}
+    if is_broken or len(classes) < 2 or are_storage_folders(classes):
+        raise ConfigError(text)
+    return [f"the classes are the folders; {text}"]
+
+
+def _advise(survey: TableSurvey) -> str:
+    """Why a table's labels are not read, and what to do. Empty if it seems to have none."""
+    if not survey.named and get_ending(survey.path) not in BINARY_ENDINGS:
+        return ""
+    if survey.problem or survey.stream is None:
+        return f"cannot be read: {survey.problem}"
+    if not (positions := find_label_columns(survey, survey.stream)):
+        return ""
+    if not survey.stream.titles:
+        return "its columns have no known titles: give it a first row with the titles file and label"
+    titles = [survey.stream.titles[at] for at in positions[:_MAX_TITLES]]
+    others = f" (or {', '.join(map(repr, titles[1:]))})" if titles[1:] else ""
+    return f"no column has the title 'label': if it is {titles[0]!r}{others}, {advise_option('label', titles[0])}"

@@ -1,0 +1,129 @@
+"""Finds the example that a cell of a table means. It only compares names, so it follows no path and fetches no URL."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from functools import cached_property
+from urllib.parse import unquote
+
+from workloads.data.private.class_names import normalize_name
+from workloads.data.private.layouts import Entry
+from workloads.data.private.split_names import TRAIN, unify_split
+from workloads.data.private.walk import get_name, get_parent, remove_ending
+
+_ABSOLUTE = re.compile(r"/|[A-Za-z]:/|\w+://")
+_RELATIVE_START = re.compile(r"^(\.\.?/)+")
+_UPLOAD = re.compile(r".*upload/[0-9]+/[0-9a-f]{8}-([^/]+)")
+"""Label Studio puts a hash before the name of an uploaded file."""
+_LOCAL_FILES = "/data/local-files/?d="
+_CUT_CLIP = re.compile(r"(.{11})_([0-9]{6})_([0-9]{6})\.\w+")
+"""Kinetics names a clip after its video, and the seconds at which it was cut out."""
+
+
+class FileIndex:
+    """Entries by what a cell may have: a path from here or from another machine, an address, a name, or a number.
+
+    Attributes:
+        has_folders: whether the entries are folders, whose names have no ending.
+    """
+
+    def __init__(self, entries: Iterable[Entry], *, has_folders: bool = False) -> None:
+        self.has_folders = has_folders
+        self._by_path: dict[str, Entry] = {}
+        self._by_stem: dict[str, list[Entry]] = {}
+        self._splits: set[str] = set()
+        for entry in entries:
+            name = get_name(entry.path)
+            self._by_path[normalize_name(entry.path)] = entry
+            self._by_stem.setdefault(_simplify_stem(name if has_folders else remove_ending(name)), []).append(entry)
+            if cut := _CUT_CLIP.fullmatch(name):
+                self._by_stem.setdefault(_simplify_stem(cut[1]), []).append(entry)
+            self._splits.add(unify_split(entry.split))
+        self._splits.discard("")
+
+    def find(self, cell: str, table: str, split: str = "") -> list[Entry]:
+        """The entries that fit best. `table` is the table's path, and `split` that of the row, if known."""
+        name = _RELATIVE_START.sub("", normalize_name(cell).replace("\\", "/")).rstrip("/")
+        if not name:
+            return []
+        table_folder = table[: table.rfind("/") + 1]
+        found = self._find_path(name, table_folder, split)
+        if not found and _ABSOLUTE.match(name):
+            name = normalize_name(unquote(name.replace(_LOCAL_FILES, "/").partition("?")[0]))
+            found = self._find_path(name, table_folder, split)
+        if not found and (upload := _UPLOAD.fullmatch(name)):
+            found = self._by_upload_name.get(_clean_upload_name(upload[1]), [])
+        return found
+
+    def _find_path(self, name: str, table_folder: str, split: str) -> list[Entry]:
+        if exact := self._by_path.get(table_folder + name) or ("/" in name and self._by_path.get(name)):
+            return [exact]
+        folders, _, base = name.rpartition("/")
+        found = []
+        if folders:
+            parents = dict.fromkeys((_fold(get_name(folders.rstrip("/"))), ""))
+            near = (entry for parent in parents for entry in _find_name(self._by_parent.get(parent, {}), base))
+            found = [entry for entry in near if _have_same_end(get_parent(entry.path), folders)]
+        if not found and (not folders or _ABSOLUTE.match(name)):
+            found = _find_name(self._by_stem, base)
+        split = unify_split(split)
+        if split in self._splits or (self._splits and split == TRAIN):  # `1.png` may be in both train and test
+            same = [entry for entry in found if unify_split(entry.split) == split]
+            found = same if same or not folders else found
+        if len(found) > 1:
+            found = [entry for entry in found if entry.path.startswith(table_folder)] or found
+        if len(found) > 1:
+            found = [one for one in found if base in (get_name(one.path), get_name(remove_ending(one.path)))] or found
+        return found
+
+    @cached_property
+    def _by_parent(self) -> dict[str, dict[str, list[Entry]]]:
+        """`_by_stem` for each name of a folder. Thousands of sessions may each have a `1.jpg`."""
+        parents: dict[str, dict[str, list[Entry]]] = {}
+        for stem, entries in self._by_stem.items():
+            for entry in entries:
+                parents.setdefault(_fold(get_name(get_parent(entry.path))), {}).setdefault(stem, []).append(entry)
+        return parents
+
+    @cached_property
+    def _by_upload_name(self) -> dict[str, list[Entry]]:
+        entries: dict[str, list[Entry]] = {}
+        for path, entry in self._by_path.items():
+            entries.setdefault(_clean_upload_name(get_name(path)), []).append(entry)
+        return entries
+
+
+def find_cut_range(path: str) -> tuple[int, int] | None:
+    """The seconds at which a clip was cut out of a longer video, if its name has them."""
+    cut = _CUT_CLIP.fullmatch(get_name(path))
+    return (int(cut[2]), int(cut[3])) if cut else None
+
+
+def _find_name(by_stem: Mapping[str, list[Entry]], name: str) -> list[Entry]:
+    """The entries with a name, which may lack its ending."""
+    if found := by_stem.get(_simplify_stem(name)):
+        return found
+    alike = by_stem.get(_simplify_stem(remove_ending(name)), ())
+    return [entry for entry in alike if _fold(get_name(entry.path)) == _fold(name)]
+
+
+def _clean_upload_name(name: str) -> str:
+    """An upload turns `my cat (2).jpg` into `my_cat_2.jpg`."""
+    return re.sub(r"[^-\w.]", "", name.replace(" ", "_"))
+
+
+def _fold(text: str) -> str:
+    return normalize_name(text).casefold()
+
+
+def _simplify_stem(stem: str) -> str:
+    """Spreadsheets remove leading zeros, and Windows ignores case."""
+    return stem.lstrip("0") if stem.isdigit() else _fold(stem)
+
+
+def _have_same_end(first: str, second: str) -> bool:
+    """Whether one path of folders is the end of the other."""
+    return all(
+        a == b for a, b in zip(*(filter(None, _fold(path).split("/")[::-1]) for path in (first, second)), strict=False)
+    )

@@ -1,0 +1,87 @@
+"""Turns the JSON files of Hugging Face, Edge Impulse and Label Studio into tables."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from neurofed.errors import DataError
+from neurofed.storage.text_files import read_json, read_text
+from workloads.data.tables import Record, TableStream
+
+UNKNOWN_STRUCTURE = "it is not an export for classification: convert it to a table with the columns file and label"
+_MAX_COLUMNS = 1024
+_Object = dict[str, Any]
+
+
+def read_json_table(path: Path) -> TableStream:
+    """A table with a row for each object of a file. A cell with a list or an object has its JSON text.
+
+    Raises:
+        DataError: if the file has another structure.
+    """
+    try:
+        objects = list(_read_objects(path))
+        titles = list(dict.fromkeys(title for one in objects for title, _ in one.items()))[:_MAX_COLUMNS]
+    except (AttributeError, KeyError, TypeError):
+        raise DataError(UNKNOWN_STRUCTURE) from None
+
+    def iter_records() -> Iterator[Record]:
+        for number, one in enumerate(objects, 1):
+            if one:
+                yield Record(number, [_format_cell(one.get(title)) for title in titles])
+
+    return TableStream(titles, iter_records)
+
+
+def _read_objects(path: Path) -> Iterator[_Object]:
+    if path.suffix.lower() in (".jsonl", ".ndjson"):
+        yield from _read_json_lines(path)
+        return
+    content = read_json(path, error=DataError)
+    if isinstance(content, list):
+        for one in content:
+            if "annotations" in one and "data" in one:
+                yield from _flatten_label_studio(one)
+            else:
+                yield one
+    elif "files" in content:
+        yield from map(_flatten_edge_impulse, content["files"])
+    else:
+        for file, value in content.items():
+            yield {**value, "file": file} if isinstance(value, dict) else {"file": file, "value": value}
+
+
+def _read_json_lines(path: Path) -> Iterator[_Object]:
+    for number, line in enumerate(read_text(path, "JSON lines", DataError).split("\n"), 1):
+        try:
+            yield json.loads(line.strip() or "{}")
+        except (ValueError, RecursionError):
+            raise DataError(f"line {number}: expected a JSON object, got {line[:40]!r}") from None
+
+
+def _flatten_edge_impulse(file: _Object) -> _Object:
+    label = file.get("label")
+    if isinstance(label, dict):
+        label = label.get("labels") or label.get("label")
+    row = {"file": file["path"], "label": file.get("boundingBoxes") or label, "split": file.get("category")}
+    return {**(file.get("metadata") or {}), **row}
+
+
+def _flatten_label_studio(task: _Object) -> Iterator[_Object]:
+    """A row for each annotation, as in its CSV export. The predictions of models are not labels."""
+    for annotation in task["annotations"]:
+        if not annotation.get("was_cancelled"):
+            answers = {}
+            for result in annotation["result"]:
+                answers[result.get("from_name", "choice")] = result["value"].get("choices", result["value"])
+            yield {"annotation_id": annotation.get("id"), "annotator": None, **task["data"], **answers}
+
+
+def _format_cell(value: Any) -> str:
+    if value is None:
+        return ""
+    text = value.strip() if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    return text.encode(errors="backslashreplace").decode()  # JSON may have half of a surrogate pair

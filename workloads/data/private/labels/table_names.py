@@ -1,0 +1,56 @@
+"""What the name of a file says about the labels in it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from workloads.data.private.split_names import match_splits, parse_split, split_into_words
+from workloads.data.private.walk import get_ending, get_name, remove_ending
+
+LABELS: Final = "labels.csv"
+ROBOFLOW: Final = "_classes.csv"
+EXPORT_NAMES: Final = (ROBOFLOW, "info.labels", "metadata.jsonl")
+CSV_ENDINGS: Final = (".csv", ".tsv")
+JSON_ENDINGS: Final = (".json", ".jsonl", ".ndjson", ".labels")
+BINARY_ENDINGS: Final = (".xlsx", ".xls", ".ods", ".parquet", ".mat")
+"""These cannot be read, so only their names tell of labels."""
+_LABEL_WORDS: Final = frozenset({"label", "labels", "gt", "ground", "truth", "groundtruth", "annotations"})
+_OTHER_WORDS: Final = frozenset({"submission", "prediction", "predictions", "captions"})
+"""A table with such a word in its name has the columns of labels, but no true ones."""
+
+
+def is_table(path: str) -> bool:
+    """Whether a file may have labels."""
+    ending = get_ending(path)
+    if ending in BINARY_ENDINGS:
+        return has_label_name(path) or _get_stem(path) == "metadata"
+    if ending not in (*CSV_ENDINGS, *JSON_ENDINGS, ".txt", ".xml"):
+        return False
+    return _OTHER_WORDS.isdisjoint(split_into_words(_get_stem(path)))
+
+
+def find_table_split(path: str) -> str:
+    """The split in the name of a table, or ""."""
+    return parse_split(_get_stem(path))[0]
+
+
+def select_dividing_tables(paths: Collection[str]) -> set[str]:
+    """The tables whose names surely give a split: `test.csv`, or `pets_test.csv` beside `pets_train.csv`."""
+    paired = match_splits(map(_get_stem, paths))
+    return {path for path in paths if _get_stem(path) in paired or (has_label_name(path) and find_table_split(path))}
+
+
+def is_split_table(path: str) -> bool:
+    """Whether a table is named like `train.csv`, so that a folder `train` beside it is a split and no class."""
+    return bool(find_table_split(path)) and (get_ending(path) in CSV_ENDINGS or has_label_name(path))
+
+
+def has_label_name(path: str) -> bool:
+    """Whether the name alone says that a table has labels."""
+    split, words = parse_split(_get_stem(path))
+    return (bool(split) and not words) or not _LABEL_WORDS.isdisjoint(words)
+
+
+def _get_stem(path: str) -> str:
+    return remove_ending(get_name(path))
