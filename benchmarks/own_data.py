@@ -5,6 +5,7 @@
     few classes     scikit-learn's digits 0 to 7, three workers with three classes each
     recordings      N-MNIST, three workers with folders of different recordings
     media           generated 1080p clips, long clips and large PNG files, see `benchmarks.support.media`
+    time ranges     weizmann9 as one recording a person, and long recordings, see `benchmarks.support.time_ranges`
 
 The first four use `neurofed run`. Accuracy is that of the last global model on test images that no
 worker has. Some rows say that it is on images that the workers hold out. Without the data in NEUROFED_DATA, and with
@@ -28,6 +29,7 @@ from benchmarks.support.common import finish, make_parser, must
 from benchmarks.support.datasets import cifar10_archive, nmnist_folds, split_folder, write_cifar10, write_digits
 from benchmarks.support.folder_check import measure_check
 from benchmarks.support.media import Row, measure_media
+from benchmarks.support.time_ranges import measure_time_ranges
 from neurofed.client import AggregatorClient
 from neurofed.events.summary import is_over
 from neurofed.local_fleet import LocalData, LocalFleet
@@ -217,7 +219,9 @@ def main() -> None:
         musts.append(must("20,000 files listed, CPU s", listing_cpu_s(folder), "<=", 0.5))
         media_rows, media_musts = measure_media(folder, quick=options.quick)
         check_rows, check_musts = measure_check(folder, quick=options.quick)
-        rows, musts = rows + media_rows + check_rows, musts + media_musts + check_musts
+        range_rows, range_musts = measure_time_ranges(folder, SEEDS, quick=options.quick)
+        rows += media_rows + check_rows + range_rows
+        musts += media_musts + check_musts + range_musts
     seeds = sorted({row["seed"] for row in rows if "way" in row})
     finish("own_data", options, seeds, rows, musts, packages=("av", "pillow"))
 

@@ -112,7 +112,8 @@ class Experiment:
         runs, parts = self.folder / "runs", self.folder / f"parts-{seed}"
         if not parts.exists():
             with tempfile.TemporaryDirectory(dir=self.folder) as unfinished:
-                split_folder(self.folder / "signs", Path(unfinished, "parts"), f"--seed={seed}").rename(parts)
+                chosen = (f"--seed={seed}", "--read=sessions=per-class")  # each class counts its tracks from 0
+                split_folder(self.folder / "signs", Path(unfinished, "parts"), *chosen).rename(parts)
         command = ["simulate", f"--data=signs={parts}", f"--out={runs}", "--processes=1"]
         report = runs / name / REPORT_FILE
         if not (runs / name / EVENTS_FILE).exists():

@@ -23,6 +23,7 @@ from neurofed.options import spec
 from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import Trainer
 from workloads import registry
+from workloads.data.private.reading_options import OPTIONS_FILE
 from workloads.data.transforms import SquareReader
 from workloads.dataset_task import ClassificationTask
 from workloads.own_data import Example, Layout, OwnData, format_class_names, list_examples
@@ -45,6 +46,7 @@ def take_sample(photos: PhotoSet, name: str, images: int) -> PhotoSet:
             link = partial / file.relative_to(photos.folder)
             link.parent.mkdir(parents=True, exist_ok=True)
             link.hardlink_to(file)
+        (partial / OPTIONS_FILE).write_text('sessions = "per-class"')  # each class counts its tracks from 0
         partial.rename(folder)
     return PhotoSet(folder)
 

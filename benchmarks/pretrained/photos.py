@@ -85,7 +85,7 @@ class PhotoSet:
         shares = []
         for worker in sorted(self.split(seed).glob("worker-*")):
             examples = [one for one in list_examples(worker, Layout(("images",))) if one.held_out == held_out]
-            shares.append(self._label([self.folder / "train" / one.path for one in examples]))
+            shares.append(self._label([(worker / one.path).readlink() for one in examples]))
         return shares
 
     def list_training(self, *, held_out: bool = False) -> Photos:

@@ -126,13 +126,14 @@ def split_folder(folder: Path, target: Path, *options: str) -> Path:
 
 
 def split_with_links(folder: Path, target: Path, *options: str) -> Path:
-    """`split_folder` of `{train,test}/...`, unless it is done. Symbolic links let splits share the caches."""
+    """`split_folder`, unless it is done. Symbolic links let splits share the caches."""
     if not target.exists():
         partial = target.with_name("partial")
         shutil.rmtree(partial, ignore_errors=True)
-        for file in [path for path in split_folder(folder, partial, *options).rglob("[!.]*") if path.is_file()]:
-            part, *path = file.relative_to(partial).parts
-            file.unlink()
-            file.symlink_to(folder.joinpath("test" if part == "test" else "train", *path))
+        originals = {path.stat().st_ino: path for path in folder.rglob("*") if path.is_file()}
+        for file in list(split_folder(folder, partial, *options).rglob("*")):
+            if original := originals.get(file.stat().st_ino):  # the parts have hard links
+                file.unlink()
+                file.symlink_to(original)
         partial.rename(target)
     return target

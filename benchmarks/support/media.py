@@ -38,7 +38,7 @@ _TIMEOUT_S = 900
 def measure_media(folder: Path, *, quick: bool) -> tuple[list[Row], list[Row]]:
     """The rows and their targets. With `quick`, the 1080p clips are shorter."""
     lengths = [_compare_clip_lengths(folder, *form) for form in (("mpeg4", 320, 240), ("libx264", 640, 360))]
-    clip = _write_clip(folder / "1080p.mp4", "libx264", (1920, 1080), 1 if quick else 10, rate=30, key_frames=250)
+    clip = write_clip(folder / "1080p.mp4", "libx264", (1920, 1080), 1 if quick else 10, rate=30, key_frames=250)
     for index in range(6):
         (folder / "clips" / "ab"[index % 2]).mkdir(parents=True, exist_ok=True)
         shutil.copy(clip, folder / "clips" / "ab"[index % 2] / f"{index}.mp4")
@@ -72,7 +72,7 @@ def _draw_scene(width: int, height: int, seed: int = 0) -> np.ndarray:
     return np.asarray(Image.fromarray(small).resize((width, height), Image.Resampling.BICUBIC))
 
 
-def _write_clip(path: Path, codec: str, size: tuple[int, int], seconds: int, *, rate: int, key_frames: int) -> Path:
+def write_clip(path: Path, codec: str, size: tuple[int, int], seconds: int, *, rate: int, key_frames: int) -> Path:
     """A camera pans over a scene. `key_frames` is the distance between them, in frames."""
     import av
 
@@ -89,7 +89,7 @@ def _write_clip(path: Path, codec: str, size: tuple[int, int], seconds: int, *, 
 
 def _compare_clip_lengths(folder: Path, codec: str, width: int, height: int) -> Row:
     """CPU time for eight pairs of frames, with a key frame each second: medians of nine turns."""
-    clips = {s: _write_clip(folder / f"{s}.mp4", codec, (width, height), s, rate=25, key_frames=25) for s in (8, 80)}
+    clips = {s: write_clip(folder / f"{s}.mp4", codec, (width, height), s, rate=25, key_frames=25) for s in (8, 80)}
     times_s: dict[int, list[float]] = {seconds: [] for seconds in clips}
     for seconds in [*clips] * 9:
         began_s = time.process_time()
