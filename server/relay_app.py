@@ -47,9 +47,9 @@ from server.rounds.admission import StepPlan
 from server.rounds.evaluation import MIN_WAIT_S, combine_scores
 from server.rounds.grid import FleetGrid
 from server.rounds.strategy import RoundPolicy, RuleStrategy
-from server.rounds.sums import SumsCollector, create_totals_record, join_names
 from server.runs.joining import await_workers
 from server.runs.outdated import describe_outdated, is_refused
+from server.sums.collection import SumsCollector, create_totals_record, join_names
 from workloads.own_data import parse_class_names
 from workloads.training.constants import restore_early_layers
 

@@ -309,7 +309,7 @@ def find_conflicts(run: RunSpec, setup: RunSetup, *, refused: bool) -> list[str]
 
 
 def find_sums_obstacle(run: RunSpec) -> str:
-    """Why the options of a run allow no round of sums (`server.rounds.sums`); empty if they do."""
+    """Why the options of a run allow no round of sums (`server.sums.collection`); empty if they do."""
     if _is_private(run) and not is_masked(run):
         return f"exact sums would break the promise of --privacy {run.privacy}"
     if run.strategy not in ("", *MEAN_RULES, "scaffold", "tree"):

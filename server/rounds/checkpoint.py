@@ -36,7 +36,7 @@ _PINNED_FILE = re.compile(r"pinned-(\d{6,})\.safetensors")
 MODEL_ROUND_KEY: Final = "model-of"
 """In the state of a checkpoint: the round whose model it has, if that is an earlier one."""
 SUMS_KEY: Final = "sums"
-"""In the state of a checkpoint: what `server.rounds.renewal` remembers."""
+"""In the state of a checkpoint: what `server.sums.renewal` remembers."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,8 +31,8 @@ from server.rounds.evaluation import (
 )
 from server.rounds.gate import ModelGate, ScoreComparison
 from server.rounds.model_parts import ModelParts
-from server.rounds.renewal import SumsRenewal
 from server.rounds.strategy import RuleStrategy
+from server.sums.renewal import SumsRenewal
 
 
 @dataclass(frozen=True, slots=True)

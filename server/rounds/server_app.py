@@ -39,9 +39,9 @@ from server.privacy.central import DPSettings
 from server.rounds.admission import StepPlan
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
 from server.rounds.evaluation import BackgroundThread, Evaluator, GlobalModel, Scores
+from server.rounds.final_model import HandOver
 from server.rounds.frozen_layers import FrozenLayers
 from server.rounds.grid import FleetGrid
-from server.rounds.hand_over import HandOver
 from server.rounds.initial import load_initial, transfer_weights
 from server.rounds.lineage import Lineage
 from server.rounds.loop import LoopHooks, RoundLoop
@@ -49,12 +49,12 @@ from server.rounds.model_exchange import ModelExchange
 from server.rounds.model_parts import ModelParts
 from server.rounds.new_classes import extend_checkpoint, require_extensible
 from server.rounds.pinning import pin_files
-from server.rounds.renewal import SumsRenewal, renews_in_bursts
 from server.rounds.samples import publish_samples
 from server.rounds.secagg_strategy import SecAggStrategy
 from server.rounds.selection import WorkerSelector, find_selection
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
-from server.rounds.sums import run_round_of_sums
+from server.sums.collection import run_round_of_sums
+from server.sums.renewal import SumsRenewal, renews_in_bursts
 from workloads import registry
 from workloads.task import AnyTask, as_task
 from workloads.training import device

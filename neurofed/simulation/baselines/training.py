@@ -29,8 +29,8 @@ from server.rounds.checkpoint import SUMS_KEY, CheckpointStore
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.rounds.initial import load_initial, transfer_weights
 from server.rounds.lineage import Lineage
-from server.rounds.sums import select_sent_tensors
 from server.rounds.versions import load_version, load_versions
+from server.sums.collection import select_sent_tensors
 from worker.continual.replay import ReplayMemory
 from worker.disclosure import disclose_scores
 from worker.own_data import choose_examples

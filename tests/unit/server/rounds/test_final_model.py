@@ -18,7 +18,7 @@ from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
 from server.rounds.evaluation import WorkerScores
-from server.rounds.hand_over import HandOver
+from server.rounds.final_model import HandOver
 from server.rounds.model_parts import ModelParts
 from server.rounds.versions import load_version
 from worker import client_app

@@ -29,7 +29,7 @@ from server.rounds.grid import FleetGrid
 from server.rounds.lineage import Lineage
 from server.rounds.model_parts import ModelParts
 from server.rounds.secagg_session import WorkerPool
-from server.rounds.sums import SumsCollector, create_collector, join_names, sum_steps
+from server.sums.collection import SumsCollector, create_collector, join_names, sum_steps
 from workloads.task import AnyTask
 from workloads.training.constants import load_constants, remove_constants, store_constants
 from workloads.training.parameters import load_state, state_arrays

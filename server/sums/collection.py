@@ -1,7 +1,7 @@
 """Round 0, the round of sums: the totals of the workers' statistics set the initial model (`BaseTask.sum_sizes`).
 
 One worker's sums reveal more than an update, so they are always masked, whatever the run's `--privacy`. They bypass
-the aggregation rule, the codec and the selection of workers. `server.rounds.renewal` has the sums of later rounds.
+the aggregation rule, the codec and the selection of workers. `server.sums.renewal` has the sums of later rounds.
 """
 
 from __future__ import annotations

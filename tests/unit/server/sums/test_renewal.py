@@ -65,7 +65,7 @@ def reopen(run):
 
 
 def test_the_last_model_has_the_sums_of_its_own_stages_and_the_workers_get_all_of_it(start, monkeypatch):
-    monkeypatch.setattr("server.rounds.hand_over.HandOver.choose_model", lambda _: None)  # the run goes on below
+    monkeypatch.setattr("server.rounds.final_model.HandOver.choose_model", lambda _: None)  # the run goes on below
     saved = train(run := start(**LOSSY))
     mean = "layers.statistics.mean"
     assert np.array_equal(saved[0][mean], saved[1][mean])
