@@ -11,6 +11,8 @@ from neuro_engine.entry_points import find_entry_points
 from neuro_engine.extras import install_command
 from neurofed.errors import ConfigError, UnknownNameError, nearest
 
+WORKLOAD_GROUP = "neurofed.workloads"
+
 
 def installed(group: str) -> Mapping[str, EntryPoint]:
     """The entry points of a group by name, in alphabetical order; none of them is imported."""
@@ -47,6 +49,15 @@ def load(group: str, kind: str, name: str, wanted: type[Any], others: Iterable[s
             f"{kind} {name!r}: expected {point.value} to be an instance of {expected}, got {type(found).__name__}"
         )
     return found
+
+
+def find_workload(name: str) -> object | None:
+    """An installed workload, for code that also reads the runs of other machines. None if it cannot be imported."""
+    try:
+        workload: object = load(WORKLOAD_GROUP, "workload", name, object)
+    except ConfigError:
+        return None
+    return workload
 
 
 def import_extra(module: str, extra: str) -> Any:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Generic, TypeVar, cast
 
+from neurofed.options.earlier_presets import EarlierPreset
 from workloads.base import FederatedTask
+from workloads.rules import WorkerNeed, WorkloadConflict
 from workloads.settings import from_preset
 
 if TYPE_CHECKING:
@@ -33,6 +35,10 @@ class Plugin(Generic[S]):
         descriptions: a sentence or two that help to choose a preset, by preset.
         suggested: the preset that suits private data of a kind (`images`, `clips` or `recordings`), by kind. The
             default is `small`.
+        conflicts: the options of a run that do not work with some of its settings.
+        worker_needs: what workers of older versions lack for it.
+        earlier_presets: the values that its presets had in earlier versions, which stored runs keep.
+        host_parts: the layers that the chip does not compute, in words. The default is their names.
     """
 
     name: str
@@ -44,6 +50,10 @@ class Plugin(Generic[S]):
     codecs: Mapping[str, str] = field(default_factory=dict, kw_only=True, hash=False)
     descriptions: Mapping[str, str] = field(default_factory=dict, kw_only=True, hash=False)
     suggested: Mapping[str, str] = field(default_factory=dict, kw_only=True, hash=False)
+    conflicts: Sequence[WorkloadConflict[S]] = field(default=(), kw_only=True, hash=False)
+    worker_needs: Sequence[WorkerNeed[S]] = field(default=(), kw_only=True, hash=False)
+    earlier_presets: Sequence[EarlierPreset] = field(default=(), kw_only=True, hash=False)
+    host_parts: str = field(default="", kw_only=True)
 
     def settings(self, preset: str, overrides: Mapping[str, str]) -> S:
         """The settings of a preset, with some values replaced. Errors are as in `workloads.base.Workload`."""

@@ -24,12 +24,13 @@ from neurofed.options import spec
 from neurofed.options.compatibility import EXAMPLE_PRIVACY_ROUNDS, RunSetup, find_conflicts, protects_examples
 from workloads.base import Workload
 from workloads.own_data import Decode, Example, Layout
+from workloads.rules import WorkerNeed, WorkloadConflict
 from workloads.traits import describe_settings
 
 if TYPE_CHECKING:
     from neurofed.v1.control_pb2 import RunSpec
 
-GROUP = "neurofed.workloads"
+GROUP = plugins.WORKLOAD_GROUP
 """The entry-point group."""
 OWN = "own"
 """The value of a workload's setting `data` if each worker uses its own data."""
@@ -114,6 +115,25 @@ def resolve_settings(run: RunSpec) -> Any:
     elif describe_settings(settings).data == OWN:
         raise ConfigError("setting 'data': 'own' needs --data NAME, the name under which the workers offer their data")
     return replace(settings, **overrides) if overrides else settings
+
+
+def find_all_conflicts(run: RunSpec, setup: RunSetup, *, refused: bool) -> list[str]:
+    """`find_conflicts`, and those of the run's workload. Errors are those of `resolve_settings`."""
+    settings = resolve_settings(run)
+    rows: Sequence[WorkloadConflict[Any]] = getattr(load(run.workload), "conflicts", ())
+    own = [row.text.format(run=run) for row in rows if row.refused == refused and row.applies(run, settings, setup)]
+    return [*find_conflicts(run, setup, refused=refused), *own]
+
+
+def require_no_conflict(run: RunSpec, setup: RunSetup) -> None:
+    """Raise `ConfigError` unless the options of a run work with each other, and with its workload's settings."""
+    if refusals := find_all_conflicts(run, setup, refused=True):
+        raise ConfigError(refusals[0])
+
+
+def list_worker_needs(workload: str) -> Sequence[WorkerNeed[Any]]:
+    """See `Plugin.worker_needs`."""
+    return getattr(load(workload), "worker_needs", ())
 
 
 def find_default_chip(workload: str, preset: str) -> str:

@@ -2,6 +2,7 @@
 
 A row either refuses the run, or adds a note to it. A note is for options that give a right result, but not the one that
 their user is likely to expect. `tests/property/test_option_pairs.py` trains with all other pairs.
+A workload has its own rows in `Plugin.conflicts`.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from neurofed.v1.control_pb2 import RunSpec
 MEAN_RULES: Final = ("fedavg", "fedprox", "fedavgm", "fedadam", "fedyogi", "fedadagrad")
 """Aggregation rules that use only the mean of the updates."""
 _COMPARING_RULES: Final = ("median", "trimmed-mean", "geometric-median", "krum", "multi-krum", "bulyan")
-_ADAPTIVE_RULES: Final = ("fedadam", "fedyogi", "fedadagrad")
+ADAPTIVE_RULES: Final = ("fedadam", "fedyogi", "fedadagrad")
 OBJECT_PREFIXES = OWN_PREFIX, FLOWER_PREFIX = "own:", "flower:"
 """A strategy that is an object in the user's script has one of these before the name of its class."""
 DEFAULT_MAX_STALENESS: Final = 20
@@ -103,17 +104,6 @@ def _selects(run: RunSpec) -> bool:
 
 def _compresses(run: RunSpec) -> bool:
     return run.codec not in ("", "dense")
-
-
-def _captions_on_backbone(run: RunSpec) -> bool:
-    return run.workload == "video-captioning" and bool(
-        run.settings.get("backbone", run.preset in ("pretrained", "clip"))
-    )
-
-
-def _sums_words(run: RunSpec) -> bool:
-    """Whether the workers must agree on the words of their captions in a round of sums."""
-    return _captions_on_backbone(run) and bool(run.data) and not (run.initial or run.settings.get("vocabulary"))
 
 
 # fmt: off
@@ -207,10 +197,6 @@ CONFLICTS: Final = (
     Conflict(lambda run, setup: run.new_classes and not setup.has_classes,
              "--new-classes needs a workload whose examples are in folders of classes, not {run.workload}: leave it "
              "out"),
-    Conflict(lambda run, _: run.new_classes and run.workload == "tclsta" and run.preset in ("pretrained", "clip")
-             and run.settings.get("start") != "random" and (run.initial or run.replay),
-             "--new-classes needs new sums for the linear heads of tclsta's preset {run.preset}, but these would "
-             "replace what --initial or --replay keeps: leave that option out"),
     Conflict(lambda run, _: run.warm_up and not (run.late_layers or run.replay or is_standing(run)),
              "--warm-up has no effect without --late-layers, --replay, --new-examples or --every-s", refused=False),
     Conflict(lambda run, _: run.late_layers and not (run.initial or run.warm_up),
@@ -256,37 +242,9 @@ CONFLICTS: Final = (
              "steps and cost allow an estimate of each worker's number of examples: --local-steps hides it",
              refused=False),
 
-    # -- interpolation, whose model is a mean of statistics and not trained by gradient descent
-    Conflict(lambda run, _: run.workload == "interpolation" and run.strategy in _ADAPTIVE_RULES,
-             "--strategy {run.strategy} rescales each value, which destroys the statistics that interpolation "
-             "collects: use fedavg"),
-    Conflict(lambda run, _: run.workload == "interpolation" and run.initial and not run.max_drop,
-             "--initial has no effect: each round of interpolation collects its statistics anew", refused=False),
-    Conflict(lambda run, _: run.workload == "interpolation" and run.late_layers,
-             "--late-layers has no effect: the model of interpolation has one layer", refused=False),
-
-    # -- tclsta, whose stored models of `conv3` have no batch norm whatever their setting says
-    Conflict(lambda run, _: run.workload == "tclsta" and run.settings.get("norm") == "batch"
-             and run.settings.get("model", "" if run.preset.startswith("fed-") else "conv3") == "conv3",
-             "workload.norm has no effect on the model conv3 of tclsta: choose another workload.model", refused=False),
-
-    # -- captioning on a backbone, whose model holds its words
-    Conflict(lambda run, _: _sums_words(run) and find_sums_obstacle(run),
-             "the workers agree on the words of their captions by exact, masked sums, which differential privacy, "
-             "--buffer and robust strategies rule out: set workload.vocabulary to a file of words"),
-    Conflict(lambda run, _: _captions_on_backbone(run) and run.initial,
-             "--initial keeps the words of that model: it cannot learn others", refused=False),
-    Conflict(lambda run, _: _captions_on_backbone(run) and run.late_layers,
-             "--late-layers has no effect: the backbone is frozen, and only one layer trains on the chip",
-             refused=False),
-
     # -- baselines
     Conflict(lambda run, setup: setup.baselines and is_standing(run),
              "--baselines needs data that stay the same: leave out --new-examples and --every-s"),
-    Conflict(lambda run, setup: setup.baselines and run.workload == "super-resolution"
-             and run.settings.get("degradation") == "shifted",
-             "--baselines cannot pool images that each worker degrades in its own way: choose another "
-             "workload.degradation"),
 
     # -- engines
     Conflict(lambda run, setup: run.buffer and setup.engine != "fleet",

@@ -3,65 +3,80 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from neurofed.options.settings import key_to_field
+from neurofed.plugins import find_workload
+from neurofed.v1.control_pb2 import RunSpec
+from neurofed.version import __version__
 
-_EARLIER_VALUES: Final[Mapping[tuple[str, str, tuple[int, int]], Mapping[str, str]]] = {
-    ("super-resolution", "photos", (0, 2)): {
-        "student": "shipped:photos",
-        "bands": "false",
-        "optimizer": "adam",
-        "lr": "1e-4",
-        "regression": "1",
-        "truth": "1",
-        "psnr": "0",
-        "degradation": "clean",
-        "augment": "true",
-        "size": "64",
-        "batch_size": "16",
-        "patches": "64",
-        "own_patches": "8",
-    },
-    ("tclsta", "pretrained", (0, 3)): {
-        "features": "coarse",
-        "frames": "8",
-        "hidden": "32",
-        "temporal": "lstm",
-        "collaboration": "both",
-        "local_epochs": "3",
-        "lr_schedule": "constant",
-    },
-}
-"""By workload, preset and version: the settings that have another value in this version."""
-_IMPLIED_VALUES: Final = {("tclsta", "features", "coarse")}
-"""Workload, setting and value: what workers do that are too old to know the setting."""
-_VERSION = re.compile(r"([0-9]{1,9})\.([0-9]{1,9})")
+_VERSION: Final = re.compile(r"([0-9]{1,9})\.([0-9]{1,9})")
+
+
+@dataclass(frozen=True, slots=True)
+class EarlierPreset:
+    """A preset as an earlier version had it. Its workload lists it in `Plugin.earlier_presets`.
+
+    Attributes:
+        name: the name of the preset.
+        version: the major and minor version of NeuroFed.
+        values: the settings that had another value in this version.
+        implied: those of them that the version did not know. Its workers follow these values, but refuse the names.
+    """
+
+    name: str
+    version: tuple[int, int]
+    values: Mapping[str, str]
+    implied: tuple[str, ...] = ()
 
 
 def is_earlier_default_timeout(version: str, round_timeout_s: float) -> bool:
     """Whether a stored run's time limit is no choice of its user: before 0.4, each run stored the default as 600 s."""
-    found = _VERSION.match(version)
-    return found is not None and (int(found[1]), int(found[2])) < (0, 4) and round_timeout_s == 600
+    number = _parse_version(version)
+    return number is not None and number < (0, 4) and round_timeout_s == 600
 
 
 def find_implied_values(workload: str, settings: Mapping[str, str]) -> dict[str, str]:
     """Those of a run's settings that older workers would refuse as unknown, although they follow them anyway."""
-    return {key: value for key, value in settings.items() if (workload, key_to_field(key), value) in _IMPLIED_VALUES}
+    implied = {(name, earlier.values[name]) for earlier in _list_presets(workload) for name in earlier.implied}
+    return {key: value for key, value in settings.items() if (key_to_field(key), value) in implied}
 
 
 def find_inherited_values(workload: str, preset: str, initial: object, settings: Mapping[str, str]) -> dict[str, str]:
-    """The settings that a run of a preset takes from those of its `initial` model, if that has the earlier features."""
-    if (workload, "features", getattr(initial, "features", None)) not in _IMPLIED_VALUES or "features" in settings:
-        return {}
-    names = add_earlier_values(workload, preset, "0.3", settings).keys() - settings.keys()
-    return {name: str(getattr(initial, name)) for name in names}
+    """The settings that a run of a preset takes from those of its `initial` model, if that has the implied values."""
+    given = set(map(key_to_field, settings))
+    for earlier in _list_presets(workload):
+        if earlier.name != preset or not earlier.implied or given.intersection(earlier.implied):
+            continue
+        if all(getattr(initial, name, None) == earlier.values[name] for name in earlier.implied):
+            return {name: str(getattr(initial, name)) for name in earlier.values if name not in given}
+    return {}
 
 
 def add_earlier_values(workload: str, preset: str, version: str, settings: Mapping[str, str]) -> dict[str, str]:
     """The settings that a `version` of NeuroFed has stored, and those that its preset had if they have changed."""
-    found = _VERSION.match(version)
-    earlier = _EARLIER_VALUES.get((workload, preset, (int(found[1]), int(found[2]))), {}) if found else {}
+    complete = dict(settings)
+    number = _parse_version(version)
+    if number in (None, _parse_version(__version__)):  # so viewers of a new run import no workload
+        return complete
     given = set(map(key_to_field, settings))
-    return {**settings, **{name: value for name, value in earlier.items() if name not in given}}
+    for earlier in _list_presets(workload):
+        if (earlier.name, earlier.version) == (preset, number):
+            complete |= {name: value for name, value in earlier.values.items() if name not in given}
+    return complete
+
+
+def omits_changed_values(run: RunSpec, version: str) -> bool:
+    """Whether a worker of this version would fill in other values of the run's preset than the aggregator."""
+    return add_earlier_values(run.workload, run.preset, version, run.settings) != dict(run.settings)
+
+
+def _list_presets(workload: str) -> Sequence[EarlierPreset]:
+    return getattr(find_workload(workload), "earlier_presets", ())
+
+
+def _parse_version(version: str) -> tuple[int, int] | None:
+    found = _VERSION.match(version)
+    return (int(found[1]), int(found[2])) if found else None

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import numpy as np
 from flwr.app import ArrayRecord, ConfigRecord, Message, MessageType, RecordDict
@@ -44,11 +44,10 @@ from server.rounds.grid import FleetGrid
 from server.rounds.quorum import create_quorum_error
 from server.rounds.secagg_session import SecAggSession, WorkerPool
 from server.rounds.strategy import RoundPolicy, RuleStrategy
-from workloads.image_classification.pretrained import PretrainedClassification
-from workloads.image_classification.private import load_head, start_head
 from workloads.pretrained.private.head import NoisyTotal, PrivateHead
 from workloads.pretrained.private.sums import MAX_GROUP, Query
 from workloads.task import AnyTask
+from workloads.task.private_head import require_private_head
 from workloads.training.parameters import load_state, state_arrays
 
 _RUN = "run"
@@ -65,7 +64,7 @@ class PrivateStrategy(RuleStrategy):
 
     Args:
         run: the options of the run.
-        task: has the backbone.
+        task: has the private head.
         rounds: the number of rounds of the whole run.
         folder: the folder of the run.
         policy: the options of the rounds.
@@ -84,12 +83,11 @@ class PrivateStrategy(RuleStrategy):
         emit: Callable[[Payload], object],
     ) -> None:
         super().__init__(rule("fedavg"), policy, quarantine, emit)
-        self._guarantee, self._task, self._rounds = (
-            Guarantee.from_run(run),
-            cast(PretrainedClassification, task),
-            rounds,
-        )
-        self._record, self._network = SpendingRecord(folder / SPENDING_FILE), self._task.build_model()
+        self._guarantee = Guarantee.from_run(run)
+        self._method = require_private_head(task.private_head())
+        self._rounds = rounds
+        self._record = SpendingRecord(folder / SPENDING_FILE)
+        self._network = task.build_model()
         self._has_groups = False
         self._prepared: set[int] = set()
         self._refusals: dict[int, str] = {}
@@ -132,7 +130,7 @@ class PrivateStrategy(RuleStrategy):
         load_state(self._network, self._whole_model)
         head = PrivateHead.from_arrays(self.memory) if self.memory else None
         try:
-            head = head or start_head(self._task, self._network, partial(self._release, round_number, {}))
+            head = head or self._method.start(self._network, partial(self._release, round_number, {}))
             release = partial(self._release, round_number, self._estimate_work(head, round_number))
             head.descend(release, self._rounds - round_number + 1, self._rounds)
         except _SpentError:
@@ -143,7 +141,7 @@ class PrivateStrategy(RuleStrategy):
                 ) from None
             self._updates = 0
             self._emit(RunNoted(text=f"round {round_number} keeps the model: its first attempt has spent its privacy"))
-        load_head(self._network, head)
+        self._method.load(self._network, head)
         delta, spent = self._guarantee.delta, self._record.read().get(_RUN, 0.0)
         means = {metrics.EPSILON: compute_spent_epsilon(spent, delta), metrics.DELTA: delta}
         means[metrics.GROUPS] = float(self._has_groups)

@@ -21,7 +21,7 @@ from neurofed import flower, metrics
 from neurofed.codecs import choose
 from neurofed.events.summary import one_line
 from neurofed.options import spec
-from neurofed.options.compatibility import RunSetup, find_conflicts, protects_examples
+from neurofed.options.compatibility import RunSetup, protects_examples
 from neurofed.options.own_data import MAX_CLASSES
 from neurofed.options.standing import ends_burst, is_standing
 from neurofed.report.uncounted import MAX_UNCOUNTED_LAYERS, describe_uncounted
@@ -238,7 +238,7 @@ def _create_first_checkpoint(
     run: RunSpec, task: AnyTask, network: SpikingNetwork, rounds: int, services: AppServices
 ) -> Checkpoint:
     """Round 0: the calibrated network, or the weights of `--initial`. The user gets the notes about the options."""
-    notes = [*find_conflicts(run, RunSetup(), refused=False), *task.list_notes()]
+    notes = [*registry.find_all_conflicts(run, RunSetup(), refused=False), *task.list_notes()]
     if run.trace and (uncounted := network.uncounted_layers()):
         notes.append(describe_uncounted(uncounted, _UNCOUNTED_IN_NOTE, run.workload))
     if run.trace and (adders := describe_adders(run.chip)):
@@ -301,7 +301,7 @@ def _create_strategy(
     """Create the strategy with the run's aggregation rule, privacy and codec."""
     quarantine = grid.quarantine if isinstance(grid, FleetGrid) else Quarantine("", services.emit)
     if protects_examples(run):
-        from server.rounds.private_strategy import PrivateStrategy  # it imports a workload
+        from server.rounds.private_strategy import PrivateStrategy  # it imports torch
 
         return PrivateStrategy(run, task, rounds, services.checkpoints.folder.parent, policy, quarantine, services.emit)
     initial = partial(_build_initial_parameters, task)

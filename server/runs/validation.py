@@ -52,7 +52,7 @@ def check(run: RunSpec, chips: Iterable[str] = (), setup: RunSetup = RunSetup())
     setup = replace(setup, takes_turns=takes_turns, has_classes=takes_classes(run))
     if protects_examples(run) and (obstacle := describe_settings(settings).privacy_obstacle):
         raise ConfigError(f"--privacy {run.privacy} {obstacle}")
-    require_compatible(run, setup)  # before the noise, which needs an extra
+    registry.require_no_conflict(run, setup)  # before the noise, which needs an extra
     if protects_examples(run):
         Guarantee.from_run(run).require_rounds(settings.rounds)
     if isinstance(protection := resolve_protection(run, run.rounds or settings.rounds), SecAggSettings):

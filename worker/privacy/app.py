@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from flwr.app import Context, Message, MetricRecord, RecordDict
@@ -39,11 +39,11 @@ from worker.task import RoundState, TaskConfig
 from worker.trainer import Trainer, run_key
 from workloads import registry
 from workloads.pretrained.private.sums import PrivateExamples, Query, Step, compute_sums
+from workloads.task.private_head import require_private_head
 from workloads.traits import describe_settings
 
 if TYPE_CHECKING:
     from worker.privacy.cost import PublicCost
-    from workloads.image_classification.pretrained import PretrainedClassification
 
 _Config = Mapping[str, Any]
 _LOG = logging.getLogger(__name__)
@@ -129,11 +129,9 @@ class PrivateTasks:
             budget = Budget(state_dir, task.data, read_limit(context.node_config))
             budget.admit(name, guarantee)
             with self._working_on(message):
-                from workloads.image_classification.private import read_examples
-
                 trainer, folder = self._get_trainer(config, context), OwnFolder(task.data, context.node_config)
                 own, has_groups = folder.load_units(trainer.layout, state.store, state.run_id)
-                examples = read_examples(cast("PretrainedClassification", trainer.task), own)
+                examples = require_private_head(trainer.task.private_head()).read_examples(own)
             _LOG.info("%s; the run %s may spend %g", budget.describe(), state.run_id, guarantee.epsilon)
             if left_out := own.other_classes + len(own.unreadable):
                 _LOG.warning("data %s: %d examples are unreadable or of other classes", task.data, left_out)
@@ -155,5 +153,5 @@ def _estimate_cost(run: _PreparedRun, query: Query, config: _Config) -> dict[str
 
     if query.step is not Step.GRADIENT or not run.trainer.run.trace:
         return {}
-    run.cost = run.cost or PublicCost(cast("PretrainedClassification", run.trainer.task), run.trainer.chip, query)
+    run.cost = run.cost or PublicCost(run.trainer.task, run.trainer.chip, query)
     return run.cost.estimate(float(config[GRADIENTS]), int(config[BACKBONE_PASSES]))

@@ -17,16 +17,16 @@ from neuro_engine.trace import Trace
 from neurofed import metrics
 from worker.backbone_cost import ADDITIVE, compute_backbone_metrics
 from worker.trainer import compute_cost_metrics, compute_trace_metrics
-from workloads.image_classification.pretrained import PretrainedClassification
-from workloads.image_classification.private import make_public_examples
 from workloads.pretrained.private.sums import Query, compute_sums
+from workloads.task import AnyTask
+from workloads.task.private_head import require_private_head
 
 
 class PublicCost:
     """The cost of a run's gradients on a chip. `query` is any of their queries."""
 
-    def __init__(self, task: PretrainedClassification, chip: Chip, query: Query) -> None:
-        examples, self._backbone_trace = make_public_examples(task)
+    def __init__(self, task: AnyTask, chip: Chip, query: Query) -> None:
+        examples, self._backbone_trace = require_private_head(task.private_head()).make_public_examples()
         trace, self._chip = Trace(), chip
         compute_sums(replace(query, weight=np.ones_like(query.weight)), examples, trace=trace)
         trace.steps, trace.samples = 1, len(examples.units)
@@ -37,6 +37,6 @@ class PublicCost:
     def estimate(self, gradients: float, backbone_passes: int) -> dict[str, float]:
         """The metrics of a round with so many examples in the head, and in the backbone."""
         values = Counter({name: value * gradients for name, value in self._example.items()})
-        if backbone_passes:
+        if backbone_passes and self._backbone_trace is not None:
             values.update(compute_backbone_metrics(self._backbone_trace, backbone_passes, self._chip))
         return {**values, **self._link}

@@ -17,6 +17,7 @@ from neuro_engine.trace import Trace
 from neurofed import metrics
 from workloads.data.dataset import Labelled, Splits
 from workloads.data.transforms import Pixels
+from workloads.image_classification import private
 from workloads.image_classification.datasets import load_images
 from workloads.image_classification.inference import choose_samples, draw_samples
 from workloads.image_classification.model import FeatureClassifier, uses_embedding
@@ -27,7 +28,7 @@ from workloads.pretrained.example_sums import apply_example_totals
 from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import Sums
 from workloads.samples import Sample
-from workloads.task import RoundContext
+from workloads.task import PrivateHeadMethod, RoundContext
 from workloads.training.optimizers import create_optimizer
 from workloads.training.parameters import state_arrays
 
@@ -121,6 +122,14 @@ class PretrainedClassification(BackboneClassification[FeatureClassifier]):
     def apply_totals(self, model: FeatureClassifier, step: int, totals: Sums) -> None:
         if ridge := apply_example_totals(model.statistics, step, totals, balanced=self.settings.balance_classes):
             model.load_ridge(ridge, on_trained_stages=self._has_trained_stages(model))
+
+    def private_head(self) -> PrivateHeadMethod[FeatureClassifier]:
+        return PrivateHeadMethod(
+            read_examples=partial(private.read_examples, self),
+            make_public_examples=partial(private.make_public_examples, self),
+            start=partial(private.start_head, self),
+            load=private.load_head,
+        )
 
     def samples(self, model: FeatureClassifier) -> list[Sample]:
         """A few test images, with the predicted class and the true one."""

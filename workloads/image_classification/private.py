@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from typing import TYPE_CHECKING
 
 import numpy as np
 import torch
@@ -10,13 +11,15 @@ import torch
 from neuro_engine.models.pretrained.calibration_images import make_calibration_images
 from neuro_engine.trace import Trace
 from workloads.image_classification.model import FeatureClassifier, list_feature_sizes
-from workloads.image_classification.pretrained import PretrainedClassification
 from workloads.own_data import OwnData
 from workloads.pretrained.private.clipping import MAX_BATCH, Floats
 from workloads.pretrained.private.head import PrivateHead, Release
 from workloads.pretrained.private.sums import PrivateExamples
 from workloads.pretrained.progress import iter_batch_starts
 from workloads.pretrained.statistics import RidgeHead
+
+if TYPE_CHECKING:
+    from workloads.image_classification.pretrained import PretrainedClassification
 
 _READ_EXAMPLES, _PUBLIC_IMAGES = 20, 8
 _SCORE_OF_ZERO, _LOGITS_PER_SCORE = 0.05, 14.0

@@ -7,6 +7,7 @@ images, and the solver makes dictionaries from them.
 from __future__ import annotations
 
 from workloads.base import Workload
+from workloads.interpolation.rules import CONFLICTS
 from workloads.interpolation.settings import PRESETS, Settings
 from workloads.plugin import Plugin
 
@@ -20,5 +21,6 @@ WORKLOAD: Workload[Settings] = Plugin(
         "small": "Learns dictionaries that enlarge grey images by two, in one round.",
         "tiny": "For a quick test. It takes seconds, and learns little.",
     },
+    conflicts=CONFLICTS,
 )
 """The object that the entry point names."""

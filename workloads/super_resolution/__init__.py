@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from workloads.base import Workload
 from workloads.plugin import Plugin
+from workloads.super_resolution.rules import CONFLICTS, EARLIER_PRESETS, WORKER_NEEDS
 from workloads.super_resolution.settings import PRESETS, Settings
 
 WORKLOAD: Workload[Settings] = Plugin(
@@ -24,5 +25,9 @@ WORKLOAD: Workload[Settings] = Plugin(
         "tiny": "For a quick test. It takes seconds, and learns little.",
     },
     suggested={"images": "photos"},
+    conflicts=CONFLICTS,
+    worker_needs=WORKER_NEEDS,
+    earlier_presets=EARLIER_PRESETS,
+    host_parts="the layers that compare the student with its teacher",
 )
 """The object that the entry point names."""

@@ -16,7 +16,9 @@ from workloads.task.base import (
     adapt_upscale,
     evaluation_mode,
 )
+from workloads.task.private_head import PrivateHeadMethod
 from workloads.task.round import LocalTraining, Loss, RoundContext
+from workloads.task.sums import SumsMethod, SumsValidation, ValidationQuery
 
 __all__ = [
     "AnyTask",
@@ -26,9 +28,13 @@ __all__ = [
     "LocalTraining",
     "Loss",
     "M",
+    "PrivateHeadMethod",
     "RoundContext",
     "S",
+    "SumsMethod",
+    "SumsValidation",
     "Upscaler",
+    "ValidationQuery",
     "adapt_upscale",
     "as_task",
     "evaluation_mode",

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 _FORWARDED = (
     *("build_model", "train_batches", "optimizer", "loss"),
     *("batches_in_pass", "use_own_data", "head_names", "personal", "samples", "file_input", "file_answer"),
-    "upgrade_weights",
+    *("upgrade_weights", "sums", "private_head"),
     *("constant_names", "sum_sizes", "compute_sums", "apply_totals", "measure_clip_s"),
 )
 """Methods of a plug-in that replace those of `BaseTask`, if it has them."""

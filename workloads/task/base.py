@@ -16,7 +16,9 @@ from neurofed import metrics
 from neurofed.errors import ConfigError
 from neurofed.scoring.scores import Evaluation
 from workloads.task.manual_loop import ManualLoop
+from workloads.task.private_head import PrivateHeadMethod
 from workloads.task.round import LocalTraining, Loss, RoundContext
+from workloads.task.sums import SumsMethod
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -165,50 +167,61 @@ class BaseTask(ABC, Generic[S, M]):
         """The `state_dict` names of the tensors that only sums change. Workers do not get them in each round."""
         return ()
 
-    def sum_sizes(self, model: M) -> Sequence[int]:
-        """The number of elements of each step's sums, if a round of sums sets the initial model.
+    def private_head(self) -> PrivateHeadMethod[M] | None:
+        """How `--privacy dp-examples` trains the model. The settings must then have an empty `privacy_obstacle`."""
+        return None
 
-        In each step, all workers call `compute_sums`, secure aggregation adds the results, and the aggregator calls
-        `apply_totals`. Where that is not possible, the model stays as `calibrate` has left it.
-        """
+    def sums(self) -> SumsMethod[M] | None:
+        """How a round of sums sets the model. By default it is made of the next members, if `sum_sizes` is defined."""
+        if getattr(self.sum_sizes, "__func__", None) is BaseTask.sum_sizes:
+            return None
+        return SumsMethod(
+            self.sum_sizes,
+            self.compute_sums,
+            self.apply_totals,
+            needs_training=self.learns_after_sums,
+            after_training=self.sums_after_training,
+            in_bursts=self.sums_in_bursts,
+            advice_if_impossible=self.advice_without_sums,
+            advise_after_run=self.advise_after_run,
+        )
+
+    def sum_sizes(self, model: M) -> Sequence[int]:
+        """See `SumsMethod.list_sizes`."""
         return ()
 
     @property
     def learns_after_sums(self) -> bool:
-        """Whether training can improve the model that the sums have set. If not, a run has no rounds by default."""
+        """See `SumsMethod.needs_training`."""
         return True
 
     def advise_after_run(self, before: Mapping[str, float], after: Mapping[str, float]) -> str:
-        """Which other settings are worth trying, from the scores of the round of sums and of the run's model."""
+        """See `SumsMethod.advise_after_run`."""
         return ""
 
     @property
     def sums_after_training(self) -> bool:
-        """Whether the last round of a run or a burst ends with sums, because training changes the features."""
+        """See `SumsMethod.after_training`."""
         return False
 
     @property
     def sums_in_bursts(self) -> bool:
-        """Whether a burst with enough new examples begins with sums. `apply_totals` must then suit a trained model."""
+        """See `SumsMethod.in_bursts`."""
         return self.sums_after_training
 
     @property
     def advice_without_sums(self) -> str:
-        """Why the task cannot train without its round of sums, and what to do instead. Empty if it can."""
+        """See `SumsMethod.advice_if_impossible`."""
         return ""
 
     def compute_sums(
         self, model: M, step: int, partition: int, partitions: int, report: Callable[[int, int], None]
     ) -> NDArray[np.int64]:
-        """A step's sums over a partition, at most 2^52 in magnitude. `report` takes the work done and the total.
-
-        In round 0 the model is that of `build_model`, with the constants that earlier steps have set. Later it is the
-        run's model, with all that earlier steps have set.
-        """
+        """See `SumsMethod.compute`."""
         raise NotImplementedError
 
     def apply_totals(self, model: M, step: int, totals: NDArray[np.int64]) -> None:
-        """Set the model in place from the totals of a step, from 0. Raises `UpdateError` if they are impossible."""
+        """See `SumsMethod.apply_totals`."""
         raise NotImplementedError
 
     def list_notes(self) -> Sequence[str]:

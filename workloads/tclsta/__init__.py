@@ -10,6 +10,7 @@ from __future__ import annotations
 from workloads.backbones import BackbonePlugin
 from workloads.base import Workload
 from workloads.pretrained.settings import CLIP_WARNING
+from workloads.tclsta.rules import CONFLICTS, EARLIER_PRESETS, WORKER_NEEDS
 from workloads.tclsta.settings import PRESETS, Settings
 
 WORKLOAD: Workload[Settings] = BackbonePlugin(
@@ -38,5 +39,9 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
     },
     chips={"events": "core32_28nm"},
     suggested={"clips": "pretrained", "recordings": "events"},
+    conflicts=CONFLICTS,
+    worker_needs=WORKER_NEEDS,
+    earlier_presets=EARLIER_PRESETS,
+    host_parts="the attention, the classifiers and the fusion of the streams",
 )
 """The object that the entry point names."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 from workloads.backbones import BackbonePlugin
 from workloads.base import Workload
 from workloads.pretrained.settings import CLIP_WARNING
+from workloads.video_captioning.rules import CONFLICTS, WORKER_NEEDS
 from workloads.video_captioning.settings import PRESETS, Settings, fit_sizes
 
 WORKLOAD: Workload[Settings] = BackbonePlugin(
@@ -28,5 +29,8 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "msr-vtt": "A network from random weights for MSR-VTT. It needs that data set on each worker.",
     },
     suggested={"clips": "pretrained"},
+    conflicts=CONFLICTS,
+    worker_needs=WORKER_NEEDS,
+    host_parts="the encoders of the trajectories and the decoder",
 )
 """The object that the entry point names."""

@@ -14,7 +14,7 @@ from pathlib import Path
 from neurofed.errors import RunStateError
 from neurofed.events.log import EventLog
 from neurofed.local_fleet import LocalData, require_same_data
-from neurofed.options.compatibility import RunSetup, require_compatible
+from neurofed.options.compatibility import RunSetup
 from neurofed.report import write_report
 from neurofed.report.baselines import name_model
 from neurofed.scoring.best import choose_score, format_score
@@ -24,6 +24,7 @@ from neurofed.storage.folders import request_baselines
 from neurofed.storage.run_folder import BASELINES_FOLDER, EVENTS_FILE
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.monitor_pb2 import BaselineEvaluated
+from workloads import registry
 
 
 def train_baselines(
@@ -49,7 +50,7 @@ def train_baselines(
     """
     with EventLog(folder / EVENTS_FILE) as log:
         snapshot = log.snapshot()
-        require_compatible(snapshot.spec, RunSetup(baselines=True))
+        registry.require_no_conflict(snapshot.spec, RunSetup(baselines=True))
         require_same_data(snapshot.spec, data.name if data else "")
         if snapshot.state != RunState.RUN_STATE_COMPLETED:
             raise RunStateError(f"baselines need a completed run: continue {folder.name!r} with --resume first")

@@ -4,15 +4,16 @@ import pytest
 
 from neurofed.errors import ConfigError
 from neurofed.options import spec
-from neurofed.options.compatibility import CONFLICTS, RunSetup, find_conflicts
+from neurofed.options.compatibility import CONFLICTS, RunSetup
 from neurofed.transport import protocol
 from neurofed.v1.control_pb2 import RunSpec
 from server.fleet.uploads import UploadReceiver
 from server.fleet.workers import Worker
 from server.runs import validation
 from server.runs.outdated import describe_outdated
+from workloads.registry import find_all_conflicts
 
-MASKED = {"privacy": "secure-aggregation", "data": "own"}
+MASKED = {"privacy": "secure-aggregation", "data": "own", "workload": "image-classification"}
 
 
 def run_with(**options):
@@ -41,8 +42,8 @@ def run_with(**options):
 )
 def test_options_without_their_expected_effect_run_and_get_a_note(options, says):
     run = run_with(**options)
-    assert not find_conflicts(run, RunSetup(), refused=True)
-    assert [says in note for note in find_conflicts(run, RunSetup(), refused=False)] == [True] * bool(says)
+    assert not find_all_conflicts(run, RunSetup(), refused=True)
+    assert [says in note for note in find_all_conflicts(run, RunSetup(), refused=False)] == [True] * bool(says)
 
 
 @pytest.mark.parametrize(
@@ -79,3 +80,10 @@ def test_a_worker_that_cannot_honour_an_option_is_named(capabilities, options, s
     assert describe_outdated(run_with(**options), worker) == (
         says and f"door has neurofed 0.1.0, which {says}: update it"
     )
+
+
+@pytest.mark.parametrize("chosen", [{"preset": "pretrained"}, {"settings": {"backbone": "hog"}}])
+def test_a_conflict_follows_the_settings_and_not_the_name_of_the_preset(chosen):
+    run = run_with(workload="tclsta", data="own", new_classes=True, every_s=1, replay=5, **chosen)
+    with pytest.raises(ConfigError, match="--new-classes needs new sums"):
+        validation.check(run)

@@ -21,13 +21,14 @@ from neurofed.cli import cli
 from neurofed.errors import ConfigError, UpdateError
 from neurofed.events.log import fold_log
 from neurofed.options import spec
-from neurofed.options.compatibility import require_compatible
+from neurofed.options.compatibility import RunSetup
 from neurofed.report.lines import format_round
 from worker.trainer import Trainer
 from workloads.data.captions import read_captions
 from workloads.own_data import Example, OwnData, list_examples
 from workloads.pretrained import frozen
 from workloads.pretrained.settings import open_text_tower
+from workloads.registry import require_no_conflict
 from workloads.training.parameters import state_arrays
 from workloads.video_captioning import WORKLOAD
 from workloads.video_captioning.clips.regions import find_map_regions, pool_boxes
@@ -233,9 +234,9 @@ def test_options_without_sums_are_refused_at_once(preset, options):
     run = neurofed.run_spec("video-captioning", preset=preset, data="clips")
     run.MergeFrom(type(run)(**options))
     with pytest.raises(ConfigError, match=r"set workload\.vocabulary"):
-        require_compatible(run)
+        require_no_conflict(run, RunSetup())
     run.settings["vocabulary"] = "words.json"
-    require_compatible(run)
+    require_no_conflict(run, RunSetup())
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,45 @@
+"""What a workload tells the aggregator about its runs: the options that do not suit it, and what its workers need."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Generic, TypeVar
+
+if TYPE_CHECKING:
+    from neurofed.options.compatibility import RunSetup
+    from neurofed.v1.control_pb2 import RunSpec
+
+S = TypeVar("S")
+
+
+@dataclass(frozen=True, slots=True)
+class WorkloadConflict(Generic[S]):
+    """Options that do not work with a workload's settings, which have the type `S`.
+
+    Attributes:
+        applies: whether a run has the conflict. It gets the resolved settings, and must not ask for the preset's name.
+        text: the message, as a format string with the field `run`.
+        refused: whether the run is refused. Otherwise the text is a note in the run.
+    """
+
+    applies: Callable[[RunSpec, S, RunSetup], object]
+    text: str
+    refused: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerNeed(Generic[S]):
+    """Something that workers of an older version lack.
+
+    Attributes:
+        capability: its name in `neurofed.transport.protocol`.
+        applies: whether a run with these resolved settings needs it.
+        fault: what a worker without it does, such as `ignores --replay`.
+        refused: whether such a worker cannot take part. Otherwise the run only names it.
+    """
+
+    capability: str
+    applies: Callable[[RunSpec, S], object]
+    fault: str
+    refused: bool = False
