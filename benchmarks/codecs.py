@@ -32,6 +32,7 @@ from benchmarks.support.ledger import in_parallel, make_parser
 from neurofed import codecs, flower
 from neurofed.errors import RunFailedError
 from neurofed.options import spec
+from neurofed.options.plan import RunPlan
 from neurofed.transport.framing import CHUNK_BYTES, serialize_chunk_frame
 from neurofed.transport.record_names import BEGUN, METRICS, NUMBERS
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
@@ -98,9 +99,17 @@ class Federation:
                 accuracies[saved.round_number] = self._task.evaluate(model)["accuracy"]
 
         no_test_data = Evaluator(None, emit, BackgroundThread())
-        loop = RoundLoop(run, config, strategy, cast(Grid, self._grid), no_test_data, LoopHooks(emit, evaluate))
+        loop = RoundLoop(
+            run,
+            RunPlan(rounds=rounds),
+            config,
+            strategy,
+            cast(Grid, self._grid),
+            no_test_data,
+            LoopHooks(emit, evaluate),
+        )
         loop.start_at(Checkpoint(0, state_arrays(model), {}))
-        loop.run(rounds)
+        loop.run()
         if bad := [event for event in events if isinstance(event, monitor_pb2.ResultRejected)]:
             raise RunFailedError(f"the updates cannot be aggregated: {bad[0].reason}")
         return TrainingResult(accuracies, self._grid.bytes_up, self._grid.bytes_down)

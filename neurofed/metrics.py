@@ -93,6 +93,8 @@ MISSING_WORKERS = "missing-workers"
 """Number of a relay's workers that have had a partition, but have no update in this round. Zero is left out."""
 BURST = "burst"
 """A worker's score on the old and the new examples of a burst: `burst/old`, `burst/old/examples`, and so on."""
+VALIDATION = "validation"
+"""`validation/METRIC`: measured on the aggregator's validation data."""
 WORKERS = "workers"
 """`workers/METRIC`: mean over the workers, each measured on its held-out examples. `workers/METRIC/least` and
 `workers/METRIC/most`: the lowest and the highest value."""

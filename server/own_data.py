@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
 from neurofed import metrics
 from neurofed.errors import ConfigError
+from neurofed.local_fleet import TEST_FOLDER
 from neurofed.options.compatibility import is_masked, protects_examples
 from neurofed.options.own_data import MAX_CLASSES
 from neurofed.options.settings import key_to_field
@@ -20,8 +21,9 @@ from workloads import registry
 from workloads.data.private.class_names import create_class_matcher
 from workloads.data.private.inspection import inspect_file
 from workloads.data.private.listing import Listing, read_folder
+from workloads.data.private.split import VALIDATION
 from workloads.data.private.walk import Reason
-from workloads.own_data import Layout, OwnData, find_similar_names, format_class_names, parse_class_names
+from workloads.own_data import Example, Layout, OwnData, find_similar_names, format_class_names, parse_class_names
 from workloads.traits import describe_settings
 
 CLASSES_SETTING = "classes"
@@ -200,8 +202,10 @@ class EvaluationData(OwnData):
         notes: for the user, about other examples that are left out.
     """
 
-    def __init__(self, folder: Path, listing: Listing, classes: Collection[str]) -> None:
-        super().__init__(folder, listing.test_examples())
+    def __init__(
+        self, folder: Path, listing: Listing, classes: Collection[str], examples: Sequence[Example] = ()
+    ) -> None:
+        super().__init__(folder, examples or listing.test_examples())
         match_class = create_class_matcher(classes)
         labels = Counter(match_class(example.label) for example in self.test)
         self.unknown_classes = {label: n for label, n in sorted(labels.items()) if classes and label not in classes}
@@ -236,6 +240,21 @@ def load_test_data(folder: Path, run: RunSpec) -> EvaluationData:
         if not (reason := inspect_file(read, folder / example.path).error):
             return data
     raise ConfigError(f"--data: none of the test files in {folder} can be read; {example.path}: {reason}")
+
+
+def load_validation_data(test_folder: Path, run: RunSpec) -> EvaluationData | None:
+    """The validation split in the folder of the test data, or the folder `val` beside a folder `test`.
+
+    Errors are those of `load_test_data`.
+    """
+    listing = read_folder(test_folder, _get_layout(run))
+    if listing.validation:
+        classes = parse_class_names(run.settings.get(CLASSES_SETTING, ""))
+        return EvaluationData(test_folder, listing, classes, listing.validation)
+    beside = test_folder.parent / VALIDATION
+    if test_folder.name == TEST_FOLDER and beside.is_dir():
+        return load_test_data(beside, run)
+    return None
 
 
 class ImbalanceMonitor:

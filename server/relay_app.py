@@ -19,6 +19,7 @@ from google.protobuf.message import Message as Payload
 
 from neurofed import flower, metrics
 from neurofed.errors import ConfigError, DataError, NotEnoughWorkersError, StoppedError
+from neurofed.events.preparation import join_names
 from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.options import spec
 from neurofed.options.own_data import MAX_OFFERS, limit_offer_size
@@ -49,7 +50,7 @@ from server.rounds.grid import FleetGrid
 from server.rounds.strategy import RoundPolicy, RuleStrategy
 from server.runs.joining import await_workers
 from server.runs.outdated import describe_outdated, is_refused
-from server.sums.collection import SumsCollector, create_totals_record, join_names
+from server.sums.collection import SumsCollector, create_totals_record
 from workloads.own_data import parse_class_names
 from workloads.training.constants import restore_early_layers
 

@@ -12,6 +12,7 @@ from neurofed import metrics
 from neurofed.errors import CheckpointError, UnknownNameError
 from neurofed.events.log import fold_beginning, read_evaluation
 from neurofed.options.model_choice import BEST, ModelChoice
+from neurofed.options.plan import read_plan
 from neurofed.privacy.guarantee import describe_guarantee
 from neurofed.storage import frozen_store
 from neurofed.storage.run_folder import EVENTS_FILE, MODULE_FILE
@@ -93,8 +94,12 @@ class StoredRun:
 
         run, checkpoint = self.beginning.spec, self.load_checkpoint(choice)
         went_back = checkpoint.model_round != checkpoint.round_number
-        selected = choice == BEST or (
-            went_back and checkpoint.model_round == read_best_round(self.folder, checkpoint.round_number)
+        plan = read_plan(self.beginning)
+        is_compared = choice is None and plan.choice == "compared" and not plan.skips_rounds
+        selected = (
+            choice == BEST
+            or is_compared
+            or (went_back and checkpoint.model_round == read_best_round(self.folder, checkpoint.round_number))
         )
         return TrainedModel(
             run.workload,

@@ -47,7 +47,8 @@ def add_backbone_cost(
 
 def compute_sums_cost(trainer: Trainer, task: TaskConfig, own_data: OwnData | None) -> Mapping[str, float]:
     """The passes of all training examples, for a run that may end with its round of sums. Round 1 counts them again."""
-    if trainer.task.learns_after_sums or not (trainer.run.trace and trainer.task.has_frozen_backbone):
+    method = trainer.task.sums()
+    if method is None or method.needs_training or not (trainer.run.trace and trainer.task.has_frozen_backbone):
         return {}
     examples = len(own_data.train) if own_data else trainer.task.partition_sizes(task.partitions)[task.partition]
     trace = trainer.task.trace_backbone(task.partition, task.partitions) if examples else None

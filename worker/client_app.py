@@ -156,7 +156,8 @@ def _compute_sums(
     step, state = int(config[SUMS_STEP]), RoundState(context, message, task)
     if task.data:
         own_data = trainers.use_own_data(trainer, config, context, state, task.round_number)
-    if own_data and trainer.task.sums_in_bursts:
+    method = trainer.task.sums()
+    if own_data and method and method.in_bursts:
         selection = SumsSelection(own_data, state.store, state.run_id, task.data, task.round_number)
         if step == POLL_STEP:
             return selection.answer_poll(replays=trainer.run.replay > 0), {}

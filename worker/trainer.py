@@ -31,6 +31,8 @@ from neurofed import metrics
 from neurofed.errors import ConfigError, DataError, UnknownChipError
 from neurofed.options import spec
 from neurofed.scoring.scores import Evaluation
+from neurofed.transport.record_names import QUERY_PREFIX, VALIDATION_STEP
+from neurofed.transport.tensors import select_prefixed
 from worker.continual.replay import ReplayMemory
 from worker.cores import core_busy
 from worker.memory import trim_heap
@@ -166,8 +168,12 @@ class Trainer:
         """
         _release_memory()
         network = self.task.build_model()
-        load_state(network, {**state_arrays(network), **constants})
-        if not 0 <= step < len(sizes := self.task.sum_sizes(network)):
+        tensors = {name: array for name, array in constants.items() if not name.startswith(QUERY_PREFIX)}
+        load_state(network, {**state_arrays(network), **tensors})
+        method = self.task.sums()
+        sizes = method.list_sizes(network) if method else ()
+        validation = method.validation if method and sizes and step == VALIDATION_STEP else None
+        if method is None or not (validation or 0 <= step < len(sizes)):
             raise DataError(f"expected one of the {len(sizes)} steps of the workload's sums, got {step}")
         device.place(network)
 
@@ -179,10 +185,15 @@ class Trainer:
 
         set_position(0, self.task.partition_sizes(partitions)[partition])
         with evaluation_mode(network):
-            sums = self.task.compute_sums(network, step, partition, partitions, on_progress)
-        fits = sums.dtype == np.int64 and sums.shape == (sizes[step],)
+            if validation:
+                query = select_prefixed(constants, QUERY_PREFIX)
+                sums = validation.compute(network, query, partition, partitions, on_progress)
+            else:
+                sums = method.compute(network, step, partition, partitions, on_progress)
+        size = sums.size if validation else sizes[step]
+        fits = sums.dtype == np.int64 and sums.shape == (size,)
         if not fits or not -_MAX_SUM <= sums.min() <= sums.max() <= _MAX_SUM:
-            raise DataError(f"expected {sizes[step]} sums of the type int64 and of at most 2^52 from the workload")
+            raise DataError(f"expected {size} sums of the type int64 and of at most 2^52 from the workload")
         _release_memory()  # masking and sending the sums is a worker's peak
         return np.require(sums, requirements=("C", "W"))
 

@@ -132,8 +132,8 @@ def require_no_conflict(run: RunSpec, setup: RunSetup) -> None:
 
 
 def list_worker_needs(workload: str) -> Sequence[WorkerNeed[Any]]:
-    """See `Plugin.worker_needs`."""
-    return getattr(load(workload), "worker_needs", ())
+    """See `Plugin.worker_needs`. A relay need not have the workload."""
+    return getattr(plugins.find_workload(workload), "worker_needs", ())
 
 
 def find_default_chip(workload: str, preset: str) -> str:

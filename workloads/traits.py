@@ -57,6 +57,12 @@ class WorkloadTraits:
     balance_classes: bool = False
     privacy_obstacle: str = "covers only the frozen backbones of image-classification: use its --preset pretrained"
     """Why `--privacy dp-examples` cannot train with these settings, as the rest of a sentence; empty if it can."""
+    has_trained_start: bool = False
+    """Whether the task's `calibrate` loads a whole, trained network. A run keeps that unless training is better."""
+    trusts_training: bool = True
+    """Whether a run keeps its last model, and not a trained round 0, if its examples are too few to compare them."""
+    enlarges_images: bool = False
+    """Whether the model's answer is an image, which a camera cannot use."""
     clients: int = 0
     """Number of clients of a simulation, unless the user chooses one."""
     per_round: int = 0

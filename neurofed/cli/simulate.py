@@ -187,11 +187,12 @@ def _print_progress(run: Run) -> None:
 def _print_summary(snapshot: Snapshot, outcome: Mapping[str, Any]) -> None:
     from neurofed.cli.score_tables import print_quality
 
-    last = next((view for view in reversed(snapshot.rounds) if view.metrics), None)
-    if last and (name := headline(snapshot)) in last.metrics:
+    kept = next((view for view in snapshot.rounds if view.round == snapshot.scored_round), None)
+    scores = kept.metrics if kept else snapshot.initial_metrics
+    if (name := headline(snapshot)) in scores:
         parts = (
-            f"{name} {get_metric_formatter(name)(last.metrics[name])}",
-            format_references(last.metrics, name),
+            f"{name} {get_metric_formatter(name)(scores[name])}",
+            format_references(scores, name),
             "measured",
         )
         click.echo(", ".join(filter(None, parts)))

@@ -9,9 +9,10 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from neurofed import metrics
-from neurofed.events.preparation import RANDOM_START, SUMS_DONE, SUMS_RENEWED
+from neurofed.events.preparation import describe_sums, parse_earlier_sums
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, is_over, one_line
 from neurofed.options.earlier_presets import add_earlier_values
+from neurofed.options.plan import read_plan
 from neurofed.options.standing import format_wait_condition
 from neurofed.scoring.best import find_best_round, forget_best_rounds, record_best_round, restart_best_rounds
 from neurofed.scoring.bursts import read_groups, record_burst_scores
@@ -269,7 +270,7 @@ def _on_round_aggregated(snapshot: Snapshot, event: monitor_pb2.RoundAggregated)
 def _on_model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -> None:
     if event.round == 0:
         _set_metrics(snapshot.initial_metrics, event.metrics)
-        if snapshot.HasField("hand_over_plan"):
+        if read_plan(snapshot).has_trained_start:
             snapshot.initial_sums[:], snapshot.confusion[:] = event.sums, event.confusion
             record_best_round(snapshot, event)
         return
@@ -279,7 +280,8 @@ def _on_model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -
         view.wall_s = event.wall_s or view.wall_s
         view.evaluated = True
         by_workers = find_evaluator(event.metrics) == EVALUATED_BY_WORKERS
-        if by_workers and event.round == snapshot.burst.round:
+        workers_choose = by_workers or read_plan(snapshot).choice_data == "workers"
+        if workers_choose and event.round == snapshot.burst.round:
             restart_best_rounds(snapshot, event)
         record_best_round(snapshot, event)
         view.sums[:] = event.sums
@@ -341,8 +343,10 @@ def _on_model_chosen(snapshot: Snapshot, event: monitor_pb2.ModelChosen) -> None
         _add_note(snapshot, f"the run goes back to the model of round {event.model_round}")
         return
     snapshot.hand_over.CopyFrom(event)
-    if event.model_round != find_best_round(snapshot) and (name := snapshot.baseline.score):  # they were scored again
-        value = (event.after if event.model_round else event.before).get(name, 0.0)
+    if snapshot.best_rounds and event.model_round != find_best_round(snapshot):  # a higher score was chance
+        name = snapshot.best_rounds[-1].score
+        scores = event.after if event.model_round else event.before
+        value = read_plan(snapshot).select_choosing_scores(scores).get(name, 0.0)
         forget_best_rounds(snapshot, event.model_round)
         snapshot.best_rounds.add(round=event.model_round, score=name, value=value)
 
@@ -378,8 +382,26 @@ def _on_frozen_file_sent(snapshot: Snapshot, event: monitor_pb2.FrozenFileSent) 
 
 def _on_run_noted(snapshot: Snapshot, event: monitor_pb2.RunNoted) -> None:
     _add_note(snapshot, event.text)
-    if event.text.startswith((RANDOM_START, SUMS_DONE)) or SUMS_RENEWED in event.text:
+    if not (snapshot.HasField("sums") or snapshot.HasField("plan")) and parse_earlier_sums(event.text) is not None:
         snapshot.sums_note = one_line(event.text)
+
+
+def _on_sums_finished(snapshot: Snapshot, event: monitor_pb2.SumsFinished) -> None:
+    if not (event.obstacle and event.round):  # else the model keeps its earlier sums
+        snapshot.sums.CopyFrom(event)
+        snapshot.sums_note = one_line(describe_sums(event))
+
+
+def _on_run_planned(snapshot: Snapshot, event: monitor_pb2.RunPlanned) -> None:
+    snapshot.plan.CopyFrom(event)
+    snapshot.spec.rounds = event.rounds
+    # A run that was interrupted before its first checkpoint begins anew, and may have another start
+    snapshot.ClearField("initial_metrics")
+    snapshot.ClearField("hand_over_plan")
+
+
+def _on_models_compared(snapshot: Snapshot, event: monitor_pb2.ModelsCompared) -> None:
+    snapshot.comparison.CopyFrom(event)
 
 
 def _on_samples_published(snapshot: Snapshot, event: monitor_pb2.SamplesPublished) -> None:

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from neurofed import units
 from neurofed.events.summary import one_line
-from neurofed.v1.monitor_pb2 import FeatureView, Snapshot
+from neurofed.v1.monitor_pb2 import FeatureView, Snapshot, SumsFinished
 
 RANDOM_START: Final = "starts from random weights, without a round of sums: "
 SUMS_DONE: Final = "round 0: the totals of "
 SUMS_RENEWED: Final = ' workers have renewed the head and "unknown"'
 SUMS_LACK: Final = "; they lack "
-"""Parts of the note with which a round of sums ends. Stored logs have them, so they must not change."""
+"""Parts of the note with which a round of sums ends. Logs of 0.4 and earlier have only this note."""
+_MAX_NAMES: Final = 4
 _NAME_CHARS: Final = 24
 
 
@@ -46,15 +48,54 @@ def estimate_left_s(features: FeatureView) -> float | None:
     return (features.total - features.done) * elapsed_s / examples if elapsed_s > 0 and examples > 0 else None
 
 
+def describe_sums(sums: SumsFinished) -> str:
+    """The outcome of a round of sums, as a note."""
+    if sums.obstacle and not sums.round:
+        return RANDOM_START + sums.obstacle
+    if sums.obstacle:
+        return f'round {sums.round}: no new sums, so the head and "unknown" are not renewed: {sums.obstacle}'
+    if sums.round:
+        text = f"round {sums.round}: the totals of {sums.contributors}{SUMS_RENEWED}"
+    else:
+        text = f"{SUMS_DONE}{sums.contributors} workers have set the initial model"
+    if sums.absent:
+        text += SUMS_LACK + join_names(sums.absent)
+    return text
+
+
+def parse_earlier_sums(note: str) -> SumsFinished | None:
+    """The obstacle and the absent workers in a note of version 0.4 or earlier. None if it is not about sums."""
+    if note.startswith(RANDOM_START):
+        return SumsFinished(obstacle=note.removeprefix(RANDOM_START))
+    if note.startswith(SUMS_DONE) or SUMS_RENEWED in note:
+        absent = note.partition(SUMS_LACK)[2]
+        return SumsFinished(absent=absent.split(", ") if absent else ())
+    return None
+
+
+def read_sums(snapshot: Snapshot) -> SumsFinished | None:
+    """The outcome of a run's sums; None if it has had none."""
+    return snapshot.sums if snapshot.HasField("sums") else parse_earlier_sums(snapshot.sums_note)
+
+
+def join_names(names: Sequence[str]) -> str:
+    """The first few names of workers, for a note."""
+    text = ", ".join(names[:_MAX_NAMES])
+    if len(names) > _MAX_NAMES:
+        text += ", ..."
+    return text
+
+
 def find_sums_warnings(snapshot: Snapshot) -> dict[str, str]:
     """The warning about a round of sums that was left out or lacks workers, by its kind."""
-    if (note := snapshot.sums_note).startswith(RANDOM_START):
+    sums = read_sums(snapshot) or SumsFinished()
+    if sums.obstacle:
         return {
             "random-start": "The run started from random weights, without a round of sums: "
-            f"{note.removeprefix(RANDOM_START)}. So it needs more rounds, and its model marks nothing as unknown. "
+            f"{one_line(sums.obstacle)}. So it needs more rounds, and its model marks nothing as unknown. "
             "To avoid this, remove the cause and start a new run."
         }
-    if absent := note.partition(SUMS_LACK)[2]:
+    if absent := join_names(sums.absent):
         return {
             "partial-sums": f"The round of sums lacks {absent}. So the model may mark their examples as unknown. "
             "Start a new run when all workers are ready. A standing run adds them when they have new examples."

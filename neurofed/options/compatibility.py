@@ -84,6 +84,11 @@ def is_masked(run: RunSpec) -> bool:
     return run.privacy == "secure-aggregation"
 
 
+def adds_noise(run: RunSpec) -> bool:
+    """Whether a run has differential privacy, for workers or for examples."""
+    return _is_private(run) and not is_masked(run)
+
+
 def protects_examples(run: RunSpec) -> bool:
     """Whether a run has differential privacy for single examples."""
     return run.privacy == EXAMPLE_PRIVACY
@@ -268,7 +273,7 @@ def find_conflicts(run: RunSpec, setup: RunSetup, *, refused: bool) -> list[str]
 
 def find_sums_obstacle(run: RunSpec) -> str:
     """Why the options of a run allow no round of sums (`server.sums.collection`); empty if they do."""
-    if _is_private(run) and not is_masked(run):
+    if adds_noise(run):
         return f"exact sums would break the promise of --privacy {run.privacy}"
     if run.strategy not in ("", *MEAN_RULES, "scaffold", "tree"):
         return f"--strategy {run.strategy} could not limit what one worker adds to masked sums"

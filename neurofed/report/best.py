@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from neurofed.events.summary import EVALUATED_BY_AGGREGATOR, find_evaluator, one_line
+from neurofed.events.summary import EVALUATED_BY_AGGREGATOR, EVALUATED_BY_WORKERS, find_evaluator, one_line
 from neurofed.options.model_choice import BEST
+from neurofed.options.plan import read_plan
 from neurofed.options.standing import is_standing
 from neurofed.report.gain import list_gain_lines, summarize_gain
-from neurofed.scoring.best import SELECTED, format_score
-from neurofed.v1.monitor_pb2 import Snapshot
+from neurofed.scoring.best import SELECTED, find_best_round, format_score
+from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 
 def summarize_best_round(snapshot: Snapshot) -> dict[str, Any] | None:
@@ -19,13 +20,31 @@ def summarize_best_round(snapshot: Snapshot) -> dict[str, Any] | None:
     best, run = snapshot.best_rounds[-1], snapshot.spec
     text = f"Best model: round {best.round}, {best.score} {format_score(best.score, best.value)}, {SELECTED}"
     scored_by_workers = run.data and find_evaluator(snapshot.initial_metrics) != EVALUATED_BY_AGGREGATOR
+    scored_by_workers = scored_by_workers or read_plan(snapshot).choice_data == "workers"
     if scored_by_workers and not snapshot.HasField("hand_over") and run.selection not in ("", "all"):
         text += ", which differ from round to round"
     elif scored_by_workers and is_standing(run):
         text += " of the newest burst"
-    if run.data and run.privacy in ("dp", "dp-adaptive"):
+    if scored_by_workers and run.privacy in ("dp", "dp-adaptive"):
         text += " (epsilon does not cover this choice)"
     return {"round": best.round, "score": best.score, "value": best.value, "selected_on": "held-out", "text": text}
+
+
+def is_selected(snapshot: Snapshot, view: RoundView) -> bool:
+    """Whether the examples behind the reported scores of the run's model, that of `view`, have helped to choose it."""
+    plan = read_plan(snapshot)
+    if snapshot.spec.max_drop and snapshot.rounds and plan.max_drop_data == "reported":
+        return True
+    scores = dict(view.metrics)
+    has_other_scores = plan.select_choosing_scores(scores) != scores
+    if has_other_scores and find_evaluator(view.metrics) != EVALUATED_BY_WORKERS:
+        return False
+    if snapshot.HasField("comparison"):
+        return bool(snapshot.comparison.score)
+    if snapshot.hand_over.trained_round:
+        return True
+    has_later = any(later.round > view.round and later.metrics for later in snapshot.rounds[-2:])
+    return has_later and view.round == find_best_round(snapshot)
 
 
 def advise_best_round(snapshot: Snapshot, how: str = "") -> str:

@@ -17,6 +17,7 @@ from neurofed.events.summary import (
     run_state_name,
     worker_state_name,
 )
+from neurofed.options.plan import read_plan
 from neurofed.options.spec import CHOICES
 from neurofed.report.baselines import summarize_baselines
 from neurofed.report.best import summarize_best_round
@@ -93,7 +94,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
         initial |= {name: sum(getattr(worker, name) for worker in summing) for name in _BYTES}
     if snapshot.initial_sums:
         initial["accuracy_interval"] = compute_interval(RoundView(sums=snapshot.initial_sums))
-    if snapshot.hand_over_plan.skips_rounds:  # else round 1 has the cost of the backbone
+    if read_plan(snapshot).skips_rounds:  # else round 1 has the cost of the backbone
         totals = _compute_totals([worker_data(worker) for worker in summing], together=max)
         initial |= {name: totals[name] for name in _COSTS}
     if snapshot.hand_over.automatic and not snapshot.hand_over.model_round:
@@ -309,7 +310,7 @@ def _settings_to_dict(spec: RunSpec) -> JsonObject:
 
 def _break_down_costs(snapshot: Snapshot) -> JsonObject:
     """The costs of the run in parts."""
-    views = [snapshot.sums_round] if snapshot.hand_over_plan.skips_rounds else snapshot.rounds
+    views = [snapshot.sums_round] if read_plan(snapshot).skips_rounds else snapshot.rounds
     reported = [worker_round.metrics for view in views for worker_round in view.workers]
     return {
         "energy_by_part": _nest_paths(sum_metric_parts(reported, metrics.ENERGY_J)),

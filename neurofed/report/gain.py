@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from statistics import fmean
 from typing import Any
 
 from neurofed import units
-from neurofed.events.summary import finite, one_line
+from neurofed.events.summary import finite, is_over, one_line
 from neurofed.options.compatibility import is_masked
+from neurofed.options.plan import RunPlan, read_plan
 from neurofed.options.standing import is_standing
-from neurofed.scoring.best import choose_score, format_score, is_fraction
+from neurofed.scoring.best import choose_score, format_score, is_fraction, rate
 from neurofed.scoring.bursts import ALL
-from neurofed.v1.monitor_pb2 import BurstScores, Snapshot
+from neurofed.v1.monitor_pb2 import BurstScores, ModelsCompared, Snapshot
 
 
 def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
@@ -20,7 +22,8 @@ def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
     `kept_round` is the round whose model the run has handed over, and None before its end.
     """
     run, end = snapshot.spec, snapshot.hand_over
-    if is_standing(run) or not (snapshot.HasField("hand_over_plan") or run.initial):
+    plan = read_plan(snapshot)
+    if is_standing(run) or not plan.has_trained_start:
         return None
     if end.automatic:
         round_number, earlier, later = end.trained_round, end.before, end.after
@@ -36,9 +39,12 @@ def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
     text = f"Round 0 has {name} {format_score(name, before)}."
     if round_number:
         text = f"Training: {name} {format_change(name, before, after)} from round 0 to round {round_number}."
-    if round_number and kept == 0:
+    is_compared = end.automatic and snapshot.HasField("comparison")
+    if is_compared:
+        text += " " + describe_comparison(snapshot.comparison, plan, shown=(before, after))
+    elif round_number and kept == 0:
         text += " That is no gain beyond chance, so the run keeps the model of round 0."
-    elif snapshot.hand_over_plan.skips_rounds:
+    elif plan.skips_rounds:
         text += " The sums have set the whole head, so the run has no training rounds. --rounds N adds some."
     return {
         "score": name,
@@ -46,14 +52,70 @@ def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
         "after": after,
         "round": round_number,
         "kept_round": kept,
+        "verdict": one_line(snapshot.comparison.verdict) if is_compared else None,
+        "chosen_on": one_line(plan.choice_data) if is_compared else None,
         "text": text,
         "advice": one_line(end.advice, 500),
     }
 
 
+def describe_comparison(
+    compared: ModelsCompared, plan: RunPlan, *, of_burst: bool = False, shown: tuple[float, float] | None = None
+) -> str:
+    """Why a run or a burst has kept its model, as a sentence. Scores that are already `shown` are left out."""
+    kind = plan.choice_data if plan.choice_data in ("validation", "test") else "held-out"
+    examples = f"The {compared.examples} {kind} examples" if compared.examples > 1 else f"The {kind} examples"
+    if shown != (compared.before, compared.after):
+        before = format_score(compared.score, compared.before)
+        after = format_score(compared.score, compared.after)
+        examples += f" ({before} → {after})"
+    if of_burst:
+        outcome = "the burst keeps " + (
+            "its trained model" if compared.keeps_trained else "the model that it began with"
+        )
+    else:
+        outcome = f"the run keeps the model of round {compared.round if compared.keeps_trained else 0}"
+    if not compared.score:
+        return f"No {kind} example was scored, so by default {outcome}."
+    if compared.verdict == "better":
+        return f"{examples} show a gain beyond chance, so {outcome}."
+    if compared.verdict == "not-better":
+        return f"{examples} show no gain, so {outcome}."
+    return f"{examples} are too few to decide, so by default {outcome}."
+
+
+def describe_worse_result(snapshot: Snapshot) -> str:
+    """The warning of a run that keeps its last model, although that is worse than its trained start; or empty."""
+    plan = read_plan(snapshot)
+    if plan.choice != "last" or not plan.has_trained_start:
+        return ""
+    gain = summarize_gain(snapshot)
+    if gain and is_over(snapshot.state):
+        subject = "run"
+        name, before, after = gain["score"], gain["before"], gain["after"]
+    elif snapshot.bursts and snapshot.bursts[-1].round == snapshot.model_round:
+        subject = "burst"
+        burst = snapshot.bursts[-1]
+        name = burst.score
+        weights = [group.examples for group in burst.groups]
+        before = fmean([group.before for group in burst.groups], weights)
+        after = fmean([group.after for group in burst.groups], weights)
+    else:
+        return ""
+    if rate(name, after) >= rate(name, before) - 1e-9:
+        return ""
+    return (
+        f"The model is worse than the one that the {subject} began with: {name} {format_change(name, before, after)}. "
+        "Use the earlier model, or train with a lower workload.lr or with --max-drop."
+    )
+
+
 def summarize_bursts(snapshot: Snapshot) -> list[dict[str, Any]]:
     """The scores before and after each of the last bursts of a standing run, on the same examples."""
-    return [_summarize_burst(burst, has_counts=not is_masked(snapshot.spec)) for burst in snapshot.bursts]
+    bursts = [_summarize_burst(burst, has_counts=not is_masked(snapshot.spec)) for burst in snapshot.bursts]
+    if bursts and bursts[-1]["round"] == snapshot.comparison.round:
+        bursts[-1]["text"] += " " + describe_comparison(snapshot.comparison, read_plan(snapshot), of_burst=True)
+    return bursts
 
 
 def _summarize_burst(burst: BurstScores, *, has_counts: bool) -> dict[str, Any]:

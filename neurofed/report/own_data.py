@@ -9,6 +9,7 @@ from typing import Any
 from neurofed import metrics
 from neurofed.events.summary import is_finished
 from neurofed.options.compatibility import is_masked
+from neurofed.options.plan import read_plan
 from neurofed.options.spec import has_equal_weights
 from neurofed.options.standing import is_standing
 from neurofed.v1.monitor_pb2 import RoundView, Snapshot, WorkerRound, WorkerState
@@ -54,7 +55,7 @@ def summarize_private_data(snapshot: Snapshot) -> dict[str, Any] | None:
     """
     if not snapshot.HasField("data"):
         return None
-    agreed, first = snapshot.data, snapshot.sums_round if snapshot.hand_over_plan.skips_rounds else RoundView()
+    agreed, first = snapshot.data, snapshot.sums_round if read_plan(snapshot).skips_rounds else RoundView()
     view = next((view for view in reversed(snapshot.rounds) if is_finished(view)), first)
     worker_rounds = {worker_round.name: worker_round for worker_round in view.workers}
     weights = {

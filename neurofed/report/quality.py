@@ -16,9 +16,12 @@ from neurofed import metrics, units
 from neurofed.events.preparation import find_sums_warnings
 from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, one_line
 from neurofed.options.compatibility import is_masked
+from neurofed.options.plan import read_plan
 from neurofed.options.standing import is_standing
+from neurofed.report.best import is_selected
+from neurofed.report.gain import describe_worse_result
 from neurofed.report.lost_work import find_lost_work
-from neurofed.scoring.best import SELECTED, balances_classes, find_best_round
+from neurofed.scoring.best import SELECTED, balances_classes
 from neurofed.scoring.score_counts import unpack_counts
 from neurofed.scoring.scores import Scores, ScoreWarning, find_warnings_without_counts
 from neurofed.v1.control_pb2 import RunState
@@ -28,6 +31,7 @@ WARNING_TITLES: Final[Mapping[str, str]] = {
     "quarantine": "A worker is in quarantine",
     "missing-workers": "A worker's updates are missing",
     "skipped-steps": "Training steps were skipped",
+    "worse-than-start": "Training has made the model worse",
     "majority-class": "No better than the majority class",
     "never-predicted": "A class is never predicted",
     "rare-classes": "Rare classes are often missed",
@@ -54,7 +58,7 @@ class ModelQuality:
         balanced_accuracy: mean recall of the classes.
         scores: the counts behind them. None under secure aggregation, and with workers of an older version.
         remark: which counts by class are missing, and why. Empty if none is.
-        selected: whether it is the best round's model, and is current in place of a later one.
+        selected: whether the examples behind these scores have helped to choose the model.
     """
 
     round_number: int
@@ -100,7 +104,7 @@ def assess_model(snapshot: Snapshot) -> ModelQuality | None:
     None before the first trained model, and if the workload has no scores by class.
     """
     view = next((view for view in reversed(snapshot.rounds) if view.round == snapshot.scored_round), RoundView())
-    if not snapshot.scored_round and snapshot.HasField("hand_over_plan"):
+    if not snapshot.scored_round and read_plan(snapshot).has_trained_start:
         view = RoundView(metrics=snapshot.initial_metrics, sums=snapshot.initial_sums)
     accuracy, balanced = (view.metrics.get(name, math.nan) for name in (metrics.ACCURACY, metrics.BALANCED_ACCURACY))
     if not (0 <= accuracy <= 1 and 0 <= balanced <= 1):
@@ -109,8 +113,7 @@ def assess_model(snapshot: Snapshot) -> ModelQuality | None:
     scores = _read_scores(tuple(view.sums), cells, balanced, tuple(snapshot.classes))
     evaluated_by = find_evaluator(view.metrics)
     remark = _describe_missing_counts(snapshot, scores, by_workers=evaluated_by == EVALUATED_BY_WORKERS)
-    has_later = any(later.round > view.round and later.metrics for later in snapshot.rounds[-2:])
-    selected = has_later and view.round == find_best_round(snapshot)
+    selected = is_selected(snapshot, view)
     return ModelQuality(view.round, evaluated_by, accuracy, balanced, scores, remark, selected)
 
 
@@ -126,6 +129,7 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
         )
         texts = dict(means) | texts
     texts |= find_sums_warnings(snapshot)
+    texts["worse-than-start"] = describe_worse_result(snapshot)
     texts["unknown-classes"] = _describe_unknown_classes(snapshot.unknown_test_classes)
     texts["still-rising"] = _describe_rise(snapshot, scores.examples if scores else 0)
     texts |= find_lost_work(snapshot)
@@ -184,7 +188,7 @@ def _describe_rise(snapshot: Snapshot, examples: int) -> str:
     if snapshot.state not in (RunState.RUN_STATE_COMPLETED, RunState.RUN_STATE_STOPPED) or is_standing(snapshot.spec):
         return ""
     curve = [view.metrics[metrics.ACCURACY] for view in snapshot.rounds if metrics.ACCURACY in view.metrics]
-    if snapshot.hand_over_plan.ends_with_sums and len(curve) == snapshot.spec.rounds:
+    if read_plan(snapshot).sums_after_training and len(curve) == snapshot.spec.rounds:
         curve.pop()  # its jump comes from the new head, not from the training
     if not _is_rising(curve, max(_MIN_GAIN, _MIN_GAINED_EXAMPLES / examples if examples else 0.0)):
         return ""

@@ -9,6 +9,7 @@ from typing import Final
 
 from neurofed import metrics, units
 from neurofed.errors import CheckpointError
+from neurofed.options.plan import read_plan
 from neurofed.options.settings import key_to_field, parse
 from neurofed.scoring.score_counts import unpack_counts
 from neurofed.v1.control_pb2 import ModelEntry, RunSpec
@@ -17,7 +18,8 @@ from neurofed.v1.monitor_pb2 import BestRound, ModelEvaluated, Snapshot
 SELECTED: Final = "selected on the held-out data"
 """Marks the score of the best round. As the highest of many, it is likely to be lower on new data."""
 
-_HIGHER_IS_BETTER: Final = (metrics.ACCURACY, "cider", "psnr-db")
+PSNR: Final = "psnr-db"
+_HIGHER_IS_BETTER: Final = (metrics.ACCURACY, "cider", PSNR)
 """The main scores of classifiers, captions and images."""
 _REMEMBERED_ROUNDS: Final = 4
 """A restart can undo as many rounds as there are checkpoints. The best round before them must still be known."""
@@ -60,39 +62,50 @@ def format_score(name: str, value: float | None) -> str:
 
 
 def record_best_round(snapshot: Snapshot, event: ModelEvaluated) -> None:
-    """Remember a round if its model is the best so far. Of equal scores, the lower loss wins, then the later round.
-
-    In a run that hands over round 0, that round is the baseline: a later one must beat it by more than chance.
-    """
-    if event.refused or not (event.round or snapshot.HasField("hand_over_plan")):
+    """Remember a round if its model is the best so far. Of equal scores, the lower loss wins, then the later round."""
+    plan = read_plan(snapshot)
+    # Earlier versions have not kept the model of `--initial`
+    keeps_start = plan.has_trained_start and (snapshot.HasField("plan") or plan.choice == "best-score")
+    if event.refused or not (event.round or keeps_start):
         return
     forget_best_rounds(snapshot, event.round)
-    name = choose_score(snapshot.spec, event.metrics)
-    value, loss = (event.metrics.get(key, math.inf) for key in (name, metrics.LOSS))
-    if not math.isfinite(value):
+    scores = plan.select_choosing_scores(event.metrics)
+    name = choose_score(snapshot.spec, scores)
+    new = BestRound(
+        round=event.round, score=name, value=scores.get(name, math.inf), loss=scores.get(metrics.LOSS, math.inf)
+    )
+    if not math.isfinite(new.value):
         return
-    if not event.round:
-        margin = estimate_margin(name, value, event.sums)
-        snapshot.baseline.CopyFrom(BestRound(score=name, value=value, loss=loss, margin=margin))
-    elif (baseline := snapshot.baseline).score and not beats_baseline(baseline, {name: baseline.value}, event.metrics):
-        return
-    # Only the last model has sums that suit its features, so an earlier one must beat it by more than chance too
-    is_renewed = snapshot.hand_over_plan.ends_with_sums and event.round == snapshot.spec.rounds
-    if snapshot.best_rounds:
-        best = snapshot.best_rounds[-1]
-        # Scores of different kinds cannot be compared. A run of an older version gets new kinds when it is resumed.
-        rating, to_beat = ((rate(name, v), rate(metrics.LOSS, n)) for v, n in ((value, loss), (best.value, best.loss)))
-        is_close = is_renewed and to_beat[0] - rating[0] <= snapshot.baseline.margin
-        if best.score == name and rating < to_beat and not is_close:
+    tolerance = -math.inf
+    if plan.choice == "best-score":
+        baseline = snapshot.baseline
+        if not event.round:
+            baseline.CopyFrom(new)
+            baseline.margin = estimate_margin(name, new.value, event.sums)
+        elif baseline.score and not beats_baseline(baseline, {name: baseline.value}, scores):
             return
-    snapshot.best_rounds.add(round=event.round, score=name, value=value, loss=loss)
+        if plan.sums_after_training and event.round == plan.rounds:  # only this model has sums that suit its features
+            tolerance = baseline.margin
+    if snapshot.best_rounds and _is_behind(new, snapshot.best_rounds[-1], tolerance):
+        return
+    snapshot.best_rounds.append(new)
     del snapshot.best_rounds[:-_REMEMBERED_ROUNDS]
+
+
+def _is_behind(new: BestRound, best: BestRound, tolerance: float) -> bool:
+    if new.score != best.score:  # a run of an older version gets new kinds of scores when it is resumed
+        return False
+    gap = rate(best.score, best.value) - rate(new.score, new.value)
+    if gap <= tolerance:
+        return False
+    return gap > 0 or (gap == 0 and rate(metrics.LOSS, new.loss) < rate(metrics.LOSS, best.loss))
 
 
 def restart_best_rounds(snapshot: Snapshot, event: ModelEvaluated) -> None:
     """Forget all scores on earlier examples. The model from which a burst starts competes if it was scored again."""
     del snapshot.best_rounds[:]
-    scores = snapshot.initial_metrics if event.round == 1 else event.earlier_metrics
+    reported = snapshot.initial_metrics if event.round == 1 else event.earlier_metrics
+    scores = read_plan(snapshot).select_choosing_scores(reported)
     if math.isfinite(scores.get(name := choose_score(snapshot.spec, scores), math.nan)):
         loss = scores.get(metrics.LOSS, math.inf)
         snapshot.best_rounds.add(round=event.earlier_round, score=name, value=scores[name], loss=loss)

@@ -30,9 +30,11 @@ LATER_SUMS = "later-sums/1"
 """The worker takes part in sums on a trained model, and predicts with their detector."""
 NOISY_SUMS = "noisy-sums/1"
 """The worker takes part in runs with `--privacy dp-examples`."""
+VALIDATED_SUMS = "validated-sums/1"
+"""The worker takes part in the validation step of a round of sums."""
 CAPABILITIES = frozenset(
     {NUMERICS, OWN_DATA, ROUND_STATE, CLASS_SCORES, FROZEN_FILES, *(f"codec/{name}" for name in spec.CODECS)}
-    | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS}
+    | {FEATURE_PROGRESS, LATER_SUMS, MODEL_FOR_EACH_DATA, NOISY_SUMS, VALIDATED_SUMS}
 )
 REQUIRED = frozenset({NUMERICS})
 _MAX_CHARS = 40

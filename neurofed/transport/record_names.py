@@ -54,6 +54,8 @@ SUMS_STEP, SUMS_SIZE = "sums-step", "sums-size"
 POLL_STEP, POLL_SIZE = -1, 2
 """The step before the sums of a burst. Its sums are the last round in which enough of the worker's examples had changed
 (0 if none), and whether new sums would forget what `--replay` keeps (1 or 0)."""
+VALIDATION_STEP, QUERY_PREFIX = -2, "query/"
+"""The step after a task's own steps, and the prefix of its query's arrays among the constants."""
 PREPARE, NOISY_SUM = "prepare", "noisy_sum"
 """The actions of `--privacy dp-examples`: a query before the first sum, and a training task for each sum."""
 NOISE = "noise-sigma"

@@ -374,6 +374,9 @@ class Event(_message.Message):
     FROZEN_FILE_SENT_FIELD_NUMBER: _builtins.int
     FROZEN_FILE_REQUESTED_FIELD_NUMBER: _builtins.int
     HAND_OVER_PLANNED_FIELD_NUMBER: _builtins.int
+    RUN_PLANNED_FIELD_NUMBER: _builtins.int
+    SUMS_FINISHED_FIELD_NUMBER: _builtins.int
+    MODELS_COMPARED_FIELD_NUMBER: _builtins.int
     seq: _builtins.int
     """seq is the number of the event, from 1 without gaps."""
     time_unix_s: _builtins.float
@@ -514,6 +517,18 @@ class Event(_message.Message):
     def hand_over_planned(self) -> Global___HandOverPlanned:
         """hand_over_planned follows a round of sums whose model later rounds have to beat."""
 
+    @_builtins.property
+    def run_planned(self) -> Global___RunPlanned:
+        """run_planned fixes the course of a run, once its first model is known."""
+
+    @_builtins.property
+    def sums_finished(self) -> Global___SumsFinished:
+        """sums_finished is the outcome of a round of sums."""
+
+    @_builtins.property
+    def models_compared(self) -> Global___ModelsCompared:
+        """models_compared says whether a run or a burst has improved the model that it began with."""
+
     def __init__(
         self,
         *,
@@ -553,12 +568,15 @@ class Event(_message.Message):
         frozen_file_sent: Global___FrozenFileSent | None = ...,
         frozen_file_requested: Global___FrozenFileRequested | None = ...,
         hand_over_planned: Global___HandOverPlanned | None = ...,
+        run_planned: Global___RunPlanned | None = ...,
+        sums_finished: Global___SumsFinished | None = ...,
+        models_compared: Global___ModelsCompared | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned"]  # noqa: Y015
+    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared"]  # noqa: Y015
     _WhichOneofArgType_payload: _TypeAlias = _typing.Literal["payload", b"payload"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_payload) -> _WhichOneofReturnType_payload | None: ...
 
@@ -1474,7 +1492,9 @@ Global___BurstScores: _TypeAlias = BurstScores  # noqa: Y015
 
 @_typing.final
 class HandOverPlanned(_message.Message):
-    """HandOverPlanned says that the run will keep the model of round 0, unless a later one is better beyond chance."""
+    """HandOverPlanned says that the run will keep the model of round 0, unless a later one is better beyond chance.
+    Where a log has RunPlanned, only older readers need this event.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1497,6 +1517,142 @@ class HandOverPlanned(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___HandOverPlanned: _TypeAlias = HandOverPlanned  # noqa: Y015
+
+@_typing.final
+class RunPlanned(_message.Message):
+    """RunPlanned is the plan of a run. `neurofed.options.plan.RunPlan` explains the values."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    START_FIELD_NUMBER: _builtins.int
+    ROUNDS_FIELD_NUMBER: _builtins.int
+    SUMS_IN_BURSTS_FIELD_NUMBER: _builtins.int
+    SUMS_AFTER_TRAINING_FIELD_NUMBER: _builtins.int
+    VALIDATES_SUMS_FIELD_NUMBER: _builtins.int
+    CHOICE_FIELD_NUMBER: _builtins.int
+    CHOICE_DATA_FIELD_NUMBER: _builtins.int
+    MAX_DROP_DATA_FIELD_NUMBER: _builtins.int
+    TRUSTS_TRAINING_FIELD_NUMBER: _builtins.int
+    start: _builtins.str
+    """start is the origin of round 0: `random`, `initial-body`, `initial`, `sums` or `shipped`."""
+    rounds: _builtins.int
+    """rounds is the number of training rounds."""
+    sums_in_bursts: _builtins.bool
+    """sums_in_bursts is true if a burst begins with sums."""
+    sums_after_training: _builtins.bool
+    """sums_after_training is true if the run or a burst ends with sums."""
+    validates_sums: _builtins.bool
+    """validates_sums is true if sums end with a step on left-out examples."""
+    choice: _builtins.str
+    """choice is the rule for the model of the run or a burst: `last`, `compared` or `best-score`."""
+    choice_data: _builtins.str
+    """choice_data are the examples that choose: `validation`, `workers`, `test` or `reported`."""
+    max_drop_data: _builtins.str
+    """max_drop_data are the examples on which --max-drop compares, in the same words."""
+    trusts_training: _builtins.bool
+    """trusts_training is true if the trained model is kept when these examples are too few to decide."""
+    def __init__(
+        self,
+        *,
+        start: _builtins.str = ...,
+        rounds: _builtins.int = ...,
+        sums_in_bursts: _builtins.bool = ...,
+        sums_after_training: _builtins.bool = ...,
+        validates_sums: _builtins.bool = ...,
+        choice: _builtins.str = ...,
+        choice_data: _builtins.str = ...,
+        max_drop_data: _builtins.str = ...,
+        trusts_training: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["choice", b"choice", "choice_data", b"choice_data", "max_drop_data", b"max_drop_data", "rounds", b"rounds", "start", b"start", "sums_after_training", b"sums_after_training", "sums_in_bursts", b"sums_in_bursts", "trusts_training", b"trusts_training", "validates_sums", b"validates_sums"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RunPlanned: _TypeAlias = RunPlanned  # noqa: Y015
+
+@_typing.final
+class SumsFinished(_message.Message):
+    """SumsFinished means that a round of sums has set the model, or was not possible."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ROUND_FIELD_NUMBER: _builtins.int
+    CONTRIBUTORS_FIELD_NUMBER: _builtins.int
+    ABSENT_FIELD_NUMBER: _builtins.int
+    OBSTACLE_FIELD_NUMBER: _builtins.int
+    round: _builtins.int
+    """round is the round that the sums belong to; 0 for the initial model."""
+    contributors: _builtins.int
+    """contributors is the number of workers in the totals."""
+    obstacle: _builtins.str
+    """obstacle says why there are no totals; empty if there are."""
+    @_builtins.property
+    def absent(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """absent are the invited workers that the totals lack."""
+
+    def __init__(
+        self,
+        *,
+        round: _builtins.int = ...,
+        contributors: _builtins.int = ...,
+        absent: _abc.Iterable[_builtins.str] | None = ...,
+        obstacle: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent", b"absent", "contributors", b"contributors", "obstacle", b"obstacle", "round", b"round"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SumsFinished: _TypeAlias = SumsFinished  # noqa: Y015
+
+@_typing.final
+class ModelsCompared(_message.Message):
+    """ModelsCompared compares a trained model with the one that its run or burst began with, on the same examples."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ROUND_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
+    KEEPS_TRAINED_FIELD_NUMBER: _builtins.int
+    SCORE_FIELD_NUMBER: _builtins.int
+    BEFORE_FIELD_NUMBER: _builtins.int
+    AFTER_FIELD_NUMBER: _builtins.int
+    EXAMPLES_FIELD_NUMBER: _builtins.int
+    round: _builtins.int
+    """round made the trained model."""
+    verdict: _builtins.str
+    """verdict is `better`, `not-better`, or `undecided` if the examples are too few."""
+    keeps_trained: _builtins.bool
+    """keeps_trained is true if the run has kept the trained model."""
+    score: _builtins.str
+    """score names the metric; empty if no example was scored."""
+    before: _builtins.float
+    """before is the mean score of the earlier model."""
+    after: _builtins.float
+    """after is the mean score of the trained model."""
+    examples: _builtins.int
+    """examples is their number; 0 if it is not known."""
+    def __init__(
+        self,
+        *,
+        round: _builtins.int = ...,
+        verdict: _builtins.str = ...,
+        keeps_trained: _builtins.bool = ...,
+        score: _builtins.str = ...,
+        before: _builtins.float = ...,
+        after: _builtins.float = ...,
+        examples: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "before", b"before", "examples", b"examples", "keeps_trained", b"keeps_trained", "round", b"round", "score", b"score", "verdict", b"verdict"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ModelsCompared: _TypeAlias = ModelsCompared  # noqa: Y015
 
 @_typing.final
 class BaselinesPlanned(_message.Message):
@@ -2263,6 +2419,9 @@ class Snapshot(_message.Message):
     HAND_OVER_FIELD_NUMBER: _builtins.int
     INITIAL_SUMS_FIELD_NUMBER: _builtins.int
     BURSTS_FIELD_NUMBER: _builtins.int
+    PLAN_FIELD_NUMBER: _builtins.int
+    SUMS_FIELD_NUMBER: _builtins.int
+    COMPARISON_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     version: _builtins.str
@@ -2304,7 +2463,7 @@ class Snapshot(_message.Message):
     frozen_bytes_down: _builtins.int
     """frozen_bytes_down is the size of all messages with frozen files, measured. No round includes it."""
     sums_note: _builtins.str
-    """sums_note is the note with which the round of sums has ended, or was left out."""
+    """sums_note is the note with which the round of sums has ended, or was left out. Only older readers need it."""
     preparing_file: _builtins.str
     """preparing_file is the setting whose frozen file the aggregator downloads or converts now."""
     fault: _builtins.str
@@ -2409,6 +2568,18 @@ class Snapshot(_message.Message):
     def bursts(self) -> _containers.RepeatedCompositeFieldContainer[Global___BurstScores]:
         """bursts compare the models before and after the last bursts of a standing run."""
 
+    @_builtins.property
+    def plan(self) -> Global___RunPlanned:
+        """plan is the run's plan. Runs of 0.4 and earlier have none."""
+
+    @_builtins.property
+    def sums(self) -> Global___SumsFinished:
+        """sums is the outcome of the newest sums that have set the model, or else that of round 0."""
+
+    @_builtins.property
+    def comparison(self) -> Global___ModelsCompared:
+        """comparison is the newest comparison with the start of the run or a burst."""
+
     def __init__(
         self,
         *,
@@ -2461,10 +2632,13 @@ class Snapshot(_message.Message):
         hand_over: Global___ModelChosen | None = ...,
         initial_sums: _abc.Iterable[_builtins.int] | None = ...,
         bursts: _abc.Iterable[Global___BurstScores] | None = ...,
+        plan: Global___RunPlanned | None = ...,
+        sums: Global___SumsFinished | None = ...,
+        comparison: Global___ModelsCompared | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "data", b"data", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "samples", b"samples", "spec", b"spec", "sums_round", b"sums_round"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "comparison", b"comparison", "data", b"data", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "commit", b"commit", "confusion", b"confusion", "confusion_round", b"confusion_round", "data", b"data", "default_rounds", b"default_rounds", "examples_differ", b"examples_differ", "exit_code", b"exit_code", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "preparing_file", b"preparing_file", "reason", b"reason", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "data", b"data", "default_rounds", b"default_rounds", "examples_differ", b"examples_differ", "exit_code", b"exit_code", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_file", b"preparing_file", "reason", b"reason", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_note", b"sums_note", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -35,6 +35,8 @@ _PINNED_FILE = re.compile(r"pinned-(\d{6,})\.safetensors")
 """The name of the checkpoint whose model the user has pinned."""
 MODEL_ROUND_KEY: Final = "model-of"
 """In the state of a checkpoint: the round whose model it has, if that is an earlier one."""
+BURST_START_KEY: Final = "burst-start"
+"""In the state of a checkpoint: what `server.rounds.burst_start` remembers."""
 SUMS_KEY: Final = "sums"
 """In the state of a checkpoint: what `server.sums.renewal` remembers."""
 

@@ -6,7 +6,8 @@ import math
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
 from types import TracebackType
 from typing import Any, NamedTuple, Self, TypeVar
 
@@ -38,12 +39,14 @@ class GlobalModel:
         arrays: the tensors that travel in each round.
         unsent: the other tensors: constants, and the initial values of personal parts.
         entries: what a task's configuration needs, so that the worker finds the constants.
+        is_shown: whether its test also makes the samples for the page.
     """
 
     round_number: int
     arrays: ArrayRecord
     unsent: Model = field(default_factory=dict)
     entries: Mapping[str, str] = field(default_factory=dict)
+    is_shown: bool = True
 
     @property
     def whole(self) -> Model:
@@ -61,12 +64,20 @@ class Evaluator:
         test: computes the scores of a model. None if the aggregator has no test data.
         emit: writes an event to the run's log.
         thread: does the evaluations.
+        validate: as `test`, on the validation data. Each model gets these scores too, as `validation/NAME`.
     """
 
     def __init__(
-        self, test: Callable[[GlobalModel], Scores] | None, emit: Callable[[Payload], object], thread: BackgroundThread
+        self,
+        test: Callable[[GlobalModel], Scores] | None,
+        emit: Callable[[Payload], object],
+        thread: BackgroundThread,
+        validate: Callable[[GlobalModel], WorkerScores] | None = None,
     ) -> None:
-        self._test, self._emit, self.thread = test, emit, thread
+        self._test = test
+        self._emit = emit
+        self.thread = thread
+        self._validate = validate
         self._scores: dict[int, Scores] = {}
 
     @property
@@ -77,6 +88,23 @@ class Evaluator:
     def score(self, model: GlobalModel) -> Scores:
         """Wait for the scores of a model. They are empty without test data."""
         return self.thread.submit(lambda: self._score_once(model)).result()
+
+    def score_for_choice(self, model: GlobalModel, *, on_validation_data: bool) -> WorkerScores:
+        """Wait for the scores of a model that the run may not keep. An unknown number of examples is given as 1."""
+
+        def work() -> WorkerScores:
+            if on_validation_data:
+                return self._validate(model) if self._validate else WorkerScores(1, {})
+            scores = self._test(replace(model, is_shown=False)) if self._test else {}
+            counts = _get_counts(scores)
+            return WorkerScores(counts.examples if counts else 1, scores)
+
+        return self.thread.submit(work).result()
+
+    def show_samples(self, model: GlobalModel) -> None:
+        """Test an earlier model again, so that the page and the report have its samples."""
+        if self._test:
+            self.thread.submit(partial(self._test, model)).result()
 
     def publish(self, model: GlobalModel, round_s: float) -> None:
         """Score a model and write the scores to the log, without waiting. `round_s` is the duration of its round."""
@@ -95,6 +123,10 @@ class Evaluator:
         scores = self._scores.pop(model.round_number, None)
         if scores is None:
             scores = self._test(model) if self._test else {}
+            if self._validate:
+                found = self._validate(model).scores
+                named = {f"{metrics.VALIDATION}/{name}": score for name, score in found.items() if "/" not in name}
+                scores = Evaluation({**scores, **named}, _get_counts(scores))
         self._scores = dict([*self._scores.items(), (model.round_number, scores)][-2:])
         return scores
 

@@ -1,73 +1,120 @@
-"""The end of a run with a round of sums: its model is that of round 0, unless training has made a better one."""
+"""The end of a run with a trained start: its model is that of round 0, unless training has made a better one."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from google.protobuf.message import Message as Payload
 
 from neurofed.events.log import read_evaluation
+from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator
 from neurofed.scoring.best import beats_baseline, find_best_round
 from neurofed.storage.run_folder import EVENTS_FILE
-from neurofed.transport.record_names import CANDIDATE, IN_USE
 from neurofed.transport.tensors import model_digest
-from neurofed.v1.monitor_pb2 import ModelChosen, Snapshot
-from server.rounds.checkpoint import CheckpointStore
-from server.rounds.evaluation import GlobalModel, Scores, WorkerScores, combine_common_scores
+from neurofed.v1.monitor_pb2 import ModelChosen, ModelEvaluated, Snapshot
+from server.rounds.checkpoint import Checkpoint, CheckpointStore
+from server.rounds.evaluation import Scores, combine_common_scores
+from server.rounds.judge import ModelJudge, NodeScores
 from server.rounds.model_parts import ModelParts
 from server.rounds.versions import load_versions, roll_back
-from workloads.task import AnyTask
+
+
+class _Outcome(NamedTuple):
+    """The round that was compared with round 0, whether it is kept, and the reported scores of both."""
+
+    trained_round: int
+    keeps_trained: bool
+    before: Scores
+    after: Scores
 
 
 @dataclass(frozen=True, slots=True)
-class HandOver:
+class FinalModel:
     """Chooses the model of a run after its last round.
 
     Attributes:
-        task: gives advice on the result.
+        judge: compares models as the run's plan says.
         store: the checkpoints of the run.
         parts: divides stored models.
-        read_snapshot: returns the run's state.
-        score_at_workers: lets the workers score a model for a purpose, on the examples that they have now.
         emit: writes an event to the run's log.
+        advise: see `SumsMethod.advise_after_run`.
     """
 
-    task: AnyTask
+    judge: ModelJudge
     store: CheckpointStore
     parts: ModelParts
-    read_snapshot: Callable[[], Snapshot]
-    score_at_workers: Callable[[GlobalModel, str], Mapping[int, WorkerScores]]
     emit: Callable[[Payload], object]
+    advise: Callable[[Scores, Scores], str] | None = None
 
-    def choose_model(self) -> None:
+    def choose(self, snapshot: Snapshot) -> None:
         """Let the newest checkpoint have the chosen model. This can be repeated after a crash."""
-        snapshot, stored = self.read_snapshot(), load_versions(self.store)
-        has_choice = snapshot.HasField("baseline") or snapshot.hand_over_plan.skips_rounds
-        if snapshot.HasField("hand_over") or not has_choice or 0 not in stored:
+        stored = load_versions(self.store)
+        if snapshot.HasField("hand_over") or 0 not in stored:
             return
-        events, best = self.store.folder.parent / EVENTS_FILE, find_best_round(snapshot)
-        trained = best if best and best in stored else max(stored)
-        before: Scores = snapshot.initial_metrics
-        after: Scores = read_evaluation(events, trained).metrics
-        is_better = trained == best or not after  # a model without scores has not lost
-        if trained and snapshot.examples_differ:
-            models = [self.parts.divide(n, stored[n].model) for n in (0, trained)]
-            again = combine_common_scores(*map(self.score_at_workers, models, (IN_USE, CANDIDATE)))
-            if all(again):
-                before, after = again
-                is_better = beats_baseline(snapshot.baseline, before, after)
-        chosen = trained if is_better else 0
+        if not max(stored):
+            outcome = _Outcome(0, False, snapshot.initial_metrics, snapshot.initial_metrics)
+        elif self.judge.plan.choice == "best-score":
+            outcome = self._take_best_score(snapshot, stored)
+        else:
+            outcome = self._compare(snapshot, stored)
+        chosen = outcome.trained_round if outcome.keeps_trained else 0
         roll_back(self.store, chosen)
+        model = self.parts.divide(chosen, stored[chosen].model)
+        if chosen != max(stored):
+            self.judge.evaluator.show_samples(model)
+        kept_scores = outcome.after if chosen else outcome.before
         self.emit(
             ModelChosen(
                 model_round=chosen,
-                confusion=read_evaluation(events, chosen).confusion,
+                confusion=self._read_evaluation(chosen).confusion,
                 automatic=True,
                 model_sha256=model_digest(self.parts.select_shared(stored[chosen].model)),
-                trained_round=trained,
-                before=dict(before),
-                after=dict(after),
-                advice=self.task.advise_after_run(before, after if chosen else before),
+                trained_round=outcome.trained_round,
+                before=dict(outcome.before),
+                after=dict(outcome.after),
+                advice=self.advise(outcome.before, kept_scores) if self.advise else "",
             )
         )
+
+    def _compare(self, snapshot: Snapshot, stored: Mapping[int, Checkpoint]) -> _Outcome:
+        """The last round competes with round 0. The best of the rounds between them must beat both."""
+        judge = self.judge
+        last = max(stored)
+        start_scores = self._score(stored[0])
+        trained_scores = self._score(stored[last])
+        compared = judge.compare(start_scores, trained_scores, last)
+        best = find_best_round(snapshot)
+        if best and best != last and best in stored:
+            best_scores = self._score(stored[best])
+            against_start = judge.compare(start_scores, best_scores, best, candidates=last)
+            against_last = judge.compare(trained_scores, best_scores, best, candidates=last)
+            if against_start.verdict == "better" and (against_last.verdict == "better" or not compared.keeps_trained):
+                compared = against_start
+                trained_scores = best_scores
+        self.emit(compared)
+        before: Scores = snapshot.initial_metrics
+        after: Scores = self._read_evaluation(compared.round).metrics
+        if compared.score and find_evaluator(before) == EVALUATED_BY_WORKERS:  # these are of the same examples
+            before, after = combine_common_scores(start_scores, trained_scores)
+        return _Outcome(compared.round, compared.keeps_trained, before, after)
+
+    def _take_best_score(self, snapshot: Snapshot, stored: Mapping[int, Checkpoint]) -> _Outcome:
+        """The rule of version 0.4, whose best round has already beaten round 0."""
+        best = find_best_round(snapshot)
+        has_baseline = snapshot.HasField("baseline")
+        trained = best if has_baseline and best and best in stored else max(stored)
+        if snapshot.examples_differ:
+            before, after = combine_common_scores(self._score(stored[0]), self._score(stored[trained]))
+            if before and after:
+                return _Outcome(trained, beats_baseline(snapshot.baseline, before, after), before, after)
+        scores = self._read_evaluation(trained).metrics
+        is_unscored = not (has_baseline and scores)
+        return _Outcome(trained, trained == best or is_unscored, snapshot.initial_metrics, scores)
+
+    def _score(self, checkpoint: Checkpoint) -> NodeScores:
+        return self.judge.score(self.parts.divide(checkpoint.model_round, checkpoint.model))
+
+    def _read_evaluation(self, round_number: int) -> ModelEvaluated:
+        return read_evaluation(self.store.folder.parent / EVENTS_FILE, round_number)

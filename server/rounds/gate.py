@@ -1,26 +1,21 @@
 """Decides whether a new model is worse than the current one (`--max-drop`).
 
-Both models are scored on the same examples, because these change: on the aggregator's test data if it has any, and
-otherwise on the workers' held-out examples. So no score is stored in a checkpoint.
+Both models are scored on the same examples, because these change: on the aggregator's validation data, or else on
+its test data, or else on the workers' held-out examples. So no score is stored in a checkpoint.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from neurofed import metrics
+from neurofed.options.plan import RunPlan
 from neurofed.options.standing import ends_burst
-from neurofed.scoring.best import beats_baseline, choose_score, estimate_margin
-from neurofed.scoring.score_counts import pack_counts
 from neurofed.transport.record_names import CANDIDATE, IN_USE
 from neurofed.v1.control_pb2 import RunSpec
-from neurofed.v1.monitor_pb2 import BestRound
-from server.rounds.evaluation import Evaluator, GlobalModel, Scores, WorkerScores, combine_common_scores, combine_scores
-
-ScoreAtWorkers = Callable[[GlobalModel, str], Mapping[int, WorkerScores]]
-"""Lets the workers of the round score a model for a purpose, such as `CANDIDATE`. Returns the scores by node."""
+from server.rounds.evaluation import Evaluator, GlobalModel, Scores, combine_common_scores, combine_scores
+from server.rounds.judge import ScoreAtWorkers
 
 
 class ScoreComparison(NamedTuple):
@@ -57,11 +52,18 @@ class ModelGate:
     """
 
     def __init__(
-        self, run: RunSpec, round_number: int, in_use: GlobalModel, evaluator: Evaluator, score: ScoreAtWorkers
+        self,
+        run: RunSpec,
+        plan: RunPlan,
+        round_number: int,
+        in_use: GlobalModel,
+        evaluator: Evaluator,
+        score: ScoreAtWorkers,
     ) -> None:
         self._in_use, self._evaluator, self._score_at_workers = in_use, evaluator, score
-        self._run, self._metric = run, run.max_drop_metric
-        self._enabled = bool(run.max_drop and (round_number > 1 or run.initial))  # not a model of random weights
+        self._metric = run.max_drop_metric
+        self._uses_validation_data = plan.max_drop_data == "validation"
+        self._enabled = bool(run.max_drop and (round_number > 1 or plan.has_trained_start))
         shows_drift = run.data and not run.buffer and ends_burst(run, round_number - 1)
         asks_workers = shows_drift or (self._enabled and not evaluator.has_test_data)
         self._worker_scores = score(in_use, IN_USE) if asks_workers else {}
@@ -71,23 +73,16 @@ class ModelGate:
         """The workers' scores of the model from which the round starts. Empty if they were not asked."""
         return combine_scores(self._worker_scores.values())
 
-    def has_gained(self, summed: GlobalModel, trained: GlobalModel) -> bool:
-        """Whether training has beaten the model of sums by more than chance, or no held-out example can tell.
-
-        The workers judge, because the aggregator's test data do not follow their scene.
-        """
-        before, after = combine_common_scores(*(self._score_at_workers(one, CANDIDATE) for one in (summed, trained)))
-        if (name := choose_score(self._run, before)) not in before:
-            return True
-        margin = estimate_margin(name, before[name], pack_counts(before.scores, by_class=False).get(metrics.SUMS, ()))
-        return beats_baseline(BestRound(score=name, margin=margin), before, after)
-
     def compare(self, candidate: GlobalModel) -> ScoreComparison | None:
         """Score both models. None if every model is accepted."""
         if not self._enabled:
             return None
         if self._evaluator.has_test_data:
-            return ScoreComparison(self._evaluator.score(self._in_use), self._evaluator.score(candidate), self._metric)
+            return ScoreComparison(self._score_here(self._in_use), self._score_here(candidate), self._metric)
         old = self._worker_scores
         new = self._score_at_workers(candidate, CANDIDATE) if old else {}
         return ScoreComparison(*combine_common_scores(old, new), self._metric)
+
+    def _score_here(self, model: GlobalModel) -> Scores:
+        scores = self._evaluator.score(model)
+        return metrics.parts(scores, metrics.VALIDATION) if self._uses_validation_data else scores

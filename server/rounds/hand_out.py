@@ -14,6 +14,7 @@ from neurofed.v1.monitor_pb2 import Snapshot
 from server.fleet.workers import SharedBlob, Worker
 from server.rounds.checkpoint import Checkpoint
 from server.rounds.lineage import Lineage
+from server.rounds.planning import is_trained
 
 
 def create_hand_outs(
@@ -27,8 +28,9 @@ def create_hand_outs(
     partitions, shared_blob = checkpoint.state.get("parts", {}), None
     lineage = Lineage.read(run.spec, checkpoint)
     common = lineage.task_config(run.spec, run.started_unix_s)
-    if lineage.summed and not checkpoint.model_round:  # workers take round 0 as trained only with `initial`
-        common["initial"] = run.run_id
+    if not checkpoint.model_round and is_trained(run, checkpoint):
+        # Workers take round 0 as trained only with `initial`
+        common["initial"] = common["initial"] or run.run_id
     state_rounds = checkpoint.state.get("state-rounds", {})
     for worker in workers:
         config = {

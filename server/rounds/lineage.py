@@ -36,7 +36,7 @@ class Lineage:
         inherited_privacy: what the runs before this one have spent.
         noise: this run's noise multiplier; 0 without differential privacy.
         summed: whether a round of sums has set this run's initial model.
-        hands_over: whether the run keeps that model unless a later one is better. Earlier versions kept the last.
+        hands_over: whether a run of version 0.4 compares its models with that one. Later runs store a plan.
     """
 
     classes: tuple[str, ...] = ()

@@ -13,11 +13,13 @@ from flwr.serverapp import Grid
 from google.protobuf.message import Message as Payload
 
 from neurofed import flower
+from neurofed.options.plan import RunPlan
 from neurofed.options.spec import get_round_timeout_s
 from neurofed.options.standing import ends_burst, find_burst_start, is_standing
 from neurofed.transport.record_names import BURST_ROUND, MODEL_ROUND, PURPOSE
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunNoted
+from server.rounds.burst_start import BurstStart
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint
 from server.rounds.evaluation import (
     MIN_WAIT_S,
@@ -30,6 +32,7 @@ from server.rounds.evaluation import (
     merge_scores,
 )
 from server.rounds.gate import ModelGate, ScoreComparison
+from server.rounds.judge import ModelJudge
 from server.rounds.model_parts import ModelParts
 from server.rounds.strategy import RuleStrategy
 from server.sums.renewal import SumsRenewal
@@ -43,11 +46,13 @@ class LoopHooks:
         emit: writes an event to the run's log.
         save: writes the checkpoint of a round.
         between_rounds: called before each round but the first. It raises an error if the run must stop or pause.
+        finish: called once the last round has its scores.
     """
 
     emit: Callable[[Payload], object]
     save: Callable[[Checkpoint], object]
     between_rounds: Callable[[], None] = lambda: None
+    finish: Callable[[ModelJudge], None] = lambda _judge: None
 
 
 class RoundLoop:
@@ -55,6 +60,7 @@ class RoundLoop:
 
     Args:
         run: the options of the run.
+        plan: its course.
         config: the configuration that each task carries.
         strategy: makes the tasks and aggregates the updates.
         grid: the workers.
@@ -67,6 +73,7 @@ class RoundLoop:
     def __init__(
         self,
         run: RunSpec,
+        plan: RunPlan,
         config: Mapping[str, Any],
         strategy: RuleStrategy,
         grid: Grid,
@@ -77,6 +84,8 @@ class RoundLoop:
     ) -> None:
         self._run, self._config, self._strategy, self._grid = run, config, strategy, grid
         self._evaluator, self._hooks, self._renewal, self._parts = evaluator, hooks, renewal, parts
+        self._plan = plan
+        self._burst_start = BurstStart(plan, parts, hooks.emit)
         self._in_use: GlobalModel
         self._start_scores: tuple[int, Scores] = 0, {}
         """The round of the model that this round has started from, and the workers' new scores of it."""
@@ -87,22 +96,26 @@ class RoundLoop:
         self._strategy.restore(checkpoint.state, checkpoint.memory)
         if self._renewal:
             self._renewal.restore(checkpoint)
+        self._burst_start.restore(checkpoint)
         self._in_use = self._parts.divide(checkpoint.model_round, checkpoint.model)
         self._first_round = checkpoint.round_number + 1
         self._published_round = min(published_round, checkpoint.round_number)  # repeated rounds are scored again
 
-    def run(self, last_round: int, *, has_trained_start: bool = False) -> None:
-        """Run the rounds up to `last_round`, and wait for the last scores. Workers do not score a random start."""
+    def run(self) -> None:
+        """Run the rest of the plan's rounds, and wait for the last scores. Workers do not score a random start."""
+        last_round = self._plan.rounds
         try:
             with self._evaluator.thread:
                 is_unscored = self._first_round == 1 and self._published_round < 0
-                if is_unscored and has_trained_start and self._run.data and self._strategy.workers_evaluate:
+                if is_unscored and self._plan.has_trained_start and self._run.data and self._strategy.workers_evaluate:
                     self._score_everywhere(self._in_use, time.monotonic(), get_round_timeout_s(self._run))
                 self._publish(self._first_round - 1, 0.0)
                 for round_number in range(self._first_round, last_round + 1):
                     self._run_round(round_number)
                     if round_number < last_round:
                         self._hooks.between_rounds()
+                self._evaluator.thread.wait()
+                self._hooks.finish(self._create_judge(last_round))
         finally:
             self._strategy.close(self._grid)
 
@@ -114,10 +127,9 @@ class RoundLoop:
     def _run_round(self, round_number: int) -> None:
         began_s, strategy, grid = time.monotonic(), self._strategy, self._grid
         # Sum, if a burst begins
-        earlier, renewal = self._in_use, self._renewal
-        start = renewal.begin_round(earlier, round_number) if renewal else earlier
-        if start is not earlier:
-            self._send_whole(start)
+        earlier = start = self._in_use
+        if is_standing(self._run) and find_burst_start(self._run, round_number) == round_number:
+            start = self._begin_burst(round_number)
         # Train
         config = self._create_train_config(round_number, start)
         tasks = strategy.configure_train(round_number, start.arrays, config, grid)
@@ -126,8 +138,10 @@ class RoundLoop:
         replies = strategy.send(round_number, tasks, grid)
         # Aggregate
         trained = replace(start, round_number=round_number, arrays=strategy.aggregate_train(round_number, replies)[0])
-        # Sum, or go back to the model of the sums, if a burst or the run ends
-        candidate = renewal.end_round(trained, gate.has_gained) if renewal else trained
+        # Sum, and compare with the burst's start, if a burst or the run ends
+        candidate = trained
+        if round_number == self._plan.rounds or ends_burst(self._run, round_number):
+            candidate = self._end_training(trained)
         # Evaluate, if the decision needs it
         comparison = gate.compare(candidate)
         # Accept or refuse
@@ -136,16 +150,41 @@ class RoundLoop:
             self._send_whole(kept)
         self._parts.discard((earlier, start, candidate), kept)
         if comparison and kept is earlier:
-            self._refuse(round_number, comparison, began_s)
+            self._refuse(round_number, self._evaluator.score(candidate) or comparison.candidate, began_s)
         else:
             self._accept(candidate, comparison, began_s)
         round_s = time.monotonic() - began_s
         # Checkpoint
-        older = {} if self._in_use.round_number == round_number else {MODEL_ROUND_KEY: self._in_use.round_number}
-        state = {**strategy.state, **(renewal.state if renewal else {}), **older}
+        state = {**strategy.state, **self._burst_start.state}
+        if self._renewal:
+            state |= self._renewal.state
+        if self._in_use.round_number != round_number:
+            state[MODEL_ROUND_KEY] = self._in_use.round_number
         self._hooks.save(Checkpoint(round_number, self._in_use.whole, state, strategy.arrays))
         # Publish
         self._publish(round_number, round_s)
+
+    def _begin_burst(self, round_number: int) -> GlobalModel:
+        start = self._in_use
+        if self._renewal:
+            start = self._renewal.begin_burst(start, round_number)
+        is_renewed = start is not self._in_use
+        if is_renewed:
+            self._send_whole(start)
+        follows_first_sums = round_number == 1 and self._plan.start == "sums"
+        self._burst_start.remember(start, has_new_sums=is_renewed or follows_first_sums)
+        return start
+
+    def _end_training(self, trained: GlobalModel) -> GlobalModel:
+        candidate = self._renewal.end_training(trained) if self._renewal else trained
+        chosen = self._burst_start.choose(trained, candidate, self._create_judge(trained.round_number))
+        if self._renewal and chosen is not candidate:
+            self._renewal.forget_training()
+            self._parts.discard([candidate], chosen)
+        return chosen
+
+    def _create_judge(self, round_number: int) -> ModelJudge:
+        return ModelJudge(self._run, self._plan, self._evaluator, partial(self.score_at_workers, round_number))
 
     def _send_whole(self, model: GlobalModel) -> None:
         """Workers get all of a model that sums have set. A lossy codec would send its constants, but not its head."""
@@ -161,13 +200,13 @@ class RoundLoop:
 
     def _create_gate(self, round_number: int) -> ModelGate:
         score_at_workers = partial(self.score_at_workers, round_number)
-        return ModelGate(self._run, round_number, self._in_use, self._evaluator, score_at_workers)
+        return ModelGate(self._run, self._plan, round_number, self._in_use, self._evaluator, score_at_workers)
 
-    def _refuse(self, round_number: int, comparison: ScoreComparison, began_s: float) -> None:
+    def _refuse(self, round_number: int, scores: Scores, began_s: float) -> None:
         """Keep the current model. The log gets the scores of the refused one, and the reason."""
         self._strategy.roll_back_round()
         round_s = time.monotonic() - began_s
-        self._emit_scores(round_number, comparison.candidate, round_s, 0.0, refused=True)
+        self._emit_scores(round_number, scores, round_s, 0.0, refused=True)
         older = self._in_use.round_number
         self._emit_note(round_number, f"its model is worse, so the run continues from that of round {older}")
 
@@ -191,14 +230,21 @@ class RoundLoop:
         workers = self._strategy.collect_scores(round_number, self._grid.send_and_receive(tasks, timeout=limit_s))
         scores = merge_scores(workers, self._evaluator.score(model))
         now_s = time.monotonic()
-        self._emit_scores(round_number, scores, now_s - began_s, now_s - evaluating_s)
+        self._emit_scores(round_number, scores, now_s - began_s, now_s - evaluating_s, workers=workers)
 
     def _emit_scores(
-        self, round_number: int, scores: Scores, wall_s: float, evaluation_s: float, *, refused: bool = False
+        self,
+        round_number: int,
+        scores: Scores,
+        wall_s: float,
+        evaluation_s: float,
+        *,
+        refused: bool = False,
+        workers: Scores | None = None,
     ) -> None:
         event = create_evaluated_event(round_number, scores, wall_s, evaluation_s, refused=refused)
         earlier_round, earlier = self._start_scores
-        if ends_burst(self._run, round_number - 1) and have_same_examples(earlier, scores):
+        if ends_burst(self._run, round_number - 1) and have_same_examples(earlier, workers or scores):
             event.earlier_round = earlier_round
             event.earlier_metrics.update({name: score for name, score in earlier.items() if "/" not in name})
         self._hooks.emit(event)

@@ -5,7 +5,7 @@ The same app runs on the fleet service and on Flower's own engines (`server.flow
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
@@ -19,11 +19,13 @@ from google.protobuf.message import Message as Payload
 from neuro_engine.cost.bit_planes import describe_adders
 from neurofed import flower, metrics
 from neurofed.codecs import choose
+from neurofed.errors import ConfigError
 from neurofed.events.summary import one_line
 from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup, protects_examples
 from neurofed.options.own_data import MAX_CLASSES
-from neurofed.options.standing import ends_burst, is_standing
+from neurofed.options.plan import RunPlan
+from neurofed.options.standing import ends_burst
 from neurofed.report.uncounted import MAX_UNCOUNTED_LAYERS, describe_uncounted
 from neurofed.scoring.best import find_best_round
 from neurofed.transport.tensors import require_aggregable
@@ -33,34 +35,35 @@ from server.aggregation import rule
 from server.aggregation.base import Model
 from server.aggregation.tree import TREE
 from server.fleet.quarantine import Quarantine
-from server.own_data import load_test_data
 from server.privacy import SecAggSettings, protect_rule, resolve_protection
 from server.privacy.central import DPSettings
 from server.rounds.admission import StepPlan
+from server.rounds.aggregator_data import AggregatorData
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
-from server.rounds.evaluation import BackgroundThread, Evaluator, GlobalModel, Scores
-from server.rounds.final_model import HandOver
+from server.rounds.evaluation import BackgroundThread
+from server.rounds.final_model import FinalModel
 from server.rounds.frozen_layers import FrozenLayers
 from server.rounds.grid import FleetGrid
 from server.rounds.initial import load_initial, transfer_weights
+from server.rounds.judge import ModelJudge
 from server.rounds.lineage import Lineage
 from server.rounds.loop import LoopHooks, RoundLoop
 from server.rounds.model_exchange import ModelExchange
 from server.rounds.model_parts import ModelParts
 from server.rounds.new_classes import extend_checkpoint, require_extensible
 from server.rounds.pinning import pin_files
-from server.rounds.samples import publish_samples
+from server.rounds.planning import PlanInputs, find_sums, list_plan_notes, plan_run, resume_plan
 from server.rounds.secagg_strategy import SecAggStrategy
 from server.rounds.selection import WorkerSelector, find_selection
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
-from server.sums.collection import run_round_of_sums
-from server.sums.renewal import SumsRenewal, renews_in_bursts
+from server.sums.renewal import SumsRenewal
+from server.sums.steps import SumsRunner
 from workloads import registry
 from workloads.task import AnyTask, as_task
 from workloads.training import device
 from workloads.training.constants import omit_tensors
 from workloads.training.late_layers import find_frozen_names
-from workloads.training.parameters import loaded_state, release, state_arrays
+from workloads.training.parameters import release, state_arrays
 from workloads.training.personal import personal_names
 from workloads.traits import describe_settings
 
@@ -141,97 +144,135 @@ def _run(grid: Grid, run: RunSpec, services: AppServices) -> None:
     pin_files(run, services.checkpoints.folder.parent, services.emit, services.pinned)
     settings = registry.resolve_settings(run)
     task = as_task(registry.load(run.workload).prepare(settings, run.seed))
-    unknown_classes: Mapping[str, int] = {}
-    if run.data and services.test_folder and task.takes_own_data:
-        test_data = load_test_data(services.test_folder, run)
-        task.use_own_data(test_data)
-        unknown_classes = test_data.unknown_classes
-        if services.evaluated_round < 0:
-            for text in test_data.notes:
-                services.emit(monitor_pb2.RunNoted(text=text))
     if run.max_drop and not run.max_drop_metric and describe_settings(settings).balance_classes:
         run.max_drop_metric = metrics.BALANCED_ACCURACY  # balancing trades accuracy for it
-    rounds = run.rounds or settings.rounds
-    loop, lineage, parts = _create_loop(grid, run, task, rounds, services, unknown_classes)
-    if lineage.hands_over:
-        services.checkpoints.keep_initial()
-        skips_rounds = services.read_snapshot().default_rounds and not task.learns_after_sums
-        services.emit(monitor_pb2.HandOverPlanned(skips_rounds=skips_rounds, ends_with_sums=task.sums_after_training))
-        rounds = 0 if skips_rounds else rounds
-    loop.run(rounds, has_trained_start=lineage.summed or bool(run.initial and not lineage.random_head))
-    if lineage.hands_over:
-        score = partial(loop.score_at_workers, rounds + 1)
-        HandOver(task, services.checkpoints, parts, services.read_snapshot, score, services.emit).choose_model()
+    _create_loop(grid, run, task, services).run()
 
 
-def _create_loop(
-    grid: Grid, run: RunSpec, task: AnyTask, rounds: int, services: AppServices, unknown_classes: Mapping[str, int]
-) -> tuple[RoundLoop, Lineage, ModelParts]:
+def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices) -> RoundLoop:
     """Prepare the rounds after the newest checkpoint. The first model's arrays are freed on return."""
-    network = task.build_model()
-    start = services.checkpoints.newest(
-        lambda path, reason: services.emit(monitor_pb2.CheckpointSkipped(file=_format_run_path(path), reason=reason))
-    )
-    is_new = start is None
-    start = start or _create_first_checkpoint(run, task, network, rounds, services)
-    has_new_classes = run.new_classes and Lineage.read(run, start).classes != task.classes
-    start = extend_checkpoint(run, start, task, network) if has_new_classes else start
-    lineage = Lineage.read(run, start)
     folder = services.checkpoints.folder.parent
+    data = AggregatorData(run, task, services.test_folder)
+    if services.evaluated_round < 0:
+        _emit_notes(data.notes, services)
+    network = task.build_model()
     constant = frozenset[str]() if protects_examples(run) else _find_constant_names(task, network)
     parts = ModelParts(folder, personal_names(task, network), constant)
+    settings = registry.resolve_settings(run)
+    inputs = PlanInputs(
+        run=run,
+        traits=describe_settings(settings),
+        sums=find_sums(run, task, network),
+        rounds=run.rounds or settings.rounds,
+        has_default_rounds=services.read_snapshot().default_rounds,
+        has_personal_layers=bool(parts.personal),
+        has_test_data=data.has_test_data,
+        has_validation_data=data.has_validation_data,
+    )
+
+    # The first model
+    stored = _load_newest_checkpoint(services)
+    if stored is None:
+        start = _create_first_checkpoint(run, task, network, inputs.rounds, services)
+        require_aggregable(parts.select_shared(start.model))
+    elif run.new_classes and Lineage.read(run, stored).classes != task.classes:
+        start = extend_checkpoint(run, stored, task, network)
+    else:
+        start = stored
+
+    # The workers
+    origin = Lineage.read(run, start)
     shared = parts.select_shared(start.model)
-    if is_new:
-        require_aggregable(shared)
     frozen = find_frozen_names(network, run.late_layers).intersection(shared)
-    strategy = _create_strategy(grid, run, task, _create_policy(run, task, services, frozen), rounds, lineage, services)
-    config = {**lineage.task_config(run, services.begun_unix_s), "num-server-rounds": rounds}
-    started = _create_started_event(grid, shared, start.round_number + 1, task, unknown_classes)
+    policy = _create_policy(run, task, services, frozen)
+    strategy = _create_strategy(grid, run, task, policy, inputs.rounds, origin, services)
+    config = {**origin.task_config(run, services.begun_unix_s), "num-server-rounds": inputs.rounds}
+    started = _create_started_event(grid, shared, start.round_number + 1, task, data.unknown_classes)
     started.uncounted_layers.extend(network.uncounted_layers()[:MAX_UNCOUNTED_LAYERS])
     services.emit(started)
-    pool, wait = strategy.create_pool(grid), services.evaluation_thread.wait
-    renewal = SumsRenewal(run, task, pool, config, parts, wait) if _has_sums(run, task, network) else None
-    if is_new and renewal and not run.initial:
-        if run_round_of_sums(run, task, network, pool, config, folder):
-            # Personal layers suit only the newest model, and a standing run has no end
-            lineage = replace(lineage, summed=True, hands_over=not (parts.personal or is_standing(run)))
-            start = Checkpoint(0, {**start.model, **omit_tensors(state_arrays(network), parts.personal)}, lineage.state)
-            shared = parts.select_shared(start.model)
-        else:  # the workers keep their partitions
-            start = replace(start, state={**strategy.state, **start.state})
+    runner = SumsRunner(run, task, inputs.sums, strategy.create_pool(grid), config, folder) if inputs.sums else None
 
-    def save(checkpoint: Checkpoint) -> None:
-        _save_checkpoint(replace(checkpoint, state={**checkpoint.state, **lineage.state}), run, services)
+    # Round 0, whose outcome completes the plan
+    if stored is None:
+        if runner and not run.initial:
+            start = _sum_round_zero(runner, network, start, parts, strategy)
+        plan = plan_run(inputs, Lineage.read(run, start))
+        services.emit(plan.to_event())
+        _emit_notes(list_plan_notes(inputs, plan), services)
+        if plan.start != "random":
+            start = _save_round_zero(start, parts, strategy, services)
+    else:
+        plan = resume_plan(inputs, services.read_snapshot(), origin)
+        _require_planned_data(plan, inputs)
+        if start is not stored:
+            strategy.start_from(shared)
 
-    def test(model: GlobalModel) -> Scores:
-        with loaded_state(network, model.whole):
-            scores = task.score(network)
-            if scores.scores:
-                scores[metrics.BALANCED_ACCURACY] = scores.scores.balanced_accuracy
-            if model.round_number or (lineage.summed and not task.learns_after_sums):  # the sums' model is final
-                publish_samples(task, network, model.round_number, folder, services.emit)
-        return scores
-
-    if is_new and (run.initial or lineage.summed):  # stored, so that a restart needs neither the other run nor sums
-        strategy.start_from(shared)
-        start = replace(start, state={**strategy.state, **start.state}, memory=strategy.arrays)
-        services.checkpoints.save(start)
-    elif has_new_classes:
-        strategy.start_from(shared)
     release(network)
     device.place(network)
-    evaluator = Evaluator(
-        test if services.test_folder or not run.data else None, services.emit, services.evaluation_thread
-    )
-    hooks = LoopHooks(services.emit, save, services.between_rounds)
-    loop = RoundLoop(run, config, strategy, grid, evaluator, hooks, renewal, parts)
-    loop.start_at(start, services.evaluated_round)
-    return loop, lineage, parts
+    evaluator = data.create_evaluator(plan, network, folder, services.emit, services.evaluation_thread)
+    renewal = SumsRenewal(plan, runner, parts, services.evaluation_thread.wait) if runner else None
+    hooks = _create_hooks(plan, inputs, Lineage.read(run, start), parts, services)
+    loop = RoundLoop(run, plan, config, strategy, grid, evaluator, hooks, renewal, parts)
+    loop.start_at(start, services.evaluated_round if stored else -1)
+    return loop
 
 
-def _has_sums(run: RunSpec, task: AnyTask, network: SpikingNetwork) -> bool:
-    """Whether the run has exact sums. `--privacy dp-examples` sets the constants in its rounds instead."""
-    return bool(task.sum_sizes(network)) and not protects_examples(run)
+def _load_newest_checkpoint(services: AppServices) -> Checkpoint | None:
+    def note_skipped(path: Path, reason: str) -> None:
+        services.emit(monitor_pb2.CheckpointSkipped(file=_format_run_path(path), reason=reason))
+
+    return services.checkpoints.newest(note_skipped)
+
+
+def _sum_round_zero(
+    runner: SumsRunner, network: SpikingNetwork, calibrated: Checkpoint, parts: ModelParts, strategy: RuleStrategy
+) -> Checkpoint:
+    """The model of the sums, or else the calibrated one."""
+    if not runner.set_initial_model(network):  # the workers keep their partitions
+        return replace(calibrated, state={**strategy.state, **calibrated.state})
+    origin = replace(Lineage.read(runner.run, calibrated), summed=True)
+    summed = omit_tensors(state_arrays(network), parts.personal)
+    return Checkpoint(0, {**calibrated.model, **summed}, origin.state)
+
+
+def _save_round_zero(start: Checkpoint, parts: ModelParts, strategy: RuleStrategy, services: AppServices) -> Checkpoint:
+    """Store a start that is not random, so that a restart needs neither another run nor sums."""
+    strategy.start_from(parts.select_shared(start.model))
+    saved = replace(start, state={**strategy.state, **start.state}, memory=strategy.arrays)
+    services.checkpoints.save(saved)
+    return saved
+
+
+def _require_planned_data(plan: RunPlan, inputs: PlanInputs) -> None:
+    chooses = plan.choice == "compared" and plan.choice_data == "validation"
+    guards = inputs.run.max_drop and plan.max_drop_data == "validation"
+    if (chooses or guards) and not inputs.has_validation_data:
+        raise ConfigError(
+            "--data: this run compares its models on the aggregator's validation data, which are missing: restore "
+            "the folder `val`, and resume the run"
+        )
+
+
+def _create_hooks(
+    plan: RunPlan, inputs: PlanInputs, origin: Lineage, parts: ModelParts, services: AppServices
+) -> LoopHooks:
+    def save(checkpoint: Checkpoint) -> None:
+        _save_checkpoint(replace(checkpoint, state={**checkpoint.state, **origin.state}), inputs.run, services)
+
+    def choose_final_model(judge: ModelJudge) -> None:
+        advise = inputs.sums.advise_after_run if inputs.sums else None
+        FinalModel(judge, services.checkpoints, parts, services.emit, advise).choose(services.read_snapshot())
+
+    if not plan.chooses_final_model(inputs.run):
+        return LoopHooks(services.emit, save, services.between_rounds)
+    services.checkpoints.keep_initial()
+    services.emit(monitor_pb2.HandOverPlanned(skips_rounds=plan.skips_rounds, ends_with_sums=plan.sums_after_training))
+    return LoopHooks(services.emit, save, services.between_rounds, choose_final_model)
+
+
+def _emit_notes(notes: Iterable[str], services: AppServices) -> None:
+    for text in notes:
+        services.emit(monitor_pb2.RunNoted(text=text))
 
 
 def _create_first_checkpoint(
@@ -248,8 +289,6 @@ def _create_first_checkpoint(
     lineage, state = Lineage(task.classes), {}
     if run.new_classes:
         require_extensible(run, model, task.classes)
-        if task.sum_sizes(network) and not (task.sums_after_training or renews_in_bursts(run, task)):
-            notes.append("--new-classes has no second round of sums: after a new class, nothing is marked as unknown")
     if run.initial:
         initial = load_initial(services.checkpoints.folder.parents[1], run.initial)
         initial = replace(initial, weights=task.upgrade_weights(initial.weights))
@@ -257,15 +296,10 @@ def _create_first_checkpoint(
         lineage = Lineage(task.classes, random_head, initial.privacy_spent)
         state = {"inherited": initial.typical_distance}
         notes.append(note)
-        if task.sum_sizes(network) and not task.sums_after_training:
-            notes.append(
-                "--initial has no round of sums: what is unknown stays so; with other classes, nothing is marked"
-            )
     if isinstance(protection := resolve_protection(run, rounds, lineage.inherited_cost(run)), DPSettings):
         lineage = replace(lineage, noise=protection.noise)
         notes.extend(lineage.describe_privacy(run))
-    for text in notes:
-        services.emit(monitor_pb2.RunNoted(text=text))
+    _emit_notes(notes, services)
     return Checkpoint(0, model, {**state, **lineage.state})
 
 

@@ -15,7 +15,7 @@ from neurofed.v1.control_pb2 import ModelEntry
 from neurofed.v1.monitor_pb2 import ModelChosen, Snapshot
 from server.aggregation import rule
 from server.privacy.central import roll_back_memory
-from server.rounds.checkpoint import SUMS_KEY, Checkpoint, CheckpointStore
+from server.rounds.checkpoint import BURST_START_KEY, SUMS_KEY, Checkpoint, CheckpointStore
 from server.rounds.downloads import SENT_PREFIX
 from server.rounds.lineage import Lineage
 
@@ -123,4 +123,5 @@ def roll_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = F
     if chosen.state.get(SUMS_KEY) != newest.state.get(SUMS_KEY):  # a part of its head would not suit its constants
         memory = {name: array for name, array in memory.items() if name not in sent}
     state = Lineage.select_state(newest.state, chosen)
+    state.pop(BURST_START_KEY, None)  # else the end of the burst could undo this choice
     store.replace(Checkpoint(newest.round_number, chosen.model, state, memory))

@@ -20,6 +20,7 @@ from typing import Any
 from neurofed.errors import DataError
 from neurofed.events.log import fold_log
 from neurofed.events.summary import energy_j, is_finished, is_over, run_state_name
+from neurofed.options.plan import read_plan
 from neurofed.options.standing import format_wait_condition, is_standing
 from neurofed.report.data import headline
 from neurofed.storage.files import make_folder
@@ -157,7 +158,7 @@ def make_entry(snapshot: Snapshot, energy: float | None) -> RunEntry:
     latest = next((view.metrics for view in reversed(snapshot.rounds) if is_finished(view)), snapshot.initial_metrics)
     if snapshot.HasField("hand_over") and snapshot.model_round == snapshot.hand_over.model_round:
         latest = snapshot.hand_over.after if snapshot.model_round else snapshot.hand_over.before
-    if snapshot.hand_over_plan.skips_rounds:
+    if read_plan(snapshot).skips_rounds:
         energy = energy_j([snapshot.sums_round])
     name = headline(snapshot)
     return RunEntry(

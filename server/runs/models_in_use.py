@@ -17,6 +17,7 @@ from typing import Any, Final
 from neurofed.errors import CheckpointError, ConfigError, NeuroFedError, RunNotFoundError, StorageError
 from neurofed.events.log import fold_beginning
 from neurofed.events.summary import is_over
+from neurofed.options.plan import read_plan
 from neurofed.options.spec import require_run_id
 from neurofed.options.standing import is_standing
 from neurofed.report.in_use import describe_missing
@@ -26,8 +27,10 @@ from neurofed.storage.text_files import read_json
 from neurofed.v1.control_pb2 import ModelInUse, RunEntry, RunSpec
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
-from server.rounds.lineage import Lineage
+from server.rounds.planning import is_trained
 from server.rounds.versions import load_versions, require_version
+from workloads import registry
+from workloads.traits import describe_settings
 
 _LOG = logging.getLogger(__name__)
 IN_USE_FILE: Final = "in-use.json"
@@ -133,13 +136,15 @@ class ModelsInUse:
     def observe(self, run: Snapshot, last_round: int, model_round: int) -> None:
         """Take note of a run's checkpoint after `last_round`, which has the model of `model_round`."""
         data, model = run.spec.data, RunModel(run.run_id, run.started_unix_s, model_round)
+        plan = read_plan(run)
+        if plan.chooses_final_model(run.spec) and last_round >= plan.rounds and not run.HasField("hand_over"):
+            return  # the run may not keep its last model
+        is_offered = model_round or plan.start in ("sums", "shipped")  # the model of `--initial` is another run's
         with self._lock:
             choice = self._choices.get(data)
             if choice and choice.followed.is_of(run):
                 self._choices[data] = replace(choice, followed=model)
-            elif (model_round or run.HasField("hand_over")) and (
-                choice is None or self._takes_over(run, last_round, choice)
-            ):
+            elif is_offered and (choice is None or self._takes_over(run, last_round, choice)):
                 self._choices[data] = _follow(choice, run, model)
                 _LOG.info("%s", _describe_choice(data, self._choices[data]))
             elif choice and last_round >= run.spec.rounds:
@@ -198,6 +203,8 @@ class ModelsInUse:
             return False
         if (current := self._find_run(choice.followed)) is None:
             return True
+        if run.spec.data and _enlarges_images(run.spec) and not self._has_enlarging_run(choice):
+            return False  # cameras would stop answering
         places = {entry.run_id: place for place, entry in enumerate(self._list_runs())}
         place, chosen_place = places.get(run.run_id, len(places)), places.get(choice.chosen_after)
         # Choices of earlier versions have only their time
@@ -207,6 +214,12 @@ class ModelsInUse:
         if is_standing(run.spec):
             return is_newer or not (choice.chosen_unix_s or still_stands)
         return is_newer and not still_stands
+
+    def _has_enlarging_run(self, choice: DataChoice) -> bool:
+        try:
+            return _enlarges_images(fold_beginning(self._folder / choice.followed.run_id / EVENTS_FILE).spec)
+        except NeuroFedError:  # the list of runs has logged the reason
+            return False
 
     def _find_run(self, model: RunModel) -> RunEntry | None:
         """The run of a model; None if its folder was deleted or renamed."""
@@ -241,7 +254,7 @@ class ModelsInUse:
         for data, runs in ranked.items():
             for _, run in sorted(runs, key=lambda pair: pair[0])[::-1]:  # of equal ones, the last submitted
                 if (newest := self._read_newest(run.run_id)) and (
-                    newest.model_round or Lineage.read(run.spec, newest).summed
+                    newest.model_round or (is_trained(run, newest) and not run.spec.initial)
                 ):
                     names = tuple(run.run_id for _, run in runs[-_KEEP_RUNS:])
                     self._choices[data] = replace(_follow(None, run, _require_trained(run, newest)), runs=names)
@@ -303,6 +316,13 @@ def _describe_choice(data: str, choice: DataChoice) -> str:
     return f"{_format_data(data)}: {pin}the boards follow run {choice.followed.run_id}"
 
 
+def _enlarges_images(run: RunSpec) -> bool:
+    try:
+        return describe_settings(registry.resolve_settings(run)).enlarges_images
+    except ConfigError:  # its workload is gone
+        return False
+
+
 def _is_ready(run: RunSpec, last_round: int) -> bool:
     """Whether a run has trained all its rounds, or a standing run its first burst."""
     return last_round >= run.rounds or (is_standing(run) and last_round >= (run.warm_up or run.burst or 1))
@@ -318,11 +338,7 @@ def _add_run(choice: DataChoice, run_id: str) -> DataChoice:
 
 
 def _require_trained(run: Snapshot, checkpoint: Checkpoint | None) -> RunModel:
-    """The model of a checkpoint. That of round 0 is trained if sums have set it, or it is all from another run."""
-    is_trained = checkpoint and (
-        checkpoint.model_round or run.spec.initial or Lineage.read(run.spec, checkpoint).summed
-    )
-    if checkpoint is None or not is_trained or Lineage.is_untrained(checkpoint):
+    if checkpoint is None or not is_trained(run, checkpoint):
         raise CheckpointError(f"this model of run {run.run_id!r} is not trained: wait until a round has made one")
     return RunModel(run.run_id, run.started_unix_s, checkpoint.model_round)
 

@@ -19,6 +19,7 @@ from neurofed.errors import NeuroFedError, NotEnoughWorkersError, RunFailedError
 from neurofed.events.log import EventLog
 from neurofed.events.summary import is_finished, is_over
 from neurofed.options.earlier_presets import is_earlier_default_timeout
+from neurofed.options.plan import read_plan
 from neurofed.options.standing import format_wait_condition
 from neurofed.report import write_report
 from neurofed.storage import frozen_store
@@ -366,6 +367,7 @@ class Run:
     def _before_round(self, wait_policy: WaitPolicy, data: RunDataTracker) -> None:
         recent = self.recent_snapshot
         self._wait(wait_policy.plan_wait_for_workers(recent))
+        data.note_outdated(read_plan(recent))
         if burst := wait_policy.create_burst_event(recent):
             self._evaluation_thread.wait()  # the last scores belong to the classes so far
             added = data.add_new_classes()  # only here, so that a repeated round has the same classes

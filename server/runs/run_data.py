@@ -7,6 +7,7 @@ from google.protobuf.message import Message as Payload
 from neurofed import metrics
 from neurofed.events.log import EventLog
 from neurofed.events.summary import one_line
+from neurofed.options.plan import RunPlan
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.monitor_pb2 import Snapshot
 from server.fleet.service import FleetService
@@ -53,6 +54,11 @@ class RunDataTracker:
         for line in lines:
             self._note_once(line)
         return lines
+
+    def note_outdated(self, plan: RunPlan) -> None:
+        """Tell the user which workers are too old for a part of the plan."""
+        for worker in filter(self.participants.include, self._fleet.workers()):
+            self._note_once(describe_outdated(self._run, worker, plan))
 
     def agree_on_data(self) -> None:
         """Agree on the run's data and classes, once for all rounds.

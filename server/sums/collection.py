@@ -1,45 +1,34 @@
-"""Round 0, the round of sums: the totals of the workers' statistics set the initial model (`BaseTask.sum_sizes`).
+"""Collects the totals of one step of a round of sums.
 
 One worker's sums reveal more than an update, so they are always masked, whatever the run's `--privacy`. They bypass
-the aggregation rule, the codec and the selection of workers. `server.sums.renewal` has the sums of later rounds.
+the aggregation rule, the codec and the selection of workers.
 """
 
 from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Iterable, Mapping, Sequence
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 from flwr.app import ConfigRecord, Message, RecordDict
 
 from neurofed import flower
-from neurofed.errors import ConfigError, NotEnoughWorkersError, UpdateError
-from neurofed.events.preparation import RANDOM_START, SUMS_DONE, SUMS_LACK
-from neurofed.options.compatibility import find_sums_obstacle
+from neurofed.errors import NotEnoughWorkersError, UpdateError
 from neurofed.secagg import messages
 from neurofed.secagg.messages import MIN_WORKERS
-from neurofed.transport.record_names import CONFIG, MODEL_BYTES, SUMS, SUMS_QUERY, SUMS_SIZE, SUMS_STEP
+from neurofed.transport.record_names import CONFIG, MODEL_BYTES, SUMS, SUMS_QUERY, SUMS_SIZE
 from neurofed.transport.tensors import Array
 from neurofed.v1.control_pb2 import RunSpec
-from neurofed.v1.monitor_pb2 import RunNoted
 from server.privacy import SecAggSettings, resolve_protection
 from server.privacy.secagg import compute_threshold
 from server.rounds.grid import LATE, FleetGrid
 from server.rounds.secagg_session import ReplyHandler, SecAggSession, WorkerPool, read_vector
-from workloads.training.constants import remove_constants, store_constants
-from workloads.training.parameters import state_arrays
-
-if TYPE_CHECKING:
-    from neuro_engine.network import SpikingNetwork
-    from workloads.task import AnyTask
 
 MAX_GROUP: Final = 20
 """The most workers in one secure sum. A worker computes a mask for each other one, so more workers form groups."""
 _ROUND: Final = 0
-_MAX_NAMES: Final = 4
 
 
 class _Member(NamedTuple):
@@ -187,85 +176,6 @@ def create_collector(run: RunSpec, pool: WorkerPool) -> SumsCollector:
     """A collector with the threshold of the run's secure aggregation, if it has one."""
     protection = resolve_protection(run, run.rounds)
     return SumsCollector(pool, protection.threshold if isinstance(protection, SecAggSettings) else 0)
-
-
-def select_sent_tensors(task: AnyTask, network: SpikingNetwork, step: int, *, is_trained: bool) -> dict[str, Array]:
-    """What workers get for a step. They build the initial model themselves, and then need only the new constants."""
-    model = state_arrays(network)
-    return model if is_trained else {name: model[name] for name in (task.constant_names(network) if step else ())}
-
-
-def sum_steps(
-    collector: SumsCollector,
-    task: AnyTask,
-    network: SpikingNetwork,
-    config: Mapping[str, Any],
-    folder: Path,
-    *,
-    is_trained: bool,
-) -> None:
-    """Collect the totals of each step, and apply them to the network. Errors are those of `SumsCollector.collect`."""
-    for step, size in enumerate(task.sum_sizes(network)):
-        entries = store_constants(folder, select_sent_tensors(task, network, step, is_trained=is_trained))
-        try:
-            totals = collector.collect({**config, **entries, SUMS_STEP: step, SUMS_SIZE: size})
-        finally:
-            remove_constants(folder, entries)
-        task.apply_totals(network, step, totals)
-
-
-def run_round_of_sums(
-    run: RunSpec, task: AnyTask, network: SpikingNetwork, pool: WorkerPool, config: Mapping[str, Any], folder: Path
-) -> bool:
-    """Set the network from the workers' totals. The run's notes say what has happened.
-
-    Args:
-        run: the options of the run.
-        task: has the steps.
-        network: the calibrated network.
-        pool: the workers.
-        config: the configuration that each task carries.
-        folder: the folder of the run.
-
-    Returns:
-        Whether the round was possible. If not, the network may have been changed in part.
-
-    Raises:
-        ConfigError: if it was not possible, and the task cannot train without it.
-        NotEnoughWorkersError: if it lacks workers that have reached a time limit.
-    """
-    if not (obstacle := find_sums_obstacle(run)):
-        collector = create_collector(run, pool)
-        pool.emit(RunNoted(text="round 0: the workers add up statistics of their examples, by secure aggregation"))
-        try:
-            sum_steps(collector, task, network, config, folder, is_trained=False)
-        except (NotEnoughWorkersError, UpdateError) as error:
-            if collector.late and isinstance(error, NotEnoughWorkersError):
-                raise NotEnoughWorkersError(
-                    f"the round of sums has too few workers ({collector.late[0]}): start the run with a larger "
-                    "--round-timeout-s or with none, or resume it; workers keep the features that they have computed"
-                ) from None
-            obstacle = str(error)
-        else:
-            pool.emit(RunNoted(text=_describe_totals(collector)))
-            return True
-    if task.advice_without_sums:
-        raise ConfigError(f"the workers had no round of sums ({obstacle}), but {task.advice_without_sums}")
-    pool.emit(RunNoted(text=RANDOM_START + obstacle))
-    return False
-
-
-def _describe_totals(collector: SumsCollector) -> str:
-    text = f"{SUMS_DONE}{len(collector.contributors)} workers have set the initial model"
-    return text + (SUMS_LACK + join_names(collector.absent) if collector.absent else "")
-
-
-def join_names(names: Sequence[str]) -> str:
-    """The first few names of workers, for a note."""
-    text = ", ".join(names[:_MAX_NAMES])
-    if len(names) > _MAX_NAMES:
-        text += ", ..."
-    return text
 
 
 def create_totals_record(totals: Array) -> RecordDict:

@@ -11,8 +11,10 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 import torch
+from PIL import Image
 from safetensors.torch import load_file
 from support.common import need
 from support.processes import as_installed, run
@@ -38,7 +40,15 @@ def stored(federation: Any, commit: str) -> Any:
 
 
 @pytest.mark.parametrize(
-    ("commit", "name"), [("bbfda05", "done-plain"), ("56632f8", "done-images"), ("14e04a4f", "photos")]
+    ("commit", "name"),
+    [
+        ("bbfda05", "done-plain"),
+        ("56632f8", "done-images"),
+        ("14e04a4f", "photos"),
+        ("11feaa6a", "tuned"),
+        ("11feaa6a", "sr"),
+        ("11feaa6a", "cut-private"),
+    ],
 )
 def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
     before = json.loads((stored.runs / name / "report.json").read_text())
@@ -47,6 +57,7 @@ def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
     now = json.loads(done.stdout)
     for figure in ("run_id", "state", "rounds_planned", "settings", "parameters", "headline"):
         assert now[figure] == before[figure], figure
+    assert now["final"].get("round") == before["final"].get("round", now["final"]["round"])
     for then, row in zip(before["rounds"], now["rounds"], strict=True):
         assert {
             key: row[key] for key in ("accuracy", "loss", "energy_j", "bytes_up", "model_sha256")
@@ -59,6 +70,7 @@ def test_a_stored_run_is_reported_as_it_was(stored: Any, name: str) -> None:
         ("bbfda05", ["cut-adam"], 6),
         ("56632f8", ["cut-replay", "--data", "camera=parts"], 8),
         ("14e04a4f", ["cut-photos", "--data", "camera=parts"], 12),
+        ("11feaa6a", ["cut-tuned", "--data", "camera=parts"], 8),
     ],
 )
 def test_a_stored_run_goes_on_to_its_end(stored: Any, arguments: list[str], rounds: int) -> None:
@@ -66,6 +78,9 @@ def test_a_stored_run_goes_on_to_its_end(stored: Any, arguments: list[str], roun
     assert done.returncode == 0, done.stderr
     report = json.loads(done.stdout)
     assert (report["state"], [row["round"] for row in report["rounds"]]) == ("completed", [*range(1, rounds + 1)])
+    log = (stored.runs / arguments[0] / "events.jsonl").read_text()
+    assert "run_planned" not in log, "it keeps the plan of its version"
+    assert ("model_chosen" in log) == (arguments[0] == "cut-tuned")
 
 
 @pytest.mark.parametrize("commit", ["bbfda05"])
@@ -82,6 +97,7 @@ def test_a_stored_run_file_is_taken(stored: Any) -> None:
         ("56632f8", "done-images", "completed", 4),
         ("56632f8", "cut-replay", "stopped", 2),
         ("14e04a4f", "cut-photos", "stopped", 2),
+        ("11feaa6a", "cut-tuned", "stopped", 2),
     ],
 )
 def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, rounds: int) -> None:
@@ -100,6 +116,10 @@ def test_a_stored_run_on_private_data_opens(stored: Any, name: str, state: str, 
         ("14e04a4f", "new", "--run=photos", "answers-photos.json"),
         ("14e04a4f", "new-clips", "--model=videos.safetensors", "answers-videos.json"),
         ("14e04a4f", "new-clips", "--model=captions.safetensors", "answers-captions.json"),
+        ("11feaa6a", "new", "--model=tuned.safetensors", "answers-tuned.json"),
+        ("11feaa6a", "new", "--run=tuned", "answers-tuned.json"),
+        ("11feaa6a", "new-clips", "--model=videos.safetensors", "answers-videos.json"),
+        ("11feaa6a", "new-events", "--model=events.safetensors", "answers-events.json"),
     ],
 )
 def test_a_stored_model_predicts_as_it_did(stored: Any, files: str, source: str, recorded: str) -> None:
@@ -149,3 +169,22 @@ def test_a_project_of_a_released_init_trains(stored: Any, name: str, options: li
     assert (report["workload"], report["state"], report["settings"]["hidden"]) == (name, "completed", 64)
     assert {worker["chip"] for worker in report["fleet"]} == {"my_chip"}
     assert report["final"]["accuracy"] > 0.6
+
+
+@pytest.mark.parametrize("commit", ["11feaa6a"])
+@pytest.mark.parametrize(
+    ("source", "recorded"), [("--run=sr", "large-sr.png"), ("--student=shipped:x4", "large-shipped.png")]
+)
+def test_a_stored_model_enlarges_as_it_did(stored: Any, source: str, recorded: str) -> None:
+    done = stored.command("upscale", "small.png", "-o", "large.png", source)
+    assert done.returncode == 0, done.stderr
+    now, then = (np.asarray(Image.open(stored.folder / name), float) for name in ("large.png", recorded))
+    assert np.abs(now - then).mean() < 0.2, "on another processor, a few spikes differ"
+
+
+@pytest.mark.parametrize("commit", ["11feaa6a"])
+def test_a_stored_program_with_its_own_algorithm_trains(stored: Any) -> None:
+    done = subprocess.run(
+        [sys.executable, "own_algorithm.py"], cwd=stored.folder, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stderr

@@ -56,7 +56,7 @@ from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.monitor_pb2 import DataAgreed, RunSubmitted
 from server.aggregation.exact import ExactSum
 from server.flower_runtime.app import new_run, run_app
-from server.rounds import server_app
+from server.rounds import aggregator_data
 from server.rounds.gate import ScoreComparison
 from server.rounds.grid import BaseGrid, create_received_event
 from server.rounds.loop import RoundLoop
@@ -157,7 +157,7 @@ def spy(monkeypatch):
     torch.set_num_threads(1)
     monkeypatch.setenv("NEUROFED_CROSSOVER", "0.5")
     seen = SimpleNamespace(worker="", round=0, delays=None, spoils=False)
-    train, step, add, loan = Trainer.train, CoreGroup.train_step, ExactSum.add, server_app.loaded_state
+    train, step, add, loan = Trainer.train, CoreGroup.train_step, ExactSum.add, aggregator_data.loaded_state
     is_worse, start_at, host_macs = ScoreComparison.is_worse, RoundLoop.start_at, tclsta.host_macs
     measure_errors = Interpolation._measure_errors
 
@@ -210,7 +210,7 @@ def spy(monkeypatch):
     monkeypatch.setattr(CoreGroup, "train_step", step_and_record)
     monkeypatch.setattr(RoundLoop, "start_at", start_and_record)
     monkeypatch.setattr(ExactSum, "add", add_and_record)
-    monkeypatch.setattr(server_app, "loaded_state", loan_slowly)
+    monkeypatch.setattr(aggregator_data, "loaded_state", loan_slowly)
     monkeypatch.setattr(ScoreComparison, "is_worse", lambda *given: seen.round == REFUSED_ROUND or is_worse(*given))
     return seen
 

@@ -24,6 +24,7 @@ from worker.serving.model_files import MODEL_FILE, get_other_model_file
 from worker.trainer import ReceivedModel, run_key
 from workloads import registry
 from workloads.prediction import Prediction, model_file
+from workloads.prediction.camera import require_camera_model
 from workloads.prediction.model_file import TrainedModel
 from workloads.prediction.predictor import Predictor
 from workloads.prediction.timeline import read_clip_s
@@ -84,13 +85,15 @@ class ServedModel:
     Args:
         folder: keeps the models, so that they answer at once after a restart, also without the aggregator.
         data_names: the worker's private data. If it has some, it ignores the models of all other runs.
+        has_camera: whether the first of them has a camera. It then takes only models that a camera can use.
 
     Attributes:
         missing_reason: why there is no model.
         activity: the recent answers, for the heartbeats.
     """
 
-    def __init__(self, folder: Path | None = None, data_names: Sequence[str] = ()) -> None:
+    def __init__(self, folder: Path | None = None, data_names: Sequence[str] = (), *, has_camera: bool = False) -> None:
+        self._camera_data = next(iter(data_names), "") if has_camera else None
         trained_on = f" on the data {' or '.join(data_names)}" if data_names else ""
         self.missing_reason = (
             f"this worker has no trained model yet: wait until a run{trained_on} has finished its first round"
@@ -233,13 +236,19 @@ class ServedModel:
                 guarantee=guarantee,
             )
             trained = trained.make_standalone(trained.reading(trainer.task))
-            predictor = trained.predictor()
+            predictor = self._create_predictor(trained)
         except Exception as error:  # must not fail the training
             self._unusable_key = key
             self._note_fault(run.data, f"the model of run {model.run} cannot answer here: {error}")
             return None
         predictor.chip = trainer.chip
         return _LoadedModel(predictor, trained, trained, key)
+
+    def _create_predictor(self, model: TrainedModel) -> Predictor:
+        predictor = model.predictor()
+        if model.data == self._camera_data:
+            require_camera_model(model.settings, predictor.reading.endings)
+        return predictor
 
     def _note_fault(self, data: str, reason: str) -> None:
         self.missing_reason, self._faults = reason, {**self._faults, data: reason}
@@ -263,7 +272,7 @@ class ServedModel:
                 stored = model_file.read(path)
                 data = self._guess_data(folder, stored.run) if stored.data is None else stored.data
                 stored = dataclasses.replace(stored, data=data)
-                self._models.setdefault(data, _LoadedModel(stored.predictor(), stored, stored))
+                self._models.setdefault(data, _LoadedModel(self._create_predictor(stored), stored, stored))
             except Exception as error:  # must not keep the worker from joining
                 self._note_fault(names[path], f"the stored model {path.name} cannot answer: {error}")
         if own := {name: held for name, held in self._models.items() if name in self._data_names}:

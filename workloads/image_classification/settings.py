@@ -121,6 +121,11 @@ class Settings(ClassificationSettings):
         return self.stages - self.trained_stages + 1
 
     @property
+    def trusts_training(self) -> bool:
+        """See `WorkloadTraits`. On a frozen backbone, training rarely improves the head of the sums."""
+        return not self.backbone or self.trained_stages > 0
+
+    @property
     def privacy_obstacle(self) -> str:
         """See `WorkloadTraits`."""
         if not self.backbone or self.trained_stages:

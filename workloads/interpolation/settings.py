@@ -16,6 +16,7 @@ from workloads.traits import Footprint
 class Settings:
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
+    enlarges_images: ClassVar[bool] = True
     takes: ClassVar[Layout] = Layout(("images",), by_class=False)
     """Workers may bring photos, in any folders."""
 

@@ -9,8 +9,10 @@ from neurofed.errors import ConfigError, DataError
 from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING, MAX_WINDOW_S
 from workloads.prediction import Prediction
 from workloads.prediction.timeline import ASSUMED_CLIP_S, MIN_WINDOW_S
+from workloads.traits import describe_settings
 
 IMAGE_EVERY_S: Final = 1.0
+_ENLARGES: Final = "this model enlarges images: a camera needs one that classifies or writes captions"
 
 
 class ModelInput(NamedTuple):
@@ -19,6 +21,13 @@ class ModelInput(NamedTuple):
     endings: Collection[str] = ()
     clip_s: float | None = None
     missing_reason: str = ""
+
+
+def require_camera_model(settings: object, endings: Collection[str]) -> None:
+    """Raise `ConfigError` unless a camera can use a model with these settings, which reads files of these endings."""
+    if describe_settings(settings).enlarges_images:
+        raise ConfigError(_ENLARGES)
+    choose_window_s(ModelInput(endings), None)
 
 
 def require_usable(prediction: Prediction) -> None:
@@ -31,7 +40,7 @@ def require_usable(prediction: Prediction) -> None:
     if prediction.error:
         raise DataError(prediction.error)
     if prediction.png:
-        raise ConfigError("this model enlarges images: a camera needs one that classifies or writes captions")
+        raise ConfigError(_ENLARGES)
 
 
 def choose_window_s(model_input: ModelInput, given_s: float | None) -> float | None:

@@ -18,6 +18,8 @@ from workloads.traits import Footprint
 class Settings(TrainSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
+    enlarges_images: ClassVar[bool] = True
+    trusts_training: ClassVar[bool] = False
     takes: ClassVar[Layout] = Layout(("images",), by_class=False)
     """Workers may bring photos, in any folders."""
 
@@ -91,6 +93,11 @@ class Settings(TrainSettings):
     """Number of epochs that a worker trains in each round."""
     partition: Literal["image", "iid"] = "image"
     """`image`: each worker gets whole images. `iid`: each worker gets patches of all images."""
+
+    @property
+    def has_trained_start(self) -> bool:
+        """See `WorkloadTraits`."""
+        return bool(self.student)
 
     @property
     def needs_teacher_result(self) -> bool:

@@ -15,7 +15,7 @@ from rich.text import Text
 
 from neurofed import metrics, units
 from neurofed.cli.console import TextConsole
-from neurofed.events.preparation import describe_preparation
+from neurofed.events.preparation import describe_preparation, read_sums
 from neurofed.events.summary import (
     EVALUATED_BY_WORKERS,
     describe_run_condition,
@@ -176,7 +176,7 @@ def render_final_table(snapshot: Snapshot, *, rounds: bool = True) -> Renderable
     for head, foot in zip(("round", one_line(name, 12), "loss", *costs), ("all", *format_cells(final)), strict=True):
         table.add_column(Text(head), Text(foot), justify="right", vertical="bottom", no_wrap=True)
     if snapshot.sums_round.workers:
-        table.add_row("sums" if snapshot.sums_note else "0", *format_cells(dict.fromkeys(final) | report["initial"]))
+        table.add_row("sums" if read_sums(snapshot) else "0", *format_cells(dict.fromkeys(final) | report["initial"]))
     if rounds:
         for row in report["rounds"]:
             table.add_row(str(row["round"]), *format_cells(row))

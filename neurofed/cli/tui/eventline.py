@@ -87,6 +87,11 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
         f"the run {'keeps' if e.automatic else 'goes back to'} the model of round {e.model_round}"
     ),
     "hand_over_planned": lambda e: "no training rounds follow" if e.skips_rounds else "later rounds must beat round 0",
+    "run_planned": lambda e: f"planned: {e.rounds} rounds, start: {e.start}",
+    "sums_finished": lambda e: (
+        f"round {e.round}: " + ("no sums" if e.obstacle else f"sums of {e.contributors} workers")
+    ),
+    "models_compared": lambda e: f"round {e.round} compared with its start: {e.verdict}",
     "baselines_planned": lambda e: f"training {len(e.steps)} baselines",
     "baseline_evaluated": lambda e: _append_reason(f"baseline {e.name}, round {e.round}", _format_scores(e.metrics)),
     "run_resumed": lambda e: "resumed",

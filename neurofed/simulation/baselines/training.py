@@ -19,18 +19,19 @@ from neurofed.events.summary import one_line
 from neurofed.local_fleet import LocalData
 from neurofed.options import spec
 from neurofed.options.model_choice import split_model_choice
+from neurofed.options.plan import read_plan
 from neurofed.report.baselines import ACCURACY_HIGH, ACCURACY_LOW, FEDERATED, POOLED
 from neurofed.simulation.baselines.plan import Baseline, Progress
 from neurofed.storage import frozen_store, state_file
 from neurofed.storage.run_folder import BASELINES_FOLDER, CHECKPOINTS_FOLDER, EVENTS_FILE, STATE_FOLDER
-from neurofed.transport.tensors import select_prefixed
+from neurofed.transport.tensors import Array, select_prefixed
 from server.own_data import load_test_data
 from server.rounds.checkpoint import SUMS_KEY, CheckpointStore
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.rounds.initial import load_initial, transfer_weights
 from server.rounds.lineage import Lineage
 from server.rounds.versions import load_version, load_versions
-from server.sums.collection import select_sent_tensors
+from server.sums.steps import apply_steps
 from worker.continual.replay import ReplayMemory
 from worker.disclosure import disclose_scores
 from worker.own_data import choose_examples
@@ -132,7 +133,11 @@ class BaselineTrainer:
                 state.model = self._renew_sums(baseline, state.model)
             if is_scored:
                 is_idle = not any(baseline.steps[state.round - interval : state.round])
-                unchanged = state.curve and is_idle and not (state.round == rounds and self._task.sums_after_training)
+                unchanged = (
+                    state.curve
+                    and is_idle
+                    and not (state.round == rounds and read_plan(self._beginning).sums_after_training)
+                )
                 scores = state.curve[-1][1] if unchanged else self._score(state.model, lambda _: state.personal)
                 state.curve.append((state.round, scores))
             if steps or is_scored:
@@ -178,10 +183,12 @@ class BaselineTrainer:
 
     def _apply_own_sums(self, baseline: Baseline, network: SpikingNetwork, *, is_trained: bool) -> Arrays:
         self._use_data_of(baseline)
-        for step in range(len(self._task.sum_sizes(network))):
-            sent = select_sent_tensors(self._task, network, step, is_trained=is_trained)
-            sums = self._trainer.compute_sums(sent, step, baseline.partition, baseline.partitions, lambda *_: None)
-            self._task.apply_totals(network, step, sums)
+
+        def collect(step: int, _size: int, tensors: Mapping[str, Array]) -> Array:
+            return self._trainer.compute_sums(tensors, step, baseline.partition, baseline.partitions, lambda *_: None)
+
+        validates = read_plan(self._beginning).validates_sums
+        apply_steps(self._task, network, collect, is_trained=is_trained, validates=validates)
         return omit_tensors(state_arrays(network), self._trainer.initial_personal)
 
     @functools.cached_property

@@ -10,31 +10,36 @@ import neurofed
 from neurofed import flower
 from neurofed.events.log import EventLog, fold_rounds
 from neurofed.options import spec
+from neurofed.options.plan import RunPlan, read_plan
 from neurofed.report.data import report_data
-from neurofed.transport.record_names import IN_USE
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
-from server.rounds.evaluation import WorkerScores
-from server.rounds.final_model import HandOver
+from server.rounds.evaluation import Evaluator, InlineWork, WorkerScores
+from server.rounds.final_model import FinalModel
+from server.rounds.judge import ModelJudge
 from server.rounds.model_parts import ModelParts
 from server.rounds.versions import load_version
 from worker import client_app
 from workloads.image_classification.advice import advise_on_preset
 
 
-class Task:
-    def advise_after_run(self, before, after):
-        return advise_on_preset(before["accuracy"], after["accuracy"], fine_tunes=True)
+def advise(before, after):
+    return advise_on_preset(before["accuracy"], after["accuracy"], fine_tunes=True)
 
 
-def end_run(folder, correct, *, examples=None, again=None, ends_with_sums=False):
-    """Log a run whose rounds, from 0, have so many correct examples. `again`: the accuracies at its end."""
+def end_run(folder, correct, *, examples=None, again=None, ends_with_sums=False, plan=None):
+    """Log a run whose rounds, from 0, have so many correct examples. `again`: the accuracies at its end.
+
+    Without a plan, it is a run of version 0.4.
+    """
     store, log = CheckpointStore(folder / "checkpoints"), EventLog(folder / "events.jsonl")
     store.folder.mkdir()
     log.emit(m.RunSubmitted(run_id="r", spec=RunSpec(rounds=len(correct) - 1, data="photos")))
+    if plan:
+        log.emit(plan.to_event())
     log.emit(m.HandOverPlanned(ends_with_sums=ends_with_sums))
     for number, (c, n) in enumerate(zip(correct, examples or [400] * len(correct), strict=True)):
         log.emit(m.RoundStarted(round=number) if number else m.TaskSent(worker="a", kind="evaluate"))
@@ -44,11 +49,14 @@ def end_run(folder, correct, *, examples=None, again=None, ends_with_sums=False)
         store.save(Checkpoint(number, {"w": np.full(1, number, np.float32)}, {}), log.snapshot().best_rounds[-1].round)
         store.keep_initial()
 
-    def score(_model, purpose):
-        return {1: WorkerScores(400, {"accuracy": again[purpose != IN_USE]})}
+    def score(model, _purpose):
+        number = model.round_number
+        return {1: WorkerScores(400, {"accuracy": again[number] if again else correct[number] / 400})}
+
+    judge = ModelJudge(RunSpec(), read_plan(log.snapshot()), Evaluator(None, log.emit, InlineWork()), score)
 
     for _ in range(2):  # as after a crash
-        HandOver(Task(), store, ModelParts(folder), log.snapshot, score, log.emit).choose_model()
+        FinalModel(judge, store, ModelParts(folder), log.emit, advise).choose(log.snapshot())
     log.close()
     report = report_data(log.snapshot())
     rounds = {int(load_version(folder, choice).model["w"][0]) for choice in (None, "best")}
@@ -70,7 +78,7 @@ def end_run(folder, correct, *, examples=None, again=None, ends_with_sums=False)
         ([320, 330, 325], True, 1),
     ],
 )
-def test_a_later_round_must_beat_round_0_by_more_than_chance(tmp_path, correct, ends_with_sums, kept):
+def test_a_stored_run_of_version_0_4_chooses_by_its_own_rule(tmp_path, correct, ends_with_sums, kept):
     report = end_run(tmp_path, correct, ends_with_sums=ends_with_sums)
     assert (report["final"]["round"], report["final"]["accuracy"]) == (kept, correct[kept] / 400)
     assert report["gain"]["after"] == correct[kept or -1] / 400
@@ -82,6 +90,33 @@ def test_a_later_round_must_beat_round_0_by_more_than_chance(tmp_path, correct, 
 def test_models_that_were_scored_on_other_examples_are_scored_again(tmp_path, correct, again, kept):
     report = end_run(tmp_path, correct, examples=[400, 200], again=again)
     assert (report["final"]["round"], report["gain"]["before"], report["gain"]["after"]) == (kept, *again)
+
+
+@pytest.mark.parametrize(
+    ("correct", "trusts_training", "kept", "says"),
+    [
+        ([320, 345], False, 1, "a gain beyond chance"),
+        ([320, 329], False, 0, "too few to decide"),
+        ([320, 329], True, 1, "too few to decide"),
+        ([320, 300], True, 0, "no gain"),
+        ([320, 355, 350], False, 2, "a gain beyond chance"),
+        ([320, 380, 350], False, 1, "a gain beyond chance"),
+        ([320, 360, 300, 300, 300, 300], True, 1, "a gain beyond chance"),
+        ([320, 340, 300, 300, 300, 300], True, 0, "no gain"),  # the best of five needs a larger gain
+    ],
+)
+def test_training_must_be_better_unless_the_examples_are_too_few(tmp_path, correct, trusts_training, kept, says):
+    plan = RunPlan(
+        start="shipped",
+        rounds=len(correct) - 1,
+        choice="compared",
+        choice_data="workers",
+        trusts_training=trusts_training,
+    )
+    report = end_run(tmp_path, correct, plan=plan)
+    assert (report["final"]["round"], report["final"]["accuracy"]) == (kept, correct[kept] / 400)
+    assert says in report["gain"]["text"]
+    assert report["quality"]["selected"], "also if the last round wins"
 
 
 @pytest.mark.slow

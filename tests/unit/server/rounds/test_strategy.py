@@ -12,6 +12,7 @@ from support.rounds import run_rounds
 
 from neurofed import flower, metrics
 from neurofed.errors import NotEnoughWorkersError
+from neurofed.options.plan import RunPlan
 from neurofed.v1 import monitor_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from server.aggregation import rule
@@ -587,8 +588,10 @@ def test_a_slow_evaluation_of_round_0_ends_before_the_next_begins():
     policy = RoundPolicy(partitions=1, quorum=1, private_data=True)
     strategy = RuleStrategy(FEDAVG, policy, Quarantine("run", emit), emit)
     evaluator = Evaluator(test, emit, BackgroundThread())
-    loop = RoundLoop(RunSpec(), {}, strategy, FlowerGrid("a", "a a"), evaluator, LoopHooks(emit, lambda _: None))
+    loop = RoundLoop(
+        RunSpec(), RunPlan(rounds=1), {}, strategy, FlowerGrid("a", "a a"), evaluator, LoopHooks(emit, lambda _: None)
+    )
     loop.start_at(Checkpoint(0, _model(0), {}))
-    loop.run(1)
+    loop.run()
     assert [call[:2] for call in calls] == [("begins", 0), ("ends", 0), ("begins", 1), ("ends", 1)]
     assert len({thread for *_, thread in calls} - {threading.get_ident()}) == 1 == len({call[2] for call in calls})

@@ -14,6 +14,7 @@ from neurofed.errors import ConfigError, StorageError
 from neurofed.events.fold import fold_all
 from neurofed.events.log import EventLog, read_events
 from neurofed.events.summary import describe_run_condition
+from neurofed.options.plan import RunPlan
 from neurofed.options.standing import ends_burst
 from neurofed.report.lines import format_standing_run
 from neurofed.storage.disk import DiskSpace
@@ -195,7 +196,7 @@ def test_only_workers_that_scored_both_models_decide():
             {"in-use": {1: easy, 2: hard}, "candidate": candidate},
             Evaluator(None, print, BackgroundThread()),
         )
-        gate = ModelGate(RunSpec(max_drop=0.01), 2, None, evaluator, lambda _, purpose: scores[purpose])
+        gate = ModelGate(RunSpec(max_drop=0.01), RunPlan(), 2, None, evaluator, lambda _, purpose: scores[purpose])
         return gate.compare(None).is_worse(0.01)
 
     assert not is_worse({2: hard})

@@ -65,7 +65,7 @@ def reopen(run):
 
 
 def test_the_last_model_has_the_sums_of_its_own_stages_and_the_workers_get_all_of_it(start, monkeypatch):
-    monkeypatch.setattr("server.rounds.final_model.HandOver.choose_model", lambda _: None)  # the run goes on below
+    monkeypatch.setattr("server.rounds.final_model.FinalModel.choose", lambda *_: None)  # the run goes on below
     saved = train(run := start(**LOSSY))
     mean = "layers.statistics.mean"
     assert np.array_equal(saved[0][mean], saved[1][mean])
@@ -179,7 +179,7 @@ def test_a_burst_renews_the_sums_if_a_board_has_enough_new_examples_and_none_is_
     examples, is_unknown, notes = burst(4)
     assert (examples, is_unknown) == (first + 2 * 12, False), "the two frames of the other board wait"
     assert "have renewed" in notes
-    assert "the model is that of the sums" in notes
+    assert "keeps the model that it began with" in notes
     assert {model.round_number for model in boards.served} == {0, 3, 4}, "no board predicts with a burst's start"
     assert len(list((boards.run.folder / "frozen").iterdir())) == 3, "the backbone, the constants, the burst's start"
 

@@ -1,0 +1,85 @@
+"""The plan of a run. `server.rounds.planning` decides it once, the log stores it, and all other code reads it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, fields
+from typing import Literal, TypeAlias
+
+from neurofed import metrics
+from neurofed.options.standing import is_standing
+from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import RunPlanned, Snapshot
+
+Start: TypeAlias = Literal["random", "initial-body", "initial", "sums", "shipped"]
+"""The origin of round 0. `initial-body` is `--initial` with a new last layer. `shipped` comes with the workload."""
+Choice: TypeAlias = Literal["last", "compared", "best-score"]
+"""Which model a run or a burst keeps. `compared` keeps its start unless training is better. So does `best-score`, by
+the rule of version 0.4: the best reported score must exceed that of the start by one standard error."""
+ScoredData: TypeAlias = Literal["validation", "workers", "test", "reported"]
+"""The aggregator's validation data, the workers' held-out examples, or the test data. `reported` means the test data
+if there are any, and else the workers' examples."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RunPlan:
+    """The course of a run.
+
+    Attributes:
+        start: the origin of the model of round 0.
+        rounds: the number of training rounds; 0 if the sums set the whole model.
+        sums_in_bursts: whether a burst begins with sums, if the workers' examples have changed.
+        sums_after_training: whether the run or a burst ends with sums.
+        validates_sums: whether sums end with a step on left-out examples.
+        choice: which model the run or a burst keeps.
+        choice_data: the examples that choose this model, and the best round.
+        max_drop_data: the examples on which `--max-drop` compares.
+        trusts_training: whether the trained model is kept if the examples are too few to decide.
+    """
+
+    start: Start = "random"
+    rounds: int = 0
+    sums_in_bursts: bool = False
+    sums_after_training: bool = False
+    validates_sums: bool = False
+    choice: Choice = "last"
+    choice_data: ScoredData = "reported"
+    max_drop_data: ScoredData = "reported"
+    trusts_training: bool = True
+
+    @property
+    def has_trained_start(self) -> bool:
+        """Whether the model of round 0 can be used. It is then scored and guarded like any other."""
+        return self.start in ("initial", "sums", "shipped")
+
+    @property
+    def skips_rounds(self) -> bool:
+        """Whether the run ends with its round of sums."""
+        return self.start == "sums" and not self.rounds
+
+    def chooses_final_model(self, run: RunSpec) -> bool:
+        """Whether the run ends with a choice between round 0 and later rounds. A standing run chooses in each burst."""
+        return self.choice != "last" and not is_standing(run)
+
+    def select_choosing_scores(self, scores: Mapping[str, float]) -> Mapping[str, float]:
+        """Those of a model's scores that rank it. Without any on `choice_data`, the reported ones must do."""
+        if self.choice_data == "validation":
+            return metrics.parts(scores, metrics.VALIDATION) or scores
+        if self.choice_data == "workers":
+            return metrics.parts(scores, metrics.WORKERS) or scores
+        return scores
+
+    def to_event(self) -> RunPlanned:
+        """The plan for the run's log."""
+        return RunPlanned(**asdict(self))
+
+
+def read_plan(snapshot: Snapshot) -> RunPlan:
+    """The plan of a run. For one of version 0.4 or earlier, it has what that version's log shows."""
+    if snapshot.HasField("plan"):
+        return RunPlan(**{field.name: getattr(snapshot.plan, field.name) for field in fields(RunPlan)})
+    run = snapshot.spec
+    if snapshot.HasField("hand_over_plan"):
+        ends_with_sums = snapshot.hand_over_plan.ends_with_sums
+        return RunPlan(start="sums", rounds=run.rounds, sums_after_training=ends_with_sums, choice="best-score")
+    return RunPlan(start="initial" if run.initial else "random", rounds=run.rounds)

@@ -1,0 +1,152 @@
+"""Decides the plan of a run. No other module derives a run's course from its options, its settings or its task."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any
+
+from neurofed.options.compatibility import adds_noise, find_sums_obstacle, protects_examples
+from neurofed.options.plan import RunPlan, ScoredData, Start, read_plan
+from neurofed.options.standing import is_standing
+from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import Snapshot
+from server.rounds.checkpoint import Checkpoint
+from server.rounds.lineage import Lineage
+from workloads.task import AnyTask, SumsMethod
+from workloads.traits import WorkloadTraits
+
+if TYPE_CHECKING:
+    from neuro_engine.network import SpikingNetwork
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PlanInputs:
+    """What a plan depends on, besides the outcome of round 0.
+
+    Attributes:
+        run: the options of the run.
+        traits: those of the workload's resolved settings.
+        sums: the result of `find_sums`.
+        rounds: the user's number of rounds, or else the preset's.
+        has_default_rounds: whether it is the preset's.
+        has_personal_layers: whether a part of the model stays on each worker.
+        has_test_data: whether the aggregator can score models.
+        has_validation_data: whether it has a second set of examples for that.
+    """
+
+    run: RunSpec
+    traits: WorkloadTraits
+    sums: SumsMethod[Any] | None
+    rounds: int
+    has_default_rounds: bool = False
+    has_personal_layers: bool = False
+    has_test_data: bool = False
+    has_validation_data: bool = False
+
+
+def find_sums(run: RunSpec, task: AnyTask, network: SpikingNetwork) -> SumsMethod[Any] | None:
+    """The exact sums of a task, if it has any. `--privacy dp-examples` sets the constants in its rounds instead."""
+    sums = task.sums()
+    if sums is None or not sums.list_sizes(network) or protects_examples(run):
+        return None
+    return sums
+
+
+def plan_run(inputs: PlanInputs, origin: Lineage) -> RunPlan:
+    """The plan of a new run, whose model of round 0 has this origin."""
+    sums = inputs.sums
+    start = _find_start(inputs.run, origin)
+    if start == "random" and inputs.traits.has_trained_start:
+        start = "shipped"
+    sums_in_bursts = _renews_in_bursts(inputs)
+    choice_data = _choose_data(inputs)
+    # Personal layers suit only the newest model
+    can_compare = choice_data is not None and not inputs.has_personal_layers
+    compares = can_compare and (start in ("sums", "shipped") or sums_in_bursts)
+    return RunPlan(
+        start=start,
+        rounds=0 if compares and start == "sums" and _skips_rounds(inputs) else inputs.rounds,
+        sums_in_bursts=sums_in_bursts,
+        sums_after_training=sums is not None and sums.after_training,
+        validates_sums=sums is not None and sums.validation is not None,
+        choice="compared" if compares else "last",
+        choice_data=choice_data or "reported",
+        max_drop_data="validation" if inputs.has_validation_data else "reported",
+        trusts_training=inputs.traits.trusts_training,
+    )
+
+
+def resume_plan(inputs: PlanInputs, snapshot: Snapshot, origin: Lineage) -> RunPlan:
+    """The plan of a stored run. Versions up to 0.4 stored none, so this repeats what they decided."""
+    if snapshot.HasField("plan"):
+        stored = read_plan(snapshot)
+        return stored if stored.skips_rounds else replace(stored, rounds=inputs.rounds)
+    sums_in_bursts = _renews_in_bursts(inputs)
+    sums_after_training = inputs.sums is not None and inputs.sums.after_training
+    compares = origin.hands_over or (sums_in_bursts and not sums_after_training)
+    return RunPlan(
+        start=_find_start(inputs.run, origin),
+        rounds=0 if origin.hands_over and _skips_rounds(inputs) else inputs.rounds,
+        sums_in_bursts=sums_in_bursts,
+        sums_after_training=sums_after_training,
+        choice="best-score" if compares else "last",
+    )
+
+
+def is_trained(snapshot: Snapshot, checkpoint: Checkpoint) -> bool:
+    """Whether the model of a run's checkpoint can be used."""
+    if checkpoint.model_round:
+        return True
+    if snapshot.HasField("plan"):
+        return read_plan(snapshot).has_trained_start
+    origin = Lineage.read(snapshot.spec, checkpoint)
+    return RunPlan(start=_find_start(snapshot.spec, origin)).has_trained_start
+
+
+def list_plan_notes(inputs: PlanInputs, plan: RunPlan) -> list[str]:
+    """What the user would not expect of a plan."""
+    run = inputs.run
+    notes = []
+    if inputs.sums and run.new_classes and not (plan.sums_after_training or plan.sums_in_bursts):
+        notes.append("--new-classes has no second round of sums: after a new class, nothing is marked as unknown")
+    if inputs.sums and run.initial and not plan.sums_after_training:
+        notes.append("--initial has no round of sums: what is unknown stays so; with other classes, nothing is marked")
+    if plan.start == "shipped" and _choose_data(inputs) is None:
+        notes.append(
+            "the run keeps its last model, because epsilon would not cover a choice on the workers' examples: give "
+            "the aggregator validation data"
+        )
+    return notes
+
+
+def _find_start(run: RunSpec, origin: Lineage) -> Start:
+    if run.initial:
+        return "initial-body" if origin.random_head else "initial"
+    return "sums" if origin.summed else "random"
+
+
+def _skips_rounds(inputs: PlanInputs) -> bool:
+    if inputs.sums is None or inputs.sums.needs_training:
+        return False
+    return inputs.has_default_rounds and not is_standing(inputs.run)
+
+
+def _renews_in_bursts(inputs: PlanInputs) -> bool:
+    run = inputs.run
+    if run.initial or find_sums_obstacle(run):  # sums would replace all that the initial model has learned
+        return False
+    return bool(inputs.sums and inputs.sums.in_bursts and run.data and is_standing(run))
+
+
+def _choose_data(inputs: PlanInputs) -> ScoredData | None:
+    """The examples that choose a model. The test data do so only if there are no others."""
+    run = inputs.run
+    # With --buffer, workers have no time to evaluate. Epsilon does not cover their held-out examples
+    workers_can_choose = bool(run.data) and not run.buffer and not adds_noise(run)
+    if workers_can_choose and is_standing(run):  # the aggregator's data do not follow their scenes
+        return "workers"
+    if inputs.has_validation_data:
+        return "validation"
+    if workers_can_choose:
+        return "workers"
+    return "test" if inputs.has_test_data else None

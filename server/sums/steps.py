@@ -1,0 +1,151 @@
+"""The steps of a round of sums: the totals of the workers' statistics set a network (`workloads.task.SumsMethod`)."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from neurofed.errors import ConfigError, NotEnoughWorkersError, UpdateError
+from neurofed.events.preparation import describe_sums, join_names
+from neurofed.options.compatibility import find_sums_obstacle
+from neurofed.transport.protocol import VALIDATED_SUMS
+from neurofed.transport.record_names import QUERY_PREFIX, SUMS_SIZE, SUMS_STEP, VALIDATION_STEP
+from neurofed.transport.tensors import Array
+from neurofed.v1.control_pb2 import RunSpec
+from neurofed.v1.monitor_pb2 import RunNoted, SumsFinished
+from server.rounds.grid import FleetGrid
+from server.rounds.secagg_session import WorkerPool
+from server.sums.collection import SumsCollector, create_collector
+from workloads.task import AnyTask, SumsMethod
+from workloads.training.constants import remove_constants, store_constants
+from workloads.training.parameters import state_arrays
+
+if TYPE_CHECKING:
+    from neuro_engine.network import SpikingNetwork
+
+CollectTotals = Callable[[int, int, Mapping[str, Array]], Array]
+"""Takes a step, the number of its sums, and the tensors that the workers need. Returns the totals."""
+
+
+def apply_steps(
+    task: AnyTask, network: SpikingNetwork, collect: CollectTotals, *, is_trained: bool, validates: bool
+) -> str:
+    """Set a network from the totals of each step. Returns why the validation step has failed, if it has."""
+    method = task.sums()
+    assert method is not None
+
+    def select_tensors(step: int) -> dict[str, Array]:
+        """Workers build the initial model themselves, and then need only the new constants."""
+        model = state_arrays(network)
+        if is_trained:
+            return model
+        return {name: model[name] for name in task.constant_names(network)} if step else {}
+
+    for step, size in enumerate(method.list_sizes(network)):
+        totals = collect(step, size, select_tensors(step))
+        method.apply_totals(network, step, totals)
+        if not step:
+            first_totals = totals
+    if not (validates and method.validation):
+        return ""
+    try:
+        if query := method.validation.create_query(network, first_totals):
+            arrays = {QUERY_PREFIX + name: array for name, array in query.arrays.items()}
+            query.apply_totals(collect(VALIDATION_STEP, query.size, select_tensors(VALIDATION_STEP) | arrays))
+    except (NotEnoughWorkersError, UpdateError) as error:
+        return str(error)
+    return ""
+
+
+@dataclass(frozen=True, slots=True)
+class SumsRunner:
+    """Does rounds of sums with a run's workers.
+
+    Attributes:
+        run: the options of the run.
+        task: what is trained.
+        method: its sums.
+        pool: the workers.
+        config: the configuration that each task carries.
+        folder: the folder of the run.
+    """
+
+    run: RunSpec
+    task: AnyTask
+    method: SumsMethod[Any]
+    pool: WorkerPool
+    config: Mapping[str, Any]
+    folder: Path
+
+    def set_initial_model(self, network: SpikingNetwork) -> bool:
+        """Round 0. Returns whether it was possible. If not, the calibrated network may have been changed in part.
+
+        Raises:
+            ConfigError: if it was not possible, and the task cannot train without it.
+            NotEnoughWorkersError: if it lacks workers that have reached a time limit.
+        """
+        obstacle = find_sums_obstacle(self.run)
+        if not obstacle:
+            collector = create_collector(self.run, self.pool)
+            text = "round 0: the workers add up statistics of their examples, by secure aggregation"
+            self.pool.emit(RunNoted(text=text))
+            try:
+                self.set_model(collector, network, 0, validates=True)
+            except (NotEnoughWorkersError, UpdateError) as error:
+                if collector.late and isinstance(error, NotEnoughWorkersError):
+                    raise NotEnoughWorkersError(
+                        f"the round of sums has too few workers ({collector.late[0]}): start the run with a larger "
+                        "--round-timeout-s or with none, or resume it; workers keep the features that they have "
+                        "computed"
+                    ) from None
+                obstacle = str(error)
+            else:
+                self.report_totals(0, collector)
+                return True
+        if self.method.advice_if_impossible:
+            raise ConfigError(f"the workers had no round of sums ({obstacle}), but {self.method.advice_if_impossible}")
+        self.report_obstacle(0, obstacle)
+        return False
+
+    def set_model(
+        self, collector: SumsCollector, network: SpikingNetwork, round_number: int, *, validates: bool
+    ) -> None:
+        """Set a network from the workers' examples of a round. Errors are those of `SumsCollector.collect`."""
+        config = {**self.config, "server-round": max(1, round_number)}
+
+        def collect(step: int, size: int, tensors: Mapping[str, Array]) -> Array:
+            asked = collector
+            if step == VALIDATION_STEP:
+                self.require_capability(VALIDATED_SUMS)
+                asked = copy.copy(collector)  # a worker that misses this step is still in the model
+            entries = store_constants(self.folder, tensors)
+            try:
+                return asked.collect({**config, **entries, SUMS_STEP: step, SUMS_SIZE: size})
+            finally:
+                remove_constants(self.folder, entries)
+
+        if failure := apply_steps(self.task, network, collect, is_trained=round_number > 0, validates=validates):
+            self.pool.emit(RunNoted(text=f"round {round_number}: the model's confidence is not calibrated: {failure}"))
+
+    def require_capability(self, capability: str) -> None:
+        """Raise `NotEnoughWorkersError` if a worker is too old to have it."""
+        grid = self.pool.grid
+        if isinstance(grid, FleetGrid) and (older := grid.list_lacking(capability)):
+            raise NotEnoughWorkersError(f"update neurofed on {join_names(older)}")
+
+    def report_totals(self, round_number: int, collector: SumsCollector) -> None:
+        """Write to the log that sums have set the model."""
+        self._report(
+            SumsFinished(round=round_number, contributors=len(collector.contributors), absent=collector.absent)
+        )
+
+    def report_obstacle(self, round_number: int, obstacle: str) -> None:
+        """Write to the log why there are no sums."""
+        self._report(SumsFinished(round=round_number, obstacle=obstacle))
+
+    def _report(self, outcome: SumsFinished) -> None:
+        self.pool.emit(outcome)
+        self.pool.emit(RunNoted(text=describe_sums(outcome)))
