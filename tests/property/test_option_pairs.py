@@ -75,7 +75,7 @@ from workloads.tclsta import task as tclsta
 from workloads.training import footprint
 from workloads.training.balancing import BalancedLoss
 from workloads.training.late_layers import find_frozen_names
-from workloads.training.parameters import load_state
+from workloads.training.parameters import load_state, state_arrays
 
 ROW_GROUPS, VIDEO_GROUPS, NEW_CLASS_GROUPS = 20, 4, 4
 REFUSED_ROUND = 2
@@ -400,7 +400,16 @@ def assert_sums_are_exact_or_left_out(row, run, done, models, task):
     renewed = row["image network"] == "fine-tuned" and possible
     is_empty = renewed and bool(run.initial and run.data)  # too few examples for first sums after round 0
     queries = sum(reply.kind == "query.sums" for reply in done.replies)
-    assert queries == run.workers * (steps * (summed + renewed) - is_empty)
+    if row["image network"] == "fine-tuned":
+        is_trained = any(
+            not np.array_equal(models[ROUNDS][name], array)
+            for name, array in state_arrays(task.build_model()).items()
+            if name.startswith("layers.stages.")
+        )
+        validated = renewed and bool(run.data) and not is_empty and is_trained
+    else:
+        validated = summed and run.workload != "video-captioning"
+    assert queries == run.workers * (steps * (summed + renewed) - is_empty + validated)
     assert any("the sums are empty" in note for note in done.snapshot.notes) == is_empty
     noted = any(note.startswith("starts from random weights") for note in done.snapshot.notes)
     assert noted == (wanted and not possible and not run.initial)

@@ -32,6 +32,7 @@ _INITIAL_CURRENT_STD = 0.5
 _LOWEST_SCORE, _SCORE_RANGE = -0.1, 1.0
 """The ridge scores at which a class's neurons begin to fire, and over which their rate rises to 1."""
 _LOGITS_PER_SCORE = 8.0
+"""Until the confidence is calibrated."""
 
 
 def uses_embedding(info: BackboneShape, settings: Settings) -> bool:
@@ -101,6 +102,13 @@ class SummedClassifier(SpikingNetwork):
         return cast(FeatureStatistics, self.layers["statistics"])
 
     @torch.no_grad()
+    def scale_logits(self, factor: float) -> None:
+        """Change the confidence of all answers, but not their order."""
+        readout = cast(Readout, self.layers["readout"])
+        readout.weight.mul_(factor)
+        readout.bias.mul_(factor)
+
+    @torch.no_grad()
     def compute_features(self, inputs: Tensor) -> Tensor:
         """The features (B, F) of an input, before their standardisation."""
         inputs = inputs.to(self.statistics.mean.device)
@@ -144,6 +152,13 @@ class FeatureClassifier(SummedClassifier):
         readout.bias.zero_()
         sums = torch.eye(classes).repeat_interleave(each, 1)
         readout.weight[:, : classes * each] = sums * (_LOGITS_PER_SCORE * _SCORE_RANGE / each)
+
+    def estimate_logits(self, scores: Tensor) -> Tensor:
+        """What the layers of `load_ridge` make of ridge scores (B, classes), if their neurons do not leak."""
+        hidden = cast(SpikingLinear, self.layers["hidden"])
+        levels = len(hidden.weight) // scores.shape[1] * self._steps
+        rates = ((scores - _LOWEST_SCORE) / _SCORE_RANGE).clamp(0, 1)
+        return (rates * levels).round() * (_LOGITS_PER_SCORE * _SCORE_RANGE / levels)
 
 
 class TunedClassifier(SummedClassifier):

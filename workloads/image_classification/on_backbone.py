@@ -6,7 +6,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import numpy as np
 from torch import Tensor
@@ -21,9 +21,11 @@ from workloads.image_classification.model import PretrainedClassifier, SummedCla
 from workloads.image_classification.settings import Settings
 from workloads.prediction import FileInput
 from workloads.pretrained.backbone import FrozenBackbone
+from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_confidences
 from workloads.pretrained.example_sums import ExampleReader, list_sum_sizes, sum_examples
 from workloads.pretrained.family import Backbone
 from workloads.pretrained.statistics import Sums
+from workloads.task import SumsMethod, SumsValidation, ValidationQuery
 from workloads.training.parameters import state_arrays
 
 _BATCH_PIXELS, _MAX_BATCH_IMAGES = 10 * 128**2, 20
@@ -58,6 +60,34 @@ class BackboneClassification(ClassificationTask[Settings, H]):
         """The statistics."""
         return ["summed_classes", *(f"layers.statistics.{name}" for name in model.statistics.state_dict())]
 
+    def sums(self) -> SumsMethod[H] | None:
+        method = super().sums()
+        return method and replace(method, validation=self.create_validation())
+
+    def create_validation(self) -> SumsValidation[H]:
+        """Calibrates the confidence on the held-out examples, because trained stages have seen all others."""
+        return SumsValidation(self._create_held_out_query, self._sum_held_out)
+
+    def _create_held_out_query(self, model: H, _totals: Sums) -> ValidationQuery | None:
+        # Without private data, the only other examples are the test data. Training expects the logits of the sums
+        if self.settings.data != "own" or not self._has_trained_stages(model):
+            return None
+        return ValidationQuery({}, CONFIDENCE_SIZE, lambda totals: model.scale_logits(fit_logit_factor(totals)))
+
+    def _sum_held_out(
+        self,
+        model: H,
+        _arrays: Mapping[str, Any],
+        _partition: int,
+        _partitions: int,
+        report: Callable[[int, int], None],
+    ) -> Sums:
+        sums = np.zeros(CONFIDENCE_SIZE, np.int64)
+        for batch in self.test_batches():
+            sums += sum_confidences(model(batch.inputs), batch.targets)
+            report(int(sums[0]), len(self.data.test))
+        return sums
+
     def sum_sizes(self, model: H) -> Sequence[int]:
         return list_sum_sizes(model.statistics) if self.settings.start == "ridge" else ()
 
@@ -81,6 +111,11 @@ class BackboneClassification(ClassificationTask[Settings, H]):
     def compute_sums(
         self, model: H, step: int, partition: int, partitions: int, report: Callable[[int, int], None]
     ) -> Sums:
+        return sum_examples(model.statistics, step, self._create_reader(model, partition, partitions, report))
+
+    def _create_reader(
+        self, model: H, partition: int, partitions: int, report: Callable[[int, int], None]
+    ) -> ExampleReader:
         indices = self.partition_indices(partitions)[partition].tolist()
         own = self._own_data
         added = {index for index, example in enumerate(own.train) if example.path in own.added} if own else ()
@@ -88,8 +123,7 @@ class BackboneClassification(ClassificationTask[Settings, H]):
         def compute(examples: Sequence[Labelled]) -> Tensor:
             return model.compute_features(self.collate(examples).inputs)
 
-        reader = ExampleReader(self.data.train, indices, compute, self._batch_images, report, added)
-        return sum_examples(model.statistics, step, reader)
+        return ExampleReader(self.data.train, indices, compute, self._batch_images, report, added)
 
     def _has_trained_stages(self, model: H) -> bool:
         if not self.settings.trained_stages:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any
@@ -24,11 +24,12 @@ from workloads.image_classification.model import FeatureClassifier, uses_embeddi
 from workloads.image_classification.on_backbone import BackboneClassification
 from workloads.own_data import Array, OwnData
 from workloads.pretrained.calibration import calibrate_statistics
-from workloads.pretrained.example_sums import apply_example_totals
+from workloads.pretrained.example_sums import apply_example_totals, compute_ridge_path
 from workloads.pretrained.features import FeatureDataset
+from workloads.pretrained.ridge_validation import VALIDATION_SIZE, choose_ridge_and_factor, pack_path, sum_left_out
 from workloads.pretrained.statistics import Sums
 from workloads.samples import Sample
-from workloads.task import PrivateHeadMethod, RoundContext
+from workloads.task import PrivateHeadMethod, RoundContext, SumsValidation, ValidationQuery
 from workloads.training.optimizers import create_optimizer
 from workloads.training.parameters import state_arrays
 
@@ -122,6 +123,34 @@ class PretrainedClassification(BackboneClassification[FeatureClassifier]):
     def apply_totals(self, model: FeatureClassifier, step: int, totals: Sums) -> None:
         if ridge := apply_example_totals(model.statistics, step, totals, balanced=self.settings.balance_classes):
             model.load_ridge(ridge, on_trained_stages=self._has_trained_stages(model))
+
+    def create_validation(self) -> SumsValidation[FeatureClassifier]:
+        """On a frozen backbone, cross-validation chooses the ridge term and calibrates the confidence."""
+        if self.settings.trained_stages:
+            return super().create_validation()
+        return SumsValidation(self._create_ridge_query, self._sum_left_out)
+
+    def _create_ridge_query(self, model: FeatureClassifier, moments: Sums) -> ValidationQuery:
+        path = compute_ridge_path(model.statistics, moments)
+
+        def apply_totals(totals: Sums) -> None:
+            ridge, factor = choose_ridge_and_factor(path, totals)
+            model.load_ridge(path.solve(ridge, balanced=self.settings.balance_classes))
+            model.scale_logits(factor)
+
+        return ValidationQuery(pack_path(path), VALIDATION_SIZE, apply_totals)
+
+    def _sum_left_out(
+        self,
+        model: FeatureClassifier,
+        arrays: Mapping[str, Any],
+        partition: int,
+        partitions: int,
+        report: Callable[[int, int], None],
+    ) -> Sums:
+        reader = self._create_reader(model, partition, partitions, report)
+        balanced = self.settings.balance_classes
+        return sum_left_out(model.statistics, arrays, reader, model.estimate_logits, balanced=balanced)
 
     def private_head(self) -> PrivateHeadMethod[FeatureClassifier]:
         return PrivateHeadMethod(

@@ -17,13 +17,13 @@ import torch
 from torch import Tensor
 
 from workloads.data.dataset import Dataset, Labelled
-from workloads.pretrained.statistics import FeatureStatistics, RidgeHead, Sums
+from workloads.pretrained.statistics import FeatureStatistics, RidgeHead, RidgePath, Sums
 
 ADDED_WEIGHT: Final = 2
 """How often an example counts that came after the first sums. More costs the old scene over 2 points in validation."""
 
 
-class _Row(NamedTuple):
+class ExampleRow(NamedTuple):
     """An example: its group, and its features (W, F) and class (W,), once for each time that it counts."""
 
     group: str | int
@@ -51,7 +51,7 @@ class ExampleReader:
     report: Callable[[int, int], None]
     added: Container[int] = ()
 
-    def __iter__(self) -> Iterator[_Row]:
+    def __iter__(self) -> Iterator[ExampleRow]:
         dataset, names = self.dataset, None if self.dataset.independent else self.dataset.groups
         groups: Sequence[str | int] = range(len(dataset)) if names is None else names
         order = sorted(self.indices, key=groups.__getitem__)
@@ -61,8 +61,12 @@ class ExampleReader:
                 readable = chosen if len(examples) == len(chosen) else [i for i in chosen if dataset.read([i])]
                 for index, features, (_, label) in zip(readable, self.compute(examples), examples, strict=False):
                     weight = ADDED_WEIGHT if index in self.added else 1
-                    yield _Row(groups[index], features.expand(weight, -1), torch.full((weight,), label))
+                    yield ExampleRow(groups[index], features.expand(weight, -1), torch.full((weight,), label))
             self.report(start + len(chosen), len(order))
+
+    def iter_groups(self) -> Iterator[list[ExampleRow]]:
+        """The examples of each group."""
+        return (list(rows) for _, rows in itertools.groupby(self, lambda row: row.group))
 
 
 def list_sum_sizes(statistics: FeatureStatistics) -> tuple[int, int]:
@@ -74,8 +78,9 @@ def list_sum_sizes(statistics: FeatureStatistics) -> tuple[int, int]:
 def sum_examples(statistics: FeatureStatistics, step: int, reader: ExampleReader) -> Sums:
     """A step's sums. Step 1 leaves out each group as a whole."""
     if step:
-        by_group = itertools.groupby(reader, lambda row: row.group)
-        return statistics.count_group_distances(torch.cat([row.features for row in rows]) for _, rows in by_group)
+        return statistics.count_group_distances(
+            torch.cat([row.features for row in rows]) for rows in reader.iter_groups()
+        )
     counter = itertools.count()
     sums = statistics.compute_sums(0, ((row.features, row.labels) for row, _ in zip(reader, counter, strict=False)))
     return np.append(sums, next(counter)) if statistics.examples.any() else sums
@@ -89,3 +94,9 @@ def apply_example_totals(
     return statistics.apply_totals(
         step, totals[:size], balanced=balanced, discriminant=discriminant, distinct=int(totals[size:].sum())
     )
+
+
+def compute_ridge_path(statistics: FeatureStatistics, totals: Sums) -> RidgePath:
+    """`FeatureStatistics.compute_ridge_path` for the totals of step 0 of `sum_examples`."""
+    size = statistics.sum_sizes[0]
+    return statistics.compute_ridge_path(totals[:size], distinct=int(totals[size:].sum()))

@@ -34,7 +34,7 @@ _MAX_EXAMPLES: Final = (1 << 63) // _LEVELS**2
 _CHUNK_EXAMPLES, _BLOCK_ROWS = 512, 256
 _SCALE_FLOOR: Final = 0.1
 """This part of the mean standard deviation is added to each, so that a feature that is rarely active stays small."""
-_RIDGES: Final = tuple(2 ** (exponent / 2) for exponent in range(-8, 13))
+RIDGES: Final = tuple(2 ** (exponent / 2) for exponent in range(-8, 13))
 """The ridge terms to choose from, in units of a feature's variance. Duplicates would favour ever smaller ones."""
 _SHRINKAGE: Final = 0.5
 """A discriminant's ridge term, in units of the mean variance within classes times the features for each example."""
@@ -257,6 +257,26 @@ class FeatureStatistics(nn.Module):
         if step:
             self._set_threshold(totals)
             return None
+        covariance, targets, shares, examples = self._set_scaling(totals)
+        whitening = self._set_whitening(covariance)
+        if not tune_ridge:
+            weight = targets @ whitening.T @ whitening
+            _require_possible(float(weight.abs().max()) <= _LEVELS)
+            return RidgeHead(weight.float(), shares.float(), self._ridge)
+        _require_possible(0 <= distinct <= examples)
+        if discriminant:
+            return _fit_discriminant(covariance, targets, shares, distinct or examples, balanced=balanced)
+        path = RidgePath.decompose(covariance, targets, shares, distinct or examples)
+        return path.solve(path.estimate_ridge(), balanced=balanced)
+
+    @torch.no_grad()
+    def compute_ridge_path(self, totals: Sums, distinct: int = 0) -> RidgePath:
+        """The regressions of all ridge terms, for the arguments that `apply_totals` has had in step 0."""
+        covariance, targets, shares, examples = self._set_scaling(totals)
+        return RidgePath.decompose(covariance, targets, shares, distinct or examples)
+
+    def _set_scaling(self, totals: Sums) -> tuple[Tensor, Tensor, Tensor, int]:
+        """Standardise by the totals of step 0. Returns the arguments of `RidgePath.decompose`."""
         products, class_sums, counts = self._split_moments(torch.from_numpy(totals))
         examples = sum(counts.tolist())
         if not totals.any():
@@ -272,16 +292,9 @@ class FeatureStatistics(nn.Module):
         self.examples.fill_(examples)
         scale = self.scale.double().cpu()
         covariance.div_(scale).div_(scale[:, None])
-        whitening = self._set_whitening(covariance)
         shares = counts.double() / examples
         targets = (class_sums.double() * (self._unit / examples) - shares[:, None] * mean) / scale
-        if not tune_ridge:
-            weight = targets @ whitening.T @ whitening
-            _require_possible(float(weight.abs().max()) <= _LEVELS)
-            return RidgeHead(weight.float(), shares.float(), self._ridge)
-        _require_possible(0 <= distinct <= examples)
-        fit = _fit_discriminant if discriminant else _fit_ridge
-        return fit(covariance, targets, shares, distinct or examples, balanced=balanced)
+        return covariance, targets, shares, examples
 
     def _set_whitening(self, covariance: Tensor) -> Tensor:
         identity = torch.eye(self.features, dtype=torch.float64)
@@ -301,38 +314,58 @@ class FeatureStatistics(nn.Module):
         self.threshold.fill_(self.features * 2 ** (end / _BINS_PER_OCTAVE - _OCTAVES / 2))
 
 
-def _fit_ridge(covariance: Tensor, targets: Tensor, shares: Tensor, examples: int, *, balanced: bool) -> RidgeHead:
-    """Ridge regression on one-hot labels, with the term of least generalised cross-validation error (Golub 1979).
+class RidgePath(NamedTuple):
+    """Ridge regression on one-hot labels, for any ridge term.
 
-    Args:
-        covariance: (F, F) of the features; its lower triangle.
-        targets: (classes, F) the covariance of the one-hot labels with the features.
+    Attributes:
+        variances: (F,) the eigenvalues of the features' covariance, the largest last.
+        axes: (F, F) its eigenvectors, as columns.
+        projected: (classes, F) the covariance of the labels with the features along these.
         shares: (classes,) the fraction of the examples in each class.
         examples: their number.
-        balanced: see `FeatureStatistics.apply_totals`.
     """
-    variances, axes = torch.linalg.eigh(covariance)
-    variances, projected = variances.clamp_min(0), targets @ axes
-    explained, label_variance = projected.square().sum(dim=0), float((shares * (1 - shares)).sum())
 
-    def estimate_error(ridge: float) -> float:
-        residual = label_variance - float((explained * (variances + 2 * ridge) / (variances + ridge) ** 2).sum())
-        freedom = 1 + float((variances / (variances + ridge)).sum())
-        return residual / max(1 - freedom / examples, 1e-9) ** 2
+    variances: Tensor
+    axes: Tensor
+    projected: Tensor
+    shares: Tensor
+    examples: int
 
-    ridge = min(_RIDGES, key=estimate_error)
-    weight, bias = (projected / (variances + ridge)) @ axes.T, shares
-    if balanced:
-        factors = compute_class_factors(shares)
-        weight, bias = weight * factors[:, None], bias * factors
-    _require_possible(float(weight.abs().max()) <= _LEVELS)
-    return RidgeHead(weight.float(), bias.float(), ridge)
+    @classmethod
+    def decompose(cls, covariance: Tensor, targets: Tensor, shares: Tensor, examples: int) -> RidgePath:
+        """From the lower triangle of the features' covariance, and their covariance (classes, F) with the labels."""
+        variances, axes = torch.linalg.eigh(covariance)
+        return cls(variances.clamp_min(0), axes, targets @ axes, shares, examples)
+
+    def estimate_ridge(self) -> float:
+        """The term of least generalised cross-validation error (Golub 1979). It takes all examples as independent."""
+        variances = self.variances
+        explained = self.projected.square().sum(dim=0)
+        label_variance = float((self.shares * (1 - self.shares)).sum())
+
+        def estimate_error(ridge: float) -> float:
+            residual = label_variance - float((explained * (variances + 2 * ridge) / (variances + ridge) ** 2).sum())
+            freedom = 1 + float((variances / (variances + ridge)).sum())
+            return residual / max(1 - freedom / self.examples, 1e-9) ** 2
+
+        return min(RIDGES, key=estimate_error)
+
+    def solve(self, ridge: float, *, balanced: bool) -> RidgeHead:
+        """The classifier with a ridge term. For `balanced` and errors, see `FeatureStatistics.apply_totals`."""
+        weight = (self.projected / (self.variances + ridge)) @ self.axes.T
+        bias = self.shares
+        if balanced:
+            factors = compute_class_factors(self.shares)
+            weight = weight * factors[:, None]
+            bias = bias * factors
+        _require_possible(float(weight.abs().max()) <= _LEVELS)
+        return RidgeHead(weight.float(), bias.float(), ridge)
 
 
 def _fit_discriminant(
     covariance: Tensor, targets: Tensor, shares: Tensor, examples: int, *, balanced: bool
 ) -> RidgeHead:
-    """Linear discriminant analysis with shrinkage. The arguments are those of `_fit_ridge`.
+    """Linear discriminant analysis with shrinkage. The arguments are those of `RidgePath.decompose`.
 
     With many classes it is better than ridge regression, in which a class between two others is masked. Its own logits
     are far too confident, so they are scaled down until the mean of a class leads the next class by a fixed margin.

@@ -51,7 +51,7 @@ class LinearHeads(nn.Module):
 
     Attributes:
         weight: (K, sum of the sizes).
-        shares: (K,) the fraction of the training clips in each class.
+        shares: (K,) the fraction of the training clips in each class. `scale_scores` multiplies it too.
         summed_classes: `checksum_classes` when sums set the heads, or 0.
     """
 
@@ -119,18 +119,37 @@ class LinearHeads(nn.Module):
             return sums
         if not sessions:
             return np.zeros(self.sum_sizes[1], np.int64)
+        scores, labels, histograms = self.leave_sessions_out(sessions)
+        targets = F.one_hot(labels, self._classes) - self.shares
+        levels = (torch.cat([scores, targets[..., None]], 2).clamp(-_MAX_SCORE, _MAX_SCORE) * _SCORE_LEVELS).round()
+        products = torch.einsum("nke,nkf->kef", levels.double(), levels.double())
+        return torch.cat([*histograms, products.long().flatten()]).numpy()
+
+    @torch.no_grad()
+    def leave_sessions_out(self, sessions: Sequence[Session]) -> tuple[Tensor, Tensor, list[Tensor]]:
+        """What clips would get if their session were not in the totals.
+
+        Returns:
+            Their scores (N, K, E), their class indices (N,), and each head's histogram of their distances.
+        """
         sessions = list(itertools.chain.from_iterable(map(self._divide_if_large, sessions)))
         targets = [F.one_hot(labels, self._classes) - self.shares for _, labels in sessions]
-        histograms, columns = [], []
+        histograms = []
+        columns = []
         for n, (scale, weight) in enumerate(self._heads):
             features = [summaries[n] for summaries, _ in sessions]
             residuals = [target - scale(x) @ weight.T for x, target in zip(features, targets, strict=True)]
             left_out, distances = scale.leave_groups_out(features, residuals)
             histograms.append(scale.count_distances(distances))
             columns.append(torch.cat(targets) - left_out)
-        levels = (torch.stack([*columns, torch.cat(targets)], 2).clamp(-_MAX_SCORE, _MAX_SCORE) * _SCORE_LEVELS).round()
-        products = torch.einsum("nke,nkf->kef", levels.double(), levels.double())
-        return torch.cat([*histograms, products.long().flatten()]).numpy()
+        return torch.stack(columns, 2), torch.cat([labels for _, labels in sessions]), histograms
+
+    def scale_scores(self, factor: float) -> None:
+        """Multiply the result of `fuse`. The factor has no tensor of its own, so earlier versions read the model."""
+        if self._balanced:  # `fuse` divides by the root of the shares
+            factor *= factor
+        self.weight.mul_(factor)
+        self.shares.mul_(factor)
 
     def _divide_if_large(self, session: Session) -> list[Session]:
         summaries, labels = session

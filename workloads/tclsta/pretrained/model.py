@@ -189,7 +189,7 @@ class FeatureStreams(TwoStreams):
 
         def fuse(weights: Tensor) -> Tensor:
             trusts = find_trusts(weights)
-            linear = _LOGITS_PER_SCORE * self.linear.fuse(scores, weights * self._score_factors)
+            linear = self.compute_linear_logits(scores, weights)
             return linear + trusts[0] * streams[0] + trusts[1] * streams[1]
 
         logits = fuse(weights)
@@ -202,6 +202,10 @@ class FeatureStreams(TwoStreams):
             trained.motion._replace(probability=motion),
             CollaborationOutput(logits.softmax(1), [*losses, logits.log_softmax(1)]),
         )
+
+    def compute_linear_logits(self, scores: Tensor, weights: Tensor) -> Tensor:
+        """The linear heads' part (B, K) of the logits, from their scores (B, K, E) and fusion weights (K, E)."""
+        return _LOGITS_PER_SCORE * self.linear.fuse(scores, weights * self._score_factors)
 
     def _smooth(self, probability: Tensor) -> Tensor:
         return ((1 - _SMOOTHING) * probability + _SMOOTHING / self._classes).log()

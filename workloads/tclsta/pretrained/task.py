@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
-from typing import cast
+from typing import Any, cast
 
 import numpy as np
 import torch
@@ -21,11 +21,12 @@ from workloads.dataset_task import parse_classes
 from workloads.own_data import KINDS, Array, OwnData, format_class_names
 from workloads.prediction import FileInput, WindowInput
 from workloads.pretrained.backbone import FrozenBackbone
+from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_confidences
 from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import Sums
 from workloads.samples import Sample, png
 from workloads.settings import data_folder
-from workloads.task import RoundContext
+from workloads.task import RoundContext, SumsMethod, SumsValidation, ValidationQuery
 from workloads.tclsta import videos
 from workloads.tclsta.model import TwoStreams
 from workloads.tclsta.plots import draw_key_frames, draw_views
@@ -154,6 +155,34 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
     def compute_sums(
         self, model: FeatureStreams, step: int, partition: int, partitions: int, report: Callable[[int, int], None]
     ) -> Sums:
+        return model.linear.compute_sums(step, self._read_sessions(partition, partitions, report))
+
+    def sums(self) -> SumsMethod[FeatureStreams] | None:
+        """Sessions that are left out also calibrate the confidence."""
+        method = super().sums()
+        return method and replace(method, validation=SumsValidation(self._create_query, self._sum_confidences))
+
+    def _create_query(self, model: FeatureStreams, _moments: Sums) -> ValidationQuery:
+        arrays = {"fusion": model.fusion_weights.detach().numpy()}
+        return ValidationQuery(
+            arrays, CONFIDENCE_SIZE, lambda totals: model.linear.scale_scores(fit_logit_factor(totals))
+        )
+
+    def _sum_confidences(
+        self,
+        model: FeatureStreams,
+        arrays: Mapping[str, Any],
+        partition: int,
+        partitions: int,
+        report: Callable[[int, int], None],
+    ) -> Sums:
+        sessions = self._read_sessions(partition, partitions, report)
+        if not sessions:
+            return np.zeros(CONFIDENCE_SIZE, np.int64)
+        scores, labels, _ = model.linear.leave_sessions_out(sessions)
+        return sum_confidences(model.compute_linear_logits(scores, torch.tensor(arrays["fusion"])), labels)
+
+    def _read_sessions(self, partition: int, partitions: int, report: Callable[[int, int], None]) -> list[Session]:
         indices, groups = self.partition_indices(partitions)[partition].tolist(), self._train.groups or ()
         sessions, done = list[Session](), 0
         for members in group_by(indices, lambda index: groups[index]).values():
@@ -166,7 +195,7 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
                 for part in torch.stack(summaries).split(_MAX_SESSION_CLIPS):
                     labels = torch.full((len(part),), int(self._train.labels[members[0]]))
                     sessions.append(((part / LEVELS).split(self._layout.summary_sizes, 1), labels))
-        return model.linear.compute_sums(step, sessions)
+        return sessions
 
     def apply_totals(self, model: FeatureStreams, step: int, totals: Sums) -> None:
         products = model.linear.apply_totals(step, totals)
