@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -79,25 +80,14 @@ class FinalModel:
         )
 
     def _compare(self, snapshot: Snapshot, stored: Mapping[int, Checkpoint]) -> _Outcome:
-        """The last round competes with round 0. The best of the rounds between them must beat both."""
-        judge = self.judge
-        last = max(stored)
-        start_scores = self._score(stored[0])
-        trained_scores = self._score(stored[last])
-        compared = judge.compare(start_scores, trained_scores, last)
+        score_round = functools.cache(lambda round_number: self._score(stored[round_number]))
         best = find_best_round(snapshot)
-        if best and best != last and best in stored:
-            best_scores = self._score(stored[best])
-            against_start = judge.compare(start_scores, best_scores, best, candidates=last)
-            against_last = judge.compare(trained_scores, best_scores, best, candidates=last)
-            if against_start.verdict == "better" and (against_last.verdict == "better" or not compared.keeps_trained):
-                compared = against_start
-                trained_scores = best_scores
+        compared = self.judge.compare_rounds(score_round, max(stored), best if best in stored else None)
         self.emit(compared)
         before: Scores = snapshot.initial_metrics
         after: Scores = self._read_evaluation(compared.round).metrics
         if compared.score and find_evaluator(before) == EVALUATED_BY_WORKERS:  # these are of the same examples
-            before, after = combine_common_scores(start_scores, trained_scores)
+            before, after = combine_common_scores(score_round(0), score_round(compared.round))
         return _Outcome(compared.round, compared.keeps_trained, before, after)
 
     def _take_best_score(self, snapshot: Snapshot, stored: Mapping[int, Checkpoint]) -> _Outcome:

@@ -81,6 +81,17 @@ class ModelJudge:
                 compared.examples = min(sum(before[node].examples for node in nodes), 2**63 - 1)
         return compared
 
+    def compare_rounds(self, score_round: Callable[[int], NodeScores], last: int, best: int | None) -> ModelsCompared:
+        """Judge the last round against round 0. The round with the best score takes its place if it beats both."""
+        compared = self.compare(score_round(0), score_round(last), last)
+        if not best or best == last:
+            return compared
+        against_start = self.compare(score_round(0), score_round(best), best, candidates=last)
+        against_last = self.compare(score_round(last), score_round(best), best, candidates=last)
+        if against_start.verdict == "better" and (against_last.verdict == "better" or not compared.keeps_trained):
+            return against_start
+        return compared
+
     def _knows_count(self, found: WorkerScores) -> bool:
         if self._asks_workers:
             return not is_masked(self.run)

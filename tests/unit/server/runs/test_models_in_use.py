@@ -10,6 +10,7 @@ import pytest
 
 from neurofed.errors import CheckpointError, StorageError
 from neurofed.events.log import EventLog, fold_log
+from neurofed.options.plan import RunPlan
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
@@ -203,3 +204,24 @@ def test_a_choice_that_cannot_be_stored_is_not_made_and_training_goes_on(runs):
         runs.in_use.pin(runs.read("door"), 1)
     runs.train("door", 1)
     assert runs.model == "door@2"
+
+
+def test_a_run_that_enlarges_images_replaces_a_classifier_only_on_request(runs):
+    enlarges = {"workload": "super-resolution", "preset": "photos"}
+    runs.submit("classes", 2, workload="image-classification", preset="small")
+    runs.submit("large", 2, **enlarges)
+    assert runs.model == "classes@2"
+    runs.in_use.follow(runs.read("large"))
+    runs.submit("larger", 2, **enlarges)
+    assert runs.model == "larger@2"
+
+
+def test_a_run_takes_over_only_after_it_has_chosen_its_model(runs):
+    runs.submit("first", 2)
+    runs.submit("later")
+    runs.emit("later", RunPlan(start="shipped", rounds=2, choice="compared").to_event())
+    runs.train("later", 2)
+    assert runs.model == "first@2"
+    runs.emit("later", m.ModelChosen(automatic=True))
+    runs.in_use.observe(runs.read("later"), 2, 0)
+    assert runs.model == "later@0"

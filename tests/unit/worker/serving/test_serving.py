@@ -433,3 +433,17 @@ def test_with_tls_only_owners_of_a_certificate_get_an_answer(tmp_path, monkeypat
     context.load_cert_chain(tmp_path / "worker-camera" / "tls.crt", tmp_path / "worker-camera" / "tls.key")
     with pytest.raises(urllib.error.HTTPError, match="503"):
         urllib.request.urlopen(f"{url}/health", context=context)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("has_camera", "kept"), [(True, "classes"), (False, "large")])
+def test_a_board_takes_no_model_that_its_camera_cannot_use(tmp_path, has_camera, kept):
+    model = ServedModel(tmp_path, ["camera"], has_camera=has_camera)
+    for name, run in (("classes", run_of()), ("large", run_of("super-resolution", {}))):
+        run.data = "camera"
+        config = spec.to_run_config(run)
+        trainer = Trainer(config, run.chip)
+        model.update(ReceivedModel(name, 1, config, trainer, trainer.build_initial_shared()))
+    assert model.in_use.run == kept
+    restarted = ServedModel(tmp_path, ["camera"], has_camera=True)
+    assert ("enlarges images" in restarted.describe_problem()) == (kept == "large")

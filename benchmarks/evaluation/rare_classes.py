@@ -21,7 +21,7 @@ import torch
 from torch.nn.functional import cross_entropy
 
 import neurofed
-from benchmarks.support.common import finish, must, parse_arguments
+from benchmarks.support.common import must
 from benchmarks.support.datasets import cifar10_archive, write_cifar10, write_digits
 from benchmarks.support.rounds import ignore_progress
 from neurofed import metrics
@@ -116,14 +116,12 @@ def _create_weighted_loss(labels: torch.Tensor) -> Loss:
     return lambda outputs, targets: (cross_entropy(outputs, targets, reduction="none") * weights[targets]).mean()
 
 
-def main() -> None:
-    """Compare the methods, then measure the product with and without the setting."""
-    options = parse_arguments(__doc__)
-    seeds, preset, rounds = (SEEDS[:1], "tiny", 2) if options.quick else (SEEDS, "small", 6)
-    torch.set_num_threads(1)
+def measure_balancing(*, quick: bool) -> dict[str, Any]:
+    """Compare the methods, then measure the product with and without the setting. Returns `rows` and `target`."""
+    seeds, preset, rounds = (SEEDS[:1], "tiny", 2) if quick else (SEEDS, "small", 6)
     rows: list[dict[str, Any]] = []
     with tempfile.TemporaryDirectory() as folder:
-        images, means = Images(Path(folder), quick=options.quick), {}
+        images, means = Images(Path(folder), quick=quick), {}
         parts = {case: [images.write_workers(seed, dogs) for seed in seeds] for case, dogs in DOGS.items()}
         for case in DOGS:
             for method in METHODS:
@@ -140,8 +138,4 @@ def main() -> None:
             means[balance] = statistics.fmean(rows[-1]["balanced_accuracy"])
     gain = 100 * (means[True] - means[False])
     target = must("deer and dogs: balanced accuracy gained by balance_classes, points, mean of seeds", gain, ">=", 8)
-    finish("evaluation", options, seeds, rows, [target])
-
-
-if __name__ == "__main__":
-    main()
+    return {"rows": rows, "target": target}

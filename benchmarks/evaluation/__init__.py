@@ -1,0 +1,1 @@
+"""Whether scores and confidences mean what they say."""

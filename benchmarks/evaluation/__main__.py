@@ -1,0 +1,83 @@
+"""Whether confidences and claims of a gain mean what they say, and whether a rare class is learnt.
+
+Confidence: five simulated workers train the preset `pretrained` with its defaults. Its model then answers for at most
+2000 test files, which the run never had. Each seed divides the training files anew.
+
+Chance: the answers of each round of one run of `fine-tuned` on TrashNet are resampled 2000 times, with random and with
+true labels, and judged as a run judges them. One worker also stands for the aggregator's validation data.
+
+Rare classes: see `rare_classes.py`. With --quick, digits and a tiny backbone stand in everywhere.
+"""
+
+from __future__ import annotations
+
+import itertools
+import tempfile
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from statistics import fmean
+
+import torch
+
+from benchmarks.evaluation.chance import measure_claims, record_answers
+from benchmarks.evaluation.confidence import measure_confidence, unpack_sets
+from benchmarks.evaluation.rare_classes import SEEDS, measure_balancing
+from benchmarks.pretrained.federation import share_caches, write_tiny_backbone
+from benchmarks.pretrained.photos import PhotoSet
+from benchmarks.support.common import finish, must
+from benchmarks.support.ledger import Ledger, Row, make_parser
+
+_FIGURES = ("accuracy", "mean_confidence", "expected_calibration_error", "kept_round")
+
+
+def _measure_confidences(
+    ledger: Ledger, work: Path, seeds: Sequence[int], *, quick: bool
+) -> tuple[list[Row], list[Row]]:
+    rows = []
+    targets = []
+    for data in unpack_sets(work, quick=quick):
+        runs = [
+            ledger.once({"data": data.name, "seed": seed}, partial(measure_confidence, data, seed), needed=True)
+            for seed in seeds
+        ]
+        rows.append({"data": data.name, **{figure: [run[figure] for run in runs] for figure in _FIGURES}})
+        gap = 100 * fmean(run["mean_confidence"] - run["accuracy"] for run in runs)
+        targets.append(must(f"{data.name}: distance of mean confidence from accuracy, points", abs(gap), "<=", 6))
+    return rows, targets
+
+
+def _measure_chance(ledger: Ledger, work: Path, *, quick: bool) -> tuple[list[Row], Row]:
+    photos = PhotoSet.unpack("digits" if quick else "trashnet", work)
+    settings = {"backbone": write_tiny_backbone(work), "size": "16", "stages": "2", "rounds": "2"} if quick else {}
+    recorded = ledger.once({"answers_of": photos.name}, partial(record_answers, photos, settings), needed=True)
+    draws = 20 if quick else 2000
+    rows = []
+    for labels, examples, workers in itertools.product(("random", "true"), (40, 100, 400), (1, 3, 5)):
+        claims = measure_claims(recorded, examples, workers, draws, has_random_labels=labels == "random")
+        rows.append({"labels": labels, "examples": examples, "judges": workers, **claims})
+    worst = max(row["beats_chance"] for row in rows if row["labels"] == "random")
+    return rows, must("random labels: a later round is said to beat chance, %, worst case", 100 * worst, "<=", 10)
+
+
+def main() -> None:
+    """Measure all three."""
+    parser = make_parser(__doc__)
+    parser.add_argument("--work", type=Path, help="folder that keeps the unpacked data and their features")
+    options = parser.parse_args()
+    seeds = SEEDS[:1] if options.quick else SEEDS
+    ledger = Ledger.open(options.keep)
+    torch.set_num_threads(1)
+    with tempfile.TemporaryDirectory() as temporary:
+        work = (options.work or Path(temporary)).resolve()
+        work.mkdir(parents=True, exist_ok=True)
+        share_caches(work / "caches")
+        chance_rows, chance_target = _measure_chance(ledger, work, quick=options.quick)
+        confidence_rows, targets = _measure_confidences(ledger, work, seeds, quick=options.quick)
+        balancing = ledger.once({"part": "rare classes"}, partial(measure_balancing, quick=options.quick), needed=True)
+    rows = [*confidence_rows, *chance_rows, *balancing["rows"]]
+    finish("evaluation", options, seeds, rows, [*targets, chance_target, balancing["target"]])
+
+
+if __name__ == "__main__":
+    main()
