@@ -106,7 +106,8 @@ def main(options: WorkerOptions) -> None:
         NeuroFedError: if it cannot join, or this machine does not have the device.
     """
     memory.reuse_heap()
-    hours, state_dir = TrainingHours.parse(options.hours), options.state_dir or default_folder(options.name)
+    hours = TrainingHours.parse(options.hours)
+    state_dir = options.state_dir or default_folder(options.name)
     add_spare_folder(state_dir / ".tmp")
     log_budgets(state_dir, options.data, options.privacy_budget)
     # The aggregator judges the certificate's dates, because a board's clock may be wrong
@@ -133,7 +134,8 @@ def main(options: WorkerOptions) -> None:
         serves=options.serves,
         serves_data=tuple(options.data),
     )
-    cooling, watch = Cooling(options.max_temperature_c), FolderWatch(options.data, options.data_tells, state_dir)
+    cooling = Cooling(options.max_temperature_c)
+    watch = FolderWatch(options.data, options.data_tells, state_dir)
     watch.start()
     closing = contextlib.ExitStack()
     take, rest, describe_serving = _start_serving(options, state_dir, cooling, watch, closing)
@@ -179,7 +181,8 @@ def main(options: WorkerOptions) -> None:
 
 def _make_heartbeat(cooling: Cooling, hours: TrainingHours, serving: Heartbeat, storage: WorkerStorage) -> Heartbeat:
     heartbeat = board.heartbeat(rested_s=cooling.rested_s)
-    heartbeat.duty.too_hot, heartbeat.duty.outside_hours = cooling.too_hot, not hours.allow(datetime.now().time())
+    heartbeat.duty.too_hot = cooling.too_hot
+    heartbeat.duty.outside_hours = not hours.allow(datetime.now().time())
     heartbeat.MergeFrom(serving)
     heartbeat.storage.CopyFrom(storage)
     return heartbeat
@@ -242,7 +245,8 @@ def _start_camera_and_page(
         model.activity.count_waiting_frames = lambda: watch.waiting_frames[data]
     if options.page:
         guesses = closing.enter_context(contextlib.closing(Guesses(model, data)))
-        labeller, progress = Labeller(folder, watch.notice_change), LabelProgress(state_dir, data, folder)
+        labeller = Labeller(folder, watch.notice_change)
+        progress = LabelProgress(state_dir, data, folder)
         shown = Board(options.name, data, model, labeller, guesses, progress, camera)
         model.activity.page_url = serve_page(shown, options.page, state_dir, options.serve_tls_dir, options.address)
     return camera and closing.enter_context(camera)

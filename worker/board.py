@@ -78,7 +78,9 @@ class Cooling:
     def __init__(
         self, limit_c: float | None, thermal: Path = THERMAL_FOLDER, sleep: Callable[[float], None] = time.sleep
     ) -> None:
-        self._limit_c, self._thermal, self._sleep = limit_c, thermal, sleep
+        self._limit_c = limit_c
+        self._thermal = thermal
+        self._sleep = sleep
         self.rested_s = 0.0
         if limit_c is not None and temperature_c(thermal) is None:
             _LOG.warning("no zone in %s reports a temperature: training will not pause above %g °C", thermal, limit_c)

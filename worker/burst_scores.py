@@ -52,7 +52,8 @@ def score_groups(
         whole: the scores on all of them.
         evaluate: scores the model on the trainer's held-out examples.
     """
-    name, found = choose_burst_score(trainer.run, whole), {}
+    name = choose_burst_score(trainer.run, whole)
+    found = {}
     for group, is_member in ((OLD, ages > 0), (NEW, ages == 0)):
         part = copy.copy(own_data)
         part.test = [example for example, member in zip(own_data.test, is_member, strict=True) if member]

@@ -72,14 +72,19 @@ class BoardCamera:
         self.name = address.name
         self.newest: CameraAnswer | None = None
         self._waiting_frames = 0
-        self._model, self._data, self._folder, self._has_clips = model, data, folder, has_clips
+        self._model = model
+        self._data = data
+        self._folder = folder
+        self._has_clips = has_clips
         self._settings = state_dir / SETTINGS_FILE
         self._camera = LiveCamera(address, insists=True)
         self._camera.crop = self._read_crop()
         self._unlabelled: UnlabelledFolder | None = None
         self._previews = JpegEncoder(_PREVIEW_SIDE)
         self._notes: dict[str, str] = {}
-        self._keep_lock, self._preview_lock, self._stop = threading.Lock(), threading.Lock(), threading.Event()
+        self._keep_lock = threading.Lock()
+        self._preview_lock = threading.Lock()
+        self._stop = threading.Event()
         self._thread = threading.Thread(target=self._answer_forever, name="camera answers", daemon=True)
 
     def __enter__(self) -> Self:
@@ -147,12 +152,14 @@ class BoardCamera:
 
     def _answer_forever(self) -> None:
         while not self._stop.is_set():
-            began_s, began_cpu_s = time.monotonic(), time.thread_time()
+            began_s = time.monotonic()
+            began_cpu_s = time.thread_time()
             try:
                 every_s = self._answer_once()
             except Exception as error:  # such as a lack of memory beside the training
                 self._note("model", f"the camera gets no answers: {error}")
-                self.newest, every_s = None, _RETRY_S
+                self.newest = None
+                every_s = _RETRY_S
             self._waiting_frames = len(list_unlabelled(self._folder / UNLABELLED_FOLDER))
             self._stop.wait(
                 began_s + max(every_s, _PAUSE_FACTOR * (time.thread_time() - began_cpu_s)) - time.monotonic()
@@ -163,7 +170,8 @@ class BoardCamera:
         model_input = self._describe_input()
         before_model_s = ASSUMED_CLIP_S if model_input.missing_reason and self._has_clips() else None
         window_s = choose_window_s(model_input, before_model_s)
-        snapshot, live = self._camera.take(window_s, timeout_s=_RETRY_S), self._camera.newest
+        snapshot = self._camera.take(window_s, timeout_s=_RETRY_S)
+        live = self._camera.newest
         self._note("frames", self._camera.problem and f"the camera sends no frames: {self._camera.problem}")
         if not snapshot or not live:
             self.newest = self.newest if live else None

@@ -152,8 +152,11 @@ def _compute_sums(
     message: Message, config: _Config, context: Context, trainers: _TrainerCache, report: ProgressCallback
 ) -> tuple[Array, dict[str, float]]:
     """A step's sums, and the metrics that go with them."""
-    task, trainer, own_data = TaskConfig.parse(config, context.node_config), trainers.get(config, context), None
-    step, state = int(config[SUMS_STEP]), RoundState(context, message, task)
+    task = TaskConfig.parse(config, context.node_config)
+    trainer = trainers.get(config, context)
+    own_data = None
+    step = int(config[SUMS_STEP])
+    state = RoundState(context, message, task)
     if task.data:
         own_data = trainers.use_own_data(trainer, config, context, state, task.round_number)
     method = trainer.task.sums()
@@ -173,7 +176,8 @@ def _compute_sums(
 def _evaluate(message: Message, context: Context, trainers: _TrainerCache, on_model: ModelCallback) -> Message:
     received, _, config = _read_inputs(message)
     task = TaskConfig.parse(config, context.node_config)
-    trainer, state = trainers.get(config, context), RoundState(context, message, task)
+    trainer = trainers.get(config, context)
+    state = RoundState(context, message, task)
     received = _fit_to_network(received, trainer) if _is_plain_flower(message, config) else received
     purpose = config.get(PURPOSE)
     exchange = None if purpose else _ModelExchange(config, state, task)
@@ -215,7 +219,8 @@ def _train(
     received, control, config = _read_inputs(message)
     task = TaskConfig.parse(config, context.node_config)
     trainer = trainers.get(config, context)
-    run, state = trainer.run, RoundState(context, message, task)
+    run = trainer.run
+    state = RoundState(context, message, task)
     received = _fit_to_network(received, trainer) if _is_plain_flower(message, config) else received
     scaffold = None if control is None else ScaffoldCorrection(control, state.load(CONTROL))
     personal = state.load(_PERSONAL) if trainer.initial_personal else {}
@@ -326,7 +331,8 @@ class _TrainerCache:
         self, trainer: Trainer, config: _Config, context: Context, state: RoundState, round_number: int
     ) -> OwnData:
         """Let `trainer` use the run's private data, with the files that existed when the round first began."""
-        name, node = str(config["data"]), context.node_config
+        name = str(config["data"])
+        node = context.node_config
         key = name, str(node.get(f"{FOLDER_PREFIX}{name}"))
         if key not in self._folders:
             self._folders[key] = OwnFolder(name, node, self._decode_cache)
@@ -358,8 +364,11 @@ class _ModelExchange:
 
     def __init__(self, config: _Config, state: RoundState, task: TaskConfig) -> None:
         self._codecs, self._seed = _choose_codecs_and_seed(run_key(config))
-        self._state, self._round_number, self._partition = state, task.round_number, task.partition
-        self._digest, self._constants = config.get(DIGEST), load_constants(config)
+        self._state = state
+        self._round_number = task.round_number
+        self._partition = task.partition
+        self._digest = config.get(DIGEST)
+        self._constants = load_constants(config)
 
     def decode_model(self, received: Arrays, initial: Callable[[], Arrays]) -> Arrays | None:
         """The model to train. None if only a change was received, and the worker does not have its model."""
@@ -414,7 +423,8 @@ def _fit_to_network(received: Arrays, trainer: Trainer) -> Arrays:
     Raises:
         ConfigError: if it is a model of another network.
     """
-    initial, run = trainer.build_initial_shared(), trainer.run
+    initial = trainer.build_initial_shared()
+    run = trainer.run
     if differing := sorted((initial.keys() ^ received.keys()) - trainer.initial_personal.keys()):
         raise ConfigError(
             f"the model is not that of the workload {run.workload!r}, preset {run.preset!r}: only one has the tensor "

@@ -76,7 +76,8 @@ def estimate(run: RunSpec) -> Estimate:
     group = CoreGroup(network, load_chip(run.chip or spec.DEFAULT_CHIP), precision=task.precision)
     before = _shared_arrays(task, network)
     training = task.start_round(network, 0, run.workers, 1, local_steps=run.local_steps)
-    steps, batch = training.steps, next(iter(training.batches))
+    steps = training.steps
+    batch = next(iter(training.batches))
     trace = train_batch(group, training, batch).last_trace
     if trace is None:
         raise ConfigError(f"cannot estimate workload {run.workload!r}: its model does not count operations")
@@ -86,7 +87,8 @@ def estimate(run: RunSpec) -> Estimate:
     )
     sizes = task.partition_sizes(run.workers)
     relative = [1.0 if run.local_steps else size / sizes[0] for size in sizes]  # steps, compared with the first worker
-    rounds, link = run.rounds or settings.rounds, group.chip.link.bandwidth_bytes_per_s
+    rounds = run.rounds or settings.rounds
+    link = group.chip.link.bandwidth_bytes_per_s
     backbone_j = backbone_s = 0.0
     if (passes := task.trace_backbone(0, run.workers)) and passes.samples:
         once = prediction_cost(passes, group.chip)

@@ -159,10 +159,15 @@ class FleetClient:
         offers: Callable[[], Sequence[fleet_pb2.DataOffer]] = tuple,
         frozen_store: FrozenStore | None = None,
     ) -> None:
-        self._address, self._identity, self._credentials = address, identity, credentials
-        self._give_up_after_s, self._still_wanted = give_up_after_s, still_wanted
-        self._heartbeat, self._offers = heartbeat, offers
-        self._enrolment, self._enrolling = enrolment, threading.Lock()
+        self._address = address
+        self._identity = identity
+        self._credentials = credentials
+        self._give_up_after_s = give_up_after_s
+        self._still_wanted = still_wanted
+        self._heartbeat = heartbeat
+        self._offers = offers
+        self._enrolment = enrolment
+        self._enrolling = threading.Lock()
         self._offered: Sequence[fleet_pb2.DataOffer] = ()
         self._jobs = TaskRunner(execute, self._offer, self._fetch_files)
         self._frozen_store = frozen_store
@@ -181,29 +186,35 @@ class FleetClient:
             LinkError: if the aggregator refuses this worker, or cannot be reached for `give_up_after_s`.
             SecurityError: if a certificate is not accepted.
         """
-        backoff_s, unreachable_since, last_problem = _BACKOFF_S[0], time.monotonic(), ""
+        backoff_s = _BACKOFF_S[0]
+        unreachable_since = time.monotonic()
+        last_problem = ""
         notify(READY="1")
         try:
             while self._still_wanted() and not self._leaving:
-                status, longest_s = f"no aggregator at {self._address}", _BACKOFF_S[1]
+                status = f"no aggregator at {self._address}"
+                longest_s = _BACKOFF_S[1]
                 credentials = self._credentials = self._credentials and self._credentials.reload()
                 try:
                     async with channels.aio_channel(self._address, credentials) as channel:
                         joined = await self._join(FleetServiceStub(channel))
                         _LOG.info("%s joined the aggregator at %s", self._identity.name, self._address)
                         notify(STATUS=f"joined {self._address} as {self._identity.name}")
-                        backoff_s, last_problem = _BACKOFF_S[0], ""
+                        backoff_s = _BACKOFF_S[0]
+                        last_problem = ""
                         await self._work(channel, joined)
                         unreachable_since = time.monotonic()
                 except LeftFederationError:
                     break
                 except (LinkError, SecurityError) as error:
-                    refused, timeout_s = not isinstance(error, UnreachableError), self._give_up_after_s
+                    refused = not isinstance(error, UnreachableError)
+                    timeout_s = self._give_up_after_s
                     timed_out = timeout_s is not None and time.monotonic() - unreachable_since > timeout_s
                     if timed_out or (refused and not self._identity.serves):
                         raise
                     if refused:
-                        status, longest_s = f"refused by {self._address}", _REFUSED_BACKOFF_S
+                        status = f"refused by {self._address}"
+                        longest_s = _REFUSED_BACKOFF_S
                     if type(error).__name__ != last_problem:
                         _LOG.log(logging.WARNING if refused else logging.INFO, "cannot join: %s", error)
                     last_problem = type(error).__name__
@@ -240,7 +251,8 @@ class FleetClient:
                 return
 
     async def _join(self, stub: Any) -> fleet_pb2.JoinResponse:
-        identity, self._offered = self._identity, self._offers()
+        identity = self._identity
+        self._offered = self._offers()
         request = fleet_pb2.JoinRequest(
             name=identity.name,
             instance=identity.instance,
@@ -355,7 +367,8 @@ class FleetClient:
 
     def _next_heartbeat(self) -> fleet_pb2.Heartbeat:
         """Create a heartbeat. It contains the offered data only if they have changed."""
-        heartbeat, offers = self._heartbeat(), self._offers()
+        heartbeat = self._heartbeat()
+        offers = self._offers()
         if offers != self._offered:
             heartbeat.data.offers.extend(offers)
             heartbeat.data.SetInParent()
@@ -393,7 +406,8 @@ class FleetClient:
 
     def _accept_task(self, stream: _Stream, task: fleet_pb2.Task) -> None:
         """Accept a task. Ask only for the part of its blob that has not arrived yet."""
-        stream.announced_task_id, stream.incoming = task.task_id, None
+        stream.announced_task_id = task.task_id
+        stream.incoming = None
         if self._jobs.has_same_work(task):
             stream.received(task.content.blob.size_bytes)
             if finished := self._jobs.finished(task):
@@ -426,7 +440,8 @@ class FleetClient:
 
     def _start_if_complete(self, stream: _Stream) -> None:
         """Start the incoming task if its whole blob has arrived."""
-        task, receiver = stream.incoming, self._blob
+        task = stream.incoming
+        receiver = self._blob
         if task is None or receiver is None or not receiver.complete:
             return
         stream.incoming = None

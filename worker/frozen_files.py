@@ -39,13 +39,15 @@ async def fetch_files(task: fleet_pb2.Task, store: FrozenStore | None, owner: st
     for digest in missing:
         store = store or require_cache()
         store.prune(digests)
-        download, logged_s = Download(store, digest, owner), 0.0
+        download = Download(store, digest, owner)
+        logged_s = 0.0
         while not download.complete:
             piece = await read_piece(digest, download.offset)
             await asyncio.to_thread(download.append, piece.data, piece.size_bytes)
             if download.complete or time.monotonic() - logged_s >= _PROGRESS_INTERVAL_S:
                 logged_s = time.monotonic()
-                received, size = units.data(download.offset), units.data(piece.size_bytes)
+                received = units.data(download.offset)
+                size = units.data(piece.size_bytes)
                 _LOG.info("received %s of %s of the frozen file %s", received, size, digest[:12])
 
 

@@ -21,14 +21,18 @@ def open_store(context: Context) -> FrozenStore | None:
 
 def receive_piece(message: Message, context: Context) -> Message:
     """Store the piece in a message, if it is the next one. The reply says how many bytes the node has."""
-    config, store = flower.config_records(message.content)[CONFIG], open_store(context)
-    digest, size_bytes = frozen_store.require_digest(config["sha256"]), int(str(config["size"]))
-    offset, complete = size_bytes, True
+    config = flower.config_records(message.content)[CONFIG]
+    store = open_store(context)
+    digest = frozen_store.require_digest(config["sha256"])
+    size_bytes = int(str(config["size"]))
+    offset = size_bytes
+    complete = True
     if not frozen_store.find(digest):
         store = store or require_cache()
         store.prune([digest])
         download = Download(store, digest, str(message.metadata.dst_node_id))
         if (piece := flower.array_records(message.content).get(ARRAYS)) and config["offset"] == download.offset:
             download.append(flower.to_numpy(piece)["piece"].tobytes(), size_bytes)
-        offset, complete = download.offset, download.complete
+        offset = download.offset
+        complete = download.complete
     return Message(RecordDict({CONFIG: ConfigRecord({"offset": offset, "complete": complete})}), reply_to=message)

@@ -83,7 +83,8 @@ class ScaffoldCorrection:
 
         If no step was done, c_i does not change. Buffers have no gradients, so their control is zero.
         """
-        change, new_control = {}, {}
+        change = {}
+        new_control = {}
         for name, local_control in self._local_control.items():
             mean = local_control
             if self._steps and name in self._sums:

@@ -68,7 +68,8 @@ class RunningTask:
             raise TaskCancelled(self.task.task_id)
         now_s = time.monotonic()
         if at_once or now_s - self._reported_s >= _PROGRESS_INTERVAL_S:
-            (done, steps, metrics), self._reported_s = self._steps, now_s
+            done, steps, metrics = self._steps
+            self._reported_s = now_s
             progress = fleet_pb2.Progress(task_id=self.task.task_id, step=done, steps=steps, values=metrics)
             if position := self._features:
                 progress.features.CopyFrom(fleet_pb2.FeatureProgress(done=position[0], total=position[1]))
@@ -110,7 +111,9 @@ class TaskRunner:
         done: Callable[[FinishedTask], None],
         prepare: Callable[[RunningTask], Awaitable[None]] | None = None,
     ) -> None:
-        self._execute, self._done, self._prepare = execute, done, prepare
+        self._execute = execute
+        self._done = done
+        self._prepare = prepare
         self._running: RunningTask | None = None
         self._finished: FinishedTask | None = None
         self._waiting: set[asyncio.Task[None]] = set()
@@ -134,13 +137,15 @@ class TaskRunner:
         """The newest progress since the last call; None if there is none."""
         if self._running is None or self._running.progress is None:
             return None
-        progress, self._running.progress = self._running.progress, None
+        progress = self._running.progress
+        self._running.progress = None
         return progress
 
     def begin(self, running: RunningTask) -> None:
         """Start a task. It replaces the running task and the kept result."""
         self.abandon()
-        self._running, self._finished = running, None
+        self._running = running
+        self._finished = None
         self.busy.set()
         job = asyncio.create_task(self._run(running))
         self._waiting.add(job)

@@ -47,7 +47,8 @@ class WorkerCollector(Collector):
         """Wrap `execute`, so that each of its tasks is counted."""
 
         def execute_and_count(running: RunningTask) -> TaskReply:
-            self._running, outcome = True, "failed"
+            self._running = True
+            outcome = "failed"
             try:
                 content, blob = execute(running)
                 outcome = "done"
@@ -70,7 +71,9 @@ class WorkerCollector(Collector):
     def collect(self) -> Iterator[Metric]:
         """The current metrics."""
         with self._lock:
-            outcomes, sums, last = dict(self._outcomes), dict(self._sums), dict(self._last)
+            outcomes = dict(self._outcomes)
+            sums = dict(self._sums)
+            last = dict(self._last)
         yield build_info("worker_build_info")
         yield from certificate_metrics(list_own_expiries(self._credentials) if self._credentials else [])
         yield gauge("worker_busy", "1 while a task is on the chip.", self._running)

@@ -38,11 +38,11 @@ class MaskedWorker:
         session: bytes,
         random_bytes: Callable[[int], bytes] = secrets.token_bytes,
     ) -> None:
-        self._index, self.threshold, self.session = index, threshold, session
-        self._sealing_key, self._masking_key = (
-            random_bytes(crypto.PUBLIC_KEY_BYTES),
-            random_bytes(crypto.PUBLIC_KEY_BYTES),
-        )
+        self._index = index
+        self.threshold = threshold
+        self.session = session
+        self._sealing_key = random_bytes(crypto.PUBLIC_KEY_BYTES)
+        self._masking_key = random_bytes(crypto.PUBLIC_KEY_BYTES)
         self._seed = random_bytes(KEY_BYTES)
         self._roster: Mapping[int, Keys] = {}
         self._shares: dict[int, tuple[bytes, bytes]] = {}

@@ -86,12 +86,14 @@ def _advance_worker(context: Context, config: _Config) -> Iterator[MaskedWorker]
 
 def _create_keys(node_id: int, context: Context, config: _Config) -> dict[str, bytes]:
     """Begin a round: delete the secrets of the last one, and create new keys."""
-    session, threshold = _read_bytes(config, messages.SESSION), config.get(messages.THRESHOLD)
+    session = _read_bytes(config, messages.SESSION)
+    threshold = config.get(messages.THRESHOLD)
     if not isinstance(threshold, int) or threshold < 1:
         raise UpdateError(f"{messages.THRESHOLD}: expected a positive number, got {threshold!r}")
     worker = MaskedWorker(node_id, threshold, session)
     keys = worker.keys()
-    context.state[_SECRETS_RECORD], context.state[_METRICS_RECORD] = ConfigRecord(worker.state), MetricRecord()
+    context.state[_SECRETS_RECORD] = ConfigRecord(worker.state)
+    context.state[_METRICS_RECORD] = MetricRecord()
     return {messages.KEYS: keys.to_bytes()} | ({messages.LARGE: b""} if messages.LARGE in config else {})
 
 

@@ -81,7 +81,8 @@ class StateStore:
             ConfigError: if `run_id` is not a valid folder name.
             StorageError: if the disk is full or cannot be written.
         """
-        path, now = self.folder / require_run_id(run_id) / _BEGUN_FILE, repr(begun_unix_s)
+        path = self.folder / require_run_id(run_id) / _BEGUN_FILE
+        now = repr(begun_unix_s)
         known = path.read_text(errors="replace").rstrip("\0") if path.exists() else ""
         if begun_unix_s and known != now:
             if not now.startswith(known):  # else the file is missing or cut off

@@ -62,7 +62,8 @@ class SummedExamples:
         """The next sums: with all examples if enough are new or deleted, and else without the new ones."""
         if not len(self.ever):
             return self.begin(present, round_number)
-        new, deleted = np.setdiff1d(present, self.ever), np.setdiff1d(self.newest, present)
+        new = np.setdiff1d(present, self.ever)
+        deleted = np.setdiff1d(self.newest, present)
         if len(new) + len(deleted) >= MIN_NEW_EXAMPLES:
             return SummedExamples(present, self.first, np.union1d(self.ever, present), round_number)
         if not len(deleted):
@@ -84,9 +85,14 @@ class SumsSelection:
     """
 
     def __init__(self, own_data: OwnData, store: StateStore, run_id: str, name: str, round_number: int) -> None:
-        self._own_data, self._store, self._run_id, self._name = own_data, store, run_id, name
-        self._round_number, self._digests = round_number, _hash_examples(own_data)
-        present, state = np.unique(self._digests), store.load(run_id, _STATE_PREFIX + name, round_number + 1)
+        self._own_data = own_data
+        self._store = store
+        self._run_id = run_id
+        self._name = name
+        self._round_number = round_number
+        self._digests = _hash_examples(own_data)
+        present = np.unique(self._digests)
+        state = store.load(run_id, _STATE_PREFIX + name, round_number + 1)
         self._summed = SummedExamples.restore(state) if state else SummedExamples.begin(present, round_number)
         self._is_stored = bool(state and state.round_number == round_number)
         if state and not self._is_stored:
@@ -104,8 +110,10 @@ class SumsSelection:
         Raises:
             StorageError: if it cannot be stored.
         """
-        summed, own_data = self._summed, self._own_data
-        is_summed, is_first = np.isin(self._digests, summed.newest), np.isin(self._digests, summed.first)
+        summed = self._summed
+        own_data = self._own_data
+        is_summed = np.isin(self._digests, summed.newest)
+        is_first = np.isin(self._digests, summed.first)
         if not self._is_stored:
             arrays = {"newest": summed.newest, "first": summed.first, "ever": summed.ever}
             state = State(self._round_number, arrays, {"changed_round": summed.changed_round})

@@ -58,14 +58,16 @@ class TaskConfig:
         partition, partitions = (config.get(name, node.get(name)) for name in ("partition-id", "num-partitions"))
         if not isinstance(partition, int) or not isinstance(partitions, int):
             raise DataError("'partition-id' and 'num-partitions' are missing in the task and the node's configuration")
-        work, mu = config.get("work", 1.0), config.get(PROXIMAL_MU, 0.0)
+        work = config.get("work", 1.0)
+        mu = config.get(PROXIMAL_MU, 0.0)
         if not isinstance(work, float) or not 0.0 < work <= 1.0:
             raise DataError(f"work: expected a fraction in (0, 1] of the round's steps, got {work!r}")
         lr = config.get(LEARNING_RATE)
         for name, value in ((PROXIMAL_MU, mu), (LEARNING_RATE, lr or 0.0)):
             if isinstance(value, bool) or not isinstance(value, int | float) or not 0.0 <= value < math.inf:
                 raise DataError(f"{name}: expected a finite number of at least 0, got {value!r}")
-        data, begun_unix_s = str(config.get("data", "")), float(config.get(BEGUN, 0.0))
+        data = str(config.get("data", ""))
+        begun_unix_s = float(config.get(BEGUN, 0.0))
         round_number = int(config["server-round"])
         state_round = config.get(STATE_ROUND, round_number - 1)
         if not isinstance(state_round, int) or not 0 <= state_round <= round_number:
@@ -86,9 +88,11 @@ class RoundState:
     """
 
     def __init__(self, context: Context, message: Message, task_config: TaskConfig) -> None:
-        self._folder, self._node_id = context.node_config.get("state-dir"), message.metadata.dst_node_id
+        self._folder = context.node_config.get("state-dir")
+        self._node_id = message.metadata.dst_node_id
         self.run_id = str(context.node_config.get("run-id", f"flower-{message.metadata.run_id}"))
-        self._begun_unix_s, self._state_round = task_config.begun_unix_s, task_config.state_round
+        self._begun_unix_s = task_config.begun_unix_s
+        self._state_round = task_config.state_round
         self.round_number = task_config.round_number
         self._suffix = f"own-{task_config.data}" if task_config.data else f"part-{task_config.partition:05d}"
 

@@ -230,7 +230,8 @@ class Trainer:
             ConfigError: if the partition has no examples.
         """
         began_s = time.perf_counter()
-        network, task = self._group.network, self.task
+        network = self._group.network
+        task = self.task
         load_state(network, {**self.initial_personal, **options.personal, **arrays})
         network.train()
         self._group.reset()
@@ -299,7 +300,8 @@ class _TrainingStats:
         self._loss = 0.0
         self._own_metrics: dict[str, list[tuple[float, int]]] = {}
         self._trace: Trace | None = None
-        self._spike_rate, self._rate_read_s = 0.0, -math.inf
+        self._spike_rate = 0.0
+        self._rate_read_s = -math.inf
 
     def add(self, step: Step, examples: int) -> None:
         """Add one step."""
@@ -321,7 +323,8 @@ class _TrainingStats:
         task_metrics = {metrics.LOSS: self._loss / self._examples_with_loss if self._examples_with_loss else math.nan}
         if self._trace is not None:
             if exact or time.monotonic() - self._rate_read_s >= _RATE_INTERVAL_S:
-                self._spike_rate, self._rate_read_s = mean_spike_rate(self._trace), time.monotonic()
+                self._spike_rate = mean_spike_rate(self._trace)
+                self._rate_read_s = time.monotonic()
             task_metrics[metrics.SPIKE_RATE] = self._spike_rate
         return task_metrics
 

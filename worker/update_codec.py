@@ -39,7 +39,9 @@ def estimate_activity(task_metrics: Mapping[str, float], model: Model) -> dict[s
     Returns:
         A rate for each tensor; empty if nothing was counted.
     """
-    spikes, input_rate, rates = metrics.parts(task_metrics, metrics.SPIKE_RATE), 1.0, {}
+    spikes = metrics.parts(task_metrics, metrics.SPIKE_RATE)
+    input_rate = 1.0
+    rates = {}
     for layer, density in metrics.parts(task_metrics, metrics.GRADIENT_DENSITY).items():
         rates[layer] = density, density * input_rate
         input_rate = spikes.get(layer, 1.0)
@@ -67,7 +69,9 @@ class UpdateEncoder:
     """
 
     def __init__(self, codec: Codec, feedback: float, store: ArrayStore) -> None:
-        self._codec, self._feedback, self._store = codec, feedback, store
+        self._codec = codec
+        self._feedback = feedback
+        self._store = store
 
     def encode(self, model: Model, base: Model, round_number: int, context: Context) -> Bytes:
         """Encode the change from `base` to `model`, plus the unsent part of earlier updates.
@@ -106,7 +110,9 @@ class DownloadDecoder:
     """
 
     def __init__(self, codec: Codec, store: ArrayStore, initial: Callable[[], Model]) -> None:
-        self._codec, self._store, self._initial = codec, store, initial
+        self._codec = codec
+        self._store = store
+        self._initial = initial
 
     def save(self, model: Model) -> None:
         """Store a model that was sent whole."""

@@ -88,9 +88,11 @@ class NormScreen:
         checked = distance = _compute_distance(model, update)
         if not math.isfinite(distance):
             raise UpdateError("the update contains NaN or infinity")
-        usual_distance, usual_steps = self.typical_distance, self.typical_steps or 1
+        usual_distance = self.typical_distance
+        usual_steps = self.typical_steps or 1
         if not usual_distance:
-            usual_distance, usual_steps = _compute_distance({**model, **self.left_out}, {}), _FIRST_ROUND_STEPS
+            usual_distance = _compute_distance({**model, **self.left_out}, {})
+            usual_steps = _FIRST_ROUND_STEPS
             if any(map(is_statistic, model)):  # they jump to the scale of the data, which the model does not show
                 checked = _compute_distance({n: array for n, array in model.items() if not is_statistic(n)}, update)
         limit = LIMIT_FACTOR * usual_distance * min(max(1.0, steps / usual_steps), MAX_ALLOWANCE)
@@ -124,7 +126,9 @@ def _sum_squared_differences(first: _Array, second: _Array) -> float:
     """The sum of the squared differences of two tensors."""
     if (total := native.squared_distance(first, second)) is not None:
         return total
-    flat, other, total = first.reshape(-1), second.reshape(-1), 0.0
+    flat = first.reshape(-1)
+    other = second.reshape(-1)
+    total = 0.0
     with np.errstate(all="ignore"):
         for piece in pieces(flat.size, _BLOCK_ELEMENTS):  # float64 copies of all values would need much memory
             delta = flat[piece].astype(np.float64) - other[piece]

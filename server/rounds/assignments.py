@@ -88,10 +88,13 @@ class TaskAssigner:
         *,
         scale_work: bool,
     ) -> None:
-        self.partitions, self.assigned_nodes = partitions, set[int]()
+        self.partitions = partitions
+        self.assigned_nodes = set[int]()
         self.state_rounds: dict[str, int] = {}
         self.ttl_s = float(DEFAULT_TTL)
-        self._quarantine, self._exchange, self._selector = quarantine, exchange, selector
+        self._quarantine = quarantine
+        self._exchange = exchange
+        self._selector = selector
         self._scale_work = scale_work
         self._work_scaler = EpochTimeScaler() if isinstance(partitions, GrowingPartitions) else StepTimeScaler()
         self._names: dict[int, str] = {}

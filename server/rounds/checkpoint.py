@@ -75,7 +75,8 @@ class CheckpointStore:
         Raises:
             StorageError: if the file cannot be written. The previous checkpoints are still there.
         """
-        path, last_old = self._write(checkpoint), checkpoint.round_number - KEEP_CHECKPOINTS
+        path = self._write(checkpoint)
+        last_old = checkpoint.round_number - KEEP_CHECKPOINTS
         replaced = [old for old in self._list_files(_REPLACED_FILE) if _parse_round(old) <= last_old]
         # A replaced checkpoint comes last, as it has the model that its round made
         for old in (*self._list_files(_BEST_FILE), *self._list_files()[KEEP_CHECKPOINTS:], *replaced):
@@ -101,7 +102,8 @@ class CheckpointStore:
         Raises:
             StorageError: if the file cannot be written.
         """
-        suffix, kept = f"{saved.round_number:06d}.safetensors", self._list_files(_KEPT_FILE)
+        suffix = f"{saved.round_number:06d}.safetensors"
+        kept = self._list_files(_KEPT_FILE)
         if kept and saved.model_round <= _parse_round(kept[0]) < saved.round_number:
             return
         path = self.folder / f"kept-{suffix}"
@@ -112,7 +114,8 @@ class CheckpointStore:
 
     def keep_initial(self) -> None:
         """Keep the checkpoint of round 0 for good, if it is still there. Raises `StorageError` if that fails."""
-        path, kept = self.folder / "round-000000.safetensors", self.folder / "kept-000000.safetensors"
+        path = self.folder / "round-000000.safetensors"
+        kept = self.folder / "kept-000000.safetensors"
         if path.exists() and not kept.exists():
             _link_or_copy(path, kept)
 
@@ -134,7 +137,8 @@ class CheckpointStore:
         Raises:
             StorageError: if the file cannot be written.
         """
-        name, state = f"pinned-{checkpoint.model_round:06d}.safetensors", dict(checkpoint.state)
+        name = f"pinned-{checkpoint.model_round:06d}.safetensors"
+        state = dict(checkpoint.state)
         state.pop(MODEL_ROUND_KEY, None)
         memory = {_MEMORY_PREFIX + key: array for key, array in checkpoint.memory.items()}
         draft = self.folder.parent / name  # not in this folder, whose partial files `save` deletes

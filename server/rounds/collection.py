@@ -102,9 +102,14 @@ class UpdateCollector:
         emit: Callable[[Payload], object],
         equal_weights: bool,
     ) -> None:
-        self._rule, self._assigner, self._exchange = rule, assigner, exchange
-        self._quarantine, self._emit, self._equal_weights = quarantine, emit, equal_weights
-        self._imbalance, self.screen = ImbalanceMonitor(), NormScreen()
+        self._rule = rule
+        self._assigner = assigner
+        self._exchange = exchange
+        self._quarantine = quarantine
+        self._emit = emit
+        self._equal_weights = equal_weights
+        self._imbalance = ImbalanceMonitor()
+        self.screen = NormScreen()
 
     def collect(self, current: RoundInputs, replies: Iterable[Message]) -> RoundResult:
         """Add updates in the order of their arrival until there are enough.
@@ -116,7 +121,8 @@ class UpdateCollector:
         total = _RoundTotal(self._rule.init(current.models[round_number], current.max_updates, current.memory))
         for reply in replies:
             node_id = reply.metadata.src_node_id
-            worker, start_round = self._assigner.worker_name(node_id), self._assigner.close_task(node_id)
+            worker = self._assigner.worker_name(node_id)
+            start_round = self._assigner.close_task(node_id)
             if reply.has_error():
                 total.record_failure(worker, flower.get_failure_reason(reply))
             elif not self._assigner.lacks_model(reply):
@@ -143,14 +149,16 @@ class UpdateCollector:
         Raises:
             UpdateError: if the update is unacceptable.
         """
-        start, staleness = current.models[start_round], current.round_number - start_round
+        start = current.models[start_round]
+        staleness = current.round_number - start_round
         update, worker_metrics = read_update(reply.content, current.extra_records)
         update = self._exchange.decode_update(update, start, start_round, current.target_updates)
         # The sum of a relay keeps its number of examples: its workers already have equal weights.
         if self._equal_weights and update.examples > 0 and not is_sum(update.model):
             update = replace(update, examples=1)
         partition = None if is_sum(update.model) else self._assigner.partitions.by_worker.get(worker)
-        steps, distance = current.step_plan.count_steps(worker_metrics, partition), 0.0
+        steps = current.step_plan.count_steps(worker_metrics, partition)
+        distance = 0.0
         if not self._rule.bounded:
             distance = self.screen.check_distance(start, self._rule.seen(update, start), steps)
         model = rebase_update(update.model, start, current.models[current.round_number], staleness)

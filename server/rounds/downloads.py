@@ -51,8 +51,11 @@ class DownloadEncoder:
     """
 
     def __init__(self, codec: Codec, seed: int, initial: Model) -> None:
-        self._codec, self._seed = codec, seed
-        self.model, self.round_number, self.base_round = initial, 0, 0
+        self._codec = codec
+        self._seed = seed
+        self.model = initial
+        self.round_number = 0
+        self.base_round = 0
         self.change: Bytes = np.empty(0, np.uint8)
         self.digest = b""
         self._memory: Mapping[str, Array] = {}
@@ -60,7 +63,8 @@ class DownloadEncoder:
 
     def start_from(self, model: Model) -> None:
         """Begin with a model that the workers cannot compute, so that each of them first gets the whole model."""
-        self.model, self.round_number = model, _UNSENT_ROUND
+        self.model = model
+        self.round_number = _UNSENT_ROUND
 
     def advance(self, model: Model, round_number: int) -> None:
         """Make the sent model of a round.
@@ -71,11 +75,13 @@ class DownloadEncoder:
         """
         context = Context((self._seed, round_number, _RANDOM_STREAM, 0), memory=self._memory)
         encoded = codecs.write(self._codec, subtract_models(model, self.model), round_number, context)
-        self.change, self._memory = encoded.body, encoded.memory
+        self.change = encoded.body
+        self._memory = encoded.memory
         sent = apply_change(self.model, codecs.read(self._codec, self.change, self.model, round_number))
         repaired = repair_variances(sent, model)  # no worker can compute this, so all then get the whole model
         self.model = {**sent, **repaired}
-        self.base_round, self.round_number = _UNSENT_ROUND if repaired else self.round_number, round_number
+        self.base_round = _UNSENT_ROUND if repaired else self.round_number
+        self.round_number = round_number
         self.digest = digest(self.model)
 
     def has_base_model(self, worker: str) -> bool:

@@ -111,7 +111,8 @@ class Evaluator:
 
         def work() -> None:
             began_s = time.monotonic()
-            scores, evaluation_s = self._score_once(model), time.monotonic() - began_s
+            scores = self._score_once(model)
+            evaluation_s = time.monotonic() - began_s
             wall_s = round_s if model.round_number else evaluation_s
             self._emit(create_evaluated_event(model.round_number, scores, wall_s, evaluation_s))
 
@@ -187,7 +188,8 @@ def read_scores(reported: Mapping[str, Any], classes: Sequence[str] = ()) -> Wor
     for name in (metrics.ACCURACY, metrics.BALANCED_ACCURACY):
         if not 0 <= scores.get(name, 0) <= 1:
             raise ValueError(f"expected {name} from 0 to 1, got {scores[name]:g}")
-    sums, cells = reported.get(metrics.SUMS), reported.get(metrics.CONFUSION, [])
+    sums = reported.get(metrics.SUMS)
+    cells = reported.get(metrics.CONFUSION, [])
     if not isinstance(sums, list) or not isinstance(cells, list):
         return WorkerScores(examples, scores)
     counts = unpack_counts(sums, cells, scores.get(metrics.BALANCED_ACCURACY, math.nan), classes)
@@ -207,7 +209,8 @@ def combine_scores(workers: Iterable[WorkerScores]) -> Evaluation:
     workers = sorted(workers, key=lambda worker: (worker.examples, sorted(worker.scores.items())))
     sent = [counts for _, scores in workers if (counts := _get_counts(scores))]
     total = combine(sent) if len(sent) == len(workers) else None  # else it would be of other examples than the means
-    means, ranges = {}, {}
+    means = {}
+    ranges = {}
     for name in sorted({name for _, scores in workers for name in scores}):
         known = [(examples, scores[name]) for examples, scores in workers if name in scores]
         means[name] = math.fsum(n * score for n, score in known) / sum(n for n, _ in known)
@@ -260,7 +263,8 @@ class BackgroundThread:
 
     def wait(self) -> None:
         """Wait until the work is done. An error in it is raised here."""
-        work, self._work = self._work, None
+        work = self._work
+        self._work = None
         if work:
             work.result()
 

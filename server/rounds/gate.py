@@ -60,7 +60,9 @@ class ModelGate:
         evaluator: Evaluator,
         score: ScoreAtWorkers,
     ) -> None:
-        self._in_use, self._evaluator, self._score_at_workers = in_use, evaluator, score
+        self._in_use = in_use
+        self._evaluator = evaluator
+        self._score_at_workers = score
         self._metric = run.max_drop_metric
         self._uses_validation_data = plan.max_drop_data == "validation"
         self._enabled = bool(run.max_drop and (round_number > 1 or plan.has_trained_start))

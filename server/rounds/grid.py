@@ -105,9 +105,13 @@ class FleetGrid(BaseGrid):
         may_train: Callable[[Worker], bool] = lambda worker: not worker.heartbeat.duty.outside_hours,
         may_predict: Callable[[Worker], bool] = lambda _worker: True,
     ) -> None:
-        self._fleet, self._run_id = fleet, run_id
-        self._takes_part, self._may_train, self._may_predict = takes_part, may_train, may_predict
-        self._stall_timeout_s, self._earlier_attempts = stall_timeout_s, earlier_attempts
+        self._fleet = fleet
+        self._run_id = run_id
+        self._takes_part = takes_part
+        self._may_train = may_train
+        self._may_predict = may_predict
+        self._stall_timeout_s = stall_timeout_s
+        self._earlier_attempts = earlier_attempts
         self._total_timeout_s = total_timeout_s
         self.quarantine = fleet.start_run(run_id)
         self._outcomes: queue.SimpleQueue[TaskOutcome | None] = queue.SimpleQueue()
@@ -168,7 +172,8 @@ class FleetGrid(BaseGrid):
                 begun_before=self._earlier_attempts.get(round_number, 0),
             )
             message.metadata.__dict__["_message_id"] = task_id
-            now_s, limit_s = time.monotonic(), min(timeout_s, message.metadata.ttl)
+            now_s = time.monotonic()
+            limit_s = min(timeout_s, message.metadata.ttl)
             assignment = Assignment(task, shared_blob, self._outcomes.put, moved_s=now_s)
             self._open[task_id] = task_sent = _OpenTask(message, name, assignment, limit_s, now_s)
             self._next_check_s = min(self._next_check_s, self._compute_expiry_s(task_sent, now_s))
@@ -239,7 +244,8 @@ class FleetGrid(BaseGrid):
         for task_id, task in sorted(self._open.items(), key=lambda item: item[0]):
             if self._compute_expiry_s(task, now_s) <= now_s:
                 late = self._compute_deadline_s(task, now_s) <= now_s
-                slow, stuck = f"{LATE} {task.timeout_s:g} s", f"no progress for {self._stall_timeout_s:g} s"
+                slow = f"{LATE} {task.timeout_s:g} s"
+                stuck = f"no progress for {self._stall_timeout_s:g} s"
                 self._fleet.cancel(task_id)
                 self._handle_outcome(TaskOutcome(task_id, error=slow if late else stuck, late=late))
         self._next_check_s = min((self._compute_expiry_s(t, now_s) for t in self._open.values()), default=math.inf)
@@ -264,15 +270,18 @@ class FleetGrid(BaseGrid):
         if outcome.fault:
             raise outcome.fault
         task = self._open.pop(outcome.task_id)
-        message, worker = task.message, task.worker
+        message = task.message
+        worker = task.worker
         round_number = read_round(message)
         records: RecordDict | None = None
-        reason, rejected = outcome.error, outcome.rejected
+        reason = outcome.error
+        rejected = outcome.rejected
         if outcome.content is not None:
             try:
                 records = flower.unpack_metrics(flower.content_to_records(outcome.content, outcome.blob))
             except DataError as error:
-                reason, rejected = one_line(str(error)), True
+                reason = one_line(str(error))
+                rejected = True
                 self.quarantine.add(worker, round_number, reason)
         if records is not None:
             self._fleet.emit(create_received_event(message, worker, outcome.bytes_up, records))

@@ -24,8 +24,10 @@ def create_hand_outs(
 
     `clip_s` is the usual length of the run's videos, which a worker cannot measure without having trained.
     """
-    model, round_number = flower.to_record(checkpoint.model), checkpoint.round_number
-    partitions, shared_blob = checkpoint.state.get("parts", {}), None
+    model = flower.to_record(checkpoint.model)
+    round_number = checkpoint.round_number
+    partitions = checkpoint.state.get("parts", {})
+    shared_blob = None
     lineage = Lineage.read(run.spec, checkpoint)
     common = lineage.task_config(run.spec, run.started_unix_s)
     if not checkpoint.model_round and is_trained(run, checkpoint):

@@ -76,7 +76,8 @@ def load_initial(runs: Path, name: str) -> InitialModel:
             "see `neurofed runs`"
         )
     run = stored.beginning.spec
-    lineage, settings = Lineage.read(run, checkpoint), None
+    lineage = Lineage.read(run, checkpoint)
+    settings = None
     with contextlib.suppress(NeuroFedError):  # its workload may be gone
         settings = stored.resolve_settings(checkpoint)
     return InitialModel(
@@ -99,7 +100,8 @@ def _read_model_file(path: Path) -> InitialModel:
     except DataError as error:
         raise ConfigError(f"--initial: {error}") from None
     spent = {UNKNOWN_DATA: None} if model.privacy_spent is None else model.privacy_spent
-    title, classes = f"the model file {path.name}", model.read_output_names()
+    title = f"the model file {path.name}"
+    classes = model.read_output_names()
     return InitialModel(title, model.weights, classes, spent, settings=model.settings, preset=model.preset)
 
 
@@ -162,7 +164,8 @@ def inherit_frozen_files(run: RunSpec, initial: InitialModel) -> dict[str, str]:
     Raises:
         ConfigError: if the run asks for another file: by a setting, or by a preset that has another source.
     """
-    settings, inherited = registry.resolve_settings(run), {}
+    settings = registry.resolve_settings(run)
+    inherited = {}
     its_preset = registry.load(run.workload).presets.get(initial.preset)
     for name, declared in frozen.list_files(settings).items():
         if name not in frozen.list_files(initial.settings):
@@ -210,7 +213,8 @@ def transfer_weights(
     Raises:
         ConfigError: if other tensors differ in shape.
     """
-    trained, note = initial.weights, f"starts with the weights of {initial.title}"
+    trained = initial.weights
+    note = f"starts with the weights of {initial.title}"
     last_layer = _get_layer_name(next(reversed(list(new))))
     heads = heads or [name for name in {**new, **trained} if _get_layer_name(name) == last_layer]
     _require_same_body(new, trained, heads)
@@ -223,7 +227,8 @@ def transfer_weights(
     if not rows or any(new[name].shape[1:] != trained[name].shape[1:] for name in heads):
         reason = "none of its classes is left" if named and not rows else "its shape differs"
         return TransferResult(body, f"{note}; the output layer is new, as {reason}", True)
-    added, dropped = [c for c in classes if c not in rows], [c for c in initial.classes if c not in rows]
+    added = [c for c in classes if c not in rows]
+    dropped = [c for c in initial.classes if c not in rows]
     for kind, names in (("new classes", added), ("classes left out", dropped)):
         if names:
             note += f"; {kind}: {', '.join(names[:_SHOWN_CLASSES])}"

@@ -114,7 +114,8 @@ class Lineage:
         files = {FROZEN_FILE + name: sha for name, sha in frozen.list_digests(registry.resolve_settings(run)).items()}
         config = {**spec.to_task_config(run), **files, BEGUN: begun_unix_s}
         if self.random_head:  # workers predict with the model of round 0 only if the run has `initial`
-            config[BODY_FROM], config["initial"] = config["initial"], ""
+            config[BODY_FROM] = config["initial"]
+            config["initial"] = ""
         return config
 
 

@@ -82,14 +82,21 @@ class RoundLoop:
         renewal: SumsRenewal | None = None,
         parts: ModelParts = ModelParts(),  # noqa: B008 (frozen)
     ) -> None:
-        self._run, self._config, self._strategy, self._grid = run, config, strategy, grid
-        self._evaluator, self._hooks, self._renewal, self._parts = evaluator, hooks, renewal, parts
+        self._run = run
+        self._config = config
+        self._strategy = strategy
+        self._grid = grid
+        self._evaluator = evaluator
+        self._hooks = hooks
+        self._renewal = renewal
+        self._parts = parts
         self._plan = plan
         self._burst_start = BurstStart(plan, parts, hooks.emit)
         self._in_use: GlobalModel
         self._start_scores: tuple[int, Scores] = 0, {}
         """The round of the model that this round has started from, and the workers' new scores of it."""
-        self._first_round, self._published_round = 1, -1
+        self._first_round = 1
+        self._published_round = -1
 
     def start_at(self, checkpoint: Checkpoint, published_round: int = -1) -> None:
         """Continue after a checkpoint. `published_round` is the newest round whose scores are in the log."""
@@ -125,7 +132,9 @@ class RoundLoop:
         return self._strategy.score_at_workers(round_number, model.arrays, config, self._grid)
 
     def _run_round(self, round_number: int) -> None:
-        began_s, strategy, grid = time.monotonic(), self._strategy, self._grid
+        began_s = time.monotonic()
+        strategy = self._strategy
+        grid = self._grid
         # Sum, if a burst begins
         earlier = start = self._in_use
         if is_standing(self._run) and find_burst_start(self._run, round_number) == round_number:
@@ -212,18 +221,21 @@ class RoundLoop:
 
     def _accept(self, model: GlobalModel, comparison: ScoreComparison | None, began_s: float) -> None:
         """Use the new model. With private data the workers score it now, as they cannot while they train."""
-        self._in_use, round_number = model, model.round_number
+        self._in_use = model
+        round_number = model.round_number
         if comparison and not comparison.has_both_scores:
             self._emit_note(round_number, "--max-drop cannot judge its model, because no held-out example was scored")
         elif comparison and self._run.max_drop_metric not in ("", comparison.compared_metric):
-            wanted, compared = self._run.max_drop_metric, comparison.compared_metric
+            wanted = self._run.max_drop_metric
+            compared = comparison.compared_metric
             self._emit_note(round_number, f"--max-drop has compared {compared}, because no {wanted} was reported")
         if self._strategy.workers_evaluate:
             self._score_everywhere(model, began_s, max(MIN_WAIT_S, time.monotonic() - began_s))
 
     def _score_everywhere(self, model: GlobalModel, began_s: float, limit_s: float) -> None:
         """Write the scores of the run's model to the log: the workers', and those on the test data."""
-        round_number, evaluating_s = model.round_number, time.monotonic()
+        round_number = model.round_number
+        evaluating_s = time.monotonic()
         tasks = self._strategy.configure_evaluate(
             round_number, model.arrays, ConfigRecord(self._create_score_config(round_number, model)), self._grid
         )

@@ -55,7 +55,8 @@ class ModelExchange:
         """Continue with a model that is far from the workers'. Each of them gets all of it in its next task."""
         if self._downloads and self._state_before:  # as after a restart, the prepared round never was
             self._downloads.restore(*self._state_before)
-        self._prepared_round, self._state_before = 0, None
+        self._prepared_round = 0
+        self._state_before = None
         if self._downloads:
             self._downloads.start_from(model)
 
@@ -67,7 +68,8 @@ class ModelExchange:
         """
         state_before = self.state, self.arrays
         self.begin_round(round_number, model, record)
-        self._prepared_round, self._state_before = round_number, state_before
+        self._prepared_round = round_number
+        self._state_before = state_before
 
     def begin_round(self, round_number: int, model: Model, record: Any) -> None:
         """Start a round.
@@ -77,7 +79,9 @@ class ModelExchange:
             model: the global model.
             record: the same model as a Flower record.
         """
-        prepared, self._prepared_round, self._state_before = self._prepared_round, 0, None
+        prepared = self._prepared_round
+        self._prepared_round = 0
+        self._state_before = None
         if self._downloads and self._downloads.model.keys() != model.keys():  # frozen layers are left out, or are back
             self._downloads.start_from(model)
             prepared = 0
@@ -188,7 +192,8 @@ def read_update(records: Any, extra_records: Iterable[str]) -> tuple[Update, Map
         records = flower.unpack_metrics(records)
     except DataError as error:
         raise UpdateError(str(error)) from error
-    arrays, metric_records = flower.array_records(records), list(flower.metric_records(records).values())
+    arrays = flower.array_records(records)
+    metric_records = list(flower.metric_records(records).values())
     if missing := [name for name in extra_records if name not in arrays]:
         raise UpdateError(f"the reply lacks the array record {missing[0]!r}")
     extra = {k: v for name in extra_records for k, v in flower.to_numpy(arrays.pop(name)).items()}

@@ -37,7 +37,8 @@ def pin_files(run: RunSpec, folder: Path, emit: Callable[[Payload], object], rec
     for name in names:
         if name not in recorded:
             emit(FrozenFileRequested(setting=name))
-        store, value = FrozenStore(folder), frozen.pin(settings, name)
+        store = FrozenStore(folder)
+        value = frozen.pin(settings, name)
         digest = frozen.split_pin(value)[1]
         _store_file(store, settings, name, digest)
         run.settings[name] = value

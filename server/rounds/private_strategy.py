@@ -115,7 +115,8 @@ class PrivateStrategy(RuleStrategy):
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> list[Message]:
         """Choose the workers of a round. Its tasks depend on each other, so `aggregate_train` sends them."""
-        self._whole_model, self._pool = flower.to_numpy(arrays), self.create_pool(grid)
+        self._whole_model = flower.to_numpy(arrays)
+        self._pool = self.create_pool(grid)
         self._config = {**config, "server-round": server_round, "num-partitions": self._assigner.partitions.count}
         nodes, partitions = self._assigner.assign_partitions(grid)
         self._note_standby(name for name in nodes if name not in partitions and name not in self._quarantine)
@@ -142,7 +143,8 @@ class PrivateStrategy(RuleStrategy):
             self._updates = 0
             self._emit(RunNoted(text=f"round {round_number} keeps the model: its first attempt has spent its privacy"))
         self._method.load(self._network, head)
-        delta, spent = self._guarantee.delta, self._record.read().get(_RUN, 0.0)
+        delta = self._guarantee.delta
+        spent = self._record.read().get(_RUN, 0.0)
         means = {metrics.EPSILON: compute_spent_epsilon(spent, delta), metrics.DELTA: delta}
         means[metrics.GROUPS] = float(self._has_groups)
         return RoundResult(state_arrays(self._network), head.arrays, means, self._updates, 0)
@@ -174,13 +176,15 @@ class PrivateStrategy(RuleStrategy):
 
     def _estimate_work(self, head: PrivateHead, round_number: int) -> dict[str, Any]:
         """A worker's share of the noisy number of examples, for its cost."""
-        units, size = head.units / len(self._partitions), float(head.unit_size) if self._has_groups else 1.0
+        units = head.units / len(self._partitions)
+        size = float(head.unit_size) if self._has_groups else 1.0
         passes = round(units * size) if round_number == 1 else 0
         return {GRADIENTS: float(units * min(size, MAX_GROUP)), BACKBONE_PASSES: passes}
 
     def _release(self, round_number: int, entries: Mapping[str, Any], query: Query, share: float) -> NoisyTotal:
         """One secure sum, which spends a share of the privacy that is left."""
-        guarantee, failures = self._guarantee, list(self._refusals.values())
+        guarantee = self._guarantee
+        failures = list(self._refusals.values())
         left = guarantee.allowance * (1 - _RESERVE) - self._record.read().get(_RUN, 0.0)
         if left <= 0 or (sigma := guarantee.choose_sigma(left * share)) > MAX_SIGMA:
             raise _SpentError

@@ -90,7 +90,8 @@ class StepTimeScaler:
 
     def record_time(self, worker: str, worker_metrics: Mapping[str, float | int]) -> None:
         """Record the speed that a worker has reported with its update. Invalid numbers are ignored."""
-        chip_s, steps = metrics.subtract_backbone(worker_metrics).get(metrics.CHIP_S), worker_metrics.get(metrics.STEPS)
+        chip_s = metrics.subtract_backbone(worker_metrics).get(metrics.CHIP_S)
+        steps = worker_metrics.get(metrics.STEPS)
         if isinstance(chip_s, int | float) and isinstance(steps, int) and chip_s > 0 and steps > 0:
             step_s = chip_s / steps
             if 0 < step_s < math.inf:

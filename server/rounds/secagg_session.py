@@ -84,7 +84,10 @@ class SecAggSession:
     """
 
     def __init__(self, pool: WorkerPool, round_number: int, threshold: int, size: int, failures: list[str]) -> None:
-        self._pool, self._round_number, self._threshold, self._failures = pool, round_number, threshold, failures
+        self._pool = pool
+        self._round_number = round_number
+        self._threshold = threshold
+        self._failures = failures
         self._session = round_number.to_bytes(8) + secrets.token_bytes(16)
         self._sum = MaskedSum(threshold, self._session, size, failures)
         self._older_nodes: set[int] = set()
@@ -122,8 +125,11 @@ class SecAggSession:
 
     def _query(self, step: str, nodes: Iterable[int], entries: Mapping[str, Any], handle: ReplyHandler) -> None:
         """Send a step of the protocol to workers, and pass each reply to `handle`."""
-        pool, config = self._pool, {"server-round": self._round_number, messages.SESSION: self._session, **entries}
-        kind, group, ttl_s = f"{MessageType.QUERY}.{step}", str(self._round_number), pool.assigner.ttl_s
+        pool = self._pool
+        config = {"server-round": self._round_number, messages.SESSION: self._session, **entries}
+        kind = f"{MessageType.QUERY}.{step}"
+        group = str(self._round_number)
+        ttl_s = pool.assigner.ttl_s
         queries = [
             Message(RecordDict({CONFIG: ConfigRecord(config)}), node, kind, group_id=group, ttl=ttl_s) for node in nodes
         ]
@@ -142,7 +148,8 @@ class SecAggSession:
         self._sum.add_vector(node_id, read_vector(records, messages.MASKED))
 
     def _add_shares(self, node_id: int, records: RecordDict) -> None:
-        seeds, keys = _read_bytes(records, messages.SHARES), _read_bytes(records, messages.KEY_SHARES)
+        seeds = _read_bytes(records, messages.SHARES)
+        keys = _read_bytes(records, messages.KEY_SHARES)
         self._sum.add_shares(node_id, Shares(messages.unpack(seeds, SHARE_BYTES), messages.unpack(keys, SHARE_BYTES)))
 
 

@@ -45,7 +45,8 @@ class SecAggStrategy(RuleStrategy):
         """Exchange keys and letters, then request masked updates. Returns an iterator over the replies."""
         by_node = {task.metadata.dst_node_id: task for task in tasks}
         model = self._models[round_number]
-        size, self._failures = fixed.count_vector_elements(model), []
+        size = fixed.count_vector_elements(model)
+        self._failures = []
         self._session = SecAggSession(self.create_pool(grid), round_number, self._threshold, size, self._failures)
         entries = self._session.exchange_keys(by_node)
         large = fixed.find_large_tensors(model)
@@ -78,7 +79,8 @@ class SecAggStrategy(RuleStrategy):
         memory = self.memory
         if self._rule.name not in _PLAIN_MEAN_RULES:
             state = self._rule.add(self._rule.init(self._models[round_number], 1, memory), Update(model, 1))
-            model, memory = self._rule.finish(state), self._rule.memory(state)
+            model = self._rule.finish(state)
+            memory = self._rule.memory(state)
         means = average_metrics([{**worker_metrics, metrics.NUM_EXAMPLES: 1} for worker_metrics in reported])
         return RoundResult(model, memory, means, len(reported), examples)
 

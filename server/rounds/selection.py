@@ -162,7 +162,8 @@ def select_by_utility(
     The known workers are drawn at random, with probabilities proportional to their utility.
     """
     exploration = max(settings.least_exploration, settings.exploration * settings.decay ** (round_number - 1))
-    known, new = [c for c in candidates if c.stats], [c for c in candidates if not c.stats]
+    known = [c for c in candidates if c.stats]
+    new = [c for c in candidates if not c.stats]
     explored = min(len(new), max(round(exploration * count), count - len(known)))
     chosen = select_uniformly(new, explored, round_number, rng)
     remaining = min(len(known), count - explored)
@@ -268,7 +269,10 @@ class WorkerSelector:
     def __init__(
         self, selection: Selection, seed: int, sizes: Sequence[int] | Mapping[str, int], min_workers: int = 0
     ) -> None:
-        self._selection, self._seed, self._sizes, self.min_workers = selection, seed, sizes, min_workers
+        self._selection = selection
+        self._seed = seed
+        self._sizes = sizes
+        self.min_workers = min_workers
         self.stats: dict[str, WorkerStats] = {}
         self._chosen: tuple[int, frozenset[str]] = (0, frozenset())
 
@@ -297,7 +301,8 @@ class WorkerSelector:
 
     def record_update(self, round_number: int, name: str, worker_metrics: Mapping[str, Any]) -> None:
         """Record what a worker has reported with an accepted update. Missing and invalid numbers count as 0."""
-        keys, recurring = (metrics.LOSS, metrics.CHIP_S, metrics.ENERGY_J), metrics.subtract_backbone(worker_metrics)
+        keys = (metrics.LOSS, metrics.CHIP_S, metrics.ENERGY_J)
+        recurring = metrics.subtract_backbone(worker_metrics)
         loss, chip_s, energy_j = (_sanitize_metric(recurring.get(key)) for key in keys)
         spent_j = self.stats.get(name, WorkerStats()).spent_j + _sanitize_metric(worker_metrics.get(metrics.ENERGY_J))
         self.stats[name] = WorkerStats(round_number, loss, chip_s, energy_j, spent_j)

@@ -286,7 +286,8 @@ def _create_first_checkpoint(
         notes.append(adders)
     task.calibrate(network)
     model: Model = state_arrays(network)
-    lineage, state = Lineage(task.classes), {}
+    lineage = Lineage(task.classes)
+    state = {}
     if run.new_classes:
         require_extensible(run, model, task.classes)
     if run.initial:
@@ -375,7 +376,8 @@ def _save_checkpoint(checkpoint: Checkpoint, run: RunSpec, services: AppServices
     path = services.checkpoints.save(checkpoint, find_best_round(services.read_snapshot()))
     if ends_burst(run, checkpoint.round_number):
         services.checkpoints.keep(checkpoint)
-    file, model_round = _format_run_path(path), checkpoint.state.get(MODEL_ROUND_KEY)
+    file = _format_run_path(path)
+    model_round = checkpoint.state.get(MODEL_ROUND_KEY)
     services.emit(monitor_pb2.CheckpointWritten(round=checkpoint.round_number, file=file, model_round=model_round))
 
 

@@ -102,12 +102,16 @@ class RuleStrategy(Strategy):
         emit: Callable[[Payload], object],
         exchange: ModelExchange | None = None,
     ) -> None:
-        self._rule, self._policy, self._quarantine, self._emit = rule, policy, quarantine, emit
+        self._rule = rule
+        self._policy = policy
+        self._quarantine = quarantine
+        self._emit = emit
         self._exchange = exchange = exchange or ModelExchange()
         open_to_all = policy.private_data and not policy.fixed_workers
         partitions = GrowingPartitions() if open_to_all else FixedPartitions(policy.partitions)
         assigner = TaskAssigner(partitions, quarantine, exchange, policy.selector, scale_work=policy.scale_work)
-        self._assigner, assigner.ttl_s = assigner, compute_ttl_s(policy.timeout_s)
+        self._assigner = assigner
+        assigner.ttl_s = compute_ttl_s(policy.timeout_s)
         self._collector = UpdateCollector(rule, assigner, exchange, quarantine, emit, policy.equal_weights)
         self._models: dict[int, Model] = {}
         """The global models that workers train, by round. They may lack the frozen layers."""
@@ -198,7 +202,8 @@ class RuleStrategy(Strategy):
         """
         typical_distance = self._collector.screen.typical_distance
         self._rollback_state = _RollbackState(self.memory, typical_distance, dict(self._assigner.state_rounds))
-        result, previous = self._combine(server_round, replies), self._whole_model
+        result = self._combine(server_round, replies)
+        previous = self._whole_model
         # Momentum, noise and error feedback would move frozen tensors, though no worker has changed them
         frozen = self._policy.frozen.list_names(server_round)
         model = {**previous, **omit_tensors(result.model, frozen)} if frozen else dict(result.model)
@@ -242,7 +247,8 @@ class RuleStrategy(Strategy):
         target_updates = self._count_target_updates()
         # If workers get the rule's memory, it is a mean over all workers, not only over those with a task.
         max_updates = self._assigner.partitions.count if self._rule.sends_memory else target_updates
-        quorum, records = self._policy.quorum, self._content.extra_records
+        quorum = self._policy.quorum
+        records = self._content.extra_records
         current = RoundInputs(
             round_number,
             self._models,
@@ -268,7 +274,8 @@ class RuleStrategy(Strategy):
 
         The memory is a mean over all workers, and new workers start with zero. So it gets smaller when workers join.
         """
-        rule, workers = self._rule, self._assigner.partitions.count
+        rule = self._rule
+        workers = self._assigner.partitions.count
         if rule.sends_memory and self._memory_workers < workers:
             fraction = self._memory_workers / workers
             self.memory = {name: np.asarray(array * fraction, array.dtype) for name, array in self.memory.items()}

@@ -90,7 +90,8 @@ def require_version(stored: dict[int, Checkpoint], model_round: int) -> Checkpoi
 def choose_version(store: CheckpointStore, log: EventLog, model_round: int) -> None:
     """Do `roll_back`, and record it in the run's log."""
     run = log.summary()[0].spec
-    name, settings = run.strategy or spec.STRATEGIES[0], spec.settings_of(run, "strategy")
+    name = run.strategy or spec.STRATEGIES[0]
+    settings = spec.settings_of(run, "strategy")
     shared = not is_strategy_object(run) and rule(name, settings).sends_memory
     roll_back(store, model_round, keep_memory=shared)
     evaluated = read_evaluation(store.folder.parent / EVENTS_FILE, model_round)
@@ -113,7 +114,8 @@ def roll_back(store: CheckpointStore, model_round: int, *, keep_memory: bool = F
         StorageError: if the disk is full. The run is then unchanged.
     """
     stored = load_versions(store)
-    chosen, newest = require_version(stored, model_round), next(iter(stored.values()))
+    chosen = require_version(stored, model_round)
+    newest = next(iter(stored.values()))
     if newest is chosen:
         return
     # The workers still have the newest model, and the partitions that belong to the newest round

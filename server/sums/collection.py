@@ -52,11 +52,13 @@ class SumsCollector:
     """
 
     def __init__(self, pool: WorkerPool, threshold: int = 0, position: tuple[int, int] = (0, 1)) -> None:
-        self._pool, self._threshold = pool, threshold
+        self._pool = pool
+        self._threshold = threshold
         nodes, partitions = pool.assigner.assign_partitions(pool.grid)
         fleet = pool.grid if isinstance(pool.grid, FleetGrid) else None
         off_duty, relay_names = (fleet.list_off_duty(), fleet.list_relays()) if fleet else (set(), set())
-        (relay, relays), count = position, pool.assigner.partitions.count
+        relay, relays = position
+        count = pool.assigner.partitions.count
         self._partitions = relays * count
         self._members = {
             nodes[name]: _Member(name, partition + relay * count, name in relay_names)
@@ -94,7 +96,8 @@ class SumsCollector:
             raise NotEnoughWorkersError(
                 f"its secure aggregation needs at least {MIN_WORKERS} workers, but there are {len(self._members)}"
             )
-        totals, summed = np.zeros(config[SUMS_SIZE], np.int64), []
+        totals = np.zeros(config[SUMS_SIZE], np.int64)
+        summed = []
 
         def add_relay(node_id: int, records: RecordDict) -> None:
             vector = read_vector(records, SUMS)
@@ -123,14 +126,16 @@ class SumsCollector:
         A relay has no mask. It sends the result of a secure sum among its own workers, which goes to its handler.
         """
         self._earlier_failures += self._failures
-        nodes, self._failures = [node_id for node_id, member in self._members.items() if not member.is_relay], []
+        nodes = [node_id for node_id, member in self._members.items() if not member.is_relay]
+        self._failures = []
         if len(nodes) < MIN_WORKERS:
             count = 0
         elif self._threshold:
             count = 1
         else:
             count = math.ceil(len(nodes) / MAX_GROUP)
-        sessions, by_node = [], dict[int, SecAggSession]()
+        sessions = []
+        by_node = dict[int, SecAggSession]()
         entries: dict[int, dict[str, bytes]] = {node_id: {} for node_id in relays}
         for group in (nodes[first::count] for first in range(count)):
             threshold = max(MIN_WORKERS, self._threshold or compute_threshold(len(group)))

@@ -141,7 +141,8 @@ class SumsRenewal:
 
     def _require_recent_workers(self, collector: SumsCollector, in_use: GlobalModel, round_number: int) -> None:
         """A board that is away for one burst must not lose its scene. A model that lacks its sums cannot wait."""
-        trained_in, first = self._pool.assigner.state_rounds, round_number - (self._run.burst or 1)
+        trained_in = self._pool.assigner.state_rounds
+        first = round_number - (self._run.burst or 1)
         recent = {name for name, last in trained_in.items() if last >= first and name not in self._pool.quarantine}
         if in_use.entries == self._record.constants and (absent := sorted(recent - set(collector.contributors))):
             raise _NoSumsError(f"they would lack {join_names(absent)}")

@@ -40,7 +40,8 @@ class ReplayMemory:
     def __init__(
         self, capacity: int, stored: Mapping[str, npt.NDArray[Any]], key: tuple[int, int, int], *, replays: bool = True
     ) -> None:
-        self._capacity, self._rng = capacity, np.random.default_rng([_RANDOM_STREAM, *key])
+        self._capacity = capacity
+        self._rng = np.random.default_rng([_RANDOM_STREAM, *key])
         self._examples: dict[int, tuple[Tensor, Tensor]] = {}
         if stored:
             priorities = stored["priorities"] if "priorities" in stored else self._draw_priorities(stored, key[2])
@@ -66,7 +67,8 @@ class ReplayMemory:
         """
         if not torch.is_tensor(batch.inputs):
             raise PrivateError("--replay needs one input for each example, but this workload has several: leave it out")
-        inputs, originals = _drop_repeated_steps(batch.inputs), batch.without_augmentation()
+        inputs = _drop_repeated_steps(batch.inputs)
+        originals = batch.without_augmentation()
         self._require_fit(inputs[:, 0], batch.targets[0])
         for index in range(batch.size):
             priority = _hash_example(_drop_repeated_steps(originals.inputs)[:, index], originals.targets[index])

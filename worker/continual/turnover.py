@@ -24,11 +24,14 @@ class DeletionCounter:
     """
 
     def __init__(self, path: Path | None) -> None:
-        self._path, self._name_digests, self._deleted = path, np.empty(0, np.int64), 0
+        self._path = path
+        self._name_digests = np.empty(0, np.int64)
+        self._deleted = 0
         if path and path.exists():
             try:
                 arrays, facts = state_file.read(path)
-                self._name_digests, self._deleted = np.array(arrays["names"]), int(facts["deleted"])
+                self._name_digests = np.array(arrays["names"])
+                self._deleted = int(facts["deleted"])
             except (DataError, KeyError, TypeError) as error:
                 _LOG.warning("the count of deleted examples starts again: %s", error)
 

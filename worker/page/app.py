@@ -84,17 +84,24 @@ def build_app(board: Board) -> Starlette:
 
 class _Page:
     def __init__(self, board: Board) -> None:
-        self._board, self._labeller = board, board.labeller
+        self._board = board
+        self._labeller = board.labeller
         self._shown = deque[CameraAnswer](maxlen=_SHOWN_ANSWERS)
 
     def describe(self, _: Request) -> Response:
-        board, model, waiting = self._board, self._find_model(), self._labeller.list_waiting()
-        guesses, step = board.guesses.collect(waiting[:_MAX_FRAMES]), self._labeller.get_last_step()
+        board = self._board
+        model = self._find_model()
+        waiting = self._labeller.list_waiting()
+        guesses = board.guesses.collect(waiting[:_MAX_FRAMES])
+        step = self._labeller.get_last_step()
         try:
-            sizes, problem = self._labeller.count_examples(), ""
+            sizes = self._labeller.count_examples()
+            problem = ""
             labels = model and board.progress.describe(self._labeller.list_examples(), model.run, model.round_number)
         except ConfigError as error:
-            sizes, problem, labels = {}, str(error), None
+            sizes = {}
+            problem = str(error)
+            labels = None
         known = self._list_model_classes()
         problems = (problem, board.model.describe_problem(), board.camera and board.camera.keep_problem)
         return JSONResponse(

@@ -18,9 +18,11 @@ class Guesses:
     """Guesses are made in the background, only for frames that a page has asked for, and again by each new model."""
 
     def __init__(self, model: ServedModel, data: str) -> None:
-        self._model, self._data = model, data
+        self._model = model
+        self._data = data
         self._made: dict[Path, tuple[tuple[str, int], Prediction]] = {}
-        self._lock, self._stop = threading.Lock(), threading.Event()
+        self._lock = threading.Lock()
+        self._stop = threading.Event()
         self._thread: threading.Thread | None = None
 
     def collect(self, frames: Sequence[Path]) -> dict[Path, Prediction]:

@@ -47,9 +47,12 @@ class Labeller:
     """
 
     def __init__(self, folder: Path, on_change: Callable[[], object]) -> None:
-        self._folder, self._waiting, self._on_change = folder, folder / UNLABELLED_FOLDER, on_change
+        self._folder = folder
+        self._waiting = folder / UNLABELLED_FOLDER
+        self._on_change = on_change
         self._lock = threading.Lock()
-        self._steps, self._numbers = deque[Step](maxlen=_MAX_STEPS), itertools.count(time.time_ns() // 1_000_000)
+        self._steps = deque[Step](maxlen=_MAX_STEPS)
+        self._numbers = itertools.count(time.time_ns() // 1_000_000)
         self._classes: ClassFolders | None = None
         self._next_scan_s = self._earliest_scan_s = 0.0
 

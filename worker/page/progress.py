@@ -16,7 +16,9 @@ class LabelProgress:
     """Counts again only for another listing of `folder` or another model. Any thread may use it."""
 
     def __init__(self, state_dir: Path, data: str, folder: Path) -> None:
-        self._state_dir, self._data, self._folder = state_dir, data, folder
+        self._state_dir = state_dir
+        self._data = data
+        self._folder = folder
         self._last: tuple[Listing, str, int, dict[str, int] | None] | None = None
 
     def describe(self, listing: Listing, run: str, round_number: int) -> dict[str, int] | None:

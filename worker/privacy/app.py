@@ -75,8 +75,10 @@ class PrivateTasks:
         get_trainer: Callable[[_Config, Context], Trainer],
         working_on: Callable[[Message], AbstractContextManager[None]],
     ) -> None:
-        self._get_trainer, self._working_on = get_trainer, working_on
-        self._run_key, self._prepared = ("", ""), dict[Path, _PreparedRun]()
+        self._get_trainer = get_trainer
+        self._working_on = working_on
+        self._run_key = ("", "")
+        self._prepared = dict[Path, _PreparedRun]()
 
     def add_to(self, app: ClientApp) -> None:
         """Give an app the handlers."""
@@ -96,9 +98,11 @@ class PrivateTasks:
 
     def _answer_sum(self, message: Message, context: Context) -> Message:
         (config,) = flower.config_records(message.content).values()
-        run, sigma = self._prepare(message, config, context), config.get(NOISE)
+        run = self._prepare(message, config, context)
+        sigma = config.get(NOISE)
         round_number = TaskConfig.parse(config, context.node_config).round_number
-        masked, guarantee = restore_worker(context, config), run.guarantee
+        masked = restore_worker(context, config)
+        guarantee = run.guarantee
         if masked.threshold < guarantee.threshold or masked.workers > guarantee.workers:
             raise PrivateError(
                 f"expected a sum of {guarantee.threshold} to {guarantee.workers} workers, got one of "
@@ -106,7 +110,8 @@ class PrivateTasks:
             )
         if not isinstance(sigma, int) or not MIN_SIGMA <= sigma <= MAX_SIGMA:
             raise PrivateError(f"{NOISE}: expected a whole number from {MIN_SIGMA} to {MAX_SIGMA}, got {sigma!r}")
-        arrays, classes = flower.to_numpy(flower.array_records(message.content)[ARRAYS]), len(run.trainer.task.classes)
+        arrays = flower.to_numpy(flower.array_records(message.content)[ARRAYS])
+        classes = len(run.trainer.task.classes)
         query = Query.parse(config.get(SUMS_STEP), arrays, classes, run.examples.features.shape[1])
         cost = _estimate_cost(run, query, config)
         run.budget.spend(run.name, guarantee, sigma)
@@ -123,13 +128,15 @@ class PrivateTasks:
         state = RoundState(context, message, task)
         name = f"{state.run_id} {task.begun_unix_s!r}"
         if self._run_key != (key := (name, run_key(config))):
-            self._run_key, self._prepared = key, {}
+            self._run_key = key
+            self._prepared = {}
         if (state_dir := state.store.folder) not in self._prepared:  # one app may serve several nodes
             guarantee = _read_guarantee(config)
             budget = Budget(state_dir, task.data, read_limit(context.node_config))
             budget.admit(name, guarantee)
             with self._working_on(message):
-                trainer, folder = self._get_trainer(config, context), OwnFolder(task.data, context.node_config)
+                trainer = self._get_trainer(config, context)
+                folder = OwnFolder(task.data, context.node_config)
                 own, has_groups = folder.load_units(trainer.layout, state.store, state.run_id)
                 examples = require_private_head(trainer.task.private_head()).read_examples(own)
             _LOG.info("%s; the run %s may spend %g", budget.describe(), state.run_id, guarantee.epsilon)

@@ -27,9 +27,11 @@ class PublicCost:
 
     def __init__(self, task: AnyTask, chip: Chip, query: Query) -> None:
         examples, self._backbone_trace = require_private_head(task.private_head()).make_public_examples()
-        trace, self._chip = Trace(), chip
+        trace = Trace()
+        self._chip = chip
         compute_sums(replace(query, weight=np.ones_like(query.weight)), examples, trace=trace)
-        trace.steps, trace.samples = 1, len(examples.units)
+        trace.steps = 1
+        trace.samples = len(examples.units)
         counted = compute_trace_metrics(trace) | compute_cost_metrics(cost(trace, chip), chip)
         self._link = {name: counted[name] for name in (metrics.LINK_BYTES_PER_S, metrics.LINK_PJ_PER_BIT)}
         self._example = {name: n / trace.samples for name, n in counted.items() if name.partition("/")[0] in ADDITIVE}

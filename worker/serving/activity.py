@@ -37,7 +37,8 @@ class Activity:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.page_url = ""
         self.count_waiting_frames: Callable[[], int] | None = None
-        self._clock, self._lock = clock, threading.Lock()
+        self._clock = clock
+        self._lock = threading.Lock()
         self._recent: deque[_Answer] = deque(maxlen=RECENT_ANSWERS)
         self._last: _Answer | None = None
 
@@ -58,12 +59,14 @@ class Activity:
     def describe(self, disclosure: Disclosure) -> BoardActivity:
         """The figures that `disclosure` allows. Classes of answers describe the scene, so they need `counts`."""
         with self._lock:
-            now_s, last = self._clock(), self._last
+            now_s = self._clock()
+            last = self._last
             recent = [answer for answer in self._recent if now_s - answer.time_s <= RECENT_S]
         activity = BoardActivity(page_url=to_page_origin(self.page_url), withheld=disclosure == "name")
         if activity.withheld:
             return activity
-        activity.answers, activity.failed = len(recent), sum(answer.failed for answer in recent)
+        activity.answers = len(recent)
+        activity.failed = sum(answer.failed for answer in recent)
         if any(answer.unknown is not None for answer in recent):
             activity.unknown = sum(bool(answer.unknown) for answer in recent)
         if self.count_waiting_frames:
@@ -71,5 +74,6 @@ class Activity:
         if last:
             activity.last_age_s = now_s - last.time_s
             if disclosure == "counts":
-                activity.last_class, activity.last_unknown = last.label[:_MAX_CLASS_CHARS], bool(last.unknown)
+                activity.last_class = last.label[:_MAX_CLASS_CHARS]
+                activity.last_unknown = bool(last.unknown)
         return activity

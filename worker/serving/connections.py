@@ -58,7 +58,8 @@ class _Connection(H11Protocol):
 
 
 async def _accept_forever(listening: socket.socket, config: Config, tls: ssl.SSLContext | None) -> None:
-    state, places = ServerState(), asyncio.Semaphore(MAX_CONNECTIONS)
+    state = ServerState()
+    places = asyncio.Semaphore(MAX_CONNECTIONS)
     while True:
         await places.acquire()
         try:

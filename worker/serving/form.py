@@ -18,8 +18,11 @@ class FormReader:
     """Reads `multipart/form-data` that has one field, of any name. Its methods raise `RequestError` for other forms."""
 
     def __init__(self, boundary: bytes) -> None:
-        self._content, self._header = bytearray(), bytearray()
-        self._fields, self._file_name, self._complete = 0, "", False
+        self._content = bytearray()
+        self._header = bytearray()
+        self._fields = 0
+        self._file_name = ""
+        self._complete = False
         try:
             self._parser = MultipartParser(
                 boundary,

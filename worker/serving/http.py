@@ -54,7 +54,8 @@ class _Predictions:
         form = FormReader.for_content_type(request.headers.get("content-type", ""))
         max_bytes = MAX_BYTES + (_FORM_BYTES if form else 0)
         _check_headers(request, max_bytes)
-        ending, top = request.query_params.get("ending", ""), _parse_top(request.query_params.get("top", "1"))
+        ending = request.query_params.get("ending", "")
+        top = _parse_top(request.query_params.get("top", "1"))
         check_ending(self._model, ending, name := request.query_params.get("model", ""))
         if self._places.locked():
             raise RequestError(HTTPStatus.SERVICE_UNAVAILABLE, f"busy with {MAX_REQUESTS} files: try again soon")
@@ -127,8 +128,10 @@ async def _read_content(request: Request, write: Callable[[bytes], None], max_by
         RequestError: if it is too slow or too large.
         ClientDisconnect: if the caller has gone.
     """
-    loop, size_bytes = asyncio.get_running_loop(), 0
-    deadline_s, request.state.upload_ended = loop.time() + _UPLOAD_S, False
+    loop = asyncio.get_running_loop()
+    size_bytes = 0
+    deadline_s = loop.time() + _UPLOAD_S
+    request.state.upload_ended = False
     while not request.state.upload_ended:
         try:
             async with asyncio.timeout_at(min(loop.time() + connections.PAUSE_S, deadline_s)):

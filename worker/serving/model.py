@@ -99,14 +99,16 @@ class ServedModel:
             f"this worker has no trained model yet: wait until a run{trained_on} has finished its first round"
         )
         self.activity = Activity()
-        self._folder, self._data_names = folder, tuple(data_names)
+        self._folder = folder
+        self._data_names = tuple(data_names)
         self._prediction_lock = threading.Lock()
         self._models: dict[str, _LoadedModel] = {}
         """By data name, the default first. Other threads read it, so it is replaced and never changed."""
         self._unusable_key = ""
         self._faults: dict[str, str] = {}
         """Why a model could not be read or built, by its data name; "" if that is not known. Also only replaced."""
-        self._failures, self._failed_s = 0, 0.0
+        self._failures = 0
+        self._failed_s = 0.0
         if folder:
             self._read_stored(folder)
 
@@ -147,11 +149,13 @@ class ServedModel:
 
         Untrained models are not used. The aggregator marks a model in the same way if it is not the one in use.
         """
-        data, key = model.trainer.run.data, f"{model.run} {run_key(model.config)}"
+        data = model.trainer.run.data
+        key = f"{model.run} {run_key(model.config)}"
         is_foreign = self._data_names and data not in self._data_names
         if (model.round_number < 1 and not model.trainer.run.initial) or is_foreign or key == self._unusable_key:
             return
-        held, version = self._models.get(data), (model.round_number, digest(model.weights))
+        held = self._models.get(data)
+        version = (model.round_number, digest(model.weights))
         if held and held.run_key == key:
             if held.version == version:
                 return
@@ -186,7 +190,8 @@ class ServedModel:
                     held.loaded = model
                 prediction = held.predictor.predict(file)
             except Exception:
-                self._failures, self._failed_s = self._failures + 1, time.monotonic()
+                self._failures = self._failures + 1
+                self._failed_s = time.monotonic()
                 raise
             self._failures = 0
             return prediction, held.describe(model)
@@ -220,7 +225,8 @@ class ServedModel:
 
         Torch's random generator belongs to the process, and building uses it. So only the training's thread may do it.
         """
-        run, trainer = model.trainer.run, model.trainer
+        run = model.trainer.run
+        trainer = model.trainer
         try:
             described = (run.workload, registry.resolve_settings(run), run.preset, run.seed, trainer.chip.name)
             clip_s = trainer.task.measure_clip_s() or read_clip_s(model.config)
@@ -251,13 +257,15 @@ class ServedModel:
         return predictor
 
     def _note_fault(self, data: str, reason: str) -> None:
-        self.missing_reason, self._faults = reason, {**self._faults, data: reason}
+        self.missing_reason = reason
+        self._faults = {**self._faults, data: reason}
         _LOG.warning("%s", reason)
 
     def _store(self, data: str) -> None:
         if self._folder is None:
             return
-        is_default, other = data == next(iter(self._models)), get_other_model_file(self._folder, data)
+        is_default = data == next(iter(self._models))
+        other = get_other_model_file(self._folder, data)
         try:
             model_file.write(self._models[data].newest, self._folder / MODEL_FILE if is_default else other, embed=False)
             if is_default:
@@ -276,7 +284,8 @@ class ServedModel:
             except Exception as error:  # must not keep the worker from joining
                 self._note_fault(names[path], f"the stored model {path.name} cannot answer: {error}")
         if own := {name: held for name, held in self._models.items() if name in self._data_names}:
-            self._models, default = own, next(iter(own))
+            self._models = own
+            default = next(iter(own))
             if get_other_model_file(folder, default).exists():  # the earlier default is damaged, or its data are gone
                 self._store(default)
 

@@ -114,7 +114,8 @@ def serve(model: ServedModel, listen: str, security: Security) -> ServingPorts:
     host, port = split_address(f"127.0.0.1:{listen}" if listen.isdecimal() else listen)
     if port == _LAST_PORT:
         raise ConfigError(f"--serve cannot use port {port}, because gRPC takes the next one; choose a lower port")
-    credentials, next_port = None if is_loopback(host) else security.credentials(host), port and port + 1
+    credentials = None if is_loopback(host) else security.credentials(host)
+    next_port = port and port + 1
     for port_number in (port, next_port):
         channels.require_free_port(host, port_number, "--serve")
     ports = ServingPorts(http.start(model, host, port, credentials), *_start_grpc(model, host, next_port, credentials))
