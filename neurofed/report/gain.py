@@ -85,9 +85,10 @@ def describe_comparison(
 
 
 def describe_worse_result(snapshot: Snapshot) -> str:
-    """The warning of a run that keeps its last model, although that is worse than its trained start; or empty."""
+    """The warning of a run whose model is worse than its trained start, as after `--initial` or a stop; or empty."""
     plan = read_plan(snapshot)
-    if plan.choice != "last" or not plan.has_trained_start:
+    has_chosen = snapshot.HasField("hand_over") or (plan.choice != "last" and is_standing(snapshot.spec))
+    if has_chosen or not plan.has_trained_start:
         return ""
     gain = summarize_gain(snapshot)
     if gain and is_over(snapshot.state):

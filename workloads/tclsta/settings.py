@@ -51,6 +51,8 @@ _SETTINGS_WITHOUT_EVENTS = (
 class Settings(ClassificationSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
+    trusts_training: ClassVar[bool] = False
+    """See `WorkloadTraits`. The rounds rarely improve the linear heads of the sums."""
     frozen_files: ClassVar[Mapping[str, FrozenFile]] = {
         "backbone": replace(FROZEN_FILES["backbone"], applies=lambda value: value not in ("", HOG))
     }

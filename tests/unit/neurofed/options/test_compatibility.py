@@ -82,7 +82,9 @@ def test_a_worker_that_cannot_honour_an_option_is_named(capabilities, options, s
     )
 
 
-@pytest.mark.parametrize("chosen", [{"preset": "pretrained"}, {"settings": {"backbone": "hog", "data": "own"}}])
+@pytest.mark.parametrize(
+    "chosen", [{"preset": "pretrained"}, {"settings": {"backbone": "hog", "data": "own", "motion": "dis"}}]
+)
 def test_a_conflict_follows_the_settings_and_not_the_name_of_the_preset(chosen):
     run = run_with(workload="tclsta", data="own", new_classes=True, every_s=1, replay=5, **chosen)
     with pytest.raises(ConfigError, match="--new-classes needs new sums"):
