@@ -15,7 +15,7 @@ from typing import Any
 from benchmarks.pretrained.federation import describe_run, simulate
 from benchmarks.support.archives import extract_archive
 from benchmarks.support.common import data_folder, must
-from benchmarks.support.datasets import split_folder
+from benchmarks.support.datasets import split_with_links
 from benchmarks.support.media import Row, write_clip
 
 _RATE = 25
@@ -52,7 +52,7 @@ def measure_time_ranges(folder: Path, seeds: Sequence[int], *, quick: bool) -> t
     if archive.is_file() and not quick:
         extract_archive(archive, folder)
         join_clips(folder / "weizmann9", folder / "joined")
-        scores = [_compare_accuracy(folder, seed) for seed in seeds]
+        scores = _compare_accuracy(folder, seeds)
         difference = 100 * abs(statistics.mean(row["accuracy_ranges"] - row["accuracy_clips"] for row in scores))
     longer = "a time range of a ten times as long recording"
     musts = [
@@ -93,15 +93,18 @@ def join_clips(source: Path, target: Path) -> None:
         csv.writer(file).writerows(rows)
 
 
-def _compare_accuracy(folder: Path, seed: int) -> Row:
+def _compare_accuracy(folder: Path, seeds: Sequence[int]) -> list[Row]:
     """`data split`, and the preset `pretrained` of `tclsta` with its defaults."""
-    row: Row = {"videos": "weizmann9", "seed": seed}
-    for form, name in (("clips", "weizmann9"), ("ranges", "joined")):
-        run = describe_run("pretrained", seed, {}, "tclsta")
-        parts = split_folder(folder / name, folder / f"{form}-of-{seed}", f"--workers={run.workers}", f"--seed={seed}")
-        report = simulate(run, parts, folder / "run").report
-        row[f"accuracy_{form}"] = report["final"]["accuracy"]
-    return row
+    runs = {seed: describe_run("pretrained", seed, {}, "tclsta") for seed in seeds}
+    parts = {}
+    for seed, run in runs.items():  # all splits come first, because a new link to a file outdates its cached features
+        for form, name in (("clips", "weizmann9"), ("ranges", "joined")):
+            options = (f"--workers={run.workers}", f"--seed={seed}")
+            parts[seed, form] = split_with_links(folder / name, folder / f"{form}-of-{seed}", *options)
+    rows: dict[int, Row] = {seed: {"videos": "weizmann9", "seed": seed} for seed in seeds}
+    for (seed, form), split in parts.items():
+        rows[seed][f"accuracy_{form}"] = simulate(runs[seed], split, folder / "run").report["final"]["accuracy"]
+    return list(rows.values())
 
 
 def _compare_lengths(piece: Path, ending: str, short_s: int, *, turns: int) -> Row:
