@@ -15,7 +15,7 @@ from neurofed.options.compatibility import is_masked, protects_examples
 from neurofed.options.own_data import MAX_CLASSES
 from neurofed.options.settings import key_to_field
 from neurofed.v1.control_pb2 import RunSpec
-from neurofed.v1.fleet_pb2 import DataOffer
+from neurofed.v1.fleet_pb2 import DataOffer, LabelKind
 from neurofed.v1.monitor_pb2 import DataAgreed
 from workloads import registry
 from workloads.data.private.class_names import create_class_matcher
@@ -23,7 +23,15 @@ from workloads.data.private.inspection import inspect_file
 from workloads.data.private.listing import Listing, read_folder
 from workloads.data.private.split import VALIDATION
 from workloads.data.private.walk import Reason
-from workloads.own_data import Example, Layout, OwnData, find_similar_names, format_class_names, parse_class_names
+from workloads.own_data import (
+    KINDS,
+    Example,
+    Layout,
+    OwnData,
+    find_similar_names,
+    format_class_names,
+    parse_class_names,
+)
 from workloads.traits import describe_settings
 
 CLASSES_SETTING = "classes"
@@ -56,24 +64,42 @@ class Participants:
     Attributes:
         data: name of the data set that a worker must have; empty means that all workers take part.
         kinds: valid kinds of files.
+        by_class: whether the examples need classes.
     """
 
     data: str = ""
     kinds: tuple[str, ...] = ()
+    by_class: bool = False
 
     @classmethod
     def from_run(cls, run: RunSpec) -> Participants:
         """The participants of a run."""
-        return cls(run.data, _get_layout(run).kinds) if run.data else cls()
+        if not run.data:
+            return cls()
+        layout = _get_layout(run)
+        return cls(run.data, layout.kinds, layout.by_class)
 
     def include(self, worker: DataOwner) -> bool:
         """Whether a worker takes part. The kind of its data is only checked if the worker reports it."""
-        offer = worker.data.get(self.data)
-        return not self.data or (offer is not None and (not offer.kind or offer.kind in self.kinds))
+        return not self.data or self._find_offer(worker) is not None
+
+    def select_offers(self, workers: Iterable[DataOwner]) -> dict[str, DataOffer]:
+        """What each worker that takes part has for the run, by the worker's name."""
+        offers = {worker.name: self._find_offer(worker) for worker in workers}
+        return {name: offer for name, offer in offers.items() if offer is not None}
 
     def count_examples(self, workers: Iterable[DataOwner]) -> dict[str, int]:
         """Number of examples of each worker; 0 if it does not report the number."""
-        return {worker.name: worker.data[self.data].examples for worker in workers if self.data in worker.data}
+        return {name: offer.examples for name, offer in self.select_offers(workers).items()}
+
+    def _find_offer(self, worker: DataOwner) -> DataOffer | None:
+        offer = worker.data.get(self.data)
+        if offer is None or not offer.kind or not self.kinds or offer.kind in self.kinds:
+            return offer
+        for other in offer.others:
+            if other.kind in self.kinds and not (self.by_class and other.labels == LabelKind.LABEL_KIND_NONE):
+                return other
+        return None
 
 
 def _get_layout(run: RunSpec) -> Layout:
@@ -83,17 +109,31 @@ def _get_layout(run: RunSpec) -> Layout:
 def merge_offers(name: str, workers: Iterable[DataOwner]) -> DataOffer:
     """Combine the workers' data sets with this name into a single offer.
 
-    If these data sets are of several kinds, only the kind with the most examples counts.
+    If these data sets are of several kinds, the main one is the workers' main kind with the most examples.
     """
     offers = [worker.data[name] for worker in workers if name in worker.data]
     counts = Counter[str]()
     for offer in offers:
         counts[offer.kind] += offer.examples
-    kind = max(sorted(counts), key=counts.__getitem__)
-    classes = {label for offer in offers if offer.kind == kind for label in offer.classes}
-    deleted = sum(offer.deleted for offer in offers if offer.kind == kind)
-    merged = DataOffer(name=name, kind=kind, deleted=deleted, examples=counts[kind], classes=sorted(classes))
-    labels = {offer.labels for offer in offers if offer.kind == kind}
+    main = max(sorted(counts), key=counts.__getitem__)
+    parts = [part for offer in offers for part in (offer, *offer.others)]
+    merged = _merge_kind(name, main, parts)
+    merged.others.extend(
+        _merge_kind(name, kind, parts) for kind in KINDS if kind != main and any(part.kind == kind for part in parts)
+    )
+    return merged
+
+
+def _merge_kind(name: str, kind: str, all_offers: Iterable[DataOffer]) -> DataOffer:
+    offers = [offer for offer in all_offers if offer.kind == kind]
+    merged = DataOffer(
+        name=name,
+        kind=kind,
+        examples=sum(offer.examples for offer in offers),
+        deleted=sum(offer.deleted for offer in offers),
+        classes=sorted({label for offer in offers for label in offer.classes}),
+    )
+    labels = {offer.labels for offer in offers}
     if len(labels) == 1:
         merged.labels = labels.pop()
     return merged
@@ -118,17 +158,18 @@ def agree_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> DataAgreed:
         ConfigError: if class names differ only in case or spaces, or if there are too few or too many classes.
     """
     workers = [] if protects_examples(run) else list(workers)  # what they have told stays out of the report
-    agreed = DataAgreed(name=run.data, offers=Participants(run.data).count_examples(workers))
+    participants = Participants.from_run(run)
+    agreed = DataAgreed(name=run.data, offers=participants.count_examples(workers))
     if run.new_classes and _may_balance(run):  # else the workers without a new class would unlearn it in each round
         agreed.settings[_BALANCE_SETTING] = "true"
     if not lacks_classes(run):
         agreed.classes.extend(parse_class_names(run.settings.get(CLASSES_SETTING, "")))
-        agreed.excluded_classes.extend(find_new_classes(agreed, workers)[:MAX_CLASSES])
+        agreed.excluded_classes.extend(find_new_classes(agreed, workers, participants)[:MAX_CLASSES])
         return agreed
     owners: dict[str, list[str]] = defaultdict(list)
-    for worker in workers:
-        for name in worker.data[run.data].classes:
-            owners[name].append(worker.name)
+    for worker, offer in participants.select_offers(workers).items():
+        for name in offer.classes:
+            owners[name].append(worker)
     _require_distinct(owners)
     if not 2 <= len(owners) <= MAX_CLASSES:
         raise ConfigError(
@@ -153,11 +194,11 @@ def _may_balance(run: RunSpec) -> bool:
     return _BALANCE_SETTING not in map(key_to_field, run.settings)
 
 
-def find_new_classes(agreed: DataAgreed, workers: Iterable[DataOwner]) -> list[str]:
+def find_new_classes(agreed: DataAgreed, workers: Iterable[DataOwner], participants: Participants) -> list[str]:
     """The workers' classes that a run neither has nor has left out from its start, sorted."""
     if not agreed.classes:
         return []
-    offered = {name for worker in workers if agreed.name in worker.data for name in worker.data[agreed.name].classes}
+    offered = {name for offer in participants.select_offers(workers).values() for name in offer.classes}
     return sorted(set(map(create_class_matcher(agreed.classes), offered)) - {*agreed.classes, *agreed.excluded_classes})
 
 
@@ -175,7 +216,7 @@ def _require_distinct(owners: Mapping[str, list[str]]) -> None:
 
 def advise_on_data(run: RunSpec, workers: Iterable[DataOwner]) -> list[str]:
     """Notes for the user about the workers' data."""
-    offers = {worker.name: worker.data[run.data] for worker in workers}
+    offers = Participants.from_run(run).select_offers(workers)
     all_classes = set().union(*(offer.classes for offer in offers.values()))
     class_fractions = [len(offer.classes) / len(all_classes) for offer in offers.values() if offer.classes]
     notes = []

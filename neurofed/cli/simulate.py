@@ -113,6 +113,8 @@ def simulate(
         devices=device,
         simulation_processes=processes or 1,
     )
+    for line in local_run.reading:
+        click.echo(line, err=True)
     if not resume:
         warn_of_settings(local_run.spec, simulated=True)
     from neurofed.simulation import run as simulation  # after the checks, because importing torch takes seconds

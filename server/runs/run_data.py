@@ -80,7 +80,7 @@ class RunDataTracker:
             return False
         snapshot, _ = self._log.summary()
         agreed, members = snapshot.data, list_members(snapshot, self.participants, self._fleet.roster())
-        if added := select_addable_classes(agreed.classes, find_new_classes(agreed, members)):
+        if added := select_addable_classes(agreed.classes, find_new_classes(agreed, members, self.participants)):
             agreed.classes.extend(added)
             agreed.settings[CLASSES_SETTING] = format_class_names(agreed.classes)
             self._log.emit(agreed)

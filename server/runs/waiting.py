@@ -100,7 +100,7 @@ class WaitPolicy:
         elif able < quorum and (_find_last_checkpoint(snapshot) or snapshot.until_workers):
             obstacle = f"{able} of the workers can train, and a round needs {quorum}"
         lacking = list_without_data(snapshot, self._participants, self._roster())
-        new = find_new_classes(snapshot.data, present)
+        new = find_new_classes(snapshot.data, present, self._participants)
         added = set(select_addable_classes(snapshot.data.classes, new) if self._run.new_classes else ())
         lost_folders = [worker.name for worker in lacking if expects_folder(worker, self._run.data)]
         return StandingRunHealth(snapshot, obstacle, lost_folders, [name for name in new if name not in added])
@@ -113,8 +113,8 @@ class WaitPolicy:
 
     def _count_examples(self, snapshot: Snapshot) -> dict[str, int]:
         """The examples so far of each board that can train now. Those of the others stay new until they can."""
-        offers = {w.name: w.data.get(self._run.data) for w in self._list_present(snapshot) if self.may_train(w)}
-        return {name: offer.examples + offer.deleted for name, offer in offers.items() if offer is not None}
+        offers = self._participants.select_offers(filter(self.may_train, self._list_present(snapshot)))
+        return {name: offer.examples + offer.deleted for name, offer in offers.items()}
 
     def _count_new_examples(self, snapshot: Snapshot) -> int:
         before = snapshot.burst.examples

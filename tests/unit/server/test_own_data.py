@@ -12,12 +12,14 @@ from benchmarks import non_iid
 from neurofed.errors import ConfigError, DataError
 from neurofed.options import spec
 from neurofed.options.own_data import limit_offer_size, validate_offers
+from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
 from server.fleet.uploads import UploadReceiver
 from server.fleet.workers import Worker
 from server.own_data import NON_IID_ADVICE, ImbalanceMonitor, Participants, advise_on_data, agree_on_data, merge_offers
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.rounds.scheduling import GrowingPartitions
+from worker.offers import FolderWatch
 
 
 def _worker(name, *offers):
@@ -123,7 +125,8 @@ def test_an_offer_that_no_worker_makes_is_refused(offer):
 def test_a_group_offers_what_its_workers_do_together():
     workers = [_camera("a", "cat dog", 7), _camera("b", "bird cat", 5), _camera("c", "film", 11, kind="clips")]
     group = merge_offers("camera", [*workers, _worker("untold", DataOffer(name="camera")), _worker("nothing")])
-    assert group == DataOffer(name="camera", kind="images", examples=12, classes=["bird", "cat", "dog"])
+    clips = workers[2].data["camera"]
+    assert group == DataOffer(name="camera", kind="images", examples=12, classes=["bird", "cat", "dog"], others=[clips])
     many = DataOffer(name="camera", kind="images", examples=3000, classes=[f"{n:04}" for n in range(1001)])
     assert limit_offer_size(many, 1) == DataOffer(name="camera", kind="images", examples=3000)
 
@@ -180,3 +183,18 @@ def test_scores_that_are_none_are_passed_over():
         {"num-examples": 3, **{f"n{n}": 1.0 for n in range(80)}},
     ]
     assert list(map(read_scores, reported)) == [(5, {"accuracy": 0.5}), None, None, None]
+
+
+@pytest.mark.parametrize("table", ["", "file,start,label\n0.mp4,1,a\n1.mp4,1,a\n2.mp4,1,a"])
+def test_more_videos_do_not_hide_a_workers_photos(tmp_path, table):
+    for path in ("cat/a.png", "dog/b.png", "run/0.mp4", "run/1.mp4", "sit/2.mp4", "cache/c.npy", "labels.csv"):
+        (tmp_path / path).parent.mkdir(exist_ok=True)
+        (tmp_path / path).write_text(table or "content")
+    watch = FolderWatch({"camera": tmp_path})
+    watch.look()
+    worker = _worker("board", *watch.offers)
+    relay = _worker("board", merge_offers("camera", [worker]))
+    for owner in (worker, relay):
+        photos = agree_on_data(RunSpec(workload="image-classification", preset="tiny", data="camera"), [owner])
+        assert (photos.classes, dict(photos.offers)) == (["cat", "dog"], {"board": 2})
+        assert Participants("camera", ("clips", "recordings")).include(owner) == (not table)

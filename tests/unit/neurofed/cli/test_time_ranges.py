@@ -54,6 +54,7 @@ def test_ranges_are_checked_split_trained_on_and_scored(tmp_path, monkeypatch, e
     command = "simulate --workload tclsta --preset tiny --data parts --processes 1 --rounds 1 --run-id r --json"
     done = processes.run(*command.split(), folder=tmp_path)
     assert done.returncode == 0, done.stderr
+    assert "4 time ranges of 1 recording" in done.stderr
     report = json.loads(done.stdout)
     for worker in report["rounds"][-1]["workers"]:
         assert (worker["metrics"]["own/examples"], worker["metrics"]["own/unreadable"]) == (4, 0)

@@ -1,0 +1,34 @@
+"""What a run on this machine says of its workers' folders before it starts."""
+
+import pytest
+
+from neurofed.api.local_examples import check_examples
+from neurofed.errors import ConfigError
+from neurofed.local_fleet import LocalData
+from neurofed.v1.control_pb2 import RunSpec
+
+
+def check(folder, paths, **options):
+    for path in (folder / f"worker-{number}" / path for number in range(2) for path in paths):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text("content")
+    run = RunSpec(workload="image-classification", preset="pretrained", data="own", workers=2, **options)
+    return check_examples(LocalData("own", folder), run)
+
+
+def test_photos_are_used_beside_more_videos(tmp_path, caplog):
+    lines = check(tmp_path, ["cat/a.png", "dog/b.png", "cat/1.mp4", "cat/2.mp4", "dog/3.mp4"])
+    assert lines == ["layout of worker-0: CLASS/FILE; held out: a tenth, by name"]
+    assert "leaves out other data (6)" in caplog.text
+
+
+def test_photos_without_classes_are_refused_for_a_classifier(tmp_path):
+    with pytest.raises(ConfigError, match="has no images in folders of classes or in a table"):
+        check(tmp_path, ["a.png"])
+
+
+@pytest.mark.parametrize("privacy", ["", "dp-examples"])
+def test_a_group_on_two_workers_is_a_warning_for_its_epsilon(tmp_path, caplog, privacy):
+    lines = check(tmp_path, ["cat/ann/a.png", "dog/ann/b.png"], privacy=privacy)
+    assert "one group in all classes" in lines[1]
+    assert ("such as 'ann'. If these belong together, epsilon does not hold" in caplog.text) == bool(privacy)
