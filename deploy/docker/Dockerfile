@@ -48,8 +48,7 @@ COPY --from=package /opt/package /opt/package
 COPY deploy/docker/entrypoint.sh /usr/local/bin/entrypoint
 ENV PATH=/opt/package/bin:/opt/neurofed/bin:$PATH PYTHONPATH=/opt/package PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 \
     FLWR_TELEMETRY_ENABLED=0 FLWR_DISABLE_UPDATE_CHECK=1 OMP_WAIT_POLICY=passive
-# Where kernels stop following events decides the last bits, and is measured on each machine unless it is given: given,
-# all containers of this image compute the same, and none measures while others train
+# The crossover decides the last bits. With that of earlier images, an update during a run does not change its weights
 ENV NEUROFED_CROSSOVER=0.5
 ARG VERSION=0 REVISION=unknown
 LABEL org.opencontainers.image.title="NeuroFed" \

@@ -93,10 +93,8 @@ def check_torch(program: str = "import torch; print(torch.__version__)") -> Find
 def check_training(program: Sequence[str] = ("-m", "neuro_engine.self_test")) -> Finding:
     """Train and predict one step, in another process. Only that shows what the system or the processor lacks."""
     command = [sys.executable, "-P", *program]
-    # Without a given crossover, the first step would measure it for a long time
-    environment = {"NEUROFED_CROSSOVER": "0.5", **os.environ}
     try:
-        done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False)
     except subprocess.TimeoutExpired:
         return failure("training", f"one step took more than {_TIMEOUT_S:g} s: close other programs")
     if done.returncode == -signal.SIGKILL:

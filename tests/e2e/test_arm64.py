@@ -29,8 +29,8 @@ pytestmark = [
 ]
 
 ROOT = Path(__file__).resolve().parents[2]
-# No compiler, so the kernels are those of the wheel. Emulated, measuring their crossovers would take many minutes
-ON_BOARD = {"PATH": "/nonexistent", "NEUROFED_CROSSOVER": "0.5", "FLWR_TELEMETRY_ENABLED": "0", "OMP_NUM_THREADS": "1"}
+# No compiler, so the kernels are those of the wheel
+ON_BOARD = {"PATH": "/nonexistent", "FLWR_TELEMETRY_ENABLED": "0", "OMP_NUM_THREADS": "1"}
 
 
 def _run(*command: str | Path, environment: dict[str, str] | None = None) -> str:

@@ -17,7 +17,7 @@ import pytest
 from support.backbones import write_tiny_resnet
 from support.folders import write_image
 
-from neuro_engine.kernels import build, crossover
+from neuro_engine.kernels import build
 from neurofed.errors import NeuroFedError
 from neurofed.events.log import fold_log
 from neurofed.link.enrolment import EnrolmentClient
@@ -123,7 +123,6 @@ READERS = {
     "cache/*.lock": None,  # empty
     "cache/*.so": _find_library,
     "cache/*.sha256": _find_library,
-    "cache/crossover-*.json": lambda _: crossover._machine_crossovers.__wrapped__(),
     "cache/decoded-examples/*": _read_features,
     "cache/frozen/*": _convert_backbone,
     "*/frozen/*": lambda path: frozen_store.FrozenStore(path.parent.parent).adopt(path.name) or path.read_bytes(),
@@ -196,10 +195,9 @@ def _restore():
 @pytest.mark.skipif(build.find()[0] is None, reason="no kernels for this machine and no compiler")
 def test_each_cut_file_is_made_again_or_named(federation, monkeypatch, caplog):
     monkeypatch.chdir(federation.folder)
-    library, crossovers = build.find()[0], crossover._machine_crossovers()
+    library = build.find()[0]
     cache = Path("cache").absolute()
     cache.mkdir()
-    (cache / crossover.file_name()).write_text(json.dumps(crossovers))
     compiler = Path("cc").absolute()  # the real one needs ten seconds for the engines
     compiler.write_text(
         f'#!/bin/sh\ncase "$*" in *fixed.c*) exec {build.compiler()} "$@";; esac\n'
@@ -209,7 +207,6 @@ def test_each_cut_file_is_made_again_or_named(federation, monkeypatch, caplog):
     monkeypatch.setenv("CC", str(compiler))
     for name in ("NEUROFED_CACHE", "NEUROFED_EXAMPLE_CACHE", "NEUROFED_FROZEN_CACHE"):
         monkeypatch.setenv(name, str(cache))
-    monkeypatch.setattr(crossover, "measure", lambda: crossovers)
     _federate(federation)
 
     folders = ("cache", "runs", "state", "pki", "board", "parts")

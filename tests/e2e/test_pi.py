@@ -87,8 +87,7 @@ def check_traits(pi):
 def install(pi):
     command = ["/srv/board-aarch64/install.sh", f"{AGGREGATOR}:9050", "--token", "/srv/pi.token", "--serve", "8070"]
     command += ["--data", "videos=/srv/videos", "--data", "photos=/srv/photos"]
-    # Emulated, compiling all modules and timing the kernels would take most of the time
-    pi.run("sh", "-c", "mkdir /etc/neurofed && echo NEUROFED_CROSSOVER=0.5 >/etc/neurofed/worker.env")
+    # Emulated, compiling all modules would take most of the time
     show_progress(pi.run("env", "PIP_COMPILE=0", *command))
     wait_until(lambda: read_unit(pi, "StatusText").startswith("joined"), "the board's worker", PATIENCE_S)
 

@@ -99,7 +99,7 @@ def machine():
 
 
 CROSSOVER = "0.5"
-"""Where kernels stop following events. It is measured where it is not given, and decides the last bits."""
+"""Where kernels stop following events. It decides the last bits."""
 
 
 @pytest.fixture(autouse=True)

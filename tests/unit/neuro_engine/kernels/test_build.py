@@ -2,7 +2,6 @@
 
 import ctypes
 import hashlib
-import json
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -30,7 +29,7 @@ def ask_again(monkeypatch, folder):
     """Forgets what this process has found out about the machine, as a new process would begin."""
 
     def forget():
-        for found in (build.find, native.library, crossover._machine_crossovers):
+        for found in (build.find, native.library):
             found.cache_clear()
 
     monkeypatch.setenv("NEUROFED_CACHE", str(folder))
@@ -129,18 +128,11 @@ def test_every_level_of_this_processor_gives_the_same_bits(folder, monkeypatch, 
     assert all(result == found[0] for result in found)
 
 
-@pytest.mark.slow
-@needs_compiler
-def test_crossovers_are_measured_once_and_then_read(folder, monkeypatch, ask_again):
-    monkeypatch.setattr(crossover, "_PRODUCTS", 1 << 18)  # maps of a few pixels: no speed is looked at
-    kept = folder / crossover.file_name()
-    kept.write_text("not json")
-    assert 0.0 <= crossover.crossover("gather", 64, 64) <= 0.9
-    values = json.loads(kept.read_text())
-    assert len(values) == 3 * len(crossover.INPUTS) * len(crossover.OUTPUTS)
-    kept.write_text(json.dumps({**values, "gather/64-64": 0.123}))
-    ask_again()
-    assert crossover.crossover("gather", 64, 64) == 0.123
+def test_a_layer_takes_the_fixed_crossover_of_the_nearest_widths_unless_one_is_set(monkeypatch):
+    monkeypatch.delenv("NEUROFED_CROSSOVER", raising=False)
+    table = crossover.CROSSOVERS[crossover.VALUED]
+    assert crossover.crossover(crossover.VALUED, 3, 10) == table[0][0]
+    assert crossover.crossover(crossover.VALUED, 512, 96) == table[3][1]
     monkeypatch.setenv("NEUROFED_CROSSOVER", "0.77")
     assert crossover.crossover("gather", 64, 64) == 0.77
 

@@ -84,7 +84,7 @@ def learn_with_replay(**settings):
 
 @pytest.mark.slow
 def test_rare_classes_are_learnt_also_from_the_replay_memory(monkeypatch):
-    monkeypatch.setenv("NEUROFED_CROSSOVER", "2")  # measured crossovers change the rounding, and so the recalls
+    monkeypatch.setenv("NEUROFED_CROSSOVER", "2")  # crossovers change the rounding, and so the recalls
     plain, balanced = (
         np.mean([learn_with_replay(seed=seed, **settings) for seed in range(3)], 0) for settings in ({}, BALANCED)
     )
