@@ -26,7 +26,13 @@ from workloads.own_data import Array, OwnData
 from workloads.pretrained.calibration import calibrate_statistics
 from workloads.pretrained.example_sums import apply_example_totals, compute_ridge_path
 from workloads.pretrained.features import FeatureDataset
-from workloads.pretrained.ridge_validation import VALIDATION_SIZE, choose_ridge_and_factor, pack_path, sum_left_out
+from workloads.pretrained.ridge_validation import (
+    VALIDATION_SIZE,
+    choose_ridge_and_factor,
+    list_groups,
+    pack_path,
+    sum_left_out,
+)
 from workloads.pretrained.statistics import Sums
 from workloads.samples import Sample
 from workloads.task import PrivateHeadMethod, RoundContext, SumsValidation, ValidationQuery
@@ -149,6 +155,8 @@ class PretrainedClassification(BackboneClassification[FeatureClassifier]):
         report: Callable[[int, int], None],
     ) -> Sums:
         reader = self._create_reader(model, partition, partitions, report)
+        if self._own_data:
+            reader = replace(reader, groups=list_groups(self._own_data.train))
         balanced = self.settings.balance_classes
         return sum_left_out(model.statistics, arrays, reader, model.estimate_logits, balanced=balanced)
 

@@ -42,6 +42,7 @@ class ExampleReader:
         batch_size: most examples that `compute` gets at once.
         report: takes the number of examples that are done, and of all.
         added: the indices of the examples that came after the first sums.
+        groups: the group of each example, in place of those of the data set, which end at each class.
     """
 
     dataset: Dataset[Labelled]
@@ -50,9 +51,11 @@ class ExampleReader:
     batch_size: int
     report: Callable[[int, int], None]
     added: Container[int] = ()
+    groups: Sequence[str] | None = None
 
     def __iter__(self) -> Iterator[ExampleRow]:
-        dataset, names = self.dataset, None if self.dataset.independent else self.dataset.groups
+        dataset = self.dataset
+        names = None if dataset.independent else self.groups or dataset.groups
         groups: Sequence[str | int] = range(len(dataset)) if names is None else names
         order = sorted(self.indices, key=groups.__getitem__)
         for start in range(0, len(order), self.batch_size):

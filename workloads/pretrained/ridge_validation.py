@@ -6,7 +6,8 @@ computes the scores that a group would get if it were not in the totals, for any
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import numpy as np
@@ -14,6 +15,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
+from workloads.own_data import Example
 from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_confidences
 from workloads.pretrained.example_sums import ExampleReader, ExampleRow
 from workloads.pretrained.statistics import RIDGES, FeatureStatistics, RidgePath, Sums, compute_class_factors
@@ -22,7 +24,7 @@ _CHUNK_EXAMPLES: Final = 512
 _MAX_GROUP_EXAMPLES: Final = 512
 """A larger group is left out in parts, because the work grows with the cube of their size."""
 _MAX_GROUP_SHARE: Final = 0.6
-"""A group with more of its class is left out example by example: the other groups would hardly know the class."""
+"""If a group has more of a class, those examples are left out one by one: other groups hardly know the class."""
 _MIN_INFLUENCE_GAP: Final = 1e-4
 _ERROR_LEVELS: Final = 1 << 12
 _MAX_ERROR: Final = 4.0
@@ -40,6 +42,13 @@ def pack_path(path: RidgePath) -> dict[str, Any]:
         "projected": path.projected[:, used].float().numpy(),
         "shares": path.shares.float().numpy(),
     }
+
+
+def list_groups(examples: Sequence[Example]) -> list[str]:
+    """The group of each example. A person or a session spans classes, but single files of the same name do not."""
+    sizes = Counter((example.label, example.unit) for example in examples)
+    sessions = {unit for (_, unit), size in sizes.items() if unit and size > 1}
+    return [example.unit if example.unit in sessions else example.path for example in examples]
 
 
 @torch.no_grad()
@@ -102,10 +111,16 @@ def choose_ridge_and_factor(path: RidgePath, totals: Sums) -> tuple[float, float
 
 def _divide_groups(groups: Iterable[list[ExampleRow]], class_sizes: Tensor) -> Iterator[list[ExampleRow]]:
     for group in groups:
-        is_most_of_class = _count_rows(group) > _MAX_GROUP_SHARE * float(class_sizes[group[0].labels[0]])
-        size = 1 if is_most_of_class else _MAX_GROUP_EXAMPLES
-        for start in range(0, len(group), size):
-            yield group[start : start + size]
+        counts = torch.cat([row.labels for row in group]).bincount(minlength=len(class_sizes))
+        is_most_of_class = (counts > _MAX_GROUP_SHARE * class_sizes).tolist()
+        together = []
+        for row in group:
+            if is_most_of_class[row.labels[0]]:
+                yield [row]
+            else:
+                together.append(row)
+        for start in range(0, len(together), _MAX_GROUP_EXAMPLES):
+            yield together[start : start + _MAX_GROUP_EXAMPLES]
 
 
 def _join_equal_sizes(groups: Iterable[list[ExampleRow]]) -> Iterator[list[list[ExampleRow]]]:
