@@ -20,6 +20,7 @@ from neurofed.options.standing import MIN_NEW_EXAMPLES
 from neurofed.storage import state_file
 from worker.split_history import Digests
 from worker.state import State, StateStore
+from workloads.data.frame_folders import list_source_files
 from workloads.own_data import OwnData
 
 _LOG = logging.getLogger(__name__)
@@ -145,7 +146,7 @@ def _hash_files(folder: Path, paths: Iterable[str]) -> Digests:
 
     def digest(path: str) -> int:
         try:
-            size_bytes = (folder / path).stat().st_size
+            size_bytes = sum(file.stat().st_size for file in list_source_files(folder / path))
         except OSError:
             size_bytes = 0
         return xxhash.xxh3_64_intdigest(os.fsencode(path), size_bytes)

@@ -71,7 +71,7 @@ def check(
     from workloads import registry
     from workloads.data.private.check import Finding, FolderReport, check_folder
     from workloads.data.private.inspection import inspect_files
-    from workloads.data.private.listing import Layout, read_folder
+    from workloads.data.private.listing import Layout, read_content, read_folder
     from workloads.data.private.reading_options import parse_options
     from workloads.own_data import parse_class_names
 
@@ -90,6 +90,8 @@ def check(
     with _convert_read_errors(folder):
         try:
             listing = read_folder(folder, layout, stated).balance()
+            if not layout.by_class:
+                read_content(folder, stated).find_usable_kind()  # a worker offers no folder whose labels it must refuse
         except ConfigError as error:  # such as an ambiguous layout
             report = FolderReport(obstacle=str(error))
         else:

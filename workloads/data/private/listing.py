@@ -233,6 +233,8 @@ def read_folder(folder: Path, layout: Layout, stated: Mapping[str, Any] | None =
         ConfigError: if the layout is ambiguous, labels cannot be used, or a file with options or sides is damaged.
         OSError: if the folder cannot be read.
     """
+    if not layout.by_class and (unused := set(stated or ()) - {"layout", "tables"}):
+        raise ConfigError(f"--read: {min(unused)} has no effect on data without classes: remove it")
     tree = _find_files(folder)
     return read_tree(folder, tree, layout, load_options(folder, tree, stated))
 

@@ -256,3 +256,8 @@ def test_a_wrong_option_is_refused(tmp_path, pair, problem):
     write(tmp_path, ["a.png"], {"labels.csv": "file,label,fold\na.png,cat,1"})
     with pytest.raises(ConfigError, match=problem):
         read_folder(tmp_path, IMAGES, parse_options([pair]))
+
+
+def test_an_option_for_classes_is_refused_for_a_workload_without_any(tmp_path):
+    with pytest.raises(ConfigError, match="label has no effect"):
+        read_folder(tmp_path, Layout(("images",), by_class=False), {"label": "dx"})
