@@ -113,7 +113,7 @@ class WaitPolicy:
 
     def _count_examples(self, snapshot: Snapshot) -> dict[str, int]:
         """The examples so far of each board that can train now. Those of the others stay new until they can."""
-        offers = self._participants.select_offers(filter(self.may_train, self._list_present(snapshot)))
+        offers = self._participants.select_offers(w for w in self._list_present(snapshot) if self.may_train(w))
         return {name: offer.examples + offer.deleted for name, offer in offers.items()}
 
     def _count_new_examples(self, snapshot: Snapshot) -> int:

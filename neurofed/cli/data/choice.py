@@ -80,7 +80,7 @@ def read_fleet_size(default: int) -> int:
     if text in ("", "0"):  # with 0, all workers are on other machines
         return default
     try:
-        return int(numbers.WORKERS.convert(text, None, None))
+        return int(numbers.WORKERS(text))
     except click.BadParameter:
         raise ConfigError(f"NEUROFED_WORKERS: expected a number up to {spec.MAX_WORKERS}, got {text!r}") from None
 
