@@ -78,7 +78,9 @@ def test_a_run_needs_classes_that_can_be_told_apart(federation: Any, tmp_path: P
 
 def test_what_takes_no_data_of_workers_is_refused_at_once(federation: Any) -> None:
     federation.start_server("--out", "runs")
-    done = federation.command("submit", "--address", federation.address, "--data", "camera", "--preset", "tiny")
+    done = federation.command(
+        "submit", "--address", federation.address, "--data=camera", "--workload=video-classification"
+    )
     assert done.returncode == 10
     assert "image-classification" in done.stderr
     done = _submit(federation, "--data", "camera", "--workers", "2", "--buffer", "1")

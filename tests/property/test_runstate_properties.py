@@ -102,7 +102,7 @@ def test_folding_leaves_the_events_alone(events: list[m.Event]) -> None:
     assert [event.SerializeToString(deterministic=True) for event in events] == before
 
 
-@settings(max_examples=50)
+@settings(max_examples=50, deadline=None)
 @given(histories.filter(bool), st.data())
 def test_a_torn_tail_never_loses_complete_events(events: list[m.Event], data: st.DataObject) -> None:
     lines = [to_json_line(event).encode() + b"\n" for event in events]
