@@ -163,7 +163,7 @@ class PretrainedClassification(BackboneClassification[FeatureClassifier]):
     def private_head(self) -> PrivateHeadMethod[FeatureClassifier]:
         return PrivateHeadMethod(
             read_examples=partial(private.read_examples, self),
-            make_public_examples=partial(private.make_public_examples, self),
+            make_public_examples=partial(private.make_public_examples, self, self.extract_features),
             start=partial(private.start_head, self),
             load=private.load_head,
         )
