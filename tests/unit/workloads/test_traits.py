@@ -6,11 +6,12 @@ from workloads import registry
 from workloads.traits import WorkloadTraits, describe_settings
 
 
-def test_the_settings_of_images_have_every_trait():
-    settings = registry.load("image-classification").presets["fedsnn-cifar10"]
-    traits = describe_settings(settings)
+def test_the_settings_of_images_or_of_super_resolution_have_every_trait():
+    images = registry.load("image-classification").presets["fedsnn-cifar10"]
+    photos = registry.load("super-resolution").presets["photos"]
     for field in fields(WorkloadTraits):
-        assert getattr(traits, field.name) == getattr(settings, field.name)
+        settings = photos if field.name in ("has_trained_start", "enlarges_images") else images
+        assert getattr(describe_settings(settings), field.name) == getattr(settings, field.name)
 
 
 def test_settings_need_only_rounds():
