@@ -1,7 +1,8 @@
 """Whether confidences and claims of a gain mean what they say, and whether a rare class is learnt.
 
 Confidence: five simulated workers train the preset `pretrained` with its defaults. Its model then answers for at most
-2000 test files, which the run never had. Each seed divides the training files anew.
+2000 test files, which the run never had. Each seed divides the training files anew. The sums are exact, so
+that hardly changes the model.
 
 Chance: the answers of each round of one run of `fine-tuned` on TrashNet are resampled 2000 times, with random and with
 true labels, and judged as a run judges them. One worker also stands for the aggregator's validation data.
@@ -21,7 +22,7 @@ from statistics import fmean
 import torch
 
 from benchmarks.evaluation.chance import measure_claims, record_answers
-from benchmarks.evaluation.confidence import measure_confidence, unpack_sets
+from benchmarks.evaluation.confidence import measure_confidence, split_set, unpack_sets
 from benchmarks.evaluation.rare_classes import SEEDS, measure_balancing
 from benchmarks.pretrained.federation import share_caches, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
@@ -37,8 +38,11 @@ def _measure_confidences(
     rows = []
     targets = []
     for data in unpack_sets(work, quick=quick):
+        parts = {seed: split_set(data, seed) for seed in seeds}  # first, because new hard links outdate cached features
         runs = [
-            ledger.once({"data": data.name, "seed": seed}, partial(measure_confidence, data, seed), needed=True)
+            ledger.once(
+                {"data": data.name, "seed": seed}, partial(measure_confidence, data, parts[seed], seed), needed=True
+            )
             for seed in seeds
         ]
         rows.append({"data": data.name, **{figure: [run[figure] for run in runs] for figure in _FIGURES}})

@@ -48,11 +48,16 @@ def unpack_sets(work: Path, *, quick: bool) -> list[LabelledSet]:
     ]
 
 
-def measure_confidence(data: LabelledSet, seed: int) -> Row:
-    """Simulate a default run, which never sees the test files, and apply its model to them."""
+def split_set(data: LabelledSet, seed: int) -> Path:
+    """The workers' folders, without the test files."""
     parts = data.folder.with_name(f"{data.folder.name}, {seed}, without test")
     split_with_links(data.folder, parts, f"--workers={WORKERS}", f"--seed={seed}")
     shutil.rmtree(parts / TEST_FOLDER, ignore_errors=True)
+    return parts
+
+
+def measure_confidence(data: LabelledSet, parts: Path, seed: int) -> Row:
+    """Simulate a default run on the folders of `split_set`, and apply its model to the test files."""
     with tempfile.TemporaryDirectory() as runs:
         run = simulate(describe_run("pretrained", seed, data.settings, data.workload), parts, Path(runs) / "run")
         scores = _score(run.task(), run.model(), data.folder / TEST_FOLDER)
