@@ -575,6 +575,28 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "evaluation": (
         Table(
+            "The presets `pretrained` on test files, seeds 0, 1 and 2",
+            "measured",
+            ("data",),
+            {
+                "accuracy": "accuracy",
+                "mean_confidence": "mean confidence",
+                "expected_calibration_error": "expected calibration error",
+            },
+            show=units.percent,
+        ),
+        Table(
+            "Fine-tuning on TrashNet, judged with random and with true labels: how often in 2000 draws",
+            "measured",
+            ("labels", "examples", "judges"),
+            {
+                "beats_chance": "beats chance",
+                "beats_chance_in_0_4": "by the rule of version 0.4",
+                "keeps_trained": "a trained model is kept",
+            },
+            show=units.percent,
+        ),
+        Table(
             "160 deer and 8 dogs on each of three workers: scores on 2000 new images, seeds 0, 1 and 2",
             "measured",
             ("model",),
