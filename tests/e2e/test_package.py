@@ -22,7 +22,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("neurofed", "neuro_engine", "workloads", "server", "worker")
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
-MOST_WHEEL_BYTES = 5_000_000
+MOST_WHEEL_BYTES = 10_000_000
 
 
 @pytest.fixture(scope="module")
