@@ -198,7 +198,10 @@ class FleetService(FleetServiceServicer):
 
     async def Work(self, _: object, context: Context) -> None:  # type: ignore[override]  # noqa: N802
         """Serve one worker's stream until it ends. `fleet.proto` describes the messages."""
-        worker, stream = await self._identify(context), WorkStream(context, self._flow_control, SILENCE_S)
+        # Else the first write sends the headers. If it is cancelled, `abort` fails, and the stream never ends.
+        await context.send_initial_metadata(())
+        worker = await self._identify(context)
+        stream = WorkStream(context, self._flow_control, SILENCE_S)
         self._attach(worker, stream)
         writer = asyncio.create_task(stream.write())
         stream_error: DataError | None = None

@@ -217,6 +217,7 @@ class MonitorService(MonitorServiceServicer):
     async def WatchEvents(self, request: monitor_pb2.WatchEventsRequest, context: Context) -> None:  # type: ignore[override]  # noqa: N802
         """A run's events, past and new ones, until the run ends."""
         run, seq = await _run_in_thread(context, self._runs.get, request.run_id), request.after_seq
+        await context.send_initial_metadata(())  # see `FleetService.Work`
         try:
             async for event in watch_events(run, seq):
                 await asyncio.wait_for(context.write(monitor_pb2.WatchEventsResponse(event=event)), STALL_S)

@@ -14,6 +14,7 @@ from support.fleet import Aggregator, ScriptedWorker, announce, build_chunk, con
 
 import neurofed
 from neurofed import flower
+from neurofed.errors import DataError
 from neurofed.events.summary import worker_condition
 from neurofed.revision import version
 from neurofed.transport import protocol, tensors
@@ -600,6 +601,18 @@ def test_an_acknowledgement_that_cannot_be_ends_the_stream_and_then_the_trust(ag
     again.send(received=impossible)
     assert "acknowledgement" in again.receive("verdict").reason
     assert "w" in aggregator.fleet.quarantine
+
+
+def test_a_stream_ends_with_its_error_while_its_first_frame_is_being_written(aggregator, join, monkeypatch):
+    async def fail_at_once(*_):
+        await asyncio.sleep(0)  # the writer begins
+        raise DataError("a broken rule")
+
+    worker = join()
+    aggregator.assign("w", W8)
+    worker.receive("task")
+    monkeypatch.setattr(FleetService, "_serve", fail_at_once)
+    assert join().failure().details() == "a broken rule"
 
 
 def test_an_acknowledgement_that_crossed_with_the_same_task_once_more_costs_a_reconnect(aggregator, join):
