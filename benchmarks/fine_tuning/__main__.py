@@ -20,15 +20,20 @@ from pathlib import Path
 import torch
 
 from benchmarks.fine_tuning.from_scratch import FROM_SCRATCH
+from benchmarks.fine_tuning.relu_peer import measure_peer
 from benchmarks.fine_tuning.runs import SKEWED, measure_pooled, measure_run, split, take_sample
 from benchmarks.pretrained.federation import describe_run, run_in_processes, share_caches, write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, subtract
+from worker.memory import reuse_heap
 from workloads import registry
 
 TUNED, FROZEN, POOLED, MEMORY = "fine-tuned", "pretrained", "pooled", "memory"
 TRAINED_HEAD = "pretrained with five rounds"
+PEER, PEER_RATE = "ReLU ResNet, FedAvg", "rate of the ReLU ResNet"
+_PEER_RATES = (1e-3, 2e-3, 4e-3)
+"""The one with the lowest loss on the held-out photos is taken."""
 NETWORKS: Mapping[str, Mapping[str, str]] = {
     "binary, 2 steps": {},
     "binary, 2 steps, half width, penalty": {"width": "0.5", "rate_weight": "4"},
@@ -48,7 +53,7 @@ class Plan:
 
     sets: Sequence[PhotoSet]
     photos: PhotoSet
-    """A set like ImageNet, for `pretrained` alone."""
+    """A set like ImageNet, for the two presets and the ReLU ResNet."""
     seeds: Sequence[int] = (0, 1, 2)
     settings: Mapping[str, str] = field(default_factory=dict)
     """What differs from the two presets."""
@@ -64,7 +69,7 @@ def make_plan(work: Path, *, quick: bool) -> Plan:
     return Plan((signs, PhotoSet.unpack("blood", work)), PhotoSet.unpack("trashnet", work))
 
 
-def list_jobs(plan: Plan, folder: Path) -> Iterator[tuple[Row, Callable[[], Row]]]:
+def list_jobs(plan: Plan, folder: Path, ledger: Ledger) -> Iterator[tuple[Row, Callable[[], Row]]]:
     """The key and the measurement of each row. The presets come first, then what they are compared with."""
 
     def simulate(variant: str, preset: str, photos: PhotoSet, seed: int) -> tuple[Row, Callable[[], Row]]:
@@ -87,8 +92,23 @@ def list_jobs(plan: Plan, folder: Path) -> Iterator[tuple[Row, Callable[[], Row]
         run.local_steps = _MEMORY_STEPS
         return {"worker_peak_mib": run_in_processes(run, plan.sets[-1].split(0))["worker_peak_mib"]}
 
-    yield from (simulate(TUNED, TUNED, photos, seed) for seed in plan.seeds for photos in plan.sets)
+    def train_peer(photos: PhotoSet, seed: int, lr: float, *, tests: bool) -> Row:
+        settings = registry.resolve_settings(describe_run(TUNED, seed, {**plan.settings, "lr": str(lr)}))
+        return {"lr": lr, **measure_peer(settings, photos, split(photos, seed), seed, tests=tests)}
+
+    def try_rate(lr: float) -> Row:
+        key = {"variant": PEER_RATE, "set": plan.photos.name, "lr": lr}
+        return ledger.once(key, partial(train_peer, plan.photos, 0, lr, tests=False), needed=True)
+
+    def train_tuned_peer(photos: PhotoSet, seed: int) -> Row:
+        best = min(map(try_rate, _PEER_RATES), key=lambda row: row["held_out_loss"])
+        return train_peer(photos, seed, best["lr"], tests=True)
+
     sets = dict.fromkeys((*plan.sets, plan.photos))
+    for seed in plan.seeds:
+        for photos in sets:
+            yield simulate(TUNED, TUNED, photos, seed)
+            yield {"variant": PEER, "set": photos.name, "seed": seed}, partial(train_tuned_peer, photos, seed)
     yield from (simulate(FROZEN, FROZEN, photos, seed) for seed in plan.seeds for photos in sets)
     yield from (simulate(TRAINED_HEAD, FROZEN, plan.sets[-1], seed) for seed in plan.seeds)
     yield {"variant": MEMORY, "set": plan.sets[-1].name}, measure_memory
@@ -140,15 +160,19 @@ def main() -> None:
     """Run the benchmark."""
     parser = make_parser(__doc__)
     parser.add_argument("--only", nargs="*", metavar="VARIANT", help="measure only these, and report all kept rows")
+    parser.add_argument("--seeds", nargs="*", type=int, help="measure only these")
+    parser.add_argument("--sets", nargs="*", metavar="SET", help="measure only on these")
     options = parser.parse_args()
     torch.set_num_threads(1)
+    reuse_heap()  # as in a worker, and for all contestants
     with tempfile.TemporaryDirectory() as temporary:
         work = options.keep.absolute().with_suffix(".work") if options.keep else Path(temporary)
         (work / "cache").mkdir(0o700, parents=True, exist_ok=True)
         share_caches(work / "cache")
         plan, ledger = make_plan(work, quick=options.quick), Ledger.open(options.keep)
-        for key, measure in list(list_jobs(plan, work / f"run-{os.getpid()}")):
-            if options.only is None or key["variant"] in options.only:
+        for key, measure in list(list_jobs(plan, work / f"run-{os.getpid()}", ledger)):
+            wanted = {"variant": options.only, "seed": options.seeds, "set": options.sets}
+            if all(values is None or key.get(name, 0) in values for name, values in wanted.items()):
                 ledger.once(key, measure)
         rows = ledger.everything()
     finish("fine_tuning", options, plan.seeds, [*summarise(rows), *rows], list(list_targets(rows, plan)))
