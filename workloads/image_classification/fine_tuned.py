@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import numpy as np
 import torch
 from torch import Tensor
@@ -16,19 +14,17 @@ from workloads.image_classification.datasets import load_images
 from workloads.image_classification.inference import choose_samples, draw_samples
 from workloads.image_classification.model import TunedClassifier
 from workloads.image_classification.on_backbone import BackboneClassification
-from workloads.notices import warn_once
 from workloads.own_data import OwnData
 from workloads.pretrained.calibration import calibrate_statistics
 from workloads.pretrained.example_sums import apply_example_totals
-from workloads.pretrained.fine_tuning import SAMPLE_IMAGES, create_tuning_optimizer
 from workloads.pretrained.statistics import Sums
 from workloads.samples import Sample
 from workloads.task import Loss, RoundContext, evaluation_mode
-from workloads.training.balancing import create_tuning_loss
+from workloads.tuning_recipe import TuningRecipe, trace_sums
 
 _CONTRAST_FLOOR = 5.0
 """Grey levels that are added to an image's standard deviation, so that a plain image stays plain."""
-_SAMPLE_STREAM = 104
+_RECIPE = TuningRecipe()
 
 
 class FineTunedClassification(BackboneClassification[TunedClassifier]):
@@ -65,39 +61,19 @@ class FineTunedClassification(BackboneClassification[TunedClassifier]):
             size = self.settings.size
             calibrate_statistics(model.statistics, size, lambda x: model.compute_features(self.encode(x.numpy())))
 
-    def _list_partition(self, context: RoundContext) -> np.ndarray:
-        return self.partition_indices(context.partitions)[context.partition]
-
     def create_optimizer(self, model: TunedClassifier, context: RoundContext) -> torch.optim.Optimizer:
-        """See `create_tuning_optimizer`."""
-        rng = context.rng(_SAMPLE_STREAM, 0)
-        examples = self.data.train.read(rng.permutation(self._list_partition(context))[:SAMPLE_IMAGES].tolist())
-        run_sample = partial(model.compute_features, self.collate(examples, rng).inputs) if examples else None
-        return create_tuning_optimizer(
-            model, self.settings, self.settings.lr_in_round(context.round_number), run_sample
-        )
+        """See `TuningRecipe`."""
+        return _RECIPE.create_optimizer(self, model, context)
 
     def create_loss(self, model: TunedClassifier, context: RoundContext) -> Loss:
-        """See `create_tuning_loss`. The setting `balance_classes` only concerns the head that the sums set."""
-        labels = self.data.train.labels[self._list_partition(context)]
-        if len(np.unique(labels)) == 1:
-            warn_once(
-                "a worker with examples of only one class adds to the sums, but cannot fine-tune the backbone; give it "
-                "a few examples of another class"
-            )
-        return create_tuning_loss(labels, len(self.classes))
+        """See `TuningRecipe`."""
+        return _RECIPE.create_loss(self, context)
 
     def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
-        """Two passes for each image, one in each round of sums. The pretrained weights stand for the trained ones."""
-        examples = self.data.train.read(self.partition_indices(partitions)[partition][: self._batch_images].tolist())
-        if not examples or not self.sums_after_training:
+        """Two passes for each image, one in each round of sums."""
+        if not self.sums_after_training:
             return None
-        model, inputs, trace = self.build_model(), self.collate(examples).inputs, Trace()
-        with evaluation_mode(model), model.recording(trace):
-            for _ in range(2):
-                model.compute_features(inputs)
-        trace.steps, trace.samples = min(2, len(examples)), len(examples)
-        return trace
+        return trace_sums(self, self.partition_indices(partitions)[partition][: self._batch_images].tolist(), passes=2)
 
     def apply_totals(self, model: TunedClassifier, step: int, totals: Sums) -> None:
         balanced = self.settings.balance_classes

@@ -11,21 +11,22 @@ the means of its last stage but one, and its embedding.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import cast
 
 import torch
 from torch import Tensor, nn
 
 from neuro_engine.layers import EngineLayer, Readout, SpikingLinear, engine_layers
-from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from workloads.image_classification.settings import Settings
+from workloads.pretrained.classifier import LinearClassifier
+from workloads.pretrained.classifier import SummedClassifier as SummedClassifier  # noqa: PLC0414 - its released place
 from workloads.pretrained.family import Backbone, BackboneShape
 from workloads.pretrained.network import WithBackbone
 from workloads.pretrained.stages import PooledStages as PooledStages  # noqa: PLC0414 - its place in version 0.3
 from workloads.pretrained.stages import TunedStages
-from workloads.pretrained.statistics import FeatureStatistics, RidgeHead, checksum_classes
+from workloads.pretrained.statistics import FeatureStatistics, RidgeHead
 
 _MIN_HIDDEN, _MIN_HIDDEN_PER_CLASS = 128, 12
 _INITIAL_CURRENT_STD = 0.5
@@ -71,48 +72,6 @@ class _RepeatSteps(nn.Module):
 
 def _count_features(backbone: Backbone, settings: Settings) -> int:
     return sum(list_feature_sizes(backbone.info, settings))
-
-
-class SummedClassifier(SpikingNetwork):
-    """The trained part: from the vectors of the frozen stages (1, B, ...) to logits (B, classes).
-
-    Attributes:
-        summed_classes: a checksum of the classes' names when sums set the model, or 0. `--initial` may change them.
-            It is negative if the sums are of fine-tuned stages, so that earlier versions do not use their detector.
-    """
-
-    summed_classes: Tensor
-
-    def __init__(self, layers: Mapping[str, nn.Module], class_names: Sequence[str]) -> None:
-        super().__init__(layers)
-        self.register_buffer("summed_classes", torch.zeros(1))
-        self._checksum = checksum_classes(class_names)
-
-    def _note_sums(self, *, on_trained_stages: bool) -> None:
-        self.summed_classes.fill_(-self._checksum if on_trained_stages else self._checksum)
-
-    @property
-    def has_sums(self) -> bool:
-        """Whether summed statistics of these very classes have set the head and the detector."""
-        return bool(self.summed_classes.abs() == self._checksum)
-
-    @property
-    def statistics(self) -> FeatureStatistics:
-        """Standardises the features, and detects unknown ones."""
-        return cast(FeatureStatistics, self.layers["statistics"])
-
-    @torch.no_grad()
-    def scale_logits(self, factor: float) -> None:
-        """Change the confidence of all answers, but not their order."""
-        readout = cast(Readout, self.layers["readout"])
-        readout.weight.mul_(factor)
-        readout.bias.mul_(factor)
-
-    @torch.no_grad()
-    def compute_features(self, inputs: Tensor) -> Tensor:
-        """The features (B, F) of an input, before their standardisation."""
-        inputs = inputs.to(self.statistics.mean.device)
-        return (self.layers["stages"](inputs) if "stages" in self.layers else inputs)[0]
 
 
 class FeatureClassifier(SummedClassifier):
@@ -161,25 +120,12 @@ class FeatureClassifier(SummedClassifier):
         return (rates * levels).round() * (_LOGITS_PER_SCORE * _SCORE_RANGE / levels)
 
 
-class TunedClassifier(SummedClassifier):
+class TunedClassifier(LinearClassifier):
     """That of `fine_tune`: all stages train, and the head is linear."""
 
     def __init__(self, backbone: Backbone, settings: Settings, class_names: Sequence[str]) -> None:
-        classes, features = len(class_names), _count_features(backbone, settings)
-        layers = {
-            "stages": TunedStages(backbone, settings.stages, settings.size),
-            "statistics": FeatureStatistics(features, classes, backbone.info.max_spikes),
-            "readout": Readout(features, classes, leak=0.0, analog_input=True),
-        }
-        super().__init__(layers, class_names)
-
-    @torch.no_grad()
-    def load_logits(self, head: RidgeHead, *, on_trained_stages: bool) -> None:
-        """Make the readout compute a linear classifier whose scores are logits."""
-        readout = cast(Readout, self.layers["readout"])
-        readout.weight.copy_(head.weight)
-        readout.bias.copy_(head.bias)
-        self._note_sums(on_trained_stages=on_trained_stages)
+        stages = TunedStages(backbone, settings.stages, settings.size)
+        super().__init__(stages, _count_features(backbone, settings), backbone.info.max_spikes, class_names)
 
 
 class PretrainedClassifier(WithBackbone[SummedClassifier]):

@@ -8,7 +8,6 @@ from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any, TypeVar
 
-import numpy as np
 from torch import Tensor
 
 from neurofed import metrics
@@ -21,12 +20,11 @@ from workloads.image_classification.model import PretrainedClassifier, SummedCla
 from workloads.image_classification.settings import Settings
 from workloads.prediction import FileInput
 from workloads.pretrained.backbone import FrozenBackbone
-from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_confidences
+from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_batch_confidences
 from workloads.pretrained.example_sums import ExampleReader, list_sum_sizes, sum_examples
 from workloads.pretrained.family import Backbone
 from workloads.pretrained.statistics import Sums
 from workloads.task import SumsMethod, SumsValidation, ValidationQuery
-from workloads.training.parameters import state_arrays
 
 _BATCH_PIXELS, _MAX_BATCH_IMAGES = 10 * 128**2, 20
 """The size of a batch in the backbone. It limits the memory."""
@@ -58,7 +56,7 @@ class BackboneClassification(ClassificationTask[Settings, H]):
 
     def constant_names(self, model: H) -> list[str]:
         """The statistics."""
-        return ["summed_classes", *(f"layers.statistics.{name}" for name in model.statistics.state_dict())]
+        return model.list_constant_names()
 
     def sums(self) -> SumsMethod[H] | None:
         method = super().sums()
@@ -82,11 +80,7 @@ class BackboneClassification(ClassificationTask[Settings, H]):
         _partitions: int,
         report: Callable[[int, int], None],
     ) -> Sums:
-        sums = np.zeros(CONFIDENCE_SIZE, np.int64)
-        for batch in self.test_batches():
-            sums += sum_confidences(model(batch.inputs), batch.targets)
-            report(int(sums[0]), len(self.data.test))
-        return sums
+        return sum_batch_confidences(model, self.test_batches(), lambda done: report(done, len(self.data.test)))
 
     def sum_sizes(self, model: H) -> Sequence[int]:
         return list_sum_sizes(model.statistics) if self.settings.start == "ridge" else ()
@@ -126,10 +120,7 @@ class BackboneClassification(ClassificationTask[Settings, H]):
         return ExampleReader(self.data.train, indices, compute, self._batch_images, report, added)
 
     def _has_trained_stages(self, model: H) -> bool:
-        if not self.settings.trained_stages:
-            return False
-        now, at_first = (state_arrays(network.layers["stages"]) for network in (model, self.build_model()))
-        return any(not np.array_equal(now[name], at_first[name]) for name in now)
+        return self.settings.trained_stages > 0 and not model.has_same_stages(self.build_model())
 
     def file_input(self) -> FileInput:
         return replace(

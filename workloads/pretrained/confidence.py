@@ -5,6 +5,7 @@ A worker scores examples that the model has not seen, and adds up their confiden
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from typing import Final
 
 import numpy as np
@@ -12,6 +13,7 @@ import torch
 from torch import Tensor
 
 from neurofed.errors import UpdateError
+from workloads.base import Batch
 from workloads.pretrained.statistics import Sums
 
 _OCTAVES: Final = np.arange(-12, 17) / 4
@@ -33,6 +35,17 @@ def sum_confidences(logits: Tensor, labels: Tensor) -> Sums:
     confidences = ((logits * 2**octave).softmax(1).amax(1) for octave in _OCTAVES)
     levels = [int((confidence * _LEVELS).round().to(torch.int64).sum()) for confidence in confidences]
     return np.array([len(labels), correct, *levels], np.int64)
+
+
+def sum_batch_confidences(
+    model: Callable[[Tensor], Tensor], batches: Iterable[Batch], report: Callable[[int], None]
+) -> Sums:
+    """The sums for a model's logits. `report` takes the number of examples that are done."""
+    sums = np.zeros(CONFIDENCE_SIZE, np.int64)
+    for batch in batches:
+        sums += sum_confidences(model(batch.inputs), batch.targets)
+        report(int(sums[0]))
+    return sums
 
 
 def fit_logit_factor(totals: Sums) -> float:

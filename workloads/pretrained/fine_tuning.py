@@ -8,7 +8,7 @@ from torch import nn
 from torch.optim import Optimizer
 
 from neuro_engine.models.pretrained.trainable import list_trainable_convs, measure_inputs
-from workloads.pretrained.whitened_adam import WhitenedAdam
+from workloads.pretrained.whitened_adam import HEAD_LR_FACTOR, WhitenedAdam
 from workloads.settings import TrainSettings
 from workloads.training.optimizers import create_optimizer
 
@@ -17,7 +17,11 @@ SAMPLE_IMAGES = 24
 
 
 def create_tuning_optimizer(
-    model: nn.Module, settings: TrainSettings, lr: float, run_sample: Callable[[], object] | None
+    model: nn.Module,
+    settings: TrainSettings,
+    lr: float,
+    run_sample: Callable[[], object] | None,
+    head_lr_factor: float = HEAD_LR_FACTOR,
 ) -> Optimizer:
     """The optimizer of a round. `run_sample` runs the model on `SAMPLE_IMAGES`; None if there are no images."""
     if settings.optimizer != "adam" or run_sample is None:
@@ -25,4 +29,5 @@ def create_tuning_optimizer(
     convs = list_trainable_convs(model)
     tuned = {parameter for conv in convs for parameter in conv.parameters()}
     head = [parameter for parameter in model.parameters() if parameter not in tuned]
-    return WhitenedAdam(zip(convs, measure_inputs(convs, run_sample), strict=True), head, lr, settings.weight_decay)
+    moments = measure_inputs(convs, run_sample)
+    return WhitenedAdam(zip(convs, moments, strict=True), head, lr, settings.weight_decay, head_lr_factor)

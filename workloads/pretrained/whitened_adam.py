@@ -21,7 +21,8 @@ from neuro_engine.models.pretrained.trainable import InputMoments
 
 _DAMPING = 0.1
 """Added to each variance, in units of their mean, so that directions without signal stay small."""
-_BIAS_LR_FACTOR, _HEAD_LR_FACTOR = 10.0, 7.0
+_BIAS_LR_FACTOR = 10.0
+HEAD_LR_FACTOR = 7.0
 _WARM_UP_STEPS = 4
 """The optimizer is new in each round, and its first steps know no variances."""
 _BETAS, _EPSILON = (0.9, 0.99), 1e-12
@@ -53,6 +54,7 @@ class WhitenedAdam(Optimizer):
         head: the other parameters.
         lr: the learning rate of the convolutions' weights.
         weight_decay: decoupled, as in AdamW.
+        head_lr_factor: the learning rate of `head`, relative to `lr`.
     """
 
     def __init__(
@@ -61,11 +63,12 @@ class WhitenedAdam(Optimizer):
         head: Iterable[nn.Parameter],
         lr: float,
         weight_decay: float = 0.0,
+        head_lr_factor: float = HEAD_LR_FACTOR,
     ) -> None:
         self._bases = [_Basis.fit(conv, moments) for conv, moments in convs]
         groups: list[dict[str, Any]] = [
             {"params": [p for basis in self._bases for p in basis.conv.parameters()]},
-            {"params": list(head), "lr": lr * _HEAD_LR_FACTOR},
+            {"params": list(head), "lr": lr * head_lr_factor},
         ]
         super().__init__(groups, {"lr": lr, "weight_decay": weight_decay})
         self._steps = 0

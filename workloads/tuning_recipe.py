@@ -1,0 +1,72 @@
+"""What the tasks that fine-tune a backbone share, for images and for videos."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, TypeAlias
+
+import numpy as np
+from torch.optim import Optimizer
+
+from neuro_engine.trace import Trace
+from workloads.dataset_task import ClassificationTask
+from workloads.notices import warn_once
+from workloads.pretrained.classifier import SummedClassifier
+from workloads.pretrained.fine_tuning import SAMPLE_IMAGES, create_tuning_optimizer
+from workloads.pretrained.whitened_adam import HEAD_LR_FACTOR
+from workloads.task import Loss, RoundContext, evaluation_mode
+from workloads.training.balancing import create_tuning_loss
+
+_SAMPLE_STREAM = 104
+_Task: TypeAlias = ClassificationTask[Any, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class TuningRecipe:
+    """Makes the optimizer and the loss of a classifier's round.
+
+    Attributes:
+        sample_examples: so many of a worker's examples show the optimizer the inputs of each layer.
+        head_lr_factor: the learning rate of the head, relative to that of the stages.
+    """
+
+    sample_examples: int = SAMPLE_IMAGES
+    head_lr_factor: float = HEAD_LR_FACTOR
+
+    def create_optimizer(self, task: _Task, model: SummedClassifier, context: RoundContext) -> Optimizer:
+        """See `create_tuning_optimizer`."""
+        rng = context.rng(_SAMPLE_STREAM, 0)
+        indices = rng.permutation(task.partition_indices(context.partitions)[context.partition])
+        run_sample = None
+        if examples := task.data.train.read(indices[: self.sample_examples].tolist()):
+            run_sample = partial(model.compute_features, task.collate(examples, rng).inputs)
+        lr = task.settings.lr_in_round(context.round_number)
+        return create_tuning_optimizer(model, task.settings, lr, run_sample, self.head_lr_factor)
+
+    def create_loss(self, task: _Task, context: RoundContext) -> Loss:
+        """See `create_tuning_loss`. The setting `balance_classes` only concerns the head that the sums set."""
+        labels = task.data.train.labels[task.partition_indices(context.partitions)[context.partition]]
+        if len(np.unique(labels)) == 1:
+            warn_once(
+                "a worker with examples of only one class adds to the sums, but cannot fine-tune the backbone; give it "
+                "a few examples of another class"
+            )
+        return create_tuning_loss(labels, len(task.classes))
+
+
+def trace_sums(task: _Task, indices: Sequence[int], passes: int) -> Trace | None:
+    """Count the passes of some examples in all rounds of sums. The pretrained weights stand for the trained ones."""
+    examples = task.data.train.read(indices)
+    if not examples:
+        return None
+    model = task.build_model()
+    inputs = task.collate(examples).inputs
+    trace = Trace()
+    with evaluation_mode(model), model.recording(trace):
+        for _ in range(passes):
+            model.compute_features(inputs)
+    trace.steps = min(passes, len(examples))
+    trace.samples = len(examples)
+    return trace
