@@ -33,7 +33,7 @@ from neuro_engine.network import SpikingNetwork
 from neuro_engine.trace import Trace
 from neurofed.options.spec import DEFAULT_CHIP
 from worker.memory import reuse_heap
-from workloads.prediction.chip_cost import prediction_cost
+from workloads.prediction.cost_table import CostTable
 from workloads.prediction.counted_network import CountedNetwork
 
 RESNET = "pretrained ResNet-18"
@@ -78,10 +78,10 @@ def measure_case(name: str, network: SpikingNetwork, inputs: Tensor, rounds: int
     def run_onnx() -> object:
         return session.run(None, next(theirs))
 
-    chip = Chip.load(DEFAULT_CHIP)
+    costs = CostTable(Chip.load(DEFAULT_CHIP))
     time_in_turns = partial(timing.time_in_turns, rounds=rounds, passes=len(examples))
     timings = time_in_turns({"ours": predict, "onnx": run_onnx})
-    with_cost = time_in_turns({"ours": lambda: prediction_cost(predict(), chip), "onnx": run_onnx})
+    with_cost = time_in_turns({"ours": lambda: costs.look_up(predict()), "onnx": run_onnx})
     ours_ms, onnx_ms = (timed.row()["cpu_ms"] for timed in timings.values())
     ops = sum(count.executed_ops for _ in examples for _, _, count in predict()) / len(examples)
     return {

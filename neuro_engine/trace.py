@@ -36,7 +36,7 @@ class TensorClass(StrEnum):
     """What the values of a tensor in memory are."""
 
     INPUT = "input"
-    """Analog input of the first layer, 16 bits per value."""
+    """Analog values, such as pixels or the outputs of ReLUs, 16 bits per value."""
     SPIKES = "spikes"
     """Spikes as bitmaps, 1 bit per neuron and time step."""
     CURRENT = "current"
@@ -175,12 +175,11 @@ class Trace:
             return
         waiting, left = list(zip(self._recorders, self._numbers, strict=True)), self._times - 1
         self._recorders, self._numbers, self._times = [], [], 1
-        first, constants = Trace(), Trace()
+        constants = Trace()
         for recorder, numbers in waiting:
-            recorder(first, numbers)
+            recorder(self, numbers)
             if left:
                 recorder(constants, [0] * len(numbers))
-        self._add_counts(first)
         for bit in range(left.bit_length()):
             if bit:
                 constants._add_counts(constants)
@@ -274,6 +273,11 @@ def batch_norm_passes(elements: int) -> dict[Engine, EngineCount]:
         Engine.FP: EngineCount(reads={TensorClass.CURRENT: once}, writes={TensorClass.CURRENT: once}),
         Engine.BP: EngineCount(reads={TensorClass.CURRENT: once + once + once}, writes={TensorClass.CURRENT: once}),
     }
+
+
+def values_written(elements: int) -> EngineCount:
+    """What FP adds for a layer with ReLUs: it writes their outputs. They have no state, so they count as no neurons."""
+    return EngineCount(writes={TensorClass.INPUT: TensorCount.values(elements, elements)})
 
 
 def gradients_written(parameters: int) -> EngineCount:

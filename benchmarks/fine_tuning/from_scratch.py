@@ -9,6 +9,7 @@ from torch import Tensor, nn
 
 from neuro_engine.layers import SpikingLayer, SpikingLinear
 from neuro_engine.models import BuildOptions, Classifier, build_classifier
+from neuro_engine.models.building import run_relu
 from neuro_engine.regularisation import rate_penalty
 from workloads.image_classification.settings import PRESETS, Settings
 from workloads.image_classification.task import ImageClassification
@@ -28,7 +29,7 @@ class ComparedSettings(Settings):
 
 class _RectifiedLinear(SpikingLinear):
     def forward(self, x: Tensor) -> Tensor:
-        return self.current(x).relu()
+        return run_relu(self, x)
 
     def follow(self, values: bool) -> bool:
         super().follow(values)

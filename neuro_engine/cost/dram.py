@@ -10,7 +10,7 @@ a summed trace are the sums of the bytes.
   into slices, and for each slice FP reads its input again, BP its gradient, and WG both. Or input and gradient are
   split into chunks, and for each chunk the weights are read again, or the weight gradients summed up again. The layer
   uses the way that moves fewer bytes if nothing is skipped.
-- FP stores the membranes of a spiking layer for BP as `policy.membrane` says.
+- FP stores the membranes of a spiking layer for BP as `policy.membrane` says. For a ReLU, BP reads its outputs.
 - BP and WG share one read of the gradient if the gradient of one sample, with nothing skipped, fits the state buffers.
 - The tensor of each sample begins at a new DRAM burst. If its size varies with sparsity, the last burst is half full on
   average.
@@ -56,7 +56,7 @@ class DramTraffic(NamedTuple):
 
 def dram_traffic(trace: Trace, chip: Chip) -> dict[tuple[str, Engine], DramTraffic]:
     """The DRAM traffic of each layer and engine."""
-    resident = _resident_tensors(trace, chip)
+    resident = list_resident_tensors(trace, chip)
     result = {}
     for layer in trace.layers:
         moves = _LayerTraffic(layer, trace, chip, resident if layer in trace.geometry else frozenset())
@@ -75,7 +75,7 @@ def _is_spiking(trace: Trace, layer: str) -> bool:
     return TensorClass.SPIKES in trace.count(layer, Engine.FP).writes
 
 
-def _resident_tensors(trace: Trace, chip: Chip) -> frozenset[TensorClass]:
+def list_resident_tensors(trace: Trace, chip: Chip) -> frozenset[TensorClass]:
     """The tensor classes that stay in the buffers for the whole network."""
     if chip.policy.weights is WeightPolicy.STREAM:
         return frozenset()
@@ -138,6 +138,8 @@ class _LayerTraffic:
             if self._spiking and self._chip.policy.membrane is MembranePolicy.MASK1:
                 spikes = self._counts[Engine.FP].writes[TensorClass.SPIKES]
                 reads[TensorClass.SPIKES] = self._size_bytes(TensorClass.SPIKES, spikes, written=True)
+            if self._gradient.elements and (values := self._counts[Engine.FP].writes.get(TensorClass.INPUT)):
+                reads[TensorClass.INPUT] = self._size_bytes(TensorClass.INPUT, values, written=True)
         if engine is Engine.WG:
             sums, chunks = writes.get(TensorClass.WEIGHT_GRADIENT, 0), self._orders[Engine.WG].weights
             reads[TensorClass.GRADIENT] = self._gradient_reads() * self._gradient_bytes()

@@ -84,8 +84,11 @@ def map_layers(loads: Mapping[str, float], cores: int) -> CoreMapping:
 def _split_layers(loads: Mapping[str, float], cores: int) -> tuple[Stage, ...]:
     """Give every layer its own cores."""
     shares = dict.fromkeys(loads, 1)
+    per_core = dict(loads)
     for _ in range(cores - len(loads) if any(loads.values()) else 0):
-        shares[max(loads, key=lambda layer: loads[layer] / shares[layer])] += 1
+        busiest = max(per_core, key=per_core.__getitem__)
+        shares[busiest] += 1
+        per_core[busiest] = loads[busiest] / shares[busiest]
     return tuple(Stage((layer,), shares[layer], load) for layer, load in loads.items())
 
 

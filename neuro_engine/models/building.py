@@ -23,6 +23,15 @@ from neuro_engine.models.topology import BuildOptions, Norm
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import Surrogate
+from neuro_engine.trace import Engine, values_written
+
+
+def run_relu(layer: SpikingConv2d | SpikingLinear, x: Tensor) -> Tensor:
+    """Run a layer with ReLUs in place of its neurons, and count the values that it writes."""
+    values = layer.current(x).relu()
+    if layer.trace is not None:
+        layer.trace.record(layer.name, Engine.FP, values_written(values.numel()))
+    return values
 
 
 class RectifiedConv2d(SpikingConv2d):
@@ -30,7 +39,7 @@ class RectifiedConv2d(SpikingConv2d):
 
     def forward(self, x: Tensor) -> Tensor:
         """Map the input (T, B, C, H, W) to values (T, B, C', H', W'), frame by frame."""
-        return self.current(x).relu()
+        return run_relu(self, x)
 
     def follow(self, values: bool) -> bool:
         """See `PropagatesInputKind`. The output is values."""

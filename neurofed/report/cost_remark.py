@@ -7,9 +7,27 @@ from collections.abc import Mapping
 from neurofed import metrics, units
 
 
-def describe_cost(backbone_j: float | None, scores: Mapping[str, float]) -> str:
-    """A frozen backbone's share of the energy, and the work that no chip does. Empty for a run with neither."""
-    return " ".join(filter(None, (_describe_backbone(backbone_j), _describe_host(scores))))
+def describe_cost(backbone_j: float | None, scores: Mapping[str, float], link_j: float | None = None) -> str:
+    """A frozen backbone's share of the energy, and what links and host add. Empty for a run with none of these."""
+    parts = _describe_link(link_j), _describe_backbone(backbone_j), _describe_host(scores), _describe_optimizer(scores)
+    return " ".join(filter(None, parts))
+
+
+def _describe_link(link_j: float | None) -> str:
+    if not link_j:
+        return ""
+    return f"The boards' links need {units.energy(link_j)} beside the chips' energy (modelled)."
+
+
+def _describe_optimizer(scores: Mapping[str, float]) -> str:
+    macs = _find_score(scores, f"{metrics.HOST_MACS}/optimizer")
+    if not macs:
+        return ""
+    return f"In each step, the host also does {units.count(macs)} multiply-accumulates for the optimizer (counted)."
+
+
+def _find_score(scores: Mapping[str, float], name: str) -> float | None:
+    return scores.get(name, scores.get(f"{metrics.WORKERS}/{name}"))
 
 
 def _describe_backbone(backbone_j: float | None) -> str:
@@ -23,10 +41,8 @@ def _describe_backbone(backbone_j: float | None) -> str:
 
 
 def _describe_host(scores: Mapping[str, float]) -> str:
-    macs, flow_pixels = (
-        scores.get(name, scores.get(f"{metrics.WORKERS}/{name}"))
-        for name in (f"{metrics.HOST_MACS}/inference", metrics.HOST_FLOW_PIXELS)
-    )
+    macs = _find_score(scores, f"{metrics.HOST_MACS}/inference")
+    flow_pixels = _find_score(scores, metrics.HOST_FLOW_PIXELS)
     if macs is None:
         return ""
     flow = f", and it computes the optical flow of {units.count(flow_pixels)} pixels" if flow_pixels else ""

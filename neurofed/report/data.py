@@ -236,7 +236,7 @@ def summarize_rounds(initial: JsonObject, rounds: Sequence[JsonObject], final_ro
         "accuracy_interval": newest.get("accuracy_interval"),
         "evaluated_by": find_evaluator(newest["metrics"]),
         **totals,
-        "cost_remark": describe_cost(totals["backbone_j"], newest["metrics"]),
+        "cost_remark": describe_cost(totals["backbone_j"], newest["metrics"], totals["link_j"]),
         "wall_s": reduce_known(sum, (row["wall_s"] for row in rounds)),
         "updates": sum(row["updates"] for row in rounds),
         "privacy": next((row["privacy"] for row in reversed(rounds) if row["privacy"]), {}),

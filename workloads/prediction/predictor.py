@@ -21,7 +21,7 @@ from workloads.data.videos import VideoWindow
 from workloads.notices import warn_once
 from workloads.own_data import KINDS, describe_read_error
 from workloads.prediction import FileAnswer, FileInput, Prediction
-from workloads.prediction.chip_cost import prediction_cost
+from workloads.prediction.cost_table import CostTable
 from workloads.prediction.counted_network import CountedNetwork
 from workloads.prediction.timeline import ASSUMED_CLIP_S, check_window, is_long
 from workloads.training.parameters import load_state
@@ -56,6 +56,7 @@ class Predictor:
         clip_s: float | None = None,
     ) -> None:
         self.reading, self.chip, self.clip_s = reading, chip, clip_s
+        self._costs = CostTable(chip)
         self.network = self.trained = task.build_model()
         if reading.complete:
             self.network = reading.complete(self.trained)
@@ -155,8 +156,8 @@ class Predictor:
     def _add_cost(self, run_model: Callable[[], _Counted]) -> Prediction:
         with torch.no_grad():
             prediction, trace = run_model()
-        cost = prediction_cost(trace, self.chip)
-        return replace(prediction, chip_s=cost.seconds(self.chip), energy_j=cost.energy_j)
+        cost = self._costs.look_up(trace)
+        return replace(prediction, chip_s=cost.chip_s, energy_j=cost.energy_j)
 
     def _run_on_file(self, file: Path, draw: bool) -> _Counted:
         if isinstance(self.reading, FileInput):

@@ -9,7 +9,7 @@ from neuro_engine.chip import Chip
 from neuro_engine.layers import SpikingLinear
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.trace import Trace
-from neurofed import flower, metrics, run_spec
+from neurofed import flower, metrics, run_spec, units
 from neurofed.options import spec
 from neurofed.report.data import report_data
 from neurofed.report.html import render_html
@@ -104,9 +104,11 @@ def test_under_secure_aggregation_the_backbone_does_not_show_the_number_of_examp
 
 def test_the_report_shows_the_share_and_names_the_work_of_the_host(first_round):
     plain, paid = (
-        report_data(Snapshot(rounds=[RoundView(round=1, workers=[WorkerRound(name="a", metrics=reported)])]))
+        report_data(Snapshot(rounds=[RoundView(round=1, workers=[WorkerRound(bytes_up=9, metrics=reported)])]))
         for reported in first_round
     )
-    assert (plain["final"]["backbone_j"], plain["final"]["cost_remark"]) == (None, "")
+    assert plain["final"]["backbone_j"] is None
+    assert "backbone" not in plain["final"]["cost_remark"]
+    assert f"links need {units.energy(plain['final']['link_j'])} beside" in plain["final"]["cost_remark"]
     assert sum(paid["final"]["energy_by_part"]["backbone"].values()) == pytest.approx(paid["final"]["backbone_j"])
     assert all(word in render_html(paid) for word in ("frozen backbone", "host", "decoding", "masking", "ridge"))
