@@ -22,7 +22,7 @@ from torch.optim import Optimizer
 
 from neurofed import codecs, flower, metrics
 from neurofed.codecs import Context as Encoding
-from neurofed.codecs.base import Model
+from neurofed.codecs.base import Model, digest
 from neurofed.errors import ConfigError, DataError, PrivateError
 from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.options import spec
@@ -36,6 +36,7 @@ from neurofed.transport.record_names import (
     BURST_ROUND,
     CANDIDATE,
     CHANGE,
+    COMPLETED_DIGEST,
     CONTROL,
     DIGEST,
     EVALUATE,
@@ -74,7 +75,7 @@ from workloads import registry
 from workloads.own_data import DecodeCache, OwnData
 from workloads.pretrained import frozen
 from workloads.pretrained.progress import FeatureCallback, watch_features
-from workloads.training.constants import load_constants, omit_tensors
+from workloads.training.constants import load_base, load_constants, omit_tensors
 
 ModelCallback = Callable[[ReceivedModel], object]
 _Config = Mapping[str, Any]
@@ -169,7 +170,8 @@ def _compute_sums(
     def on_progress(done: int, total: int, _metrics: Mapping[str, float]) -> None:
         report(*disclose_progress(trainer.run, done, total), {})
 
-    sums = trainer.compute_sums(load_constants(config), step, task.partition, task.partitions, on_progress)
+    tensors = {**load_base(config), **load_constants(config)}
+    sums = trainer.compute_sums(tensors, step, task.partition, task.partitions, on_progress)
     return sums, disclose_training(trainer.run, compute_sums_cost(trainer, task, own_data))
 
 
@@ -180,8 +182,10 @@ def _evaluate(message: Message, context: Context, trainers: _TrainerCache, on_mo
     state = RoundState(context, message, task)
     received = _fit_to_network(received, trainer) if _is_plain_flower(message, config) else received
     purpose = config.get(PURPOSE)
-    exchange = None if purpose else _ModelExchange(config, state, task)
-    arrays = exchange.decode_model(received, trainer.build_initial_shared) if exchange else received
+    if purpose:
+        arrays = _complete_model(received, config, trainer.build_initial_shared)
+    else:
+        arrays = _ModelExchange(config, state, task).decode_model(received, trainer.build_initial_shared)
     if arrays is None:
         return _reply_lacks_model(message, task)
     arrays = {**load_constants(config), **arrays}
@@ -342,6 +346,15 @@ class _TrainerCache:
         return own_data
 
 
+def _complete_model(received: Arrays, config: _Config, build_initial: Callable[[], Arrays]) -> Arrays | None:
+    """Add the tensors that a task leaves out (`server.rounds.model_bases`). None if this worker's differ from them."""
+    if COMPLETED_DIGEST not in config:
+        return received
+    base = load_base(config) or build_initial()
+    model = {**omit_tensors(base, load_constants(config)), **received}
+    return model if digest(model) == config[COMPLETED_DIGEST] else None
+
+
 def _reply_lacks_model(message: Message, task: TaskConfig) -> Message:
     """The reply of a worker that received a change of a model, but does not have this model."""
     # The content is the round's number, so that the bytes differ between rounds
@@ -367,6 +380,7 @@ class _ModelExchange:
         self._state = state
         self._round_number = task.round_number
         self._partition = task.partition
+        self._config = config
         self._digest = config.get(DIGEST)
         self._constants = load_constants(config)
 
@@ -378,8 +392,10 @@ class _ModelExchange:
             self._codecs.down, self._state.with_all_rounds(), lambda: omit_tensors(initial(), self._constants)
         )
         if not isinstance(self._digest, bytes):
-            decoder.save(received)
-            return received
+            model = _complete_model(received, self._config, initial)
+            if model is not None:
+                decoder.save(model)
+            return model
         if list(received) != [CHANGE]:
             raise DataError(f"the task has {len(received)} tensors instead of an encoded {CHANGE!r}")
         return decoder.decode(received[CHANGE], self._round_number, self._digest)

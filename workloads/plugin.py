@@ -31,7 +31,7 @@ class Plugin(Generic[S]):
         file_reader: `MODULE:NAME` of a function that makes, from settings, the function with which the task reads a
             private file. `neurofed data check` opens files with it. Without it, a file only has to be of its format.
         chips: the chip that a preset's runs emulate unless they name one, by preset.
-        codecs: how a preset's updates are compressed unless a run names a codec or rules this one out, by preset.
+        codecs: how updates and models are compressed unless a run names a codec or rules this one out, by preset.
         descriptions: a sentence or two that help to choose a preset, by preset.
         suggested: the preset that suits private data of a kind (`images`, `clips` or `recordings`), by kind. The
             default is `small`.

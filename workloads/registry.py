@@ -156,6 +156,17 @@ def find_default_codec(run: RunSpec) -> str:
     return run.codec if find_conflicts(compressed, RunSetup(), refused=True) else compressed.codec
 
 
+def set_default_codecs(run: RunSpec) -> None:
+    """Give a run that names no codec that of `find_default_codec`, in both directions if its options allow it."""
+    usual = run.codec
+    run.codec = find_default_codec(run)
+    if run.codec == usual or "down" in run.codec_settings:
+        return
+    run.codec_settings["down"] = run.codec
+    if find_conflicts(run, RunSetup(), refused=True):
+        del run.codec_settings["down"]
+
+
 def describe_preset(workload: Workload[Any], preset: str) -> str:
     """What a preset is for; empty if its workload does not say."""
     return str(getattr(workload, "descriptions", {}).get(preset, ""))

@@ -87,8 +87,11 @@ def run_in_processes(run: RunSpec, parts: Path) -> Row:
             shutil.copytree(folder / name, os.environ[FOLDER_VARIABLE], dirs_exist_ok=True)
         report = _open_completed(folder / "runs" / run_id).report
     final = report["final"]
+    backbone_bytes = sum(file["size_bytes"] for file in report["frozen_files"])  # a worker gets it once for all runs
     return {
         "accuracy": final["accuracy"],
+        "backbone_bytes": backbone_bytes,
+        "worker_bytes_down": (final["bytes_down"] + report["frozen_bytes_down"]) / WORKERS - backbone_bytes,
         "run_cpu_s": sum(cpu_s),
         "worker_peak_mib": max(peaks_mib[1:]),
         "bytes": final["bytes_up"] + final["bytes_down"] + report["frozen_bytes_down"],

@@ -121,7 +121,7 @@ def build_spec(options: Mapping[str, object], settings: Settings | None) -> RunS
             values[name] = parse(name, type(values[name]), _to_python_value(value))
     run = spec.create_spec(values, _format_settings(settings or {}))
     if options.get("codec") is None and (registry := _import_registry()):
-        run.codec = registry.find_default_codec(run)
+        registry.set_default_codecs(run)
     return run
 
 

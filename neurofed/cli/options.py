@@ -257,7 +257,7 @@ def to_spec(options: dict[str, Any]) -> RunSpec:
     settings = spec.parse_settings(options.pop("settings"))
     run = spec.create_spec(options, settings)
     if click.get_current_context(silent=True) and is_default("codec"):
-        run.codec = registry.find_default_codec(run)
+        registry.set_default_codecs(run)
     return run
 
 

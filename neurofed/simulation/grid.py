@@ -49,6 +49,10 @@ class SimulatedGrid(BaseGrid):
         self._min_clients, self._target_updates, self._deadline_s = min_clients, target_updates, deadline_s
         self._clients = {client.node_id: client for client in population.clients}
 
+    def can_omit_tensors(self) -> bool:
+        """Always, because the clients are of this version."""
+        return True
+
     # -- Flower's interface
 
     def get_nodes(self) -> Iterable[NodeInfo]:

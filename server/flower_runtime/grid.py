@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from flwr.app import Message
+from flwr.app import ArrayRecord, Message, MessageType, RecordDict
 from flwr.proto.node_pb2 import NodeInfo
 from flwr.serverapp import Grid
 from flwr.supercore.run import Run as FlowerRun
@@ -39,10 +40,15 @@ class ObservedGrid(BaseGrid):
         self._files = files
         self._grid, self._emit, self._chips = grid, emit, chips or {}
         self._names: dict[int, str] = {}
+        self._scored: dict[int, list[weakref.ref[ArrayRecord]]] = {}
 
     def can_deliver(self, digest: str) -> bool:
         """Whether all workers have a frozen file. It is sent now, because Flower's nodes do not report a version."""
         return not self._files or self._files.deliver(digest, {node.node_id: node.name for node in self.get_nodes()})
+
+    def can_omit_tensors(self) -> bool:
+        """Not on Flower's engines, whose nodes do not report a version."""
+        return isinstance(self._grid, BaseGrid) and self._grid.can_omit_tensors()
 
     # -- Flower's interface
 
@@ -93,11 +99,24 @@ class ObservedGrid(BaseGrid):
                     worker=self._worker_name(message.metadata.dst_node_id),
                     round=read_round(message),
                     kind=message.metadata.message_type,
-                    bytes_down=flower.size_bytes(message.content),
+                    bytes_down=self._count_bytes(message),
                 )
             )
         requests = {message.metadata.dst_node_id: message for message in messages}
         return self._observe_replies(self._grid.send_and_receive(messages, timeout=timeout), requests)
+
+    def _count_bytes(self, message: Message) -> int:
+        """Flower's engines send every message whole. Our workers keep the model that they have just scored."""
+        if not isinstance(self._grid, BaseGrid):
+            return flower.size_bytes(message.content)
+        node_id = message.metadata.dst_node_id
+        arrays = flower.array_records(message.content)
+        scored = self._scored.pop(node_id, [])
+        if message.metadata.message_type == MessageType.EVALUATE:
+            self._scored[node_id] = [weakref.ref(record) for record in arrays.values()]
+        if [id(reference()) for reference in scored] != [id(record) for record in arrays.values()]:
+            return flower.size_bytes(message.content)
+        return flower.size_bytes(RecordDict({k: v for k, v in message.content.items() if k not in arrays}))
 
     # -- replies become events
 

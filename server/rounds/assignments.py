@@ -14,7 +14,7 @@ from flwr.serverapp import Grid
 
 from neurofed.transport.record_names import ARRAYS, CONFIG, EVALUATED, STATE_ROUND
 from server.fleet.quarantine import Quarantine
-from server.rounds.grid import FleetGrid
+from server.rounds.grid import BaseGrid, FleetGrid
 from server.rounds.model_exchange import ModelExchange
 from server.rounds.scheduling import EpochTimeScaler, FixedPartitions, GrowingPartitions, StepTimeScaler
 from server.rounds.selection import WorkerSelector
@@ -94,6 +94,7 @@ class TaskAssigner:
         self.ttl_s = float(DEFAULT_TTL)
         self._quarantine = quarantine
         self._exchange = exchange
+        self._can_omit_tensors = False
         self._selector = selector
         self._scale_work = scale_work
         self._work_scaler = EpochTimeScaler() if isinstance(partitions, GrowingPartitions) else StepTimeScaler()
@@ -134,6 +135,7 @@ class TaskAssigner:
         """
         nodes = {node.name or f"node-{node.node_id}": node.node_id for node in grid.get_nodes()}
         self._names.update({node_id: name for name, node_id in nodes.items()})
+        self._can_omit_tensors = isinstance(grid, BaseGrid) and grid.can_omit_tensors()
         return nodes, self.partitions.assign(name for name in nodes if name not in self._quarantine)
 
     def create_evaluation_tasks(
@@ -192,6 +194,8 @@ class TaskAssigner:
         """A training task, or one to score the model of the round `evaluated`."""
         round_number = content.round_number
         model, codec = self._exchange.encode_for(name) if content.model is None else ({ARRAYS: content.model}, {})
+        if self._can_omit_tensors and ARRAYS in model:
+            model, codec = self._exchange.omit_known(name, model[ARRAYS])
         config = {**content.config, **codec, "server-round": round_number, "num-partitions": self.partitions.count}
         if self.state_rounds.get(name, round_number - 1) != round_number - 1 or STATE_ROUND in config:
             known = self.state_rounds.get(name, round_number)

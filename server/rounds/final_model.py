@@ -82,7 +82,8 @@ class FinalModel:
     def _compare(self, snapshot: Snapshot, stored: Mapping[int, Checkpoint]) -> _Outcome:
         score_round = functools.cache(lambda round_number: self._score(stored[round_number]))
         best = find_best_round(snapshot)
-        compared = self.judge.compare_rounds(score_round, max(stored), best if best in stored else None)
+        best_scores = self.judge.plan.select_choosing_scores(self._read_evaluation(best or 0).metrics)
+        compared = self.judge.compare_rounds(score_round, max(stored), best if best in stored else None, best_scores)
         self.emit(compared)
         before: Scores = snapshot.initial_metrics
         after: Scores = self._read_evaluation(compared.round).metrics

@@ -18,7 +18,7 @@ from flwr.supercore.run import Run
 from neurofed import flower, metrics
 from neurofed.errors import DataError, StoppedError
 from neurofed.events.summary import one_line
-from neurofed.transport.protocol import FROZEN_FILES
+from neurofed.transport.protocol import FROZEN_FILES, MODEL_BASES
 from neurofed.transport.record_names import EVALUATE, MODEL_ROUND, PURPOSE
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from server.fleet.service import FleetService
@@ -72,6 +72,10 @@ class BaseGrid(Grid):
     def can_deliver(self, digest: str) -> bool:
         """Whether all workers can get a frozen file. By default they are in this process, or read the run's folder."""
         return True
+
+    def can_omit_tensors(self) -> bool:
+        """Whether all workers are known to complete a part of a model (`server.rounds.model_bases`)."""
+        return False
 
 
 class FleetGrid(BaseGrid):
@@ -127,6 +131,10 @@ class FleetGrid(BaseGrid):
     def can_deliver(self, digest: str) -> bool:
         """Whether all workers are new enough to fetch a frozen file."""
         return not self.list_lacking(FROZEN_FILES)
+
+    def can_omit_tensors(self) -> bool:
+        """Whether all workers are new enough for that. A relay has no initial model."""
+        return not self.list_lacking(MODEL_BASES) and not self.list_relays()
 
     def list_lacking(self, capability: str) -> list[str]:
         """The workers of the run that are too old to have a capability."""

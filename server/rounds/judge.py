@@ -17,7 +17,7 @@ from neurofed.scoring.verdict import ScorePair, judge_gain
 from neurofed.transport.record_names import CANDIDATE
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import ModelsCompared
-from server.rounds.evaluation import Evaluator, GlobalModel, WorkerScores, combine_common_scores
+from server.rounds.evaluation import Evaluator, GlobalModel, Scores, WorkerScores, combine_common_scores
 
 NodeScores = Mapping[int, WorkerScores]
 """A model's scores, by the node that has measured them."""
@@ -81,11 +81,21 @@ class ModelJudge:
                 compared.examples = min(sum(before[node].examples for node in nodes), 2**63 - 1)
         return compared
 
-    def compare_rounds(self, score_round: Callable[[int], NodeScores], last: int, best: int | None) -> ModelsCompared:
-        """Judge the last round against round 0. The round with the best score takes its place if it beats both."""
+    def compare_rounds(
+        self, score_round: Callable[[int], NodeScores], last: int, best: int | None, best_scores: Scores | None = None
+    ) -> ModelsCompared:
+        """Judge the last round against round 0. The round with the best score takes its place if it beats both.
+
+        With `best_scores` from the log, workers get the model of that round again only if it can win.
+        """
         compared = self.compare(score_round(0), score_round(last), last)
         if not best or best == last:
             return compared
+        if compared.keeps_trained and best_scores and compared.score in best_scores:
+            examples = sum(self._count_effective_examples(one, compared.score) for one in score_round(last).values())
+            logged = ScorePair(compared.after, best_scores[compared.score], examples)
+            if judge_gain(compared.score, [logged], candidates=last) != "better":
+                return compared
         against_start = self.compare(score_round(0), score_round(best), best, candidates=last)
         against_last = self.compare(score_round(last), score_round(best), best, candidates=last)
         if against_start.verdict == "better" and (against_last.verdict == "better" or not compared.keeps_trained):

@@ -125,6 +125,8 @@ class RoundLoop:
                 self._hooks.finish(self._create_judge(last_round))
         finally:
             self._strategy.close(self._grid)
+            if self._strategy.bases:
+                self._strategy.bases.remove_file()
 
     def score_at_workers(self, round_number: int, model: GlobalModel, purpose: str) -> Mapping[int, WorkerScores]:
         """Let the workers score any model on their held-out examples of a round. Returns the scores by node."""

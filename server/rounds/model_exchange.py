@@ -16,6 +16,7 @@ from neurofed.transport.record_names import ARRAYS, CHANGE, DIGEST, LACKS, MODEL
 from neurofed.transport.tensors import Array
 from server.aggregation.base import Update
 from server.rounds.downloads import SENT_PREFIX, DownloadEncoder
+from server.rounds.model_bases import ModelBases
 
 Records = dict[str, Any]
 """Flower's array records by name."""
@@ -43,6 +44,9 @@ class ModelExchange:
         self._codecs = choose(codec, settings or {}, workers)
         down = self._codecs.down
         self._downloads = DownloadEncoder(down, seed, initial()) if down else None
+        self.bases = ModelBases(self._downloads.model) if self._downloads else None
+        """What the workers have of whole models. Only a run that compresses its downloads keeps track of it."""
+        self._need_whole: set[str] = set()
         self._model_records: Records = {}
         self._change_records: Records = {}
         self._sent_change: set[str] = set()
@@ -102,6 +106,15 @@ class ModelExchange:
         model_bytes = sum(array.nbytes for array in downloads.model.values())
         return self._change_records, {DIGEST: downloads.digest, MODEL_BYTES: model_bytes}
 
+    def omit_known(self, worker: str, record: Any) -> tuple[Records, dict[str, Any]]:
+        """As `encode_for`, for a whole model: it loses the tensors that the worker has."""
+        if self.bases is None or worker in self._need_whole:
+            return {ARRAYS: record}, {}
+        reduced, entries = self.bases.reduce(record)
+        if entries:
+            self._sent_change.add(worker)
+        return {ARRAYS: reduced}, entries
+
     def lacks_model(self, worker: str, reply: Container[str]) -> bool:
         """Whether a worker replies that it cannot use the change, because it has lost the previous model.
 
@@ -110,6 +123,7 @@ class ModelExchange:
         if LACKS not in reply or self._downloads is None or worker not in self._sent_change:
             return False
         self._downloads.record_lost_model(worker)
+        self._need_whole.add(worker)
         return True
 
     # -- updates from workers

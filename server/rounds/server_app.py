@@ -190,7 +190,9 @@ def _create_loop(grid: Grid, run: RunSpec, task: AnyTask, services: AppServices)
     started = _create_started_event(grid, shared, start.round_number + 1, task, data.unknown_classes)
     started.uncounted_layers.extend(network.uncounted_layers()[:MAX_UNCOUNTED_LAYERS])
     services.emit(started)
-    runner = SumsRunner(run, task, inputs.sums, strategy.create_pool(grid), config, folder) if inputs.sums else None
+    runner = None
+    if inputs.sums:
+        runner = SumsRunner(run, task, inputs.sums, strategy.create_pool(grid), config, folder, strategy.bases)
 
     # Round 0, whose outcome completes the plan
     if stored is None:

@@ -29,6 +29,7 @@ from server.rounds.assignments import AsyncGrid, TaskAssigner, TaskContent, comp
 from server.rounds.collection import RoundInputs, RoundResult, UpdateCollector
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
 from server.rounds.frozen_layers import FrozenLayers
+from server.rounds.model_bases import ModelBases
 from server.rounds.model_exchange import ModelExchange
 from server.rounds.scheduling import FixedPartitions, GrowingPartitions
 from server.rounds.secagg_session import WorkerPool
@@ -156,6 +157,11 @@ class RuleStrategy(Strategy):
     def start_from(self, model: Model) -> None:
         """Continue with a model that the workers cannot compute themselves."""
         self._exchange.start_from(model)
+
+    @property
+    def bases(self) -> ModelBases | None:
+        """See `ModelExchange.bases`."""
+        return self._exchange.bases
 
     def create_pool(self, grid: Grid) -> WorkerPool:
         """The workers, for a secure sum."""

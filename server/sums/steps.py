@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -16,7 +17,8 @@ from neurofed.transport.record_names import QUERY_PREFIX, SUMS_SIZE, SUMS_STEP, 
 from neurofed.transport.tensors import Array
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunNoted, SumsFinished
-from server.rounds.grid import FleetGrid
+from server.rounds.grid import BaseGrid, FleetGrid
+from server.rounds.model_bases import ModelBases
 from server.rounds.secagg_session import WorkerPool
 from server.sums.collection import SumsCollector, create_collector
 from workloads.task import AnyTask, SumsMethod
@@ -71,6 +73,7 @@ class SumsRunner:
         pool: the workers.
         config: the configuration that each task carries.
         folder: the folder of the run.
+        bases: keeps the file of a trained model for later tasks.
     """
 
     run: RunSpec
@@ -79,6 +82,7 @@ class SumsRunner:
     pool: WorkerPool
     config: Mapping[str, Any]
     folder: Path
+    bases: ModelBases | None = None
 
     def set_initial_model(self, network: SpikingNetwork) -> bool:
         """Round 0. Returns whether it was possible. If not, the calibrated network may have been changed in part.
@@ -121,14 +125,30 @@ class SumsRunner:
             if step == VALIDATION_STEP:
                 self.require_capability(VALIDATED_SUMS)
                 asked = copy.copy(collector)  # a worker that misses this step is still in the model
-            entries = store_constants(self.folder, tensors)
-            try:
+            with self._provide(tensors, step, is_trained=round_number > 0) as entries:
                 return asked.collect({**config, **entries, SUMS_STEP: step, SUMS_SIZE: size})
-            finally:
-                remove_constants(self.folder, entries)
 
         if failure := apply_steps(self.task, network, collect, is_trained=round_number > 0, validates=validates):
             self.pool.emit(RunNoted(text=f"round {round_number}: the model's confidence is not calibrated: {failure}"))
+
+    @contextmanager
+    def _provide(self, tensors: Mapping[str, Array], step: int, *, is_trained: bool) -> Iterator[Mapping[str, str]]:
+        """Store the tensors of a step, and yield the entries that name them. A trained model is sent only once."""
+        grid = self.pool.grid
+        bases = self.bases if is_trained and isinstance(grid, BaseGrid) and grid.can_omit_tensors() else None
+        base_entries: Mapping[str, str] = {}
+        if bases and step:
+            tensors, base_entries = bases.omit_file(tensors)
+        entries = store_constants(self.folder, tensors)
+        if bases and not step:
+            (file_digest,) = entries.values()
+            bases.keep_file(self.folder, file_digest, tensors)
+            yield entries
+            return
+        try:
+            yield {**base_entries, **entries}
+        finally:
+            remove_constants(self.folder, entries)
 
     def require_capability(self, capability: str) -> None:
         """Raise `NotEnoughWorkersError` if a worker is too old to have it."""

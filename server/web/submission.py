@@ -58,7 +58,7 @@ def read_spec(body: bytes, offers: Sequence[DataOffer] = ()) -> RunSpec:
     if "chip" not in fields:
         run.chip = registry.find_default_chip(run.workload, run.preset)
     if "codec" not in fields:
-        run.codec = registry.find_default_codec(run)
+        registry.set_default_codecs(run)
     spec.validate(run)
     return run
 

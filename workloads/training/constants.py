@@ -14,7 +14,7 @@ import safetensors.numpy
 
 from neurofed.errors import DataError
 from neurofed.storage.frozen_store import FrozenStore
-from neurofed.transport.record_names import EARLY_LAYERS, FROZEN_FILE
+from neurofed.transport.record_names import BASE_FILE, EARLY_LAYERS, FROZEN_FILE
 from neurofed.transport.tensors import Array
 from workloads.pretrained import frozen
 
@@ -70,6 +70,11 @@ def load_constants(config: Mapping[str, object]) -> Mapping[str, Array]:
     """
     files = (_load_file(str(config[entry])) for entry in (_ENTRY, EARLY_LAYERS) if entry in config)
     return {name: array for file in files for name, array in file.items() if name != _ORDER}
+
+
+def load_base(config: Mapping[str, object]) -> Mapping[str, Array]:
+    """The tensors that a task leaves out because an earlier one has brought them. Errors as in `load_constants`."""
+    return _load_file(str(config[BASE_FILE])) if BASE_FILE in config else {}
 
 
 @functools.lru_cache(maxsize=2)

@@ -19,6 +19,7 @@ from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
 from server.runs.run import Run
 from worker import client_app
+from worker.trainer import Trainer
 from workloads import registry
 from workloads.training.parameters import load_state, state_arrays
 
@@ -105,6 +106,25 @@ def test_a_run_that_is_killed_in_or_between_its_rounds_of_sums_resumes_to_the_sa
     grid.changes = {}
     assert run.checkpoints.newest().round_number == 1
     np.testing.assert_equal(train(run, grid), expected)
+
+
+def test_workers_get_a_whole_model_only_if_they_lack_its_body_and_train_the_same_bits(start, monkeypatch):
+    def count_whole_models(run):
+        return sum(w.bytes_down > model_bytes for view in run.snapshot.rounds for w in view.workers)
+
+    options = {"preset": "fine-tuned", "codec": "int8", "codec_settings": {"down": "int8"}}
+    expected = train(older := start("older", **options))
+    model_bytes = sum(array.nbytes for name, array in expected[0].items() if "stages" in name)
+    monkeypatch.setattr(ObservedGrid, "can_omit_tensors", lambda _: True)
+    np.testing.assert_equal(train(run := start(**options)), expected)
+    assert count_whole_models(older) >= 3
+    assert count_whole_models(run) == 0
+    assert len(list((run.folder / "frozen").iterdir())) == len(list((older.folder / "frozen").iterdir()))
+
+    build_initial = Trainer.build_initial_shared
+    monkeypatch.setattr(Trainer, "build_initial_shared", lambda t: {n: a + 1 for n, a in build_initial(t).items()})
+    np.testing.assert_equal(train(other := start("another initial model", **options)), expected)
+    assert count_whole_models(other) >= 3
 
 
 def test_without_enough_workers_for_the_sums_the_trained_model_stays(start):

@@ -180,7 +180,8 @@ def test_the_head_of_the_sums_answers_as_linear_discriminant_analysis():
     [({}, "int8"), ({"codec": "dense"}, "dense"), ({"privacy": "secure-aggregation"}, "dense")],
 )
 def test_updates_are_compressed_unless_the_run_rules_that_out(options, codec):
-    assert neurofed.run_spec("image-classification", preset="fine-tuned", **options).codec == codec
+    run = neurofed.run_spec("image-classification", preset="fine-tuned", **options)
+    assert run.codec == run.codec_settings.get("down", "dense") == codec
 
 
 @pytest.mark.parametrize(("name", "value"), [("train_stages", "1"), ("steps", "2"), ("leak", "1"), ("model", "vgg9")])
