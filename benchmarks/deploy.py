@@ -133,10 +133,8 @@ def _heartbeat_ages(federation: ContainerFederation) -> Mapping[str, float]:
 def _equal_rounds(federation: ContainerFederation, plan: ClusterLayout, rounds: int) -> float:
     """Number of rounds whose global model has the same bits as in `neurofed run` on this machine."""
     run = ["--preset", "tiny", "--rounds", str(rounds), "--seed", str(_SEED), "--run-id", "run"]
-    image = federation.worker("worker-1").attrs["Config"]["Env"]
-    crossover = {"NEUROFED_CROSSOVER": dict(entry.split("=", 1) for entry in image)["NEUROFED_CROSSOVER"]}
     # OpenBLAS makes the clips. As in the containers, it must use the kernels for this processor.
-    variables = {name: value for name, value in os.environ.items() if name != "OPENBLAS_CORETYPE"} | crossover
+    variables = {name: value for name, value in os.environ.items() if name != "OPENBLAS_CORETYPE"}
     with tempfile.TemporaryDirectory() as out:
         words = [sys.executable, "-m", "neurofed", "run", *run, "--out", out, "--json"]
         here = json.loads(subprocess.run(words, capture_output=True, check=True, env=variables).stdout)["rounds"]

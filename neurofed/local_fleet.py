@@ -24,6 +24,7 @@ from neurofed.security.options import NETWORK_VARIABLES
 from neurofed.storage.files import make_folder
 from neurofed.storage.run_folder import STATE_FOLDER
 from neurofed.system.memory import SMALLER_SETTINGS
+from neurofed.system.processors import choose_threads
 from neurofed.v1.control_pb2 import RunSpec
 
 TEST_FOLDER = "test"
@@ -256,7 +257,10 @@ class LocalFleet:
         name = f"worker-{worker_index}"
         state = str(self._logs.parent / STATE_FOLDER / name)
         data = self._data.option(name) if self._data else ()
+        threads = os.environ.get("NEUROFED_WORKER_JOIN_THREADS") or choose_threads(workers=len(self._chips))
         arguments = (
+            "--threads",
+            str(threads),
             "--name",
             name,
             "--chip",

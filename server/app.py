@@ -177,9 +177,9 @@ async def _await_shutdown(stopped: asyncio.Event, parent_pid: int) -> None:
 
 
 def _set_threads(threads: int) -> None:
-    import torch
+    from neuro_engine.threads import use_threads
 
-    torch.set_num_threads(threads)
+    use_threads(threads)
 
 
 def main(options: ServerOptions) -> None:

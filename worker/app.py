@@ -49,7 +49,7 @@ class WorkerOptions:
         address: `HOST:PORT` of the aggregator.
         name: the worker's name in the federation.
         chip: the chip to emulate if the run does not name one.
-        threads: number of threads for torch.
+        threads: number of CPU threads.
         device: the CPU or GPU that trains, see `neuro_engine.device.choose_device`.
         device_sharers: number of processes that share the GPU's memory.
         state_dir: folder for data that must survive a restart; None: the user's state folder.
@@ -114,11 +114,10 @@ def main(options: WorkerOptions) -> None:
     security = replace(options.security, renewed=state_dir / RENEWED_FOLDER, check_dates=False)
     options = replace(options, security=security)
     credentials = security.credentials(split_address(options.address)[0])
-    import torch
-
+    from neuro_engine.threads import use_threads
     from workloads.training.optimizers import spare_compiler
 
-    torch.set_num_threads(options.threads)
+    use_threads(options.threads)
     spare_compiler()
     logging.getLogger("flwr").setLevel(logging.WARNING)
     device_name = device.use(options.device, options.device_sharers)

@@ -26,6 +26,7 @@ from neuro_engine.core_group import CoreGroup, Step
 from neuro_engine.cost import Cost
 from neuro_engine.kernels import buffers
 from neuro_engine.network import SpikingNetwork
+from neuro_engine.threads import borrow_torch_threads
 from neuro_engine.trace import Engine, TensorClass, Trace
 from neurofed import metrics
 from neurofed.errors import ConfigError, DataError, UnknownChipError
@@ -112,6 +113,7 @@ class Trainer:
         ConfigError: if this worker does not know the workload, preset, chip or a setting.
     """
 
+    @borrow_torch_threads()
     def __init__(self, config: Mapping[str, Any], chip_name: str) -> None:
         run = spec.from_run_config(config)
         settings = self._settings = registry.resolve_settings(run)
@@ -147,12 +149,14 @@ class Trainer:
         """
         self.task.use_own_data(own_data)
 
+    @borrow_torch_threads()
     def evaluate(self, arrays: Arrays, personal: Mapping[str, npt.NDArray[Any]] = MappingProxyType({})) -> Evaluation:
         """The scores of the global model on the task's test data."""
         network = self._group.network
         load_state(network, {**self.initial_personal, **personal, **arrays})
         return self.task.score(network)
 
+    @borrow_torch_threads()
     def compute_sums(
         self,
         constants: Mapping[str, npt.NDArray[Any]],
@@ -202,6 +206,7 @@ class Trainer:
         whole = state_arrays(self.task.build_model())
         return {name: array for name, array in whole.items() if name not in self.initial_personal}
 
+    @borrow_torch_threads()
     def train(
         self,
         arrays: Arrays,

@@ -48,8 +48,6 @@ COPY --from=package /opt/package /opt/package
 COPY deploy/docker/entrypoint.sh /usr/local/bin/entrypoint
 ENV PATH=/opt/package/bin:/opt/neurofed/bin:$PATH PYTHONPATH=/opt/package PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 \
     FLWR_TELEMETRY_ENABLED=0 FLWR_DISABLE_UPDATE_CHECK=1 OMP_WAIT_POLICY=passive
-# The crossover decides the last bits. With that of earlier images, an update during a run does not change its weights
-ENV NEUROFED_CROSSOVER=0.5
 ARG VERSION=0 REVISION=unknown
 LABEL org.opencontainers.image.title="NeuroFed" \
       org.opencontainers.image.description="Federated learning for spiking networks on emulated neuromorphic chips" \

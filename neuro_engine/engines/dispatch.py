@@ -5,6 +5,9 @@ Both ways sum the same products, in a different order.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import reduce
+
 import torch
 from torch import Tensor
 
@@ -16,6 +19,12 @@ from neuro_engine.kernels.choice import as_on_gpu, kernels_of
 from neuro_engine.kernels.native import Geometry
 from neuro_engine.precision import Precision
 from neuro_engine.synapse import ConvTransposeSynapse, LinearSynapse, Synapse
+from neuro_engine.threads import map_on_threads
+
+_MAX_PARTS = 4
+_MIN_PART_OPS = 1 << 26
+_MIN_PART_PIXELS = 1024
+"""Each part of a dense operation must be worth a thread, and a pass over the weights."""
 
 
 def _events_are_faster(
@@ -31,6 +40,21 @@ def _dense_dtype(x: Tensor, synapse: Synapse, precision: Precision) -> torch.dty
     """The type of dense products. A GPU convolves binary16 as it is stored, and still adds in binary32."""
     stored = as_on_gpu(x) and precision.storage == torch.float16 and not precision.stochastic
     return torch.float16 if stored and not isinstance(synapse, LinearSynapse) else precision.dense
+
+
+def _compute_in_parts(compute: Callable[..., Tensor], ops: int, *batches: Tensor) -> list[Tensor]:
+    """Cut a large dense operation along the examples (N, C, ...) for the threads. Only its shape decides how."""
+    first = batches[0]
+    pixels = len(first) * first.shape[2:].numel()
+    parts = min(_MAX_PARTS, len(first), ops // _MIN_PART_OPS, pixels // _MIN_PART_PIXELS)
+    if parts <= 1 or not first.is_cpu or first.dtype != torch.float32:
+        return [compute(*batches)]
+    arguments = list(zip(*(x.tensor_split(parts) for x in batches), strict=True))
+    return map_on_threads(lambda part: compute(*part), arguments)
+
+
+def _join(parts: list[Tensor]) -> Tensor:
+    return parts[0] if len(parts) == 1 else torch.cat(parts)
 
 
 def follows_events(operand: Operand, weight: Tensor, synapse: Synapse) -> bool:
@@ -57,8 +81,10 @@ def current(
     if weight.dtype == torch.float64:
         return synapse.current(operand.dense(torch.float64), weight, bias)
     dense = _dense_dtype(weight, synapse, precision)
-    low = synapse.current(operand.dense(dense), _convert(weight, dense), None if bias is None else bias.to(dense))
-    return low.to(dtype)
+    weight = _convert(weight, dense)
+    bias = None if bias is None else bias.to(dense)
+    ops = plan_synapse(synapse, operand.folded_shape, weight.shape).dense_ops
+    return _join(_compute_in_parts(lambda x: synapse.current(x, weight, bias).to(dtype), ops, operand.dense(dense)))
 
 
 def input_gradient(
@@ -74,7 +100,13 @@ def input_gradient(
     if weight.dtype == torch.float64:
         return synapse.input_gradient(grad, weight, input_shape)
     dense = _dense_dtype(weight, synapse, precision)
-    error = synapse.input_gradient(_convert(grad, dense), _convert(weight, dense), input_shape)
+    weight = _convert(weight, dense)
+
+    def propagate(part: Tensor) -> Tensor:
+        return synapse.input_gradient(part, weight, torch.Size((len(part), *input_shape[1:])))
+
+    ops = plan_synapse(synapse, input_shape, weight.shape).dense_ops
+    error = _join(_compute_in_parts(propagate, ops, _convert(grad, dense)))
     return to_storage(error if dense == precision.storage else error.to(torch.float32), precision)
 
 
@@ -89,7 +121,10 @@ def weight_gradient(
             return native.scatter(operand.events, grad, geometry, rows).transpose(0, 1)
         return native.scatter(operand.events, grad, geometry, weight_shape)
     dtype = torch.float64 if grad.dtype == torch.float64 else _dense_dtype(grad, synapse, precision)
-    result = synapse.weight_gradient(_convert(grad, dtype), operand.dense(dtype), weight_shape)
+    ops = plan_synapse(synapse, operand.folded_shape, weight_shape).dense_ops
+    batches = _convert(grad, dtype), operand.dense(dtype)
+    parts = _compute_in_parts(lambda part, x: synapse.weight_gradient(part, x, weight_shape), ops, *batches)
+    result = reduce(Tensor.add_, parts)
     return result if dtype == torch.float64 else result.to(torch.float32)
 
 

@@ -50,7 +50,7 @@ def find_limit(kernel: str, geometry: native.Geometry, *, values: bool) -> float
 
 def read_setting() -> str | None:
     """The density that the user has set for all kernels."""
-    return os.environ.get("NEUROFED_CROSSOVER")
+    return os.environ.get("NEUROFED_CROSSOVER") or None
 
 
 @functools.cache

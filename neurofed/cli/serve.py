@@ -24,6 +24,7 @@ from neurofed.errors import ConfigError
 from neurofed.link.addresses import join_address, split_address
 from neurofed.options import spec
 from neurofed.security.options import Security
+from neurofed.system.processors import choose_threads
 from workloads.data.camera.address import CameraAddress, is_address, parse_address, read_address
 
 
@@ -135,7 +136,12 @@ def worker() -> None:
     help="Name of this worker. Default: the name in its certificate, else the host name at its first start.",
 )
 @click.option("--chip", default=spec.DEFAULT_CHIP, show_default=True, help="Chip to emulate if the run names none.")
-@click.option("--threads", type=numbers.THREADS, default=1, show_default=True, help="CPU threads for training.")
+@click.option(
+    "--threads",
+    type=numbers.THREADS,
+    default=None,
+    help="CPU threads. They change no result. Default: one for each core, up to 8; --camera keeps one core.",
+)
 @device_option("training")
 @security_options
 @click.option(
@@ -245,6 +251,7 @@ def join(
         warn_of_options("enrol_address", reason="without --token-file")
     if not (options["serve"] or options["page"]):
         warn_of_options("serve_tls_dir", reason="without --serve or --page")
+    options["threads"] = options["threads"] or choose_threads(has_camera=bool(options["camera"]))
     enrolment = None
     if token_file is not None:
         if security.folder is None:

@@ -157,8 +157,8 @@ def train(
         processes: number of processes for training; 1 means this process.
         data: the clients' private data.
         devices: the device of each process, in turn; the aggregator evaluates on the first.
-        own_process: False in a user's program. Torch's threads and classes then stay as they are, and all work is done
-            in the calling thread.
+        own_process: False in a user's program. Torch then keeps its classes and gets its threads back, and all work
+            is done in the calling thread.
         strategy: as for `begin`.
 
     Returns:
@@ -169,6 +169,7 @@ def train(
     """
     import torch
 
+    from neuro_engine.threads import borrow_torch_threads
     from workloads.training.optimizers import spare_compiler
 
     if own_process:
@@ -184,6 +185,7 @@ def train(
     clock = clock_store.load(checkpoint.round_number if checkpoint else 0)
     del checkpoint
 
+    @borrow_torch_threads()
     def work() -> None:
         executor = _create_executor(run, population, processes, data, devices)
         try:

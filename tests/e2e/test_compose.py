@@ -202,10 +202,8 @@ def test_the_page_shows_its_numbers_to_who_has_the_token_that_monitoring_gets(
 
 
 def test_a_run_gives_the_weights_of_a_run_on_this_machine(
-    engine: Any, compose: Compose, federation: ContainerFederation, tmp_path: Path
+    compose: Compose, federation: ContainerFederation, tmp_path: Path
 ) -> None:
-    variables = dict(entry.split("=", 1) for entry in _inspect(engine, f"{PROJECT}-worker-1")["Config"]["Env"])
-    crossover = {"NEUROFED_CROSSOVER": variables["NEUROFED_CROSSOVER"]}
     compose.submit("same", "--rounds", "3")
     watched = compose.cli("monitor", "same", "--json")
     assert watched.returncode == 0, watched.stderr
@@ -216,7 +214,7 @@ def test_a_run_gives_the_weights_of_a_run_on_this_machine(
         text=True,
         check=True,
         cwd=tmp_path,
-        env={name: value for name, value in os.environ.items() if name != BLAS_CHOICE} | crossover,
+        env={name: value for name, value in os.environ.items() if name != BLAS_CHOICE},
     )
     there = compose.report("same")
     assert compose.digests("same") == [view["model_sha256"] for view in json.loads(here.stdout)["rounds"]]

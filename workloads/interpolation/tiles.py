@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import numpy as np
 import torch
 
+from neuro_engine.threads import count_threads
 from workloads.data.image_files import Image
 from workloads.interpolation.solver import Progress
 
@@ -20,7 +21,7 @@ LARGE_PIXELS = 2 * TILE**2
 def enlarge_in_tiles(
     enlarge: Callable[[Image], Image], image: Image, factor: int, progress: Progress, tile: int = TILE
 ) -> Image:
-    """Apply `enlarge` to all tiles, with as many threads as torch has. `progress` is called after each tile."""
+    """Apply `enlarge` to all tiles, on the engines' threads. `progress` is called after each tile."""
     height, width = image.shape[:2]
     result = np.empty((factor * height, factor * width, *image.shape[2:]), image.dtype)
     corners = [(top, left) for top in range(0, height, tile) for left in range(0, width, tile)]
@@ -32,7 +33,7 @@ def enlarge_in_tiles(
 
     threads = torch.get_num_threads()
     # The solver's operations are too small for torch's own threads.
-    pool = ThreadPoolExecutor(threads, initializer=torch.set_num_threads, initargs=(1,))
+    pool = ThreadPoolExecutor(count_threads(), initializer=torch.set_num_threads, initargs=(1,))
     try:
         for done, _ in enumerate(pool.map(fill, corners), 1):
             progress(done, len(corners))

@@ -17,6 +17,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import build
+from neuro_engine.threads import count_threads
 
 _LOG = logging.getLogger(__name__)
 VALUES = (torch.float32, torch.float16)
@@ -59,8 +60,9 @@ def kernel(name: str) -> ctypes._NamedFuncPointer:
 
 
 def call(function: Callable[..., int], *arguments: Any, tasks: int) -> None:
-    """Run a kernel on as many threads as torch uses, but no more than there are tasks. ctypes releases the GIL."""
-    if function(*arguments, max(1, min(torch.get_num_threads(), tasks))):
+    """Run a kernel on the engines' threads. ctypes releases the GIL."""
+    # All or one: for a smaller team, OpenMP would end threads and start them again
+    if function(*arguments, count_threads() if tasks > 1 else 1):
         raise MemoryError(f"{function.__name__}: not enough memory for scratch space")
 
 

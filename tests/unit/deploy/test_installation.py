@@ -94,7 +94,7 @@ def test_calls_that_macos_lacks(tmp_path, monkeypatch) -> None:
     monkeypatch.delattr(mmap, "MADV_HUGEPAGE")
     monkeypatch.delattr(os, "sched_getaffinity")
     assert pages.empty((4096, 1024), np.float32).shape == (4096, 1024)
-    assert count_cores() == os.cpu_count()
+    assert count_cores(proc=Path("/nonexistent")) == os.cpu_count()
     with pytest.raises(ConfigError, match="--memory-limit-mib needs Linux"):
         set_limit(1000, tmp_path / "status")
 
