@@ -70,7 +70,7 @@ class FileDataset(Dataset[Labelled]):
         self._own, self._examples, self.decode = own, examples, decode
         self._indices = {name: index for index, name in enumerate(classes)}
         self.labels = np.array([self._indices[example.label] for example in examples], np.int64)
-        self.groups = [f"{example.label}/{example.unit}" for example in examples]
+        self.groups = [example.group for example in examples]
 
     def read(self, indices: Sequence[int], variation: int = 0) -> list[Labelled]:
         decoded = self._own.read([self._examples[index] for index in indices], self.decode)

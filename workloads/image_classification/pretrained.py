@@ -29,7 +29,6 @@ from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.ridge_validation import (
     VALIDATION_SIZE,
     choose_ridge_and_factor,
-    list_groups,
     pack_path,
     sum_left_out,
 )
@@ -155,8 +154,6 @@ class PretrainedClassification(BackboneClassification[FeatureClassifier]):
         report: Callable[[int, int], None],
     ) -> Sums:
         reader = self._create_reader(model, partition, partitions, report)
-        if self._own_data:
-            reader = replace(reader, groups=list_groups(self._own_data.train))
         balanced = self.settings.balance_classes
         return sum_left_out(model.statistics, arrays, reader, model.estimate_logits, balanced=balanced)
 

@@ -131,7 +131,7 @@ def _classify(
         outputs, distances = reading.apply(network, _concatenate(inputs))
         unknown_scores |= {e.path: score for e, score in zip(examples, distances, strict=True) if score is not None}
         predicted, confidences = outputs.argmax(1).tolist(), outputs.softmax(1).amax(1).nan_to_num().tolist()
-        tally.add([index[e.label] for e in examples], predicted, [(e.label, e.unit) for e in examples])
+        tally.add([index[e.label] for e in examples], predicted, [e.group for e in examples])
         mistakes += [
             ScoredFile(example.path, confidence, answer=reading.classes[guess], expected=example.label)
             for example, guess, confidence in zip(examples, predicted, confidences, strict=True)

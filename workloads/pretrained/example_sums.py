@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Container, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -42,7 +42,7 @@ class ExampleReader:
         batch_size: most examples that `compute` gets at once.
         report: takes the number of examples that are done, and of all.
         added: the indices of the examples that came after the first sums.
-        groups: the group of each example, in place of those of the data set, which end at each class.
+        by_class: whether the classes of a group are read apart.
     """
 
     dataset: Dataset[Labelled]
@@ -51,11 +51,13 @@ class ExampleReader:
     batch_size: int
     report: Callable[[int, int], None]
     added: Container[int] = ()
-    groups: Sequence[str] | None = None
+    by_class: bool = False
 
     def __iter__(self) -> Iterator[ExampleRow]:
         dataset = self.dataset
-        names = None if dataset.independent else self.groups or dataset.groups
+        names = None if dataset.independent else dataset.groups
+        if names is not None and self.by_class:
+            names = [f"{label}/{name}" for label, name in zip(dataset.labels.tolist(), names, strict=True)]
         groups: Sequence[str | int] = range(len(dataset)) if names is None else names
         order = sorted(self.indices, key=groups.__getitem__)
         for start in range(0, len(order), self.batch_size):
@@ -79,8 +81,9 @@ def list_sum_sizes(statistics: FeatureStatistics) -> tuple[int, int]:
 
 
 def sum_examples(statistics: FeatureStatistics, step: int, reader: ExampleReader) -> Sums:
-    """A step's sums. Step 1 leaves out each group as a whole."""
+    """A step's sums. Step 1 leaves out a group's examples of one class, so that a board's scene stays known."""
     if step:
+        reader = replace(reader, by_class=True)
         return statistics.count_group_distances(
             torch.cat([row.features for row in rows]) for rows in reader.iter_groups()
         )

@@ -6,8 +6,7 @@ computes the scores that a group would get if it were not in the totals, for any
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 import numpy as np
@@ -15,7 +14,6 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from workloads.own_data import Example
 from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_confidences
 from workloads.pretrained.example_sums import ExampleReader, ExampleRow
 from workloads.pretrained.statistics import RIDGES, FeatureStatistics, RidgePath, Sums, compute_class_factors
@@ -42,13 +40,6 @@ def pack_path(path: RidgePath) -> dict[str, Any]:
         "projected": path.projected[:, used].float().numpy(),
         "shares": path.shares.float().numpy(),
     }
-
-
-def list_groups(examples: Sequence[Example]) -> list[str]:
-    """The group of each example. A person or a session spans classes, but single files of the same name do not."""
-    sizes = Counter((example.label, example.unit) for example in examples)
-    sessions = {unit for (_, unit), size in sizes.items() if unit and size > 1}
-    return [example.unit if example.unit in sessions else example.path for example in examples]
 
 
 @torch.no_grad()

@@ -75,7 +75,7 @@ def _print_result(result: FolderEvaluation) -> None:
         quality = ModelQuality(result.round_number, None, scores.accuracy, scores.balanced_accuracy, scores, "")
         say(f"{format_scores(quality)}, measured", "bold")
         if scores.sums.groups < scores.examples:
-            say(f"The interval is over {scores.sums.groups} sessions, counted class by class.", "dim")
+            say(f"The interval is over {scores.sums.groups} groups, such as people or recordings.", "dim")
         console.print(render_classes(scores, _MAX_ROWS))
     if unknown := result.describe_unknown():
         say(f"unknown: {unknown}")

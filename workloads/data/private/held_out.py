@@ -25,6 +25,12 @@ _MIN_UNITS, _MIN_EXAMPLES = 5, 10
 """A class of this size can spare a unit."""
 
 
+class GroupName(str):
+    """A unit that is a group (see `groups`). The type marks it, because plug-ins unpack an `Example` as four fields."""
+
+    __slots__ = ()
+
+
 class Example(NamedTuple):
     """A file or a clip: its path in the folder, its class, whether it is held out, and its unit."""
 
@@ -33,6 +39,11 @@ class Example(NamedTuple):
     held_out: bool = False
     unit: str = ""
     """Its group, or else the file without its ending. A unit is held out as a whole."""
+
+    @property
+    def group(self) -> str:
+        """Equal for examples that depend on each other. A group spans classes, but files of the same name do not."""
+        return self.unit if isinstance(self.unit, GroupName) else f"{self.label}/{self.unit}"
 
 
 def is_held_out(unit: str) -> bool:

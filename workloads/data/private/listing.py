@@ -32,7 +32,7 @@ from workloads.data.private.class_names import normalize_name
 from workloads.data.private.frame_entries import find_frames, join_into_folders, label_by_folders
 from workloads.data.private.groups import assign_groups, describe_groups, find_leaking_groups
 from workloads.data.private.held_out import HELD_OUT as HELD_OUT  # noqa: PLC0414 (a released path)
-from workloads.data.private.held_out import SIDES_FILE, balance_sides, read_sides
+from workloads.data.private.held_out import SIDES_FILE, GroupName, balance_sides, read_sides
 from workloads.data.private.held_out import Example as Example  # noqa: PLC0414 (a released path)
 from workloads.data.private.held_out import is_held_out as is_held_out  # noqa: PLC0414 (a released path)
 from workloads.data.private.label_tables import apply_tables
@@ -466,7 +466,7 @@ def _create_listing(reading: _Reading, options: ReadingOptions, sides: Mapping[s
     ungrouped = _has_ungrouped_tracks(reading, options)
     examples, validation = [], []
     for entry in reading.entries:
-        unit = entry.group
+        unit: str = GroupName(entry.group)
         if not unit or (ungrouped and "/" not in entry.name):
             unit = normalize_name(entry.name if reading.frames else remove_ending(entry.name))
         if entry.split not in ("", TRAIN, test_split):

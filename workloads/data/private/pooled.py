@@ -17,7 +17,9 @@ class PooledData(OwnData):
 
     def __init__(self, folder: Path, parts: Sequence[OwnData], decoded: DecodeCache | None = None) -> None:
         examples = (
-            example._replace(path=f"{part.folder.name}/{example.path}", unit=f"{part.folder.name}/{example.unit}")
+            example._replace(
+                path=f"{part.folder.name}/{example.path}", unit=type(example.unit)(f"{part.folder.name}/{example.unit}")
+            )
             for part in parts
             for example in part.train
         )

@@ -185,7 +185,7 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
     def _read_sessions(self, partition: int, partitions: int, report: Callable[[int, int], None]) -> list[Session]:
         indices, groups = self.partition_indices(partitions)[partition].tolist(), self._train.groups or ()
         sessions, done = list[Session](), 0
-        for members in group_by(indices, lambda index: groups[index]).values():
+        for members in group_by(indices, lambda index: (self._train.labels[index], groups[index])).values():
             summaries = []
             for index in members:
                 examples = self._train.read([index])

@@ -83,7 +83,7 @@ def test_sessions_are_groups_here_and_in_training_also_if_a_file_is_unreadable()
     for path in Path("data/test/left/day0").iterdir():
         path.write_text("no image")
     result, stored = neurofed.evaluate("data", run="r"), neurofed.open_run("r")
-    assert (result.examples, result.scores.sums.groups) == (20, 5)
+    assert (result.examples, result.scores.sums.groups) == (20, 3)
     task = stored.task()
     task.use_own_data(OwnData(Path("data"), list_examples(Path("data"), Layout(("images",)))))
     assert task.score(stored.model()).scores == result.scores

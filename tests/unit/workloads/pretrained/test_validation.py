@@ -8,10 +8,11 @@ import torch
 import torch.nn.functional as F
 
 from neurofed.errors import UpdateError
-from workloads.own_data import Example
+from workloads.data.dataset import FileDataset
+from workloads.own_data import Layout, OwnData, list_examples
 from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_confidences
 from workloads.pretrained.example_sums import ExampleRow
-from workloads.pretrained.ridge_validation import choose_ridge_and_factor, list_groups, pack_path, sum_left_out
+from workloads.pretrained.ridge_validation import choose_ridge_and_factor, pack_path, sum_left_out
 from workloads.pretrained.statistics import RIDGES, FeatureStatistics
 from workloads.tclsta.pretrained.fusion import LinearHeads
 
@@ -79,7 +80,9 @@ def test_the_linear_heads_of_videos_scale_all_scores_alike(balanced):
     torch.testing.assert_close(heads.fuse(heads([summaries]), torch.ones(2, 1)), 1.7 * before)
 
 
-def test_a_person_is_one_group_in_all_classes_but_files_of_the_same_name_are_not():
-    units = {"a/ann/1": "ann", "a/ann/2": "ann", "b/ann/1": "ann", "a/7": "7", "b/7": "7"}
-    groups = list_groups([Example(path, path[0], unit=unit) for path, unit in units.items()])
-    assert groups == ["ann", "ann", "ann", "a/7", "b/7"]
+def test_a_person_is_one_group_in_all_classes_but_files_of_the_same_name_are_not(tmp_path):
+    for name in ("a/7", "a/ann/1", "b/7", "b/ann/ann"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / f"{name}.png").write_bytes(b"never decoded")
+    examples = list_examples(tmp_path, Layout(("images",)))
+    assert FileDataset(OwnData(tmp_path, examples), examples, "ab", None).groups == ["a/7", "ann", "b/7", "ann"]
