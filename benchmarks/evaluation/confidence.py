@@ -45,6 +45,10 @@ def unpack_sets(work: Path, *, quick: bool) -> list[LabelledSet]:
         LabelledSet("GTSRB (32 px, JPEG), 3000 images", signs.folder),
         LabelledSet("blood cells", PhotoSet.unpack("blood", work).folder),
         LabelledSet("JHMDB (128 px), split 1", clip_sets.unpack(clip_sets.FILMS, work), "tclsta"),
+        # The method was fixed before its confidence on these was first measured
+        LabelledSet("trashnet", PhotoSet.unpack("trashnet", work).folder),
+        LabelledSet("steel", PhotoSet.unpack("steel", work).folder),
+        LabelledSet("Office-31 (128 px), amazon", PhotoSet.unpack("office31", work).folder / "amazon"),
     ]
 
 
