@@ -31,7 +31,8 @@ SERVER_NODE_ID = 1
 """Node id of the aggregator, as in Flower's own engines."""
 ERROR_CLIENT_APP = 2
 ERROR_NODE_UNAVAILABLE = 5
-"""Flower's error codes for a failed ClientApp and for a lost node."""
+ERROR_LATE = 4
+"""Flower's error codes for a failed ClientApp, a lost node, and a reply that has not come in time."""
 MAX_LIST_LENGTH = 100_000
 
 

@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass, fields
 from typing import Literal, TypeAlias
 
 from neurofed import metrics
-from neurofed.options.standing import is_standing
+from neurofed.options.standing import ends_burst, is_standing
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunPlanned, Snapshot
 
@@ -60,6 +60,16 @@ class RunPlan:
     def chooses_final_model(self, run: RunSpec) -> bool:
         """Whether the run ends with a choice between round 0 and later rounds. A standing run chooses in each burst."""
         return self.choice != "last" and not is_standing(run)
+
+    def holds_back_models(self, run: RunSpec) -> bool:
+        """Whether some rounds make models that boards must not get, because their comparison comes later."""
+        if self.choice != "compared" or not self.has_trained_start or self.skips_rounds:
+            return False
+        return not is_standing(run) or max(run.burst, run.warm_up) > 1
+
+    def holds_back(self, run: RunSpec, round_number: int) -> bool:
+        """Whether the model after this round still awaits its comparison."""
+        return self.holds_back_models(run) and round_number < self.rounds and not ends_burst(run, round_number)
 
     def select_choosing_scores(self, scores: Mapping[str, float]) -> Mapping[str, float]:
         """Those of a model's scores that rank it. Without any on `choice_data`, the reported ones must do."""

@@ -24,7 +24,7 @@ _GAIN_STD_DB: Final = 0.3
 """How much the gain of PSNR is assumed to vary between images. Other scores are assumed to vary by their own size."""
 _MIN_ERROR_DB: Final = 0.02
 """A workload may score only some of its held-out images."""
-_MIN_WINSORISED: Final = 3
+MIN_WINSORISED: Final = 3
 
 
 class ScorePair(NamedTuple):
@@ -42,18 +42,23 @@ def judge_gain(name: str, pairs: Sequence[ScorePair], candidates: int = 1) -> Ve
         return "undecided"
     weights = _limit_largest([pair.examples for pair in pairs])
     gains = [rate(name, pair.after) - rate(name, pair.before) for pair in pairs]
-    gain = fmean(_winsorise(gains), weights)
+    gain = estimate_gain(gains, weights)
     if len(gains) == 2:  # neither can outvote the other, so both must agree
         gain = sorted([*gains, 0.0])[1]
     if not math.isfinite(gain):
         return "not-better"
     before = fmean(_winsorise([pair.before for pair in pairs]), weights)
     error, useful_gain = _estimate_error(name, before, gain, sum(weights))
-    if len(pairs) >= _MIN_WINSORISED:  # a winsorised mean varies more than a plain one
+    if len(pairs) >= MIN_WINSORISED:  # a winsorised mean varies more than a plain one
         error *= math.sqrt(1 + 1 / len(pairs))
     if gain > NormalDist().inv_cdf(1 - SIGNIFICANCE / candidates) * error:
         return "better"
     return "not-better" if gain + error < useful_gain else "undecided"
+
+
+def estimate_gain(gains: Sequence[float], examples: Sequence[float]) -> float:
+    """The workers' mean gain. Of three or more, one cannot move it beyond the gains of the others."""
+    return fmean(_winsorise(gains), _limit_largest(examples))
 
 
 def _estimate_error(name: str, before: float, gain: float, examples: float) -> tuple[float, float]:
@@ -70,7 +75,7 @@ def _estimate_error(name: str, before: float, gain: float, examples: float) -> t
 
 def _winsorise(values: Sequence[float]) -> Sequence[float]:
     """Replace the lowest and the highest value by their neighbours. Of three values, only the median is left."""
-    if len(values) < _MIN_WINSORISED:
+    if len(values) < MIN_WINSORISED:
         return values
     ordered = sorted(values)
     return [min(max(value, ordered[1]), ordered[-2]) for value in values]

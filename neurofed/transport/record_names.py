@@ -24,7 +24,7 @@ The worker continues from its state after that round, such as SCAFFOLD's control
 BEGUN = "run-begun"
 """Entry: when the run was submitted, in seconds since 1970. It distinguishes runs with the same name."""
 BODY_FROM = "body-from"
-"""Entry, in place of `initial`: the model that a run starts from, if it does not take its last layer."""
+"""Entry, in place of `initial`: the model that a run starts from, if boards must not predict with round 0."""
 FROZEN_FILE = "frozen-file/"
 """Prefix of the entries with the SHA-256 digest of a file that the task needs. A worker that lacks it fetches it."""
 EARLY_LAYERS = f"{FROZEN_FILE}early-layers"

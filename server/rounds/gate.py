@@ -7,14 +7,16 @@ its test data, or else on the workers' held-out examples. So no score is stored 
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from neurofed import metrics
 from neurofed.options.plan import RunPlan
 from neurofed.options.standing import ends_burst
+from neurofed.scoring.verdict import MIN_WINSORISED, estimate_gain
 from neurofed.transport.record_names import CANDIDATE, IN_USE
 from neurofed.v1.control_pb2 import RunSpec
-from server.rounds.evaluation import Evaluator, GlobalModel, Scores, combine_common_scores, combine_scores
+from server.rounds.evaluation import Evaluator, GlobalModel, Scores, WorkerScores, combine_common_scores, combine_scores
 from server.rounds.judge import ScoreAtWorkers
 
 
@@ -24,6 +26,8 @@ class ScoreComparison(NamedTuple):
     in_use: Scores
     candidate: Scores
     metric: str = ""
+    workers: Sequence[tuple[WorkerScores, WorkerScores]] = ()
+    """Each worker's scores of both models, if workers have measured them."""
 
     @property
     def compared_metric(self) -> str:
@@ -38,7 +42,22 @@ class ScoreComparison(NamedTuple):
 
     def is_worse(self, max_drop: float) -> bool:
         """Whether the candidate has lost more accuracy than this, or else has gained more loss. NaN is worse."""
-        return self.has_both_scores and not self._rate(self.candidate) >= self._rate(self.in_use) - max_drop
+        if not self.has_both_scores:
+            return False
+        if not self._rate(self.candidate) >= self._rate(self.in_use) - max_drop:
+            return True
+        return self._estimate_robust_gain() < -max_drop
+
+    def _estimate_robust_gain(self) -> float:
+        """One worker's gain, true or false, must not hide the losses of the others."""
+        gains = []
+        examples = []
+        for before, after in self.workers:
+            gain = self._rate(after.scores) - self._rate(before.scores)
+            if math.isfinite(gain):
+                gains.append(gain)
+                examples.append(before.examples)
+        return estimate_gain(gains, examples) if len(gains) >= MIN_WINSORISED else 0.0
 
     def _rate(self, scores: Scores) -> float:
         score = float(scores.get(self.compared_metric, math.nan))
@@ -83,7 +102,8 @@ class ModelGate:
             return ScoreComparison(self._score_here(self._in_use), self._score_here(candidate), self._metric)
         old = self._worker_scores
         new = self._score_at_workers(candidate, CANDIDATE) if old else {}
-        return ScoreComparison(*combine_common_scores(old, new), self._metric)
+        workers = [(old[node], new[node]) for node in sorted(old.keys() & new.keys())]
+        return ScoreComparison(*combine_common_scores(old, new), self._metric, workers)
 
     def _score_here(self, model: GlobalModel) -> Scores:
         scores = self._evaluator.score(model)

@@ -19,7 +19,7 @@ from neurofed import flower, metrics
 from neurofed.errors import DataError, StoppedError
 from neurofed.events.summary import one_line
 from neurofed.transport.protocol import FROZEN_FILES, MODEL_BASES
-from neurofed.transport.record_names import EVALUATE, MODEL_ROUND, PURPOSE
+from neurofed.transport.record_names import BODY_FROM, EVALUATE, MODEL_ROUND, PURPOSE
 from neurofed.v1 import fleet_pb2, monitor_pb2, records_pb2
 from server.fleet.service import FleetService
 from server.fleet.workers import Assignment, SharedBlob, TaskOutcome, Worker
@@ -299,8 +299,13 @@ class FleetGrid(BaseGrid):
             self._fleet.emit(monitor_pb2.TaskWithdrawn(worker=worker, round=round_number, reason=reason))
         elif not outcome.lost:
             self._fleet.emit(monitor_pb2.TaskFailed(worker=worker, round=round_number, reason=reason))
-        code = flower.ERROR_NODE_UNAVAILABLE if outcome.lost else flower.ERROR_CLIENT_APP
-        self._replies[outcome.task_id] = flower.reply_message(message, records, reason, code)
+        self._replies[outcome.task_id] = flower.reply_message(message, records, reason, _choose_error_code(outcome))
+
+
+def _choose_error_code(outcome: TaskOutcome) -> int:
+    if outcome.lost:
+        return flower.ERROR_NODE_UNAVAILABLE
+    return flower.ERROR_LATE if outcome.late else flower.ERROR_CLIENT_APP
 
 
 def read_round(message: Message) -> int:
@@ -331,6 +336,8 @@ def _forbid_predictions(content: records_pb2.Content) -> None:
         if content.arrays:
             config.values[MODEL_ROUND].integer = 0
         if "initial" in config.values:  # in tasks without a model too, or the worker would build its trainer again
+            if initial := config.values["initial"].text:
+                config.values[BODY_FROM].text = initial  # the worker must not hold out what that model has trained on
             config.values["initial"].text = ""
 
 

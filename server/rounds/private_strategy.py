@@ -160,7 +160,7 @@ class PrivateStrategy(RuleStrategy):
         for reply in self._send(round_number, f"{MessageType.QUERY}.{PREPARE}", new, {}):
             failures: list[str] = []
             self._pool.accept(round_number, reply, accept, failures)
-            if failures and reply.has_error() and reply.error.code == flower.ERROR_CLIENT_APP:
+            if failures and reply.has_error() and reply.error.code in (flower.ERROR_CLIENT_APP, flower.ERROR_LATE):
                 self._refusals[reply.metadata.src_node_id] = failures[0]
         self._partitions = {node: number for node, number in self._partitions.items() if node in self._prepared}
         self._require_workers(round_number, len(self._partitions), list(self._refusals.values()))

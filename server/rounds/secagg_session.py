@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from flwr.app import ConfigRecord, Message, MessageType, RecordDict
+from flwr.app import ConfigRecord, Error, Message, MessageType, RecordDict
 from flwr.serverapp import Grid
 from google.protobuf.message import Message as Payload
 
@@ -43,6 +43,7 @@ class WorkerPool:
         quarantine: gets those whose replies are invalid.
         emit: writes an event to the run's log.
         timeout_s: the time limit of a message.
+        on_error: gets the name of a worker that has replied with an error, and that error.
     """
 
     grid: Grid
@@ -50,12 +51,15 @@ class WorkerPool:
     quarantine: Quarantine
     emit: Callable[[Payload], object]
     timeout_s: float
+    on_error: Callable[[str, Error], None] | None = None
 
     def accept(self, round_number: int, reply: Message, handle: ReplyHandler, failures: list[str]) -> bool:
         """Pass a reply to `handle`, and return whether it is valid. If not, the reason is added to `failures`."""
         node_id = reply.metadata.src_node_id
         name = self.assigner.worker_name(node_id)
         if reply.has_error():
+            if self.on_error:
+                self.on_error(name, reply.error)
             if reason := flower.get_failure_reason(reply):
                 failures.append(one_line(f"{name}: {reason}"))
             return False

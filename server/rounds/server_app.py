@@ -265,9 +265,10 @@ def _create_hooks(
         advise = inputs.sums.advise_after_run if inputs.sums else None
         FinalModel(judge, services.checkpoints, parts, services.emit, advise).choose(services.read_snapshot())
 
+    if plan.chooses_final_model(inputs.run) or plan.holds_back_models(inputs.run):
+        services.checkpoints.keep_initial()
     if not plan.chooses_final_model(inputs.run):
         return LoopHooks(services.emit, save, services.between_rounds)
-    services.checkpoints.keep_initial()
     services.emit(monitor_pb2.HandOverPlanned(skips_rounds=plan.skips_rounds, ends_with_sums=plan.sums_after_training))
     return LoopHooks(services.emit, save, services.between_rounds, choose_final_model)
 

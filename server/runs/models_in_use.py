@@ -1,6 +1,7 @@
 """Decides which model the boards predict with, for each data name, and stores that in `runs/in-use.json`.
 
-The boards follow one run: they get each model that it accepts. A pin holds them at one model meanwhile.
+The boards follow one run: they get each model that it accepts, after any comparison with its start. A pin holds them at
+one model meanwhile.
 """
 
 from __future__ import annotations
@@ -111,6 +112,8 @@ class ModelsInUse:
 
     def follows(self, run: Snapshot) -> bool:
         """Whether boards may predict with the models in the tasks of a run."""
+        if read_plan(run).holds_back_models(run.spec):
+            return False
         choice = self._choices.get(run.spec.data)
         return choice is None or (choice.pinned is None and choice.followed.is_of(run))
 
@@ -135,8 +138,13 @@ class ModelsInUse:
 
     def observe(self, run: Snapshot, last_round: int, model_round: int) -> None:
         """Take note of a run's checkpoint after `last_round`, which has the model of `model_round`."""
-        data, model = run.spec.data, RunModel(run.run_id, run.started_unix_s, model_round)
+        data = run.spec.data
         plan = read_plan(run)
+        if plan.holds_back(run.spec, last_round):
+            if last_round > 1:
+                return
+            model_round = 0
+        model = RunModel(run.run_id, run.started_unix_s, model_round)
         if plan.chooses_final_model(run.spec) and last_round >= plan.rounds and not run.HasField("hand_over"):
             return  # the run may not keep its last model
         is_offered = model_round or plan.start in ("sums", "shipped")  # the model of `--initial` is another run's
@@ -236,8 +244,17 @@ class ModelsInUse:
             if self._find_run(choice.model) is None:
                 _LOG.warning("%s: %s", _format_data(data), describe_missing(choice.model.run_id))
             if self._find_run(choice.followed) and (newest := self._read_newest(choice.followed.run_id)):
+                if self._awaits_comparison(choice.followed.run_id, newest.round_number):
+                    continue
                 followed = replace(choice.followed, round_number=newest.model_round)
                 self._choices[data] = replace(choice, followed=followed)
+
+    def _awaits_comparison(self, run_id: str, last_round: int) -> bool:
+        try:
+            run = fold_beginning(self._folder / run_id / EVENTS_FILE)
+        except NeuroFedError:  # the list of runs has logged the reason
+            return False
+        return read_plan(run).holds_back(run.spec, last_round)
 
     def _choose_from_runs(self) -> None:
         """Choose without a stored choice: the newest standing run, else the newest finished run, else any."""

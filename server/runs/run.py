@@ -102,6 +102,9 @@ class Run:
         """The current snapshot with its last rounds only. Its cost does not grow with the run."""
         return self.log.summary()[0]
 
+    def _allow_predictions(self, worker: Worker) -> bool:
+        return not self._distributor or self._distributor.allow_predictions(self.recent_snapshot, worker)
+
     @property
     def is_waiting(self) -> bool:
         """Whether the run is paused, and will continue by itself."""
@@ -290,7 +293,7 @@ class Run:
             earlier_attempts=earlier_attempts,
             takes_part=data.takes_part,
             may_train=wait_policy.may_train,
-            may_predict=lambda worker: not self._distributor or self._distributor.allow_predictions(snapshot, worker),
+            may_predict=self._allow_predictions,
         )
         # A checkpoint has only the failures of complete rounds.
         self._grid.quarantine.restore({w.name: w.quarantined for w in snapshot.workers if w.quarantined})

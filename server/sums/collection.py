@@ -9,13 +9,15 @@ from __future__ import annotations
 import contextlib
 import math
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
 import numpy as np
-from flwr.app import ConfigRecord, Message, RecordDict
+from flwr.app import ConfigRecord, Error, Message, RecordDict
 
 from neurofed import flower
 from neurofed.errors import NotEnoughWorkersError, UpdateError
+from neurofed.events.summary import one_line
 from neurofed.secagg import messages
 from neurofed.secagg.messages import MIN_WORKERS
 from neurofed.transport.record_names import CONFIG, MODEL_BYTES, SUMS, SUMS_QUERY, SUMS_SIZE
@@ -49,10 +51,11 @@ class SumsCollector:
 
     Attributes:
         invited: the names of the workers that were asked in the first step.
+        late: the failures so far of the workers that have reached a time limit.
     """
 
     def __init__(self, pool: WorkerPool, threshold: int = 0, position: tuple[int, int] = (0, 1)) -> None:
-        self._pool = pool
+        self._pool = replace(pool, on_error=self._note_error)
         self._threshold = threshold
         nodes, partitions = pool.assigner.assign_partitions(pool.grid)
         fleet = pool.grid if isinstance(pool.grid, FleetGrid) else None
@@ -67,7 +70,8 @@ class SumsCollector:
         }
         self.invited = self.contributors
         self._failures: list[str] = []
-        self._earlier_failures: list[str] = []
+        self._restarted: set[str] = set()
+        self.late: list[str] = []
 
     @property
     def contributors(self) -> list[str]:
@@ -79,10 +83,11 @@ class SumsCollector:
         """The names of the invited workers that the totals lack."""
         return sorted(set(self.invited) - set(self.contributors))
 
-    @property
-    def late(self) -> list[str]:
-        """The failures so far of the workers that have reached a time limit."""
-        return [failure for failure in (*self._earlier_failures, *self._failures) if LATE in failure]
+    def _note_error(self, worker: str, error: Error) -> None:
+        if error.code == flower.ERROR_LATE:
+            self.late.append(one_line(f"{worker}: {error.reason}"))
+        elif messages.RESTARTED in (error.reason or ""):  # a constant of the protocol; Flower's engines wrap it
+            self._restarted.add(worker)
 
     def collect(self, config: Mapping[str, Any]) -> Array:
         """The totals of the step that `config` names.
@@ -107,7 +112,7 @@ class SumsCollector:
             summed.append(node_id)
 
         sessions = self._request_sums(config, dict.fromkeys(relays, add_relay))
-        if any(messages.RESTARTED in failure for failure in self._failures):
+        if self._restarted:
             sessions = self._request_sums(config, {})  # nothing is unmasked yet, so a second attempt reveals nothing
         for session in sessions:
             try:
@@ -125,7 +130,7 @@ class SumsCollector:
 
         A relay has no mask. It sends the result of a secure sum among its own workers, which goes to its handler.
         """
-        self._earlier_failures += self._failures
+        self._restarted.clear()
         nodes = [node_id for node_id, member in self._members.items() if not member.is_relay]
         self._failures = []
         if len(nodes) < MIN_WORKERS:
@@ -153,6 +158,7 @@ class SumsCollector:
                 by_node[node_id].add(reply)
         if replies < len(entries):  # Flower's engines give no reply in place of a late one
             self._failures.append(f"{len(entries) - replies} workers: {LATE} {self._pool.timeout_s:g} s")
+            self.late.append(self._failures[-1])
         return sessions
 
     def _send(self, config: Mapping[str, Any], entries: Mapping[int, Mapping[str, bytes]]) -> Iterable[Message]:

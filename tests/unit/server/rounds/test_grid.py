@@ -270,3 +270,10 @@ def test_a_worker_whose_features_stall_is_dropped(clock):
     replies = _grid(fleet, stall_timeout_s=90).send_and_receive(_messages(fleet), timeout=60)
     fleet.tasks["a"].preparing, clock.now_s = True, 1091.0
     assert next(replies).error.reason == "no progress for 90 s"
+
+
+def test_a_board_that_must_not_predict_still_learns_which_model_the_run_began_with():
+    content, _ = flower.records_to_content(RecordDict({"arrays": MODEL, "config": ConfigRecord({"initial": "first"})}))
+    grid_module._forbid_predictions(content)
+    values = content.configs["config"].values
+    assert (values["initial"].text, values["body-from"].text) == ("", "first")

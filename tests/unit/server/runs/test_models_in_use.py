@@ -225,3 +225,15 @@ def test_a_run_takes_over_only_after_it_has_chosen_its_model(runs):
     runs.emit("later", m.ModelChosen(automatic=True))
     runs.in_use.observe(runs.read("later"), 2, 0)
     assert runs.model == "later@0"
+
+
+@pytest.mark.parametrize(("options", "expected"), [({"rounds": 99}, [0, 0, 0, 0]), (STANDING, [0, 2, 2, 4])])
+def test_boards_get_no_model_before_its_comparison(runs, options, expected):
+    runs.submit("first", **options)
+    runs.emit("first", RunPlan(start="sums", rounds=99, choice="compared").to_event())
+    for model_round in expected:
+        assert not runs.in_use.follows(runs.read("first"))
+        runs.train("first", 1)
+        assert runs.model == f"first@{model_round}"
+        runs.restart()
+        assert runs.model == f"first@{model_round}"
