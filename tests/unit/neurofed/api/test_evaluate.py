@@ -87,7 +87,7 @@ def test_sessions_are_groups_here_and_in_training_also_if_a_file_is_unreadable()
     task = stored.task()
     task.use_own_data(OwnData(Path("data"), list_examples(Path("data"), Layout(("images",)))))
     assert task.score(stored.model()).scores == result.scores
-    assert "over 5 sessions" in run("data", "--run", "r").stdout
+    assert "over 3 groups" in run("data", "--run", "r").stdout
 
 
 def test_each_file_is_scored_or_named_and_names_stay_text():
