@@ -268,6 +268,7 @@ class LocalFleet:
             *self._build_device_options(worker_index),
             "--state-dir",
             state,
+            "--trust-aggregator",  # all folders are on this machine
             *data,
             *(("--data-tells", self._data.tells) if self._data and data else ()),
         )

@@ -63,6 +63,7 @@ class WorkerOptions:
         data: folders with private data, by the name of the data.
         data_tells: what the aggregator learns about the private data.
         privacy_budget: the most epsilon that all runs together may spend on each data set; None: no limit.
+        trust_aggregator: whether sums need no least number of workers or of changed examples.
         serve: `HOST:PORT` that answers predictions with the models in use; None: no predictions.
         serve_tls_dir: folder with a server certificate for that port; None: the worker's own certificate.
         camera: the worker's own camera. It belongs to the first of `data`.
@@ -92,6 +93,7 @@ class WorkerOptions:
     camera: CameraAddress | None = None
     page: str | None = None
     privacy_budget: float | None = None
+    trust_aggregator: bool = False
 
     @property
     def serves(self) -> bool:
@@ -147,6 +149,7 @@ def main(options: WorkerOptions) -> None:
             take,
             class_counts=options.data_tells == "counts",
             privacy_budget=options.privacy_budget,
+            trust_aggregator=options.trust_aggregator,
         ),
         options.name,
     )

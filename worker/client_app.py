@@ -48,8 +48,10 @@ from neurofed.transport.record_names import (
     MODEL_ROUND,
     NUMBERS,
     POLL_STEP,
+    POLL_WAITING,
     PURPOSE,
     SUMS,
+    SUMS_OBSTACLE,
     SUMS_STEP,
     UPDATE,
 )
@@ -59,7 +61,15 @@ from neurofed.v1.control_pb2 import RunSpec
 from worker.backbone_cost import add_backbone_cost, compute_sums_cost
 from worker.burst_scores import find_first_rounds, score_groups
 from worker.continual.replay import ReplayMemory
-from worker.disclosure import CLASS_COUNTS, allow_sums, disclose_progress, disclose_scores, disclose_training
+from worker.disclosure import (
+    CLASS_COUNTS,
+    TRUSTS_AGGREGATOR,
+    allow_sums,
+    disclose_progress,
+    disclose_scores,
+    disclose_training,
+    trusts_aggregator,
+)
 from worker.frozen_files_app import open_store, receive_piece
 from worker.gradient_correction import ScaffoldCorrection, add_proximal_term
 from worker.jobs import RunningTask
@@ -67,7 +77,7 @@ from worker.own_data import FOLDER_PREFIX, OwnFolder, compute_data_metrics, hide
 from worker.privacy.app import PrivateTasks
 from worker.privacy.budget import BUDGET, allow_plain_task
 from worker.secagg_app import add_secagg_queries, mask_update, mask_vector, restore_worker
-from worker.summed_examples import SumsSelection
+from worker.summed_examples import SumsSelection, store_obstacle
 from worker.task import RoundState, TaskConfig
 from worker.trainer import Arrays, LocalOptions, LocalResult, ProgressCallback, ReceivedModel, Trainer, run_key
 from worker.update_codec import DownloadDecoder, UpdateEncoder, estimate_activity
@@ -141,7 +151,7 @@ def build_app(
     def add_up(message: Message, context: Context) -> Message:
         allow_exact_reply(message, context)
         (config,) = flower.config_records(message.content).values()
-        allow_sums(restore_worker(context, config).threshold, config)
+        allow_sums(restore_worker(context, config).threshold, config, trusts=trusts_aggregator(context.node_config))
         with working_on(message):
             sums, cost = _compute_sums(message, config, context, trainers, report)
         return Message(RecordDict(mask_vector(context, config, sums.view(np.uint64), cost)), reply_to=message)
@@ -162,9 +172,10 @@ def _compute_sums(
         own_data = trainers.use_own_data(trainer, config, context, state, task.round_number)
     method = trainer.task.sums()
     if own_data and method and method.in_bursts:
-        selection = SumsSelection(own_data, state.store, state.run_id, task.data, task.round_number)
+        trusts = trusts_aggregator(context.node_config)
+        selection = SumsSelection(own_data, state.store, state.run_id, task.data, task.round_number, trusts=trusts)
         if step == POLL_STEP:
-            return selection.answer_poll(replays=trainer.run.replay > 0), {}
+            return selection.answer_poll(replays=trainer.run.replay > 0, tells_waiting=POLL_WAITING in config), {}
         trainer.use_own_data(selection.select())
 
     def on_progress(done: int, total: int, _metrics: Mapping[str, float]) -> None:
@@ -343,6 +354,8 @@ class _TrainerCache:
         initial = str(config.get("initial") or config.get(BODY_FROM, ""))
         own_data = self._folders[key].load_round(trainer.layout, state.store, state.run_id, round_number, initial)
         trainer.use_own_data(own_data)
+        if SUMS_OBSTACLE in config:
+            store_obstacle(state.store, state.run_id, name, round_number, str(config[SUMS_OBSTACLE]))
         return own_data
 
 
@@ -469,6 +482,7 @@ def create_executor(
     *,
     class_counts: bool = False,
     privacy_budget: float | None = None,
+    trust_aggregator: bool = False,
 ) -> Callable[[RunningTask], tuple[records_pb2.Content, Rope]]:
     """Create the function that does a worker's tasks.
 
@@ -483,6 +497,7 @@ def create_executor(
         on_model: called with each global model, before the work on it.
         class_counts: whether the aggregator gets the confusion matrix of the held-out examples.
         privacy_budget: the most epsilon that all runs together may spend on each data set; None for no limit.
+        trust_aggregator: whether sums need no least number of workers or of changed examples.
     """
     current: list[RunningTask] = []
     node_state = RecordDict()  # has the secrets of secure aggregation between its messages
@@ -505,6 +520,7 @@ def create_executor(
         try:
             node_config: UserConfig = {"state-dir": str(state_dir), "run-id": running.task.run_id, **folders}
             node_config[CLASS_COUNTS] = class_counts
+            node_config[TRUSTS_AGGREGATOR] = trust_aggregator
             if privacy_budget is not None:
                 node_config[BUDGET] = privacy_budget
             context = Context(LOCAL_RUN_NUMBER, running.node_id, node_config, node_state, {})

@@ -22,6 +22,8 @@ from neurofed.transport.record_names import SUMS_STEP
 from neurofed.v1.control_pb2 import RunSpec
 
 _LOG = logging.getLogger(__name__)
+TRUSTS_AGGREGATOR: Final = "trust-aggregator"
+"""Key of the node's configuration, which no task can set: sums need no least number of workers or of changes."""
 CLASS_COUNTS: Final = "class-counts"
 """Entry in a node's configuration: true if its owner allows counts by class. A task cannot ask for them."""
 _MEAN_DIGITS: Final = 3
@@ -51,13 +53,18 @@ def disclose_training(run: RunSpec, values: Mapping[str, float]) -> dict[str, fl
     return means | costs | exact
 
 
-def allow_sums(threshold: int, config: Mapping[str, object]) -> None:
+def trusts_aggregator(node_config: Mapping[str, object]) -> bool:
+    """Whether the worker's owner has given `--trust-aggregator`."""
+    return node_config.get(TRUSTS_AGGREGATOR) is True
+
+
+def allow_sums(threshold: int, config: Mapping[str, object], *, trusts: bool = False) -> None:
     """Check that sums will be hidden among those of other workers, and tell the worker's owner that they are sent.
 
     Raises:
         UpdateError: if the secure aggregation would open a total of too few workers.
     """
-    if threshold < MIN_WORKERS:
+    if threshold < MIN_WORKERS and not trusts:
         raise UpdateError(f"sums leave this worker only for a total of at least {MIN_WORKERS} workers, not {threshold}")
     if config.get("data") and not config.get(SUMS_STEP):
         text = (

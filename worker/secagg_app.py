@@ -19,6 +19,7 @@ from neurofed.secagg import fixed, messages
 from neurofed.secagg.keystream import Words
 from neurofed.secagg.messages import Keys
 from neurofed.transport.record_names import CONFIG, METRICS
+from worker.disclosure import trusts_aggregator
 from worker.secagg import MaskedWorker
 from worker.trainer import Arrays
 
@@ -94,7 +95,12 @@ def _create_keys(node_id: int, context: Context, config: _Config) -> dict[str, b
     keys = worker.keys()
     context.state[_SECRETS_RECORD] = ConfigRecord(worker.state)
     context.state[_METRICS_RECORD] = MetricRecord()
-    return {messages.KEYS: keys.to_bytes()} | ({messages.LARGE: b""} if messages.LARGE in config else {})
+    answers = {messages.KEYS: keys.to_bytes()}
+    if messages.LARGE in config:
+        answers[messages.LARGE] = b""
+    if trusts_aggregator(context.node_config):
+        answers[messages.TRUSTS] = b""
+    return answers
 
 
 def _create_letters(_node_id: int, context: Context, config: _Config) -> dict[str, bytes]:

@@ -25,6 +25,9 @@
 #   --page PORT      the board's page at this port, or at HOST:PORT, such as 0.0.0.0:8080; off ends it
 #   --privacy-budget EPSILON
 #                    the most that all runs may spend on each data name, from 0.1 to 1000; off ends the limit
+#   --trust-aggregator
+#                    for your own aggregator: one board, and one changed example, are enough for new sums;
+#                    --no-trust-aggregator ends that
 #   --extras LIST    optional packages, such as video,events, or none. A folder of wheels adds those that it was made with
 #
 # What is not given stays as it was. `systemctl disable --now neurofed-worker` undoes the installation.
@@ -36,7 +39,7 @@ root=/opt/neurofed # has two environments, a and b: one is in use, the other has
 settings=/etc/neurofed
 dropins=/etc/systemd/system/neurofed-worker.service.d
 lock=/run/neurofed-install.lock
-token='' tls='' wheels='' memory='' rest_above='' chip='' device='' serve='' camera='' page='' budget='' extras='' check='' back='' address=''
+token='' tls='' wheels='' memory='' rest_above='' chip='' device='' serve='' camera='' page='' budget='' trust='' extras='' check='' back='' address=''
 data='' # NAME=FOLDER:NAME=FOLDER
 group=neurofed-data # may write to the folder of a camera
 if ls "$here"/neurofed-*.whl >/dev/null 2>&1; then wheels=$here; fi
@@ -260,6 +263,7 @@ write_settings() {
   set_option NEUROFED_WORKER_JOIN_CAMERA "$camera"
   set_option NEUROFED_WORKER_JOIN_PAGE "$page"
   set_option NEUROFED_WORKER_JOIN_PRIVACY_BUDGET "$budget"
+  set_option NEUROFED_WORKER_JOIN_TRUST_AGGREGATOR "$trust"
 
   install -d $dropins
   write_device
@@ -295,6 +299,8 @@ while [ $# -gt 0 ]; do
       esac
       shift 2
       ;;
+    --trust-aggregator) trust=true && shift ;;
+    --no-trust-aggregator) trust=off && shift ;;
     --check) check=yes && shift ;;
     --back) back=yes && shift ;;
     -*) fail "expected an option that the head of $0 tells of, got $1" ;;

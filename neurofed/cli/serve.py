@@ -226,6 +226,12 @@ def worker() -> None:
     help="Most epsilon that all runs together may spend on each data name, at delta 1e-5. The worker then takes only "
     "runs with --privacy dp-examples. Default: no limit.",
 )
+@click.option(
+    "--trust-aggregator",
+    is_flag=True,
+    help="For your own aggregator: send sums also with fewer than three workers, or after fewer than ten changed "
+    "examples. It can then learn the features of single examples. --privacy and --privacy-budget still hold.",
+)
 @give_up_option
 @click.option("--device-sharers", type=numbers.WORKERS, default=1, hidden=True)
 @click.option("--parent-pid", type=numbers.PROCESS_ID, default=0, hidden=True)

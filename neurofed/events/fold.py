@@ -387,6 +387,8 @@ def _on_run_noted(snapshot: Snapshot, event: monitor_pb2.RunNoted) -> None:
 
 
 def _on_sums_finished(snapshot: Snapshot, event: monitor_pb2.SumsFinished) -> None:
+    if event.round:
+        snapshot.renewal.CopyFrom(event)
     if not (event.obstacle and event.round):  # else the model keeps its earlier sums
         snapshot.sums.CopyFrom(event)
         snapshot.sums_note = one_line(describe_sums(event))

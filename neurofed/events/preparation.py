@@ -7,6 +7,7 @@ from typing import Final
 
 from neurofed import units
 from neurofed.events.summary import one_line
+from neurofed.options.standing import MIN_NEW_EXAMPLES, is_standing
 from neurofed.v1.monitor_pb2 import FeatureView, Snapshot, SumsFinished
 
 RANDOM_START: Final = "starts from random weights, without a round of sums: "
@@ -87,7 +88,27 @@ def join_names(names: Sequence[str]) -> str:
 
 
 def find_sums_warnings(snapshot: Snapshot) -> dict[str, str]:
-    """The warning about a round of sums that was left out or lacks workers, by its kind."""
+    """The warnings about sums that were left out, lack workers, or lack changes, by their kind."""
+    warnings = _warn_of_missing_sums(snapshot)
+    if is_standing(snapshot.spec) and (pending := _describe_pending(snapshot.renewal)):
+        warnings["pending-sums"] = pending
+    return warnings
+
+
+def _describe_pending(renewal: SumsFinished) -> str:
+    if renewal.obstacle and not renewal.unchanged:
+        obstacle = one_line(renewal.obstacle)
+        return f"Changes to boards and files are pending, because the last burst had no new sums: {obstacle}."
+    if not renewal.waiting:
+        return ""
+    return (
+        f"Changes on {renewal.waiting} of the boards are pending. So that its sums reveal no single example, a board "
+        f"waits for {MIN_NEW_EXAMPLES} changes. Its own page counts them. Label more, or start it with "
+        "--trust-aggregator."
+    )
+
+
+def _warn_of_missing_sums(snapshot: Snapshot) -> dict[str, str]:
     sums = read_sums(snapshot) or SumsFinished()
     if sums.obstacle:
         return {
@@ -95,9 +116,10 @@ def find_sums_warnings(snapshot: Snapshot) -> dict[str, str]:
             f"{one_line(sums.obstacle)}. So it needs more rounds, and its model marks nothing as unknown. "
             "To avoid this, remove the cause and start a new run."
         }
-    if absent := join_names(sums.absent):
+    if absent := join_names(snapshot.renewal.absent if snapshot.renewal.unchanged else sums.absent):
         return {
             "partial-sums": f"The round of sums lacks {absent}. So the model may mark their examples as unknown. "
-            "Start a new run when all workers are ready. A standing run adds them when they have new examples."
+            "Start a new run when all workers are ready. A standing run adds them in its next burst with them; "
+            "with --privacy, only if they have --trust-aggregator."
         }
     return {}

@@ -37,6 +37,7 @@ WARNING_TITLES: Final[Mapping[str, str]] = {
     "rare-classes": "Rare classes are often missed",
     "random-start": "Started from random weights, without a round of sums",
     "partial-sums": "The round of sums lacks workers",
+    "pending-sums": "Some changes are not in the model yet",
     "unknown-classes": "The test data have classes that no worker has",
     "few-examples": "Too few held-out examples",
     "still-rising": "Accuracy was still rising at the end",

@@ -14,7 +14,7 @@ from neurofed.simulation.population import Client
 from neurofed.storage import frozen_store
 from neurofed.storage.run_folder import STATE_FOLDER
 from worker.client_app import build_app
-from worker.disclosure import CLASS_COUNTS
+from worker.disclosure import CLASS_COUNTS, TRUSTS_AGGREGATOR
 from worker.own_data import FOLDER_PREFIX
 
 
@@ -55,6 +55,7 @@ class ClientHost:
             "run-id": self._folder.name,
             "chip": client.chip,
             CLASS_COUNTS: True,  # all folders belong to the user of this machine
+            TRUSTS_AGGREGATOR: True,
         }
         if self._data:
             node_config[f"{FOLDER_PREFIX}{self._data.name}"] = str(self._data.find_folder(client.name))

@@ -55,8 +55,12 @@ SUMS, SUMS_QUERY = "sums", "query.sums"
 SUMS_STEP, SUMS_SIZE = "sums-step", "sums-size"
 """Entries of that task: the step, from 0, and the number of its sums."""
 POLL_STEP, POLL_SIZE = -1, 2
-"""The step before the sums of a burst. Its sums are the last round in which enough of the worker's examples had changed
-(0 if none), and whether new sums would forget what `--replay` keeps (1 or 0)."""
+"""The step before the sums of a burst. Its sums are a mark of the last round in which enough of the worker's examples
+had changed (0 if none), and whether new sums would forget what `--replay` keeps (1 or 0)."""
+POLL_WAITING, POLL_WAITING_UNIT = "poll-waiting", 1 << 32
+"""Entry of that step, and what a worker then adds to its second sum if privacy holds some of its changes back."""
+SUMS_OBSTACLE = "sums-obstacle"
+"""Entry of a burst's first training task: why the burst has no new sums; empty if nothing held them back."""
 VALIDATION_STEP, QUERY_PREFIX = -2, "query/"
 """The step after a task's own steps, and the prefix of its query's arrays among the constants."""
 PREPARE, NOISY_SUM = "prepare", "noisy_sum"

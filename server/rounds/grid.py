@@ -77,6 +77,10 @@ class BaseGrid(Grid):
         """Whether all workers are known to complete a part of a model (`server.rounds.model_bases`)."""
         return False
 
+    def list_removed(self, names: Iterable[str]) -> set[str]:
+        """Those of these workers that are known to have left the run, unlike those that are only away."""
+        return set()
+
 
 class FleetGrid(BaseGrid):
     """Sends Flower messages to workers as tasks, and yields the replies as they arrive.
@@ -135,6 +139,10 @@ class FleetGrid(BaseGrid):
     def can_omit_tensors(self) -> bool:
         """Whether all workers are new enough for that. A relay has no initial model."""
         return not self.list_lacking(MODEL_BASES) and not self.list_relays()
+
+    def list_removed(self, names: Iterable[str]) -> set[str]:
+        """Those that the user has forgotten, and those that are connected but have the run's data no longer."""
+        return set(names) - {w.name for w in self._fleet.roster() if not w.connected or self._takes_part(w)}
 
     def list_lacking(self, capability: str) -> list[str]:
         """The workers of the run that are too old to have a capability."""

@@ -16,7 +16,7 @@ from neurofed import flower
 from neurofed.options.plan import RunPlan
 from neurofed.options.spec import get_round_timeout_s
 from neurofed.options.standing import ends_burst, find_burst_start, is_standing
-from neurofed.transport.record_names import BURST_ROUND, MODEL_ROUND, PURPOSE
+from neurofed.transport.record_names import BURST_ROUND, MODEL_ROUND, PURPOSE, SUMS_OBSTACLE
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunNoted
 from server.rounds.burst_start import BurstStart
@@ -203,7 +203,10 @@ class RoundLoop:
 
     def _create_train_config(self, round_number: int, start: GlobalModel) -> ConfigRecord:
         older = {} if start.round_number == round_number - 1 else {MODEL_ROUND: start.round_number}
-        return ConfigRecord({**self._config, **start.entries, **older})
+        config = ConfigRecord({**self._config, **start.entries, **older})
+        if self._renewal and self._plan.sums_in_bursts and ends_burst(self._run, round_number - 1):
+            config[SUMS_OBSTACLE] = self._renewal.obstacle
+        return config
 
     def _create_score_config(self, round_number: int, model: GlobalModel) -> dict[str, Any]:
         burst = {BURST_ROUND: find_burst_start(self._run, round_number)} if is_standing(self._run) else {}

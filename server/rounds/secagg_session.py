@@ -95,6 +95,8 @@ class SecAggSession:
         self._session = round_number.to_bytes(8) + secrets.token_bytes(16)
         self._sum = MaskedSum(threshold, self._session, size, failures)
         self._older_nodes: set[int] = set()
+        self.trusting_nodes: set[int] = set()
+        """Those with `--trust-aggregator`, once they have sent their keys."""
 
     def exchange_keys(self, nodes: Iterable[int]) -> dict[int, dict[str, bytes]]:
         """Exchange keys and letters. Returns the entries of a masked task, for each node that is left."""
@@ -144,6 +146,8 @@ class SecAggSession:
         self._sum.add_keys(node_id, Keys.from_bytes(_read_bytes(records, messages.KEYS)))
         if not any(messages.LARGE in record for record in flower.config_records(records).values()):
             self._older_nodes.add(node_id)
+        if any(messages.TRUSTS in record for record in flower.config_records(records).values()):
+            self.trusting_nodes.add(node_id)
 
     def _add_letters(self, node_id: int, records: RecordDict) -> None:
         self._sum.add_letters(node_id, messages.unpack(_read_bytes(records, messages.LETTERS), messages.SEALED_BYTES))

@@ -56,7 +56,7 @@ from server.rounds.planning import PlanInputs, find_sums, list_plan_notes, plan_
 from server.rounds.secagg_strategy import SecAggStrategy
 from server.rounds.selection import WorkerSelector, find_selection
 from server.rounds.strategy import BufferedStrategy, RoundPolicy, RuleStrategy
-from server.sums.renewal import SumsRenewal
+from server.sums.renewal import SumsRenewal, describe_first_sums
 from server.sums.steps import SumsRunner
 from workloads import registry
 from workloads.task import AnyTask, as_task
@@ -230,11 +230,12 @@ def _sum_round_zero(
     runner: SumsRunner, network: SpikingNetwork, calibrated: Checkpoint, parts: ModelParts, strategy: RuleStrategy
 ) -> Checkpoint:
     """The model of the sums, or else the calibrated one."""
-    if not runner.set_initial_model(network):  # the workers keep their partitions
+    collector = runner.set_initial_model(network)
+    if collector is None:  # the workers keep their partitions
         return replace(calibrated, state={**strategy.state, **calibrated.state})
     origin = replace(Lineage.read(runner.run, calibrated), summed=True)
     summed = omit_tensors(state_arrays(network), parts.personal)
-    return Checkpoint(0, {**calibrated.model, **summed}, origin.state)
+    return Checkpoint(0, {**calibrated.model, **summed}, {**origin.state, **describe_first_sums(collector)})
 
 
 def _save_round_zero(start: Checkpoint, parts: ModelParts, strategy: RuleStrategy, services: AppServices) -> Checkpoint:

@@ -418,7 +418,8 @@ class Run:
             return [w.name for w in fleet.workers() if w.connected and data.takes_part(w)]
 
         def without_data() -> list[str]:
-            return [worker.name for worker in list_without_data(recent, data.participants, fleet.workers())]
+            forgotten = {view.name for view in recent.workers} - {worker.name for worker in fleet.roster()}
+            return [*forgotten, *(w.name for w in list_without_data(recent, data.participants, fleet.workers()))]
 
         recent = self.recent_snapshot
         before = _get_devices(recent) if recent.rounds else {}

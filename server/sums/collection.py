@@ -7,8 +7,9 @@ the aggregation rule, the codec and the selection of workers.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
@@ -17,6 +18,7 @@ from flwr.app import ConfigRecord, Error, Message, RecordDict
 
 from neurofed import flower
 from neurofed.errors import NotEnoughWorkersError, UpdateError
+from neurofed.events.preparation import join_names
 from neurofed.events.summary import one_line
 from neurofed.secagg import messages
 from neurofed.secagg.messages import MIN_WORKERS
@@ -52,6 +54,9 @@ class SumsCollector:
     Attributes:
         invited: the names of the workers that were asked in the first step.
         late: the failures so far of the workers that have reached a time limit.
+        trusting: the workers that have said so far that they trust the aggregator.
+        required: the workers without which no total is unmasked, each with the reason.
+        protects_others: whether earlier totals have a worker that does not trust. A small total would isolate it.
     """
 
     def __init__(self, pool: WorkerPool, threshold: int = 0, position: tuple[int, int] = (0, 1)) -> None:
@@ -72,6 +77,9 @@ class SumsCollector:
         self._failures: list[str] = []
         self._restarted: set[str] = set()
         self.late: list[str] = []
+        self.trusting: set[str] = set()
+        self.required: Mapping[str, str] = {}
+        self.protects_others = False
 
     @property
     def contributors(self) -> list[str]:
@@ -97,10 +105,7 @@ class SumsCollector:
             UpdateError: if a worker has sent wrong shares.
         """
         relays = [node_id for node_id, member in self._members.items() if member.is_relay]
-        if not relays and len(self._members) < MIN_WORKERS:
-            raise NotEnoughWorkersError(
-                f"its secure aggregation needs at least {MIN_WORKERS} workers, but there are {len(self._members)}"
-            )
+        self._require_workers(self._members)
         totals = np.zeros(config[SUMS_SIZE], np.int64)
         summed = []
 
@@ -114,14 +119,22 @@ class SumsCollector:
         sessions = self._request_sums(config, dict.fromkeys(relays, add_relay))
         if self._restarted:
             sessions = self._request_sums(config, {})  # nothing is unmasked yet, so a second attempt reveals nothing
+        arrivals = {}
         for session in sessions:
             try:
-                arrived = session.finish_vectors()
+                arrivals[session] = session.finish_vectors()
+            except NotEnoughWorkersError:
+                if len(sessions) == 1 and not relays:
+                    raise
+        self._require_workers([*summed, *itertools.chain.from_iterable(arrivals.values())])
+        for session, arrived in arrivals.items():
+            try:
                 totals += session.unmask(arrived).view(np.int64)
                 summed += arrived
             except NotEnoughWorkersError:
                 if len(sessions) == 1 and not relays:
                     raise
+        self._require_workers(summed)
         self._keep_members(summed)
         return totals
 
@@ -133,22 +146,21 @@ class SumsCollector:
         self._restarted.clear()
         nodes = [node_id for node_id, member in self._members.items() if not member.is_relay]
         self._failures = []
-        if len(nodes) < MIN_WORKERS:
-            count = 0
-        elif self._threshold:
-            count = 1
-        else:
-            count = math.ceil(len(nodes) / MAX_GROUP)
         sessions = []
         by_node = dict[int, SecAggSession]()
         entries: dict[int, dict[str, bytes]] = {node_id: {} for node_id in relays}
-        for group in (nodes[first::count] for first in range(count)):
-            threshold = max(MIN_WORKERS, self._threshold or compute_threshold(len(group)))
+        for group, threshold in self._form_groups(nodes):
             session = SecAggSession(self._pool, _ROUND, threshold, config[SUMS_SIZE], self._failures)
             with contextlib.suppress(NotEnoughWorkersError):  # `_keep_members` decides whether enough are left
                 entries |= session.exchange_keys(group)
                 by_node |= dict.fromkeys(group, session)
                 sessions.append(session)
+            self.trusting |= {self._members[node_id].name for node_id in session.trusting_nodes}
+            if threshold < MIN_WORKERS and (self.protects_others or len(session.trusting_nodes) < len(group)):
+                raise NotEnoughWorkersError(
+                    f"its secure aggregation needs at least {MIN_WORKERS} workers, but there are {len(group)}; fewer "
+                    "are enough only if all workers in a run's sums have --trust-aggregator"
+                )
         replies = 0
         for reply in self._send(config, entries):
             replies += 1
@@ -160,6 +172,23 @@ class SumsCollector:
             self._failures.append(f"{len(entries) - replies} workers: {LATE} {self._pool.timeout_s:g} s")
             self.late.append(self._failures[-1])
         return sessions
+
+    def _form_groups(self, nodes: list[int]) -> list[tuple[list[int], int]]:
+        """The workers of each secure sum, and its threshold."""
+        if len(nodes) < MIN_WORKERS:
+            has_relays = len(nodes) < len(self._members)
+            return [(nodes, len(nodes))] if nodes and not (has_relays or self._threshold) else []
+        count = 1 if self._threshold else math.ceil(len(nodes) / MAX_GROUP)
+        groups = (nodes[first::count] for first in range(count))
+        return [(group, max(MIN_WORKERS, self._threshold or compute_threshold(len(group)))) for group in groups]
+
+    def leave_out(self, names: Container[str]) -> None:
+        """Do not ask these workers in later steps."""
+        self._members = {node_id: member for node_id, member in self._members.items() if member.name not in names}
+
+    def _require_workers(self, nodes: Iterable[int]) -> None:
+        if missing := sorted(self.required.keys() - {self._members[node_id].name for node_id in nodes}):
+            raise NotEnoughWorkersError(f"they would lack {join_names(missing)}; {self.required[missing[0]]}")
 
     def _send(self, config: Mapping[str, Any], entries: Mapping[int, Mapping[str, bytes]]) -> Iterable[Message]:
         """Send the task to these nodes, by default for the files of round 1. `MODEL_BYTES` allows a large reply."""

@@ -1,6 +1,6 @@
 """Rounds of sums on a trained model: they renew its scaling, its head and "unknown".
 
-    a burst begins         sums, if the workers' examples have changed (`RunPlan.sums_in_bursts`)
+    a burst begins         sums, if the workers or their examples have changed (`RunPlan.sums_in_bursts`)
     a burst or a run ends  sums, because training has changed the features (`RunPlan.sums_after_training`)
 
 They belong to a training round, and only its checkpoint stores their result. So a repeated round repeats them too.
@@ -9,18 +9,19 @@ They belong to a training round, and only its checkpoint stores their result. So
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from neurofed.errors import NotEnoughWorkersError, UpdateError
-from neurofed.events.preparation import join_names
-from neurofed.options.compatibility import find_sums_obstacle
+from neurofed.options.compatibility import find_sums_obstacle, is_masked
 from neurofed.options.plan import RunPlan
 from neurofed.options.standing import MIN_NEW_EXAMPLES
 from neurofed.transport.protocol import LATER_SUMS
-from neurofed.transport.record_names import POLL_SIZE, POLL_STEP, SUMS_SIZE, SUMS_STEP
+from neurofed.transport.record_names import POLL_SIZE, POLL_STEP, POLL_WAITING, POLL_WAITING_UNIT, SUMS_SIZE, SUMS_STEP
+from neurofed.v1.monitor_pb2 import SumsFinished
 from server.rounds.checkpoint import SUMS_KEY, Checkpoint
 from server.rounds.evaluation import GlobalModel
+from server.rounds.grid import BaseGrid
 from server.rounds.model_parts import ModelParts
 from server.sums.collection import SumsCollector, create_collector
 from server.sums.steps import SumsRunner
@@ -39,11 +40,24 @@ class _SumsRecord:
         round: their round.
         constants: the `entries` of the model that they have set. The run may have gone back to another model since.
         poll: the total of the poll that came before them. It changes with the workers' examples.
+        members: the workers in them, and whether each trusts the aggregator. Version 0.4 has not stored them.
+        waiting: the number of workers whose changes were too few, in the newest poll.
     """
 
     round: int = 0
     constants: Mapping[str, str] | None = None
     poll: int | None = None
+    members: Mapping[str, bool] | None = None
+    waiting: int = 0
+
+
+def describe_first_sums(collector: SumsCollector) -> dict[str, Any]:
+    """The entry of the state of round 0."""
+    return {SUMS_KEY: asdict(_SumsRecord(members=_list_members(collector)))}
+
+
+def _list_members(collector: SumsCollector) -> dict[str, bool]:
+    return {name: name in collector.trusting for name in sorted(collector.contributors)}
 
 
 class SumsRenewal:
@@ -54,6 +68,9 @@ class SumsRenewal:
         runner: has the run, its task and its workers.
         parts: divides the new models.
         await_evaluation: waits until no other thread uses the task.
+
+    Attributes:
+        obstacle: what has held the sums back when the burst began; empty if nothing has.
     """
 
     def __init__(
@@ -65,6 +82,7 @@ class SumsRenewal:
         self._pool = runner.pool
         self._parts = parts
         self._await_evaluation = await_evaluation
+        self.obstacle = ""
         self._record = _SumsRecord()
         self._record_before_training = self._record
 
@@ -76,7 +94,7 @@ class SumsRenewal:
     def restore(self, checkpoint: Checkpoint) -> None:
         """Continue after a checkpoint."""
         if stored := checkpoint.state.get(SUMS_KEY):
-            self._record = _SumsRecord(stored["round"], stored["constants"], stored["poll"])
+            self._record = _SumsRecord(**{name: value for name, value in stored.items() if name != "start"})
 
     def begin_burst(self, in_use: GlobalModel, round_number: int) -> GlobalModel:
         """The model that a burst trains. A new one has the round 0, so that no board predicts with it yet."""
@@ -84,19 +102,23 @@ class SumsRenewal:
             return in_use
         if round_number == 1:
             if self._plan.start == "sums":
-                self._record = _SumsRecord(0, in_use.entries, 0)
+                self._record = replace(self._record, constants=in_use.entries, poll=0)
             return in_use
+        self.obstacle = ""
         try:
             collector = self._create_collector()
-            poll = self._poll(collector, in_use, round_number)
+            collector.required = self._list_required(in_use, round_number)
+            poll = self._poll(collector, round_number)
+            if not self._has_changed(collector, in_use, poll):
+                self._report_unchanged(round_number, collector)
+                return in_use
             whole = self._sum(collector, in_use, round_number)
-            self._require_recent_workers(collector, in_use, round_number)
         except (_NoSumsError, NotEnoughWorkersError, UpdateError) as error:
-            self._runner.report_obstacle(round_number, str(error))
+            self.obstacle = str(error)
+            self._runner.report(SumsFinished(round=round_number, obstacle=self.obstacle))
             return in_use
         renewed = self._parts.divide(0, whole)
-        self._record = _SumsRecord(round_number, renewed.entries, poll)
-        self._runner.report_totals(round_number, collector)
+        self._record_totals(round_number, renewed, poll, collector)
         return renewed
 
     def end_training(self, trained: GlobalModel) -> GlobalModel:
@@ -109,11 +131,10 @@ class SumsRenewal:
             collector = self._create_collector()
             renewed = self._parts.divide(round_number, self._sum(collector, trained, round_number))
         except (_NoSumsError, NotEnoughWorkersError, UpdateError) as error:
-            self._runner.report_obstacle(round_number, str(error))
+            self._runner.report(SumsFinished(round=round_number, obstacle=str(error)))
             return trained
         poll = self._record.poll if self._record.constants == trained.entries else None
-        self._record = _SumsRecord(round_number, renewed.entries, poll)
-        self._runner.report_totals(round_number, collector)
+        self._record_totals(round_number, renewed, poll, collector)
         return renewed
 
     def forget_training(self) -> None:
@@ -126,26 +147,85 @@ class SumsRenewal:
         self._runner.require_capability(LATER_SUMS)
         if obstacle := find_sums_obstacle(self._run):
             raise _NoSumsError(obstacle)
-        return create_collector(self._run, self._pool)
+        collector = create_collector(self._run, self._pool)
+        collector.protects_others = any(
+            not trusts and name not in collector.invited for name, trusts in self._members.items()
+        )
+        return collector
 
-    def _poll(self, collector: SumsCollector, in_use: GlobalModel, round_number: int) -> int:
-        """Ask whether new sums are worth their bytes. The answers are masked too. Returns the first total."""
-        config = {**self._runner.config, "server-round": round_number, SUMS_STEP: POLL_STEP, SUMS_SIZE: POLL_SIZE}
-        poll, would_forget = collector.collect(config).tolist()
-        if would_forget:
-            raise _NoSumsError("they would lack deleted examples, which --replay keeps")
-        self._require_recent_workers(collector, in_use, round_number)
-        if (in_use.entries, poll) == (self._record.constants, self._record.poll):
-            raise _NoSumsError(f"no worker has {MIN_NEW_EXAMPLES} new training examples")
-        return int(poll)
+    @property
+    def _members(self) -> Mapping[str, bool]:
+        if self._record.members is None and self._record.constants is not None:
+            return dict.fromkeys(self._pool.assigner.state_rounds, False)
+        return self._record.members or {}
 
-    def _require_recent_workers(self, collector: SumsCollector, in_use: GlobalModel, round_number: int) -> None:
+    def _list_removed(self) -> set[str]:
+        """The workers that have left the run for good."""
+        names = {*self._members, *self._pool.assigner.state_rounds}
+        grid = self._pool.grid
+        removed = grid.list_removed(names) if isinstance(grid, BaseGrid) else set()
+        return removed | {name for name in names if name in self._pool.quarantine}
+
+    def _list_required(self, in_use: GlobalModel, round_number: int) -> dict[str, str]:
         """A board that is away for one burst must not lose its scene. A model that lacks its sums cannot wait."""
         trained_in = self._pool.assigner.state_rounds
-        first = round_number - (self._run.burst or 1)
-        recent = {name for name, last in trained_in.items() if last >= first and name not in self._pool.quarantine}
-        if in_use.entries == self._record.constants and (absent := sorted(recent - set(collector.contributors))):
-            raise _NoSumsError(f"they would lack {join_names(absent)}")
+        last_burst = round_number - (self._run.burst or 1)
+        removed = self._list_removed()
+        can_wait = in_use.entries == self._record.constants
+        required = {}
+        for name, trusts in self._members.items():
+            if is_masked(self._run) and not trusts:
+                required[name] = (
+                    "totals with and without a board reveal its sums, which --privacy allows only if it had "
+                    "--trust-aggregator: bring it back, or start a new run"
+                )
+            elif can_wait and name not in removed and trained_in.get(name, 0) >= last_burst:
+                required[name] = "a board that is away is waited for during one burst"
+        return required
+
+    def _poll(self, collector: SumsCollector, round_number: int) -> int:
+        """Ask whether new sums are worth their bytes. The answers are masked too. Returns the first total."""
+        config = {**self._runner.config, "server-round": round_number, SUMS_STEP: POLL_STEP, SUMS_SIZE: POLL_SIZE}
+        poll, flags = collector.collect({**config, POLL_WAITING: True}).tolist()
+        newcomers = set(collector.contributors) - self._members.keys() - collector.trusting
+        if is_masked(self._run) and self._members and newcomers:  # the difference of two totals would be their sums
+            collector.leave_out(newcomers)
+            return self._poll(collector, round_number)
+        waiting, would_forget = divmod(flags, POLL_WAITING_UNIT)
+        self._record = replace(self._record, waiting=max(0, waiting))
+        if would_forget:
+            raise _NoSumsError("they would lack deleted examples, which --replay keeps")
+        return int(poll)
+
+    def _has_changed(self, collector: SumsCollector, in_use: GlobalModel, poll: int) -> bool:
+        members = self._members.keys()
+        if set(collector.contributors) - members or members & self._list_removed():
+            return True
+        return (in_use.entries, poll) != (self._record.constants, self._record.poll)
+
+    def _report_unchanged(self, round_number: int, collector: SumsCollector) -> None:
+        self._record = replace(self._record, members={**self._members, **_list_members(collector)})  # their trust
+        outcome = self._describe(round_number, collector)
+        outcome.unchanged = True
+        outcome.obstacle = "no training example has changed"
+        if outcome.waiting:
+            outcome.obstacle = f"no worker has {MIN_NEW_EXAMPLES} new training examples"
+        self._runner.report(outcome)
+
+    def _record_totals(self, round_number: int, model: GlobalModel, poll: int | None, collector: SumsCollector) -> None:
+        self._record = _SumsRecord(round_number, model.entries, poll, _list_members(collector), self._record.waiting)
+        self._runner.report(self._describe(round_number, collector))
+
+    def _describe(self, round_number: int, collector: SumsCollector) -> SumsFinished:
+        expected = set(collector.invited)
+        if self._run.data:  # else another worker has taken the partition of one that is away
+            expected |= self._pool.assigner.state_rounds.keys() - self._list_removed()
+        return SumsFinished(
+            round=round_number,
+            contributors=len(self._members),
+            absent=sorted(expected - self._members.keys()),
+            waiting=self._record.waiting,
+        )
 
     def _sum(self, collector: SumsCollector, model: GlobalModel, round_number: int) -> Mapping[str, Any]:
         """All tensors of the model, after sums over the examples of this round."""

@@ -84,8 +84,8 @@ class SumsRunner:
     folder: Path
     bases: ModelBases | None = None
 
-    def set_initial_model(self, network: SpikingNetwork) -> bool:
-        """Round 0. Returns whether it was possible. If not, the calibrated network may have been changed in part.
+    def set_initial_model(self, network: SpikingNetwork) -> SumsCollector | None:
+        """Round 0. Returns None if it was not possible. The calibrated network may then have been changed in part.
 
         Raises:
             ConfigError: if it was not possible, and the task cannot train without it.
@@ -107,12 +107,12 @@ class SumsRunner:
                     ) from None
                 obstacle = str(error)
             else:
-                self.report_totals(0, collector)
-                return True
+                self.report(SumsFinished(contributors=len(collector.contributors), absent=collector.absent))
+                return collector
         if self.method.advice_if_impossible:
             raise ConfigError(f"the workers had no round of sums ({obstacle}), but {self.method.advice_if_impossible}")
-        self.report_obstacle(0, obstacle)
-        return False
+        self.report(SumsFinished(obstacle=obstacle))
+        return None
 
     def set_model(
         self, collector: SumsCollector, network: SpikingNetwork, round_number: int, *, validates: bool
@@ -156,16 +156,7 @@ class SumsRunner:
         if isinstance(grid, FleetGrid) and (older := grid.list_lacking(capability)):
             raise NotEnoughWorkersError(f"update neurofed on {join_names(older)}")
 
-    def report_totals(self, round_number: int, collector: SumsCollector) -> None:
-        """Write to the log that sums have set the model."""
-        self._report(
-            SumsFinished(round=round_number, contributors=len(collector.contributors), absent=collector.absent)
-        )
-
-    def report_obstacle(self, round_number: int, obstacle: str) -> None:
-        """Write to the log why there are no sums."""
-        self._report(SumsFinished(round=round_number, obstacle=obstacle))
-
-    def _report(self, outcome: SumsFinished) -> None:
+    def report(self, outcome: SumsFinished) -> None:
+        """Write to the log that sums have set the model, or why there are none."""
         self.pool.emit(outcome)
         self.pool.emit(RunNoted(text=describe_sums(outcome)))

@@ -8,7 +8,7 @@ from pathlib import Path
 from neurofed.errors import DataError
 from neurofed.options.standing import MIN_NEW_EXAMPLES
 from worker.split_history import STATE_PREFIX, SplitHistory, read_history
-from worker.summed_examples import count_unsummed
+from worker.summed_examples import find_pending
 from workloads.data.private.listing import Listing
 
 
@@ -28,8 +28,8 @@ class LabelProgress:
         progress = None
         with contextlib.suppress(DataError, OSError):  # a round may be replacing the state
             history = read_history(self._state_dir / run / f"{STATE_PREFIX}{self._data}") or SplitHistory()
-            training = [example.path for example in history.choose_sides(listing) if not example.held_out]
-            new = count_unsummed(self._state_dir / run, self._data, self._folder, training)
-            progress = None if new is None else {"new": new, "needed": MIN_NEW_EXAMPLES}
+            training = [example for example in history.choose_sides(listing) if not example.held_out]
+            pending = find_pending(self._state_dir / run, self._data, self._folder, training)
+            progress = None if pending is None else {"new": pending.changed, "needed": MIN_NEW_EXAMPLES}
         self._last = (listing, run, round_number, progress)
         return progress

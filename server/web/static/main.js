@@ -226,7 +226,11 @@ async function drain(name) {
 }
 
 async function forget(name) {
-  if (await ask(`Forget ${name}?`, "It leaves this list. If it joins again, it is back.", "Forget")) {
+  const effect =
+    "It leaves this list, and the next burst of a standing run takes its examples out of the sums. The totals before and " +
+    "after differ by this board's sums, so the aggregator can compute them. Fine-tuned weights do not forget. " +
+    "If it joins again, it is back.";
+  if (await ask(`Forget ${name}?`, effect, "Forget")) {
     wish(`api/workers/${encodeURIComponent(name)}/forget`, `${name} is forgotten.`);
   }
 }

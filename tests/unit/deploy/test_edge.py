@@ -382,6 +382,9 @@ def test_the_privacy_budget_stays_until_it_is_switched_off(tmp_path, board):
     assert board("agg:9050", "--token", str(tmp_path / "token"), "--privacy-budget", "2.5").returncode == 0
     assert board("--chip", "fpga_worker").returncode == 0
     assert "NEUROFED_WORKER_JOIN_PRIVACY_BUDGET=2.5\n" in settings.read_text()
+    for option, is_set in (("--trust-aggregator", True), ("--no-trust-aggregator", False)):
+        assert board(option).returncode == 0
+        assert ("TRUST_AGGREGATOR=true" in settings.read_text()) == is_set
     assert board("--privacy-budget", "off").returncode == 0
     assert "BUDGET" not in settings.read_text()
     settings.write_text(settings.read_text() + "NEUROFED_WORKER_JOIN_DATA_TELLS=counts\n")

@@ -1,24 +1,19 @@
 """Sums on a trained model, with the real apps and a tiny backbone."""
 
-import contextlib
-from dataclasses import replace
-
 import numpy as np
 import pytest
 import torch
 from PIL import Image
-from support.apps import AppGrid
 from support.backbones import write_tiny_resnet
 from support.folders import write_image, write_parts, write_video
+from support.standing import Boards, create_grid, reopen, start_cameras
 
-from neurofed import flower
+from neurofed.events.preparation import find_sums_warnings
 from neurofed.options import spec
 from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1.control_pb2 import RunState
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
-from server.runs.run import Run
-from worker import client_app
 from worker.trainer import Trainer
 from workloads import registry
 from workloads.training.parameters import load_state, state_arrays
@@ -44,10 +39,6 @@ def start(tmp_path, monkeypatch):
     return start_run
 
 
-def create_grid(on_model=client_app.ignore_model):
-    return AppGrid(dict.fromkeys(range(2, 5), client_app.build_app(on_model=on_model)))
-
-
 def train(run, grid=None, rounds=0):
     """Returns the models by round."""
     observed, options = ObservedGrid(grid or create_grid(), run.log.emit), run.snapshot.spec
@@ -55,14 +46,6 @@ def train(run, grid=None, rounds=0):
     run.train_with(lambda: run_app(run.services, observed, options, 1))
     assert run.snapshot.state == RunState.RUN_STATE_COMPLETED, run.snapshot.reason
     return {checkpoint.round_number: dict(checkpoint.model) for checkpoint in run.checkpoints.load_all()}
-
-
-def reopen(run):
-    run.log.close()
-    again = Run(run.folder)
-    again.resume(training=False)
-    flower.set_identity(1, flower.SERVER_NODE_ID)
-    return again
 
 
 def test_the_last_model_has_the_sums_of_its_own_stages_and_the_workers_get_all_of_it(start, monkeypatch):
@@ -136,32 +119,6 @@ def test_without_enough_workers_for_the_sums_the_trained_model_stays(start):
     assert "round 1: board-3 failed: gone" in run.snapshot.notes
 
 
-class Boards:
-    """A standing run on three folders. It has a burst whenever the test says so."""
-
-    def __init__(self, folder, workload, settings, preset="pretrained", **options):
-        self.folder, self.served, run = folder, [], spec.default_spec()
-        run.MergeFrom(type(run)(workload=workload, preset=preset, workers=3, data="c", every_s=1, **options))
-        run.rounds, run.local_steps, run.trace = 100, 1, False
-        run.settings.update({"data": "own", "classes": "left,right", **settings})
-        self.run, self.grid = new_run(folder / "run", run), create_grid(self.served.append)
-        for node in self.grid.apps:
-            self.grid.configs[node] = {"data-c": f"{folder}/worker-{node - 2}", "state-dir": f"{folder}/state-{node}"}
-
-    def train(self, rounds, before_round=lambda: None, **settings):
-        """Returns the newest model, and the notes of the last round."""
-        self.run = reopen(self.run)
-        services = replace(self.run.services, between_rounds=before_round)
-        options = self.run.snapshot.spec
-        options.rounds = rounds
-        options.settings.update(settings)
-        with contextlib.closing(self.run.log):
-            run_app(services, ObservedGrid(self.grid, self.run.log.emit), options, 1)
-        self.task = registry.load(options.workload).prepare(registry.resolve_settings(options), 0)
-        load_state(model := self.task.build_model(), self.run.checkpoints.newest().model)
-        return model.eval(), " ".join(note for note in self.run.snapshot.notes if note.startswith(f"round {rounds}:"))
-
-
 def write_night(folder, count, seed):
     """Frames of the class `left` that look like nothing so far."""
     rng = np.random.default_rng(seed)
@@ -169,12 +126,6 @@ def write_night(folder, count, seed):
         pixels = rng.integers(0, 40, (16, 16, 3), np.uint8)
         pixels[::2] += 200
         Image.fromarray(pixels).save(folder / f"train/left/night-{seed}-{number}.png")
-
-
-def start_cameras(folder, **options):
-    write_parts(folder, write_image, [12, 12, 12])
-    settings = {"backbone": str(write_tiny_resnet(folder / "tiny.safetensors")), "size": "16", "stages": "2"}
-    return Boards(folder, "image-classification", settings, **options)
 
 
 def test_a_burst_renews_the_sums_if_a_board_has_enough_new_examples_and_none_is_away(tmp_path):
@@ -263,3 +214,29 @@ def write_still_video(path, top):
         for _ in range(8):
             container.mux(stream.encode(pytest.importorskip("av").VideoFrame.from_ndarray(pixels, format="rgb24")))
         container.mux(stream.encode())
+
+
+@pytest.mark.parametrize(("trusting", "has_sums"), [([True], True), ([True, True], True), ([True, False], False)])
+def test_fewer_than_three_boards_have_sums_only_if_each_trusts(tmp_path, trusting, has_sums):
+    boards = start_cameras(tmp_path, min_workers=1)
+    boards.grid.apps = dict(list(boards.grid.apps.items())[: len(trusting)])
+    for node, trusts in zip(boards.grid.apps, trusting, strict=True):
+        boards.grid.configs[node]["trust-aggregator"] = trusts
+    model, _ = boards.train(1)
+    assert int(model.statistics.examples) == has_sums * 12 * len(trusting)
+    assert any(kind == SUMS_QUERY for kind, *_ in boards.grid.seen) == has_sums
+
+
+@pytest.mark.parametrize("trusts", [False, True])
+@pytest.mark.parametrize("options", [{}, {"privacy": "secure-aggregation"}], ids=["two are left", "privacy"])
+def test_totals_that_would_isolate_a_removed_board_need_its_own_trust(tmp_path, options, trusts):
+    count = 4 if options else 3
+    boards = start_cameras(tmp_path, count, min_workers=count - 1, **options)
+    for node, config in boards.grid.configs.items():
+        config["trust-aggregator"] = trusts or node != 4
+    boards.train(1)
+    del boards.grid.apps[4]
+    boards.removed.add("board-4")
+    model, _ = boards.train(2)
+    assert int(model.statistics.examples) == 12 * (count - trusts)
+    assert ("--trust-aggregator" in find_sums_warnings(boards.run.snapshot).get("pending-sums", "")) != trusts

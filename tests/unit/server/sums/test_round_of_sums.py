@@ -138,7 +138,7 @@ def test_a_run_without_secure_sums_starts_from_random_weights_and_says_so(start,
     run = start(**options)
     grid = create_grid(run)
     assert count_examples(train(run, grid)[1]) == 0
-    assert {kind for kind, _, _ in grid.seen} == {"train"}
+    assert {kind for kind, _, _ in grid.seen} - {"query.secagg_keys", "query.secagg_letters"} == {"train"}
     assert any(note.startswith("starts from random weights") and reason in note for note in run.snapshot.notes)
     assert reason in dict(find_warnings(run.snapshot))["random-start"]
 
