@@ -98,6 +98,9 @@ class Workers(BaseGrid):
     def get_nodes(self):
         return [NodeInfo(node_id=node, name=f"worker-{node - 2}") for node in self.states]
 
+    def can_omit_tensors(self):
+        return True
+
     def push_messages(self, messages):
         tasks = {f"{m.metadata.group_id}/{m.metadata.dst_node_id}": m for m in messages}
         self.open |= tasks
@@ -126,6 +129,7 @@ class Workers(BaseGrid):
         name = f"worker-{node - 2}"
         place = {"state-dir": str(self.folder / "state" / name), "run-id": "pairs"}
         place["data-own"] = str(self.folder / "parts" / name)
+        place["trust-aggregator"] = node % 2 == 0  # so each row has boards of both kinds
         self.spy.worker, self.spy.round = name, int(group)
         flower.set_identity(1, node)
         try:
