@@ -13,7 +13,8 @@ from neurofed.errors import AccessError, LinkError, NeuroFedError
 from workloads.data.camera.address import CameraAddress
 from workloads.data.camera.crop import WHOLE_FRAME, Crop
 from workloads.data.camera.device import read_device_format
-from workloads.data.camera.jpeg_over_http import REFUSED, read_jpeg_packets
+from workloads.data.camera.jpeg_over_http import read_jpeg_packets
+from workloads.data.camera.login import REFUSED, explain_rtsp_refusal
 from workloads.data.video_stream import MAX_PIXELS, import_av
 
 STALL_S: Final = 10.0
@@ -112,6 +113,8 @@ def read_frames(address: CameraAddress, stop: threading.Event, stall_s: float) -
     try:
         with (_open_http if address.format == "http" else _open_container)(address, stall_s) as source:
             source.decoder.options = {"max_pixels": str(MAX_PIXELS)}
+            if source.decoder.name == "mjpeg":  # it does not mark a damaged frame, and fills the rest with green
+                source.decoder.options["err_detect"] = "explode"
             backlog = PacketBacklog()
             receiver = threading.Thread(target=_receive, args=(source.packets, backlog, stall_s), daemon=True)
             receiver.start()
@@ -121,6 +124,8 @@ def read_frames(address: CameraAddress, stop: threading.Event, stall_s: float) -
             finally:
                 backlog.close()
                 receiver.join()  # it uses the source
+    except av.error.HTTPUnauthorizedError:
+        raise AccessError(explain_rtsp_refusal(address.url, stall_s)) from None
     except (av.error.FFmpegError, OSError, ValueError) as error:
         raise _convert_error(error, stall_s) from None
 
@@ -180,26 +185,34 @@ def _copy_packet(packet: Any) -> Any:
 
 
 def _decode(decoder: Any, backlog: PacketBacklog, stop: threading.Event, limit_s: float) -> Iterator[tuple[Any, float]]:
-    av, decoded_s = import_av(), time.monotonic()
+    """Damage spreads to the frames that build on it, so all are left out until the next whole key frame."""
+    av = import_av()
+    decoded_s = time.monotonic()
+    is_damaged = False
     while not stop.is_set():
         if time.monotonic() - decoded_s > limit_s:
+            if is_damaged:
+                raise LinkError(f"it has sent only damaged frames for {limit_s:g} s: check its connection")
             raise LinkError(f"it has sent no usable frame for {limit_s:g} s: shorten its key frame interval")
         if not (taken := backlog.take(timeout_s=0.5)):
             continue
         packet, arrived_s = taken
         try:
             frames = decoder.decode(packet)
-        except av.error.FFmpegError:  # the next key frame repairs the damage
+        except av.error.FFmpegError:
+            is_damaged = True
             continue
         for frame in frames:
-            yield frame, arrived_s
-            decoded_s = time.monotonic()
+            is_damaged = frame.is_corrupt or (is_damaged and not frame.key_frame)
+            if not is_damaged:
+                yield frame, arrived_s
+                decoded_s = time.monotonic()
 
 
 def _convert_error(error: Exception, stall_s: float) -> NeuroFedError:
     """An error without the address, which PyAV puts into the text of its own."""
     errors = import_av().error
-    if isinstance(error, errors.HTTPUnauthorizedError | errors.HTTPForbiddenError):
+    if isinstance(error, errors.HTTPForbiddenError):
         return AccessError(REFUSED)
     if isinstance(error, PermissionError):
         return AccessError("this user may not open it: join the group `video`")

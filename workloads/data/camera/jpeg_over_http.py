@@ -5,25 +5,25 @@ FFmpeg does not open the address, because it would follow redirects and playlist
 
 from __future__ import annotations
 
-import ssl
+import contextlib
 import time
-import urllib.request
 from collections.abc import Generator, Iterator
 from fractions import Fraction
 from http import HTTPStatus
-from http.client import HTTPException, HTTPResponse
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from typing import Any, Final
-from urllib.error import HTTPError, URLError
-from urllib.parse import quote, unquote, urlsplit
+
+import httpx
 
 from neurofed.errors import AccessError, LinkError, NeuroFedError
+from workloads.data.camera.login import REFUSED, answer_challenges, create_tls_context
 from workloads.data.video_stream import import_av
 
-REFUSED: Final = "it refuses the user or the password: correct them in its address"
 _SNAPSHOT_EVERY_S: Final = 0.5
 _MAX_FRAME_BYTES: Final = 32 << 20
 _READ_BYTES: Final = 1 << 16
 _JPEG_START: Final = b"\xff\xd8"
+_HEADERS: Final = {"User-Agent": b"NeuroFed", "Connection": b"close"}
 _MILLISECOND: Final = Fraction(1, 1000)
 
 
@@ -35,11 +35,10 @@ def read_jpeg_packets(url: str, timeout_s: float) -> Generator[Any, None, None]:
         LinkError: if it sends something else, or ends its stream.
         OSError: if the connection fails.
     """
-    opener, target = _prepare_request(url)
     try:
         while True:
             asked_s = time.monotonic()
-            with opener.open(target, timeout=timeout_s) as response:
+            with _log_in(httpx.URL(url), timeout_s) as response:
                 is_stream = response.headers.get_content_maintype() == "multipart"
                 size_bytes = 0
                 for image in _split_stream(response) if is_stream else _read_snapshot(response):
@@ -48,11 +47,8 @@ def read_jpeg_packets(url: str, timeout_s: float) -> Generator[Any, None, None]:
                         raise LinkError(f"it has sent {_MAX_FRAME_BYTES >> 20} MiB without the end of a JPEG image")
                     yield None if isinstance(image, int) else _make_packet(image)
             time.sleep(max(0.0, asked_s + _SNAPSHOT_EVERY_S - time.monotonic()))
-    except HTTPError as error:
-        error.close()
-        raise _convert_status(error.code) from None
-    except URLError as error:
-        raise error.reason if isinstance(error.reason, OSError) else LinkError("it cannot be reached") from None
+    except httpx.InvalidURL:
+        raise LinkError("its address has no valid host: correct it") from None
     except HTTPException:
         raise LinkError("it has broken off its answer, or does not speak HTTP") from None
 
@@ -75,6 +71,8 @@ def _read_snapshot(response: HTTPResponse) -> Iterator[bytes | int]:
     while part := response.read1(_READ_BYTES):
         content += part
         yield len(part)
+    if response.length:
+        raise LinkError(f"it has sent only {len(content)} of the {len(content) + response.length} bytes of an image")
     yield bytes(content)
 
 
@@ -85,35 +83,32 @@ def _make_packet(image: bytes) -> Any:
     return packet
 
 
-class _DigestLogin(urllib.request.HTTPDigestAuthHandler):
-    """Tries the password once, not six times. Cameras lock an account after a few wrong ones."""
+@contextlib.contextmanager
+def _log_in(url: httpx.URL, timeout_s: float) -> Iterator[HTTPResponse]:
+    """The password is tried only once. Cameras lock an account after a few wrong ones."""
+    with contextlib.ExitStack() as stack:
+        response = stack.enter_context(_request(url, {}, timeout_s))
+        if response.status == HTTPStatus.UNAUTHORIZED and url.userinfo:
+            answer = answer_challenges(url, response.headers.get_all("WWW-Authenticate", []))
+            stack.close()  # small cameras serve one connection at a time
+            response = stack.enter_context(_request(url, {"Authorization": answer.encode()}, timeout_s))
+        if not httpx.codes.is_success(response.status):
+            raise _convert_status(response.status)
+        yield response
 
-    def retry_http_digest_auth(self, req: urllib.request.Request, auth: str) -> Any:
-        if req.has_header(self.auth_header):
-            raise AccessError(REFUSED)
-        return super().retry_http_digest_auth(req, auth)
 
-
-def _prepare_request(url: str) -> tuple[urllib.request.OpenerDirector, str]:
-    """An opener that logs in, but uses no proxy and follows no redirect; and the address without the password."""
-    parts = urlsplit(url)
-    target = quote(parts._replace(netloc=parts.netloc.rpartition("@")[2]).geturl(), safe="%/:=&?~+!$,;'@()*[]")
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE  # cameras sign their certificates themselves
-    handlers = [
-        urllib.request.HTTPHandler(),
-        urllib.request.HTTPSHandler(context=tls),
-        urllib.request.HTTPErrorProcessor(),
-        urllib.request.HTTPDefaultErrorHandler(),
-    ]
-    if parts.username is not None:
-        passwords = urllib.request.HTTPPasswordMgrWithDefaultRealm()
-        passwords.add_password(None, target, unquote(parts.username), unquote(parts.password or ""))
-        handlers += [_DigestLogin(passwords), urllib.request.HTTPBasicAuthHandler(passwords)]
-    opener = urllib.request.OpenerDirector()
-    for handler in handlers:
-        opener.add_handler(handler)
-    return opener, target
+@contextlib.contextmanager
+def _request(url: httpx.URL, headers: dict[str, bytes], timeout_s: float) -> Iterator[HTTPResponse]:
+    """Unlike the client of `httpx`, this one bears with malformed headers and logs no address."""
+    connection: HTTPConnection
+    if url.scheme == "https":
+        connection = HTTPSConnection(url.netloc.decode(), timeout=timeout_s, context=create_tls_context())
+    else:
+        connection = HTTPConnection(url.netloc.decode(), timeout=timeout_s)
+    with contextlib.closing(connection):
+        connection.request("GET", url.raw_path.decode(), headers={**_HEADERS, **headers})
+        with connection.getresponse() as response:
+            yield response
 
 
 def _convert_status(status: int) -> NeuroFedError:

@@ -11,6 +11,7 @@ from neurofed.errors import AccessError, LinkError
 from workloads.data.camera.address import CameraAddress
 from workloads.data.camera.connection import STALL_S, LiveFrame, read_frames
 from workloads.data.camera.crop import WHOLE_FRAME
+from workloads.data.camera.freeze import FROZEN_S, FreezeDetector
 from workloads.data.camera.snapshots import IMAGE_ENDING, CameraFile, ClipBuffer, JpegEncoder
 
 _FIRST_RETRY_S: Final = 0.25
@@ -92,10 +93,13 @@ class LiveCamera:
 
     def _read_and_reconnect(self) -> None:
         retry_s, has_worked = _FIRST_RETRY_S, False
+        freeze = FreezeDetector()
         while not self._stop.is_set():
             try:
                 with contextlib.closing(read_frames(self._address, self._stop, self._stall_s)) as frames:
                     for whole in frames:
+                        if freeze.is_frozen(whole):  # a new connection may cure it
+                            raise LinkError(f"it is frozen, and has repeated one image for {FROZEN_S:g} s: restart it")
                         live = whole._replace(crop=self.crop)
                         if clip := self._clip:
                             clip.add(live)
