@@ -128,6 +128,11 @@ def main() -> None:
         drawn.append(measure_case(f"random {seed}", *draw_network(seed), _ROUNDS // 2))
     worst = min(row["over_onnx"] for row in drawn)
     targets.append(must(f"worst of {len(drawn)} random networks: speed over ONNX Runtime", worst, ">=", 1.0))
+    for row in rows:
+        name = f"{row['net']}: the same with the chip's cost"
+        targets.append(must(name, row["with_cost_over_onnx"], ">=", TARGETS[row["net"]]))
+    worst = min(row["with_cost_over_onnx"] for row in drawn)
+    targets.append(must("worst random network: the same with the chip's cost", worst, ">=", 1.0))
     rows += drawn
     error = must("largest error of a twin's output", max(row["output_error"] for row in rows), "<=", MAX_OUTPUT_ERROR)
     finish("inference", options, [0], rows, [*targets, error], ["onnxruntime"])

@@ -9,6 +9,7 @@ folder beside it. Start only one process. With --quick, the images are digits an
 
 from __future__ import annotations
 
+import itertools
 import statistics
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -109,6 +110,9 @@ class Benchmark:
         # With so many spikes, the conversion stands for the ReLU network on the same chip
         exact = self._settings | {"spikes": str(MAX_SPIKES)}
         self._once("ReLU energy", photos, lambda: {"image_j_modelled": features.model_backbone_energy_j(photos, exact)})
+        for chip, batch in itertools.product(("core20_28nm", "core32_28nm"), (1, 10)):
+            compare = partial(features.compare_energies, photos, self._settings, chip, batch)
+            self._once("energies", photos, compare, chip=chip, batch=batch)
         for seed in plan.seeds:
             self._once(CONV3, photos, partial(self._train_conv3, seed), seed=seed)
         self._once(LARGE_RELU, photos, partial(measure_frozen_relu, photos, plan.large_backbone, self._reader))

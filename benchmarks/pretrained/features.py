@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import statistics
 from collections.abc import Mapping
+from dataclasses import replace
 
 import torch
 from sklearn.metrics import roc_auc_score
@@ -14,8 +15,10 @@ from benchmarks.pretrained.photos import Photos, PhotoSet
 from benchmarks.pretrained.relu import score_ridge
 from benchmarks.support.ledger import Row
 from neuro_engine.chip import Chip
+from neuro_engine.chip.schema import Arithmetic
+from neuro_engine.models.pretrained import MAX_SPIKES
 from neuro_engine.network import SpikingNetwork
-from neuro_engine.trace import Trace
+from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
 from neurofed.options.spec import DEFAULT_CHIP
 from workloads.image_classification import WORKLOAD
 from workloads.image_classification.pretrained import PretrainedClassification
@@ -94,6 +97,30 @@ def model_backbone_energy_j(photos: PhotoSet, settings: Mapping[str, str]) -> fl
     trace = _open_task(photos, _choose_batch(photos), settings).trace_backbone(0, 1)
     assert trace is not None
     return _model_image_energy_j(trace)
+
+
+def compare_energies(photos: PhotoSet, settings: Mapping[str, str], chip_name: str, batch: int) -> Row:
+    """The backbone's energy for an image. With many spikes and multipliers, it stands for the ReLU network."""
+    chip = Chip.load(chip_name)
+    multiplying = replace(chip, lanes=replace(chip.lanes, fp_arithmetic=Arithmetic.MULTIPLY))
+    row = {}
+    for name, changed, used_chip in (("spikes", {}, chip), ("relu", {"spikes": str(MAX_SPIKES)}, multiplying)):
+        trace = _open_task(photos, _choose_batch(photos), {**settings, **changed}).trace_backbone(0, 1)
+        assert trace is not None
+        trace = _divide_into_batches(trace, batch)
+        row[f"{name}_j_modelled"] = prediction_cost(trace, used_chip).energy_j / trace.samples
+    return row
+
+
+def _divide_into_batches(trace: Trace, batch: int) -> Trace:
+    """The same images in smaller batches. Each batch reads the weights."""
+    divided = Trace()
+    divided += trace
+    divided.steps = trace.samples // batch
+    for layer, shape in trace.geometry.items():
+        weights = shape.weights * (divided.steps - trace.steps)
+        divided.record(layer, Engine.FP, EngineCount(reads={TensorClass.WEIGHTS: TensorCount.values(weights, weights)}))
+    return divided
 
 
 @torch.no_grad()
