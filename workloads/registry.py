@@ -78,7 +78,7 @@ def load(name: str) -> Workload[Any]:
             f"the workload {name!r} is the module of a Python script, so only that script can use it: call "
             "neurofed.profile(module, batch), or neurofed.federate(module, clients, test, resume=RUN)"
         )
-    workload: Workload[Any] = plugins.load(GROUP, "workload", name, Workload)
+    workload: Workload[Any] = plugins.load(GROUP, "workload", spec.resolve_workload_name(name), Workload)
     return workload
 
 

@@ -21,53 +21,48 @@ from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 from neurofed.system.terminal import protect_streams
 
 _COMMAND_SECTIONS: dict[str, dict[str, tuple[str, str]]] = {
-    "Train on this machine": {
-        "run": ("neurofed.cli.run", "Train on this machine, with an aggregator and workers."),
-        "simulate": ("neurofed.cli.simulate", "Train with thousands of simulated clients."),
-        "estimate": ("neurofed.cli.estimate", "Estimate the cost of a run before it starts."),
-        "workloads": ("neurofed.cli.catalogue", "List the workloads and presets, or explain the settings of one."),
+    "Begin here": {
         "data": ("neurofed.cli.data.commands", "Check a folder of examples, or partition it among workers."),
-        "init": ("neurofed.cli.init", "Create a project with your own workload, chip and run file."),
-    },
-    "Use a trained model": {
-        "predict": (
-            "neurofed.cli.predict.command",
-            "Classify images, videos, event recordings or a camera's stream.",
-        ),
-        "evaluate": ("neurofed.cli.predict.evaluate", "Score a trained model on a labelled folder."),
-        "caption": ("neurofed.cli.predict.caption", "Caption a video with the model of a run."),
+        "run": ("neurofed.cli.run", "Train on this machine, with an aggregator and workers."),
+        "predict": ("neurofed.cli.predict.command", "Classify images, videos, event recordings or a camera's stream."),
         "upscale": ("neurofed.cli.predict.upscale", "Upscale images with a spiking network."),
-        "interpolate": ("neurofed.cli.predict.upscale", "Upscale an image without a trained model."),
-        "models": ("neurofed.cli.predict.models", "List the models of a run, or roll back to an older one."),
-        "use": ("neurofed.cli.predict.use", "Show, choose or pin the model that the boards predict with."),
-    },
-    "Results": {
-        "report": ("neurofed.cli.reports", "Rebuild the report of a run from its event log."),
-        "compare": ("neurofed.cli.reports", "Compare runs: settings, quality and cost."),
-        "export": ("neurofed.cli.reports", "Export a run's model, or its metrics to other tools."),
+        "evaluate": ("neurofed.cli.predict.evaluate", "Score a trained model on a labelled folder."),
+        "workloads": ("neurofed.cli.catalogue", "List the workloads and presets, or explain the settings of one."),
+        "doctor": ("neurofed.cli.doctor", "Check this machine and the connection to an aggregator."),
     },
     "Train on several machines": {
         "server": ("neurofed.cli.serve", "Start an aggregator."),
         "worker": ("neurofed.cli.serve", "Start a worker: worker join HOST:PORT."),
+        "provision": ("neurofed.cli.provision", "Create certificates and join tokens for a federation."),
         "submit": ("neurofed.cli.aggregator", "Submit a run to an aggregator."),
         "monitor": ("neurofed.cli.aggregator", "Watch a run in the terminal."),
         "runs": ("neurofed.cli.aggregator", "List the runs of an aggregator, or of this machine."),
         "workers": ("neurofed.cli.aggregator", "List the workers that have joined an aggregator."),
+        "use": ("neurofed.cli.predict.use", "Show, choose or pin the model that the boards predict with."),
         "pause": ("neurofed.cli.aggregator", "Pause a run at the end of its current round."),
         "resume": ("neurofed.cli.aggregator", "Continue a paused, stopped or failed run."),
         "stop": ("neurofed.cli.aggregator", "Stop a run and keep its model."),
-        "relay": ("neurofed.cli.relay", "Start an aggregator that joins another aggregator as a worker."),
+    },
+    "Results": {
+        "report": ("neurofed.cli.reports", "Rebuild the report of a run from its event log."),
+        "compare": ("neurofed.cli.reports", "Compare runs: settings, quality and cost."),
+        "models": ("neurofed.cli.predict.models", "List the models of a run, or roll back to an older one."),
+        "export": ("neurofed.cli.reports", "Export a run's model, or its metrics to other tools."),
     },
     "Chips": {
         "chips": ("neurofed.cli.catalogue", "List the emulated chips, or show or check one."),
         "profile": ("neurofed.cli.hardware.commands", "Model the time and energy of training a network on a chip."),
+    },
+    "Advanced": {
+        "simulate": ("neurofed.cli.simulate", "Train with thousands of simulated clients."),
+        "estimate": ("neurofed.cli.estimate", "Estimate the cost of a run before it starts."),
+        "init": ("neurofed.cli.init", "Create a project with your own workload, chip and run file."),
+        "caption": ("neurofed.cli.predict.caption", "Caption a video with the model of a run."),
+        "interpolate": ("neurofed.cli.predict.upscale", "Upscale an image without a trained model."),
+        "relay": ("neurofed.cli.relay", "Start an aggregator that joins another aggregator as a worker."),
+        "cluster": ("neurofed.cli.cluster", "Run a federation in containers, and test faults."),
         "sweep": ("neurofed.cli.hardware.commands", "Search a chip's parameters for the best time and energy."),
         "claims": ("neurofed.cli.hardware.commands", "Compare modelled figures with those of arXiv:2412.05302."),
-    },
-    "Set-up and checks": {
-        "provision": ("neurofed.cli.provision", "Create certificates and join tokens for a federation."),
-        "cluster": ("neurofed.cli.cluster", "Run a federation in containers, and test faults."),
-        "doctor": ("neurofed.cli.doctor", "Check this machine and the connection to an aggregator."),
         "bench": ("neurofed.cli.bench", "Run the benchmarks of a source checkout."),
     },
 }

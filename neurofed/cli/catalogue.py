@@ -13,7 +13,7 @@ from neurofed.cli.completion import complete_presets, complete_workloads
 from neurofed.cli.defaults import format_toml_value
 from neurofed.cli.options import json_option
 from neurofed.options.meanings import describe_settings_class
-from neurofed.options.spec import DEFAULT_PRESET
+from neurofed.options.spec import DEFAULT_PRESET, WORKLOAD_ALIASES
 
 _MAX_COLUMNS = 120
 
@@ -28,7 +28,7 @@ _MAX_COLUMNS = 120
 )
 @json_option
 def workloads(workload: str | None, preset: str | None, as_json: bool) -> None:
-    """List the installed workloads and what their presets are for. With NAME, also explain each of its settings."""
+    """List the presets for real data, and all installed workloads. With NAME, explain its presets and settings."""
     from workloads import registry
 
     if preset and not workload:
@@ -41,18 +41,36 @@ def workloads(workload: str | None, preset: str | None, as_json: bool) -> None:
         click.echo(json.dumps(table))
         return
     text = click.HelpFormatter(max_width=_MAX_COLUMNS)
-    for one, entry in table.items():
-        text.write_paragraph()
-        text.write_text(f"{one}: {entry['summary']}")
-        with text.indentation():
-            text.write_dl(list(entry["descriptions"].items()))
     if workload:
-        values, meanings = table[workload]["presets"][preset], table[workload]["settings"]
-        with text.section(f"Settings of --preset {preset}. Change one with --set workload.KEY=VALUE"):
-            text.write_dl([(f"{key}={format_toml_value(values[key])}", meanings[key]) for key in meanings])
+        _write_workload(text, workload, table[workload], preset)
     else:
-        text.write("\n`neurofed workloads NAME` explains the settings of one.\n")
+        _write_overview(text, table)
     click.echo(text.getvalue(), nl=False)
+
+
+def _write_overview(text: click.HelpFormatter, table: dict[str, Any]) -> None:
+    from workloads.guide import DEMOS, RECOMMENDATIONS
+
+    with text.section("For real data (--workload and --preset)"):
+        text.write_dl([(f"{row.workload} {row.preset}", row.data) for row in RECOMMENDATIONS], col_max=36)
+    also = {name: f" (also: {alias})" for alias, name in WORKLOAD_ALIASES.items()}
+    for title, names in (("Workloads", table.keys() - DEMOS), ("Demos on generated data", table.keys() & DEMOS)):
+        with text.section(title):
+            for name in sorted(names):
+                text.write_text(f"{name}: {table[name]['summary']}{also.get(name, '')}")
+                with text.indentation():
+                    text.write_text(f"presets: {', '.join(table[name]['presets'])}")
+    text.write_paragraph()
+    text.write_text("`neurofed run --data FOLDER` chooses for you. `neurofed workloads NAME` explains each preset.")
+
+
+def _write_workload(text: click.HelpFormatter, name: str, entry: dict[str, Any], preset: str) -> None:
+    text.write_text(f"{name}: {entry['summary']}")
+    with text.indentation():
+        text.write_dl(list(entry["descriptions"].items()))
+    values = entry["presets"][preset]
+    with text.section(f"Settings of --preset {preset}. Change one with --set workload.KEY=VALUE"):
+        text.write_dl([(f"{key}={format_toml_value(values[key])}", why) for key, why in entry["settings"].items()])
 
 
 def _describe_workload(name: str) -> dict[str, Any]:

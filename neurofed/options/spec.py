@@ -37,6 +37,7 @@ DEFAULT_PORT = 9050
 DEFAULT_JOIN_TIMEOUT_S = 120.0
 DEFAULT_ROUND_TIMEOUT_S = 600.0
 """The limit of a task if `round_timeout_s` is 0. It begins when the worker has its frozen files and features."""
+WORKLOAD_ALIASES = {"videos": "tclsta"}
 CODECS = ("dense", "fp16", "int8", "top-k", "low-rank")
 _ROBUST_STRATEGIES = (
     "norm-clipping", "centred-clipping", "geometric-median", "median", "trimmed-mean", "krum", "multi-krum", "bulyan",
@@ -285,7 +286,18 @@ def create_spec(values: Mapping[str, Any], settings: Mapping[str, str]) -> RunSp
     # Check first, because `RunSpec` itself cannot hold numbers beyond 32 bits.
     fields: dict[str, Any] = {**values, **settings_by_field(settings)}
     validate(cast(RunSpec, SimpleNamespace(**{**absent, **fields})))
-    return RunSpec(**fields)
+    run = RunSpec(**fields)
+    run.workload = resolve_workload_name(run.workload)  # workers of version 0.4 know no alias
+    return run
+
+
+def resolve_workload_name(name: str) -> str:
+    """The workload that an alias stands for, unless a plug-in has that name. Other names stay."""
+    if name not in WORKLOAD_ALIASES:
+        return name
+    from neurofed import plugins  # `--help` does without its imports
+
+    return name if name in plugins.installed(plugins.WORKLOAD_GROUP) else WORKLOAD_ALIASES[name]
 
 
 def validate(spec: RunSpec) -> None:

@@ -6,9 +6,11 @@ from dataclasses import dataclass, make_dataclass
 import pytest
 from click.testing import CliRunner
 
+import neurofed
 from neurofed.cli import cli
 from neurofed.options.meanings import read_meanings
 from workloads import registry
+from workloads.guide import RECOMMENDATIONS
 
 
 def _print(*arguments):
@@ -35,7 +37,9 @@ def test_a_workload_is_explained_with_the_values_of_a_preset():
 
 
 def test_the_list_has_purposes_and_its_json_all_values():
-    assert "For a quick test" in _print()
+    assert _print().startswith("For real data")
+    assert "changing-world" not in _print().partition("Demos")[0]
+    assert "For a quick test" in _print("videos")
     assert json.loads(_print("--json"))["interpolation"]["presets"]["small"]["rounds"] == 1
 
 
@@ -55,3 +59,11 @@ def test_meanings_are_inherited_also_by_a_class_without_source():
 
     made = make_dataclass("Made", [("rate", float, 0.5), ("other", int, 0)], bases=(Base,))
     assert read_meanings(made) == {"size": "rows and columns.", "rate": "A rate.", "other": ""}
+
+
+def test_each_recommendation_is_a_preset_and_a_run_stores_no_alias():
+    for row in RECOMMENDATIONS:
+        run = neurofed.run_spec(row.workload, preset=row.preset)
+        assert run.workload in registry.available()
+        assert row.preset in registry.load(run.workload).presets
+    assert neurofed.run_spec("videos", preset="events") == neurofed.run_spec("tclsta", preset="events")

@@ -1,0 +1,26 @@
+"""Which built-in preset suits which data, for `neurofed workloads`. It imports no workload."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+
+class Recommendation(NamedTuple):
+    """A kind of real data, and the options that train on it."""
+
+    data: str
+    workload: str
+    preset: str
+
+
+RECOMMENDATIONS: Final = (
+    Recommendation("Videos whose classes differ in objects and scenes.", "videos", "pretrained"),
+    Recommendation("Recordings of an event camera.", "videos", "events"),
+    Recommendation("Noisy or compressed photos to enlarge.", "super-resolution", "photos"),
+    Recommendation("Everyday photos, also few of them.", "image-classification", "pretrained"),
+    Recommendation("A thousand or more images unlike photos, such as cells.", "image-classification", "fine-tuned"),
+    Recommendation("Cropped traffic signs, as in the paper.", "image-classification", "traffic-signs"),
+    Recommendation("Videos with English captions.", "video-captioning", "clip"),
+)
+DEMOS: Final = frozenset({"changing-world", "video-classification"})
+"""The workloads that are made for generated data."""
