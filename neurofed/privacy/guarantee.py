@@ -112,21 +112,33 @@ class Guarantee:
     def describe(self, *, groups: bool) -> dict[str, Any]:
         """The promise for JSON. `groups` is whether any worker's folder has groups."""
         unit = "one group of images, or one image outside the groups," if groups else "one image"
-        factor, others = math.exp(min(self.epsilon, 700.0)), self.workers - self.honest
-        colluding = self.threshold - self.honest
         return {
             "epsilon": self.epsilon,
             "delta": self.delta,
             "unit": "group" if groups else "example",
-            "lost_or_colluding": others,
+            "lost_or_colluding": self.workers - self.honest,
             "threshold": self.threshold,
-            "meaning": f"Adding or removing {unit} makes any model at most {factor:.3g} times as likely (epsilon "
-            f"{self.epsilon:g}), apart from a chance of {self.delta:g} (delta).",
-            "condition": f"This holds while at most {others} of the {self.workers} workers "
-            f"{'is' if others == 1 else 'are'} lost or colluding with the aggregator"
-            f"{f' ({colluding} more than can be lost)' if colluding else ''}. With fewer than {self.threshold} "
-            "workers, a round ends and reveals nothing.",
+            "meaning": f"{self._describe_bound(unit)} (epsilon {self.epsilon:g}), apart from a chance of "
+            f"{self.delta:g} (delta).",
+            "condition": f"{self._describe_condition()}. With fewer than {self.threshold} workers, a round ends and "
+            "reveals nothing.",
         }
+
+    def _describe_bound(self, unit: str) -> str:
+        if self.epsilon > math.log(1e6):
+            return f"This promises little: adding or removing {unit} may make a model over a million times as likely"
+        factor = math.exp(self.epsilon)
+        times = f"{factor:.3g}" if factor < 100 else f"{math.ceil(factor):,}"
+        return f"Adding or removing {unit} makes any model at most {times} times as likely"
+
+    def _describe_condition(self) -> str:
+        others = self.workers - self.honest
+        if not others:
+            return f"This holds if none of the {self.workers} workers colludes with the aggregator"
+        verb = "is" if others == 1 else "are"
+        text = f"This holds while at most {others} of the {self.workers} workers {verb} lost or colluding"
+        colluding = self.threshold - self.honest
+        return f"{text} with the aggregator" + (f" ({colluding} more than can be lost)" if colluding else "")
 
 
 def describe_guarantee(run: RunSpec, *, groups: object) -> dict[str, Any] | None:

@@ -72,10 +72,13 @@ def format_round(snapshot: Snapshot, view: RoundView) -> str:
     if metrics.CONSTANT_CIDER in view.metrics:
         constant, different = view.metrics[metrics.CONSTANT_CIDER], view.metrics.get(metrics.DIFFERENT_CAPTIONS, 0)
         spread += f", constant caption {units.number(constant)}, {different:.0f} different captions"
+    scores = "not scored"
+    if view.metrics:
+        score = get_metric_formatter(name)(row["metrics"].get(name))
+        scores = f"{one_line(name, 20)} {score}{spread}, loss {units.number(row['loss'])}"
     return (
-        f"round {view.round}/{snapshot.spec.rounds}: {one_line(name, 20)} "
-        f"{get_metric_formatter(name)(row['metrics'].get(name))}{spread},"
-        f" loss {units.number(row['loss'])}, up {units.data(row['bytes_up'])}, down {units.data(row['bytes_down'])},"
+        f"round {view.round}/{snapshot.spec.rounds}: {scores},"
+        f" up {units.data(row['bytes_up'])}, down {units.data(row['bytes_down'])},"
         f" energy {units.energy(row['energy_j'])} (modelled), {units.duration(row['wall_s'])}"
     )
 

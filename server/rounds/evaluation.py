@@ -118,6 +118,8 @@ class Evaluator:
 
         if self.has_test_data:
             self.thread.submit(work)
+        elif model.round_number:  # the event also ends the round in every view
+            self._emit(create_evaluated_event(model.round_number, {}, round_s, 0.0))
 
     def _score_once(self, model: GlobalModel) -> Scores:
         """The scores of the two models that were asked for last are kept: the current one, and a candidate."""

@@ -15,8 +15,10 @@ from neurofed import flower, metrics
 from neurofed.api import trained_model
 from neurofed.cli import cli
 from neurofed.errors import ConfigError, PrivateError
+from neurofed.events.summary import is_finished
 from neurofed.options import spec
 from neurofed.privacy.guarantee import SENSITIVITY, Guarantee, compute_allowance, compute_spent_epsilon
+from neurofed.report.lines import format_round
 from neurofed.storage.run_folder import SPENDING_FILE
 from neurofed.transport.record_names import CONFIG, NOISE, NOISY_SUM, SUMS_QUERY
 from neurofed.v1.control_pb2 import RunSpec, RunState
@@ -122,6 +124,16 @@ def test_a_run_learns_names_its_unit_and_reports_the_same_of_any_folder(tmp_path
     assert model_file.read(tmp_path / "model.safetensors").guarantee == promise
     assert run_view(done, {})["guarantee"] == promise
     assert promise["meaning"] in (tmp_path / "run/report.html").read_text()
+
+
+@pytest.mark.slow
+def test_rounds_without_test_data_have_a_line_and_the_promise_has_plain_numbers(tmp_path):
+    done = Boards(tmp_path).start(epsilon=8, rounds=2)
+    lines = [format_round(done, view) for view in done.rounds if is_finished(view)]
+    assert [line.partition(",")[0] for line in lines] == ["round 1/2: not scored", "round 2/2: not scored"]
+    promise = Guarantee(8, 1e-5, 3, 3, 3).describe(groups=False)
+    assert "at most 2,981 times" in promise["meaning"]
+    assert "none of the 3 workers" in promise["condition"]
 
 
 def test_a_group_is_one_unit_across_classes_and_no_file_depends_on_another(tmp_path):
