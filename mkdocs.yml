@@ -38,6 +38,7 @@ validation:
   anchors: warn
 nav:
   - NeuroFed: index.md
+  - Contents: contents.md
   - Tutorials: tutorials/
   - How-to: how-to/
   - Reference: reference/

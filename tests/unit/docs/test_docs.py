@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
+import runpy
 import tomllib
 from collections.abc import Iterator
 from itertools import product
@@ -18,6 +19,7 @@ from PIL import Image
 from neurofed import __version__, codecs
 from neurofed.cli import cli
 from neurofed.errors import NeuroFedError
+from workloads.guide import RECOMMENDATIONS
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = (ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").rglob("*.md")))
@@ -78,6 +80,19 @@ def test_links_lead_to_files_and_every_page_is_linked() -> None:
                 assert path.exists(), f"{page.name} links to {target}"
                 linked |= {path} - {page}
     assert set(PAGES[1:]) <= linked
+
+
+def test_the_page_of_variables_is_current_and_has_all_that_the_packages_name() -> None:
+    page = (ROOT / "docs/reference/environment.md").read_text()
+    assert page == runpy.run_path(str(ROOT / "docs/site/environment.py"))["render_page"](), "run that script"
+    for package in ("neurofed", "neuro_engine", "server", "worker", "workloads"):
+        for path in (ROOT / package).rglob("*.py"):
+            assert set(re.findall(r'"(NEUROFED_[A-Z_]*[A-Z])"', path.read_text())) <= set(re.findall(r"\w+", page))
+
+
+def test_the_page_on_presets_has_each_recommendation() -> None:
+    page = (ROOT / "docs/how-to/choose-a-preset.md").read_text()
+    assert all(f"| `{row.workload}` | `{row.preset}` |" in page for row in RECOMMENDATIONS)
 
 
 def test_no_page_installs_neurofed_from_an_index() -> None:
