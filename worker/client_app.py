@@ -10,6 +10,7 @@ import functools
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
@@ -43,6 +44,7 @@ from neurofed.transport.record_names import (
     EVALUATED,
     FROZEN_PIECE,
     HAND_OUT,
+    IN_USE,
     LACKS,
     METRICS,
     MODEL_ROUND,
@@ -59,7 +61,7 @@ from neurofed.transport.tensors import Array
 from neurofed.v1 import records_pb2
 from neurofed.v1.control_pb2 import RunSpec
 from worker.backbone_cost import add_backbone_cost, compute_sums_cost
-from worker.burst_scores import find_first_rounds, score_groups
+from worker.burst_scores import find_first_rounds, find_new_labels, score_groups, score_new_labels
 from worker.continual.replay import ReplayMemory
 from worker.disclosure import (
     CLASS_COUNTS,
@@ -209,9 +211,16 @@ def _evaluate(message: Message, context: Context, trainers: _TrainerCache, on_mo
         own_data = trainers.use_own_data(trainer, config, context, state, int(config[EVALUATED]))
         held_out = len(own_data.test)
         scores = trainer.evaluate(arrays, personal) if held_out else Evaluation({})
-        if held_out and BURST_ROUND in config and not is_masked(trainer.run):  # the groups' sizes would be revealed
-            ages = int(config[BURST_ROUND]) - find_first_rounds(own_data, state, task.data, int(config[EVALUATED]))
-            scores.update(score_groups(trainer, own_data, ages, scores, lambda: trainer.evaluate(arrays, personal)))
+        if BURST_ROUND in config and not is_masked(trainer.run):  # the groups' sizes would be revealed
+            evaluate = partial(trainer.evaluate, arrays, personal)
+            burst_round = int(config[BURST_ROUND])
+            round_number = int(config[EVALUATED])
+            ages = burst_round - find_first_rounds(own_data, state, task.data, round_number)
+            scores.update(score_groups(trainer, own_data, ages, scores, evaluate))
+            labels = find_new_labels(own_data, state, task.data, round_number)
+            # Under --privacy, nothing about training examples may leave the worker in the clear
+            if purpose == IN_USE and round_number == burst_round and trainer.run.privacy in ("", "none"):
+                scores.update(score_new_labels(trainer, own_data, labels, evaluate))
     else:  # only Flower's strategies ask for this
         with trainer.task.use_test_partition(task.partition, task.partitions) as held_out:
             scores = trainer.evaluate(arrays, personal) if held_out else Evaluation({})

@@ -250,7 +250,7 @@ tests:
       - series: 'neurofed_worker_cannot_predict{instance="a", worker="w0"}'
         values: "0 0 1 1 1 0 0"
       - series: 'neurofed_worker_unknown_answers_ratio{instance="a", worker="w0"}'
-        values: "0 0.5 0.9 0.9 0.9 0.1 0"
+        values: "0 0.2 0.21 0.21 0.21 0.2 0"
       - series: 'neurofed_worker_recent_answers{instance="a", worker="w0"}'
         values: "100x6"
       - series: 'neurofed_worker_unknown_answers_ratio{instance="a", worker="w1"}'
@@ -290,7 +290,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, worker: w0}
             exp_annotations:
-              summary: "Most answers are unknown: w0"
+              summary: "Many answers are unknown: w0"
               action: "The scene has probably changed. Label some frames on the board, so that a run can learn them."
       - {eval_time: 6m, alertname: NeuroFedMostAnswersUnknown, exp_alerts: []}
       - {eval_time: 1m, alertname: NeuroFedWorkerMissesRounds, exp_alerts: []}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from statistics import fmean
-from typing import Any
+from typing import Any, Final
 
 from neurofed import units
 from neurofed.events.summary import finite, is_over, one_line
@@ -13,7 +13,11 @@ from neurofed.options.plan import RunPlan, read_plan
 from neurofed.options.standing import is_standing
 from neurofed.scoring.best import choose_score, format_score, is_fraction, rate
 from neurofed.scoring.bursts import ALL
+from neurofed.scoring.verdict import ScorePair, judge_gain
 from neurofed.v1.monitor_pb2 import BurstScores, ModelsCompared, Snapshot
+
+_MIN_COMPARED: Final = 10
+"""Two accuracies on fewer examples are not shown as a change."""
 
 
 def summarize_gain(snapshot: Snapshot) -> dict[str, Any] | None:
@@ -94,13 +98,15 @@ def describe_worse_result(snapshot: Snapshot) -> str:
     if gain and is_over(snapshot.state):
         subject = "run"
         name, before, after = gain["score"], gain["before"], gain["after"]
-    elif snapshot.bursts and snapshot.bursts[-1].round == snapshot.model_round:
+    elif snapshot.bursts and snapshot.bursts[-1].groups and snapshot.bursts[-1].round == snapshot.model_round:
         subject = "burst"
         burst = snapshot.bursts[-1]
         name = burst.score
         weights = [group.examples for group in burst.groups]
         before = fmean([group.before for group in burst.groups], weights)
         after = fmean([group.after for group in burst.groups], weights)
+        if not is_masked(snapshot.spec) and _may_be_chance(name, before, after, sum(weights)):
+            return ""
     else:
         return ""
     if rate(name, after) >= rate(name, before) - 1e-9:
@@ -124,11 +130,36 @@ def _summarize_burst(burst: BurstScores, *, has_counts: bool) -> dict[str, Any]:
     for group in burst.groups:
         examples = group.examples if has_counts else None
         groups[group.name] = {"examples": examples, "before": finite(group.before), "after": finite(group.after)}
-        kind = " ".join(filter(None, (str(examples or ""), "held-out" if group.name == ALL else group.name)))
-        parts.append(f"on {kind} examples {format_change(name, group.before, group.after)}")
+        parts.append(_describe_group(name, group, examples))
     rounds = f"round {burst.round}" if burst.round == burst.first_round else f"rounds {burst.first_round}–{burst.round}"
-    text = f"Burst of {rounds}: {name} {', '.join(parts)}."
-    return {"first_round": burst.first_round, "round": burst.round, "score": name, "groups": groups, "text": text}
+    text = f"Burst of {rounds}: {name} {', '.join(parts) or 'not compared, because nothing is held out'}."
+    new_labels = None
+    if count := burst.new_labels.examples:
+        new_labels = {"examples": count, "before": finite(burst.new_labels.value)}
+    if count >= _MIN_COMPARED:
+        text += f" The model before it had {format_score(name, burst.new_labels.value)} on all {count} new labels."
+    summary = {"first_round": burst.first_round, "round": burst.round, "score": name, "groups": groups}
+    return {**summary, "new_labels": new_labels, "text": text}
+
+
+def _describe_group(name: str, group: BurstScores.Group, examples: int | None) -> str:
+    kind = "held-out" if group.name == ALL else group.name
+    change = format_change(name, group.before, group.after)
+    if examples is None:
+        return f"on {kind} examples {change}"
+    if is_fraction(name) and examples < _MIN_COMPARED:
+        return f"on {kind} examples not compared (too few are held out: {examples})"
+    if group.before != group.after and _may_be_chance(name, group.before, group.after, examples):
+        change = change.removesuffix(")") + ", may be chance)"
+    return f"on {examples} {kind} examples {change}"
+
+
+def _may_be_chance(name: str, before: float, after: float, examples: int) -> bool:
+    """Whether the difference of two accuracies, up or down, is too small for so few examples."""
+    if not is_fraction(name):
+        return False
+    pair = ScorePair(min(before, after), max(before, after), examples)
+    return examples < _MIN_COMPARED or judge_gain(name, [pair]) != "better"
 
 
 def format_change(name: str, before: float, after: float) -> str:

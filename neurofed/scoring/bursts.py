@@ -13,7 +13,10 @@ from neurofed.v1.monitor_pb2 import BurstScores, GroupScore, ScoresReceived, Sna
 
 OLD, NEW, ALL = "old", "new", "all"
 """Groups of held-out examples. Relays, older workers and secure aggregation have only `ALL`."""
+LABELS: Final = "labels"
+"""All new examples, also those for training. Only the model before the burst has seen none of them."""
 _REMEMBERED_BURSTS: Final = 10
+_MAX_LABELS: Final = 1 << 31
 
 
 def choose_burst_score(run: RunSpec, scores: Mapping[str, float]) -> str:
@@ -30,6 +33,9 @@ def read_groups(run: RunSpec, event: ScoresReceived) -> dict[str, GroupScore]:
             found[group] = GroupScore(examples=int(values[f"{key}/examples"]), value=values[key])
     if not found and event.examples > 0 and (name := choose_burst_score(run, values)) in values:
         found[ALL] = GroupScore(examples=event.examples, value=values[name])
+    key = f"{metrics.BURST}/{LABELS}"
+    if key in values and 1 <= values.get(f"{key}/examples", 0) <= _MAX_LABELS:
+        found[LABELS] = GroupScore(examples=int(values[f"{key}/examples"]), value=values[key])
     return {group: score for group, score in found.items() if math.isfinite(score.value)}
 
 
@@ -37,6 +43,7 @@ def record_burst_scores(snapshot: Snapshot, round_number: int, workers: list[Wor
     """Compare the model of an accepted round with that before its burst. A worker whose files differ is left out."""
     earlier = {worker.name: worker.burst_start for worker in snapshot.workers}
     name = next((choose_burst_score(snapshot.spec, worker.scores) for worker in workers if worker.scores), "")
+    name = name or metrics.ACCURACY  # nothing is held out, so there are only new labels
     burst = BurstScores(first_round=snapshot.burst.round, round=round_number, score=name)
     for group in (OLD, NEW, ALL):
         pairs = [
@@ -50,7 +57,10 @@ def record_burst_scores(snapshot: Snapshot, round_number: int, workers: list[Wor
                 sum(one.examples * one.value for one in side) / examples for side in zip(*pairs, strict=True)
             )
             burst.groups.add(name=group, examples=examples, before=before, after=after)
+    if labels := [groups[LABELS] for groups in earlier.values() if LABELS in groups]:
+        burst.new_labels.examples = sum(score.examples for score in labels)
+        burst.new_labels.value = sum(score.examples * score.value for score in labels) / burst.new_labels.examples
     del snapshot.bursts[sum(known.first_round < burst.first_round for known in snapshot.bursts) :]
-    if burst.groups:
+    if burst.groups or labels:
         snapshot.bursts.append(burst)
     del snapshot.bursts[:-_REMEMBERED_BURSTS]

@@ -1464,6 +1464,7 @@ class BurstScores(_message.Message):
     ROUND_FIELD_NUMBER: _builtins.int
     SCORE_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
+    NEW_LABELS_FIELD_NUMBER: _builtins.int
     first_round: _builtins.int
     """first_round is the first round of the burst."""
     round: _builtins.int
@@ -1474,6 +1475,10 @@ class BurstScores(_message.Message):
     def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___BurstScores.Group]:
         """groups are the groups that have examples."""
 
+    @_builtins.property
+    def new_labels(self) -> Global___GroupScore:
+        """new_labels is the score of the model from which the burst has started on all new examples, held out or not."""
+
     def __init__(
         self,
         *,
@@ -1481,10 +1486,11 @@ class BurstScores(_message.Message):
         round: _builtins.int = ...,
         score: _builtins.str = ...,
         groups: _abc.Iterable[Global___BurstScores.Group] | None = ...,
+        new_labels: Global___GroupScore | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["new_labels", b"new_labels"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_round", b"first_round", "groups", b"groups", "round", b"round", "score", b"score"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_round", b"first_round", "groups", b"groups", "new_labels", b"new_labels", "round", b"round", "score", b"score"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

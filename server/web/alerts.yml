@@ -70,11 +70,11 @@ groups:
           summary: "Cannot predict: {{ $labels.worker }}"
           action: "The page, and `/health` of the board's `--serve` port, have the cause."
       - alert: NeuroFedMostAnswersUnknown
-        expr: neurofed_worker_unknown_answers_ratio > 0.5 and neurofed_worker_recent_answers >= 10
+        expr: neurofed_worker_unknown_answers_ratio > 1 / 6 + 4 / neurofed_worker_recent_answers and neurofed_worker_recent_answers >= 10
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Most answers are unknown: {{ $labels.worker }}"
+          summary: "Many answers are unknown: {{ $labels.worker }}"
           action: "The scene has probably changed. Label some frames on the board, so that a run can learn them."
       - alert: NeuroFedWorkerMissesRounds
         expr: neurofed_worker_missed_rounds >= 2

@@ -31,7 +31,6 @@ _ALERT_PATTERN: Final = re.compile(
 _PLACEHOLDER: Final = re.compile(r"{{.*?}}")
 _MAX_NAMES: Final = 5
 _LOST_S, _HOT_C, _SILENT_S, _MIN_FREE_FRACTION, _MISSED_ROUNDS = 15.0, 80.0, 300.0, 0.05, 2
-_UNKNOWN_SHARE, _MIN_ANSWERS = 0.5, 10
 """The limits of the alerts."""
 _AWAY_S: Final = 600.0
 """Time for the maintenance of a board that has left in an orderly way."""
@@ -92,6 +91,7 @@ def find_alerts(
     ]
     found = [
         *(ActiveAlert(name, [subject]) for name, subject in simple),
+        *_unknown_alerts(boards),
         *_prediction_alerts(boards),
         *_missed_round_alerts(find_missed_rounds(boards, run, standing)),
         *(finding for health in standing for finding in _standing_alerts(health, settled=settled or not absent)),
@@ -155,7 +155,6 @@ def _board_alerts(boards: Sequence[JsonObject], quarantined: Collection[str]) ->
             for b in boards
             if b["disk_size_bytes"] and _is_full(DiskSpace(b["disk_free_bytes"], b["disk_size_bytes"]))
         ],
-        "NeuroFedMostAnswersUnknown": [b for b in boards if b["connected"] and _is_mostly_unknown(b["activity"])],
         "NeuroFedWorkerVersion": [b for b in boards if b["connected"] and has_other_version(b)],
     }
     for alert, concerned in found.items():
@@ -163,10 +162,14 @@ def _board_alerts(boards: Sequence[JsonObject], quarantined: Collection[str]) ->
             yield alert, _join_names(board["name"] for board in concerned)
 
 
-def _is_mostly_unknown(activity: JsonObject | None) -> bool:
-    if not activity or activity["unknown_share"] is None:
-        return False
-    return bool(activity["unknown_share"] > _UNKNOWN_SHARE and activity["answers"] >= _MIN_ANSWERS)
+def _unknown_alerts(boards: Sequence[JsonObject]) -> Iterator[ActiveAlert]:
+    if found := [board for board in boards if board["connected"] and board["many_unknown"]]:
+        activity = found[0]["activity"]
+        detail = (
+            f"{found[0]['name']}: {100 * activity['unknown_share']:.0f} % of its last {activity['answers']} answers, "
+            "where 5 % are normal. The run's scores may not hold for what it sees now"
+        )
+        yield ActiveAlert("NeuroFedMostAnswersUnknown", [_join_names(board["name"] for board in found)], detail)
 
 
 def _prediction_alerts(boards: Sequence[JsonObject]) -> Iterator[ActiveAlert]:

@@ -25,6 +25,7 @@ from neurofed.report.in_use import list_board_models
 from neurofed.report.own_data import summarize_private_data
 from neurofed.report.privacy import summarize_guarantee
 from neurofed.report.quality import assess_model, find_warnings
+from neurofed.scoring.unknown_answers import has_many_unknown
 from neurofed.v1.fleet_pb2 import BoardActivity
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerEntry, WorkerState
 
@@ -169,6 +170,7 @@ def board_view(entry: WorkerEntry) -> JsonObject:
         "serves": entry.serves,
         "serving_problem": entry.serving_problem,
         "models": list_board_models(entry),
+        "many_unknown": has_many_unknown(entry.activity.unknown, entry.activity.answers),
         "activity": _activity_view(entry.activity) if entry.HasField("activity") else None,
     }
 

@@ -60,8 +60,6 @@ def models(run_id: str, out: Path, address: str, security: Security, use: ModelC
     if as_json:
         click.echo(json.dumps(rows))
         return
-    from neurofed.events.log import fold_log
-    from neurofed.report.gain import list_gain_lines, summarize_bursts, summarize_gain
     from neurofed.report.tables import get_metric_formatter
 
     for row in rows:
@@ -81,12 +79,27 @@ def models(run_id: str, out: Path, address: str, security: Security, use: ModelC
         else:
             role = ""
         click.echo(f"round {row['round']:<5} {role:>7}  {scores}{mark}")
-    if not address:
-        snapshot = fold_log(find_event_log(out, run_id))
-        for line in (*list_gain_lines(summarize_gain(snapshot)), *(one["text"] for one in summarize_bursts(snapshot))):
-            click.echo(line, err=True)
+    for line in _list_comparisons(address, security, out, run_id):
+        click.echo(line, err=True)
     if not rows:
         click.echo("no models yet: wait until the run has finished a round", err=True)
+
+
+def _list_comparisons(address: str | None, security: Security, out: Path, run_id: str) -> list[str]:
+    from neurofed.client import AggregatorClient
+    from neurofed.events.log import fold_log
+    from neurofed.report.gain import list_gain_lines, summarize_bursts, summarize_gain
+
+    if address:
+        with AggregatorClient(address, security) as client:
+            report = client.report(run_id)
+    else:
+        snapshot = fold_log(find_event_log(out, run_id))
+        report = {"gain": summarize_gain(snapshot), "bursts": summarize_bursts(snapshot)}
+    lines = list_gain_lines(report["gain"])
+    if report["bursts"]:
+        lines.append("The boards' examples change, so a lower score need not mean a worse model. On the same examples:")
+    return [*lines, *(burst["text"] for burst in report["bursts"])]
 
 
 def _list_remote_models(address: str, security: Security, run_id: str, use: ModelChoice) -> list[ModelEntry]:

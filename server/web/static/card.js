@@ -83,11 +83,11 @@ function describeAnswers({ board, ageS }) {
   if (!activity) return board?.serves ? { remark: "Its version does not report answers: update the board." } : null;
   if (activity.withheld) return { remark: "It keeps its answers to itself (--data-tells name)." };
   const { last_class: label, last_unknown: unknown, answers } = activity, when = activity.last_age_s === null ? "" : ago(activity.last_age_s + ageS);
-  const share = (name, value) => [name, percent(value, 0), "counted", "", value > 0.5 && "warn"];
+  const share = (name, value, isHigh) => [name, percent(value, 0), "counted", "", isHigh && "warn"];
   return {
     last: (unknown ? "unknown" : label) ?? (when || "none yet"), tone: unknown ? "warn" : when ? "" : "soft", beside: label ? when : "",
     title: answers ? `The shares are of its last ${answers} answers.` : "It has given no answer in the last hour.",
-    figures: [share("unknown", activity.unknown_share), share("failed", activity.failed_share), ["frames to label", count(activity.waiting_frames), "counted"]].filter(isKnown),
+    figures: [share("unknown", activity.unknown_share, board.many_unknown), share("failed", activity.failed_share, activity.failed_share > 0.5), ["frames to label", count(activity.waiting_frames), "counted"]].filter(isKnown),
   };
 }
 

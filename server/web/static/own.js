@@ -2,7 +2,7 @@
 
 import { BALANCED, count, day, MISSING, number, percent, quality } from "./shared/format.js";
 
-const MAX_CLASSES = 10, ENDLESS_ROUNDS = 10_000;
+const MAX_CLASSES = 10, ENDLESS_ROUNDS = 10_000, MIN_SCORED = 10;
 
 /** A sentence on the private data of a run; empty if it has none. */
 export function describeData({ data }) {
@@ -17,10 +17,18 @@ export function ownFigures({ run }, name, board) {
   if (!own) return [];
   const faults = [["unreadable", own.unreadable], ["other classes", own.other_classes]].filter(([, n]) => n).map(([label, n]) => [label, count(n), "counted", "", "warn"]);
   return [
-    [headline, quality(headline)(own.scores[headline] ?? null), "measured"], ...faults, ["examples", count(own.examples), "counted"],
+    describeScore(headline, own, run, board), ...faults, ["examples", count(own.examples), "counted"],
     ...(standing ? [["new examples", count(countNew(run, board)), "counted"], ["drift", change(standing.drift[name]?.[headline], headline), "measured"]] : []),
     ["held out", count(own.held_out), "counted"], ["balanced", percent(own.scores[BALANCED]), "measured"], ["weight", percent(own.share), "counted"],
   ];
+}
+
+/** A held-out score says little about a scene that has changed since, and little if it is of a few examples. */
+function describeScore(name, own, run, board) {
+  const score = quality(name)(own.scores[name] ?? null);
+  if (score === MISSING) return [name, score];
+  if (board?.many_unknown && board.models?.some((model) => model.data === run.data.name)) return [name, "outdated", "measured", `was ${score}`, "warn"];
+  return [name, score, "measured", own.held_out > 0 && own.held_out < MIN_SCORED && `of only ${own.held_out}`];
 }
 
 function change(value, headline) {

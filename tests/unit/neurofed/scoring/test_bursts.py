@@ -3,10 +3,12 @@
 from types import SimpleNamespace
 
 import pytest
+from support.standing import start_cameras
 
 from neurofed.events.log import EventLog, fold_rounds
 from neurofed.options.standing import ends_burst, find_burst_start
 from neurofed.report.data import report_data
+from neurofed.report.gain import describe_worse_result, summarize_bursts
 from neurofed.report.html import render_html
 from neurofed.scoring.best import find_best_round
 from neurofed.scoring.scores import Evaluation
@@ -45,7 +47,7 @@ def test_harder_examples_do_not_make_an_old_model_the_best(tmp_path, earlier, be
 
     assert report["best"]["round"] == find_best_round(fold_rounds(tmp_path / "events.jsonl")) == best
     assert [burst["text"] for burst in report["bursts"]] == [
-        "Burst of round 2: accuracy on 40 old examples 60.0 % → 57.5 % (-2.5 points), "
+        "Burst of round 2: accuracy on 40 old examples 60.0 % → 57.5 % (-2.5 points, may be chance), "
         "on 10 new examples 20.0 % → 60.0 % (+40.0 points)."
     ]
     page = render_html(report)
@@ -73,3 +75,33 @@ def test_examples_that_arrive_during_a_burst_are_in_no_group(tmp_path):
     found = score_groups(trainer, data, ages, evaluate(), evaluate)
     assert found == {"burst/old": 0.5, "burst/old/examples": 2, "burst/new": 0.75, "burst/new/examples": 4}
     assert trainer.data is data
+
+
+@pytest.mark.parametrize(("examples", "after", "warns"), [(4, 0.0, False), (40, 0.85, False), (40, 0.5, True)])
+def test_no_verdict_rests_on_a_few_answers(monkeypatch, examples, after, warns):
+    monkeypatch.setattr("neurofed.report.gain.read_plan", lambda _: SimpleNamespace(choice="last", has_trained_start=1))
+    group = {"name": "new", "examples": examples, "before": 0.9, "after": after}
+    snapshot = m.Snapshot(spec=RUN, model_round=2, bursts=[{"round": 2, "score": "accuracy", "groups": [group]}])
+    assert bool(describe_worse_result(snapshot)) == warns
+    assert ("→" in summarize_bursts(snapshot)[0]["text"]) == (examples == 40)
+
+
+@pytest.mark.slow
+def test_the_old_model_is_scored_on_all_new_labels_but_not_on_moved_files(tmp_path):
+    boards = start_cameras(tmp_path)
+    numbers = iter((2, 3))
+
+    def begin_burst():
+        number = next(numbers)
+        boards.run.log.emit(m.BurstStarted(round=number))
+        if number == 2:
+            for path in sorted(tmp_path.glob("worker-[01]/*/left/*")):
+                path.rename(path.parent.with_name("right") / f"wrong-{path.name}")
+            for path in sorted(tmp_path.glob("worker-2/*/left/*")):
+                path.rename(path.with_name(f"moved-{path.name}"))
+
+    boards.train(3, begin_burst)
+    *_, second, third = summarize_bursts(boards.run.snapshot)
+    assert second["new_labels"] == {"examples": 14, "before": 0.0}
+    assert "had 0.0 % on all 14 new labels" in second["text"]
+    assert third["new_labels"] is None

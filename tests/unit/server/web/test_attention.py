@@ -39,6 +39,7 @@ def test_nothing_when_all_is_well(tmp_path: Path) -> None:
     maintained = board("c", state=m.WORKER_STATE_LOST, heartbeat_age_s=60, leaving=True)
     assert summaries(tmp_path, board(temperature_c=60), blink, maintained, run=running) == []
     assert summaries(tmp_path) == []
+    assert summaries(tmp_path, board(activity={"answers": 100, "unknown": 20})) == []
     for activity in ({"answers": 10, "unknown": 5}, {"answers": 9, "unknown": 9}, {"answers": 99}, {"withheld": True}):
         assert summaries(tmp_path, board(activity=activity)) == []
 
@@ -52,7 +53,8 @@ def test_nothing_when_all_is_well(tmp_path: Path) -> None:
         ({"resting": True}, "Too hot: a"),
         ({"storage": {"free_bytes": 4 << 20, "size_bytes": 100 << 20}}, "The disk is full, or nearly: a"),
         ({"serving_problem": "no folder"}, "Cannot predict: a"),
-        ({"activity": {"answers": 10, "unknown": 6}}, "Most answers are unknown: a"),
+        ({"activity": {"answers": 10, "unknown": 6}}, "Many answers are unknown: a"),
+        ({"activity": {"answers": 100, "unknown": 21}}, "Many answers are unknown: a"),
         ({"version": "0.0.1"}, "Another version than the aggregator's: a"),
     ],
 )
