@@ -175,11 +175,14 @@ class Trace:
             return
         waiting, left = list(zip(self._recorders, self._numbers, strict=True)), self._times - 1
         self._recorders, self._numbers, self._times = [], [], 1
+        first = Trace() if self._counts else self  # the recorder of an update reads the counts of its own step
         constants = Trace()
         for recorder, numbers in waiting:
-            recorder(self, numbers)
+            recorder(first, numbers)
             if left:
                 recorder(constants, [0] * len(numbers))
+        if first is not self:
+            self._add_counts(first)
         for bit in range(left.bit_length()):
             if bit:
                 constants._add_counts(constants)
