@@ -20,6 +20,10 @@ import torch
 from torch import Tensor
 from torch.optim import Optimizer
 
+from neuro_engine.kernels import native
+from neuro_engine.kernels.choice import kernels_of
+from neuro_engine.kernels.native.weights import can_unscale, unscale
+
 _FIRST_SCALE = 2.0**12
 _MIN_SCALE = 2.0**-100  # its inverse must fit binary32
 _GROWTH_STEPS = 200
@@ -114,6 +118,9 @@ class LossScaler:
         for gradient in (p.grad for group in optimizer.param_groups for p in group["params"] if p.grad is not None):
             values = gradient._values() if gradient.is_sparse else gradient
             groups.setdefault((values.device, values.dtype), []).append(values)
+        everything = [x for gradients in groups.values() for x in gradients]
+        if everything and kernels_of(everything[0]) is native and all(map(can_unscale, everything)):
+            return unscale(everything, 1 / self._scale)
         overflows = {device: torch.zeros((), dtype=torch.float32, device=device) for device, _ in groups}
         for (device, _), gradients in groups.items():
             inverse = torch.full_like(overflows[device], 1 / self._scale)

@@ -32,32 +32,26 @@ from neuro_engine.kernels.native.chain import StageKind
 from neuro_engine.kernels.native.sequence import sequence_struct
 from neuro_engine.kernels.native.training import LEARNED, ForwardPass, SynapseCounts, TrainingChain, TrainingStage
 from neuro_engine.layers.norms import EPSILON, BatchNorm, Norm, WeightNorm
+from neuro_engine.layers.shaping import JoinSteps
 from neuro_engine.neuron import LIF
 from neuro_engine.plain_chain import INPUT_AXES, is_changed, list_plain_modules
-from neuro_engine.precision import FP16, FP32, Precision
-from neuro_engine.surrogate import Surrogate
-from neuro_engine.synapse import Synapse
+from neuro_engine.precision import FP16, FP32
 from neuro_engine.trace import Trace, batch_norm_passes
 
-MAX_VALUES, MAX_WEIGHTS = 1 << 21, 1 << 23
+MAX_VALUES, MAX_WEIGHTS = 1 << 22, 1 << 23
 """Of all outputs, and all weights. In a larger step Python hardly counts, and the layers need less memory."""
 _POOLS = {layers.MaxPool2d: StageKind.POOL, layers.AvgPool2d: StageKind.MEAN_POOL}
+_RESHAPINGS = {layers.Flatten: StageKind.FLATTEN, JoinSteps: StageKind.JOIN_STEPS}
 _NORMS = {Norm: training.NO_NORM, WeightNorm: training.WEIGHT_NORM, BatchNorm: training.BATCH_NORM}
 
 
 class _LayerSettings(NamedTuple):
-    name: str
-    synapse: Synapse
-    neuron: LIF
-    surrogate: Surrogate | None
-    analog_input: bool
-    precision: Precision
+    spec: LayerSpec
     axes: int
     norm: tuple[int, float, float]
     """Its kind, and the factor and momentum of a batch norm."""
     shapes: tuple[torch.Size | None, ...]
     """Of `training.TENSORS`."""
-    input_spikes: int
 
 
 _Settings = _LayerSettings | tuple[StageKind, int]
@@ -115,8 +109,8 @@ class _ChainFunction(torch.autograd.Function):
 def _read_settings(module: Any, trace: Trace | None, learned: list[Tensor], buffers: list[Tensor]) -> _Settings | None:
     """None for a module that is not plain; subclasses are not. Its tensors are added to the lists."""
     kind = type(module)
-    if kind is layers.Flatten:
-        return StageKind.FLATTEN, 0
+    if kind in _RESHAPINGS:
+        return _RESHAPINGS[kind], 0
     if kind in _POOLS:
         side = module.kernel_size
         return (_POOLS[kind], side) if (module.stride, module.padding) == (side, 0) else None
@@ -139,8 +133,7 @@ def _read_settings(module: Any, trace: Trace | None, learned: list[Tensor], buff
     tensors = find("weight"), gain, bias, leak, find("threshold"), find("recurrent_weight")
     learned += [x for x in tensors if x is not None]
     shapes = tuple([None if x is None else x.shape for x in (*tensors, *statistics)])
-    parts = module.name, module.synapse, module.neuron, module.surrogate, module.analog_input, module.precision
-    return _LayerSettings(*parts, INPUT_AXES[kind], described, shapes, module.input_spikes)
+    return _LayerSettings(module.describe(), INPUT_AXES[kind], described, shapes)
 
 
 class _CountedLayer(NamedTuple):
@@ -186,14 +179,15 @@ class _Plan:
             count_membrane(membrane, spec)
             if recurrent:
                 loop = describe_recurrent(spec, len(membrane), len(membrane) - 1)
-                _count_learning(self.kernels.read_counts(numbers, stage, recurrent=True), *recurrent, loop, membrane)
+                count_learning(self.kernels.read_counts(numbers, stage, recurrent=True), *recurrent, loop, membrane)
             found = self.kernels.read_counts(numbers, stage)
-            _count_learning(found, operand, weight, spec, membrane, propagate=stage > 0)
+            count_learning(found, operand, weight, spec, membrane, propagate=stage > 0)
 
 
-def _count_learning(
+def count_learning(
     found: SynapseCounts, operand: Operand, weight: Tensor, spec: LayerSpec, membrane: Tensor, *, propagate: bool = True
 ) -> None:
+    """Record the synapse's part of BP, and WG. The tensors need only their shapes."""
     elements = membrane.shape[1:].numel() * operand.steps
     count_synapse_backward((found.gradients, found.backward_ops), elements, weight, operand, spec, propagate=propagate)
     count_weights(found.weight_ops, sum(found.events), operand, weight.shape, spec)
@@ -217,6 +211,13 @@ def _plan(
             stages.append(_plan_layer(part, layer, owners))
             counted.append(layer)
             features = layer.membrane.shape[2::2] if part.axes == 2 else layer.membrane.shape[2:]
+        elif part[0] is StageKind.JOIN_STEPS:
+            if len(features) != 1:
+                return None
+            stages.append(TrainingStage(part[0], places=(-1,) * len(training.TENSORS)))
+            stages[-1].layer.forward = native.Geometry(batch, steps, 1, features[0], steps, 1, features[0])
+            features = torch.Size((steps * features[0],))
+            steps = 1
         elif part[1] or len(features) > 1:
             reshaped = _plan_reshaping(part[1], torch.Size((steps * batch, *maps)))
             if reshaped is None or (part[1] and len(features) != 3):
@@ -234,15 +235,15 @@ def _plan(
             for slot in slots:
                 stages[layer.stage].places[slot] = -1 if (found := part.shapes[slot]) is None else len(shapes)
                 shapes += [] if found is None else [found]
-    return _Plan(TrainingChain(stages, shapes, weighted[0].precision.storage), counted, owners)
+    return _Plan(TrainingChain(stages, shapes, weighted[0].spec.precision.storage), counted, owners)
 
 
 def _list_weighted(settings: Sequence[_Settings]) -> list[_LayerSettings]:
     """The layers with weights. Empty unless one is first, the only readout is last, and all are in fp16 or in fp32."""
     weighted = [part for part in settings if isinstance(part, _LayerSettings)]
-    readouts = [part for part in weighted if part.surrogate is None]
+    readouts = [part for part in weighted if part.spec.surrogate is None]
     is_chain = len(weighted) > 1 and settings[0] is weighted[0] and readouts == [settings[-1]]
-    return weighted if is_chain and {part.precision for part in weighted} in ({FP16}, {FP32}) else []
+    return weighted if is_chain and {part.spec.precision for part in weighted} in ({FP16}, {FP32}) else []
 
 
 def _plan_reshaping(window: int, shape: torch.Size) -> tuple[native.Geometry, torch.Size] | None:
@@ -259,11 +260,12 @@ def _plan_reshaping(window: int, shape: torch.Size) -> tuple[native.Geometry, to
 def _shape_layer(layer: _LayerSettings, stage: int, shape: torch.Size, constant: bool) -> _CountedLayer | None:
     """None if the kernels cannot run the layer on an input (T, B, ...) of this shape."""
     weight, gain, bias, leak, threshold, recurrent, *statistics = layer.shapes
-    neuron, norm, constant = layer.neuron, layer.norm[0], constant and not stage
+    spec = layer.spec
+    neuron, norm, constant = spec.neuron, layer.norm[0], constant and not stage
     folded = torch.Size(((1 if constant else shape[0]) * shape[1], *shape[2:]))
-    if weight is None or not layer.synapse.plain or len(folded) != len(weight) or folded[1] != weight[1]:
+    if weight is None or not spec.synapse.plain or len(folded) != len(weight) or folded[1] != weight[1]:
         return None
-    output, channels = layer.synapse.output_shape(folded, weight), weight[:1]
+    output, channels = spec.synapse.output_shape(folded, weight), weight[:1]
     fits = (
         min(output) >= 1
         and (bias, gain) == (channels, None if norm == training.NO_NORM else channels)
@@ -273,15 +275,14 @@ def _shape_layer(layer: _LayerSettings, stage: int, shape: torch.Size, constant:
         and (threshold is None or threshold.numel() == 1)
         and (recurrent is None or (recurrent == channels * 2 and shape[0] > 1 and len(output) == 2))
     )
-    is_readout = layer.surrogate is None and neuron == LIF(neuron.leak, reset="none")
-    if not fits or not (is_readout or native.supports_sequence(neuron, layer.surrogate)):
+    is_readout = spec.surrogate is None and neuron == LIF(neuron.leak, reset="none")
+    if not fits or not (is_readout or native.supports_sequence(neuron, spec.surrogate)):
         return None
     membrane, loop = torch.empty(*shape[:2], *output[1:], device="meta"), None
     if recurrent is not None:
         before = torch.Size((shape[0] - 1, shape[1], *channels))
         operand = Operand(before, torch.Size((math.prod(before[:2]), *channels)), 0, False)
         loop = operand, torch.empty(recurrent, device="meta")
-    spec = LayerSpec(*layer[:5], precision=layer.precision, input_spikes=layer.input_spikes)
     shapes = Operand(shape, folded, 0, constant), torch.empty(weight, device="meta"), membrane
     return _CountedLayer(stage, spec, *shapes, norm == training.BATCH_NORM, loop)
 

@@ -10,12 +10,14 @@ from typing import Any, TypeAlias
 import numpy as np
 from torch.optim import Optimizer
 
+from neuro_engine.models.pretrained.trainable import list_trainable_convs
 from neuro_engine.trace import Trace
+from neurofed import metrics
 from workloads.dataset_task import ClassificationTask
 from workloads.notices import warn_once
 from workloads.pretrained.classifier import SummedClassifier
 from workloads.pretrained.fine_tuning import SAMPLE_IMAGES, create_tuning_optimizer
-from workloads.pretrained.whitened_adam import HEAD_LR_FACTOR
+from workloads.pretrained.whitened_adam import HEAD_LR_FACTOR, count_whitening_macs
 from workloads.task import Loss, RoundContext, evaluation_mode
 from workloads.training.balancing import create_tuning_loss
 
@@ -30,10 +32,12 @@ class TuningRecipe:
     Attributes:
         sample_examples: so many of a worker's examples show the optimizer the inputs of each layer.
         head_lr_factor: the learning rate of the head, relative to that of the stages.
+        whitening_rank: see `WhitenedAdam`.
     """
 
     sample_examples: int = SAMPLE_IMAGES
     head_lr_factor: float = HEAD_LR_FACTOR
+    whitening_rank: int = 0
 
     def create_optimizer(self, task: _Task, model: SummedClassifier, context: RoundContext) -> Optimizer:
         """See `create_tuning_optimizer`."""
@@ -43,7 +47,14 @@ class TuningRecipe:
         if examples := task.data.train.read(indices[: self.sample_examples].tolist()):
             run_sample = partial(model.compute_features, task.collate(examples, rng).inputs)
         lr = task.settings.lr_in_round(context.round_number)
-        return create_tuning_optimizer(model, task.settings, lr, run_sample, self.head_lr_factor)
+        return create_tuning_optimizer(model, task.settings, lr, run_sample, self.head_lr_factor, self.whitening_rank)
+
+    def count_host_work(self, task: _Task, model: SummedClassifier) -> dict[str, float]:
+        """The score that tells the host's multiply-adds in a step of the optimizer; empty if it does not whiten."""
+        if task.settings.optimizer != "adam":
+            return {}
+        macs = count_whitening_macs(list_trainable_convs(model), self.whitening_rank)
+        return {f"{metrics.HOST_MACS}/optimizer": float(macs)}
 
     def create_loss(self, task: _Task, context: RoundContext) -> Loss:
         """See `create_tuning_loss`. The setting `balance_classes` only concerns the head that the sums set."""

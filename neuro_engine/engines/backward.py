@@ -137,7 +137,7 @@ def synapse_backward(
         dL/dinput (T, B, ...) or None.
     """
     if spec.trace is not None:
-        counts = grad.by_position(spec.synapse.groups)
+        counts = grad.by_position(1)
         counted = backward_counts(spec.synapse, counts, grad.steps, operand.folded_shape, weight.shape)
         shapes = grad.folded.numel(), weight, operand.without_tensors(), spec
         spec.record_when_known(

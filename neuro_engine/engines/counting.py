@@ -13,7 +13,7 @@ from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.kernels.native import Steps
 from neuro_engine.padded_synapse import PaddedConvSynapse
-from neuro_engine.synapse import Synapse
+from neuro_engine.synapse import ConvSynapse, Synapse
 
 StepCounts = Steps | Tensor
 """A number for each time step. On a GPU it is a tensor that the host has not read."""
@@ -21,7 +21,7 @@ StepCounts = Steps | Tensor
 
 def forward_counts(synapse: Synapse, operand: Operand, weight_shape: torch.Size) -> tuple[StepCounts, StepCounts]:
     """Non-zero inputs, and the operations of FP."""
-    counts, steps = operand.counts(synapse.groups), operand.steps
+    counts, steps = operand.counts(1), operand.steps
     kernels = _counting_kernels(synapse, counts)
     if kernels is None:
         return _sum_by_step(counts.flatten(1).sum(1), steps), _sum_by_step(
@@ -43,7 +43,7 @@ def backward_counts(
 
     Args:
         synapse: the linear map.
-        counts: number of non-zero gradients at each position, by group of channels (N, G, ...) int32.
+        counts: number of non-zero gradients at each position (N, 1, ...) int32.
         steps: time steps in N.
         input_shape: shape of the input (N, C, ...).
         weight_shape: shape of the weights.
@@ -74,6 +74,20 @@ def pair_counts(
     if kernels is not native:
         return read_counts(kernels.count_connections(geometry, operand.steps, counts, grad_counts)), total
     return _sum_by_step(native.count_pairs(geometry, counts.squeeze(1), grad_counts.squeeze(1)), operand.steps), total
+
+
+def count_depthwise_pairs(
+    synapse: Synapse, operand: Operand, grad: Tensor, weight_shape: torch.Size
+) -> tuple[StepCounts, StepCounts] | None:
+    """`pair_counts` from the gradient (N, O, ...) itself. None unless the kernels can count it as a depthwise one."""
+    if not isinstance(synapse, ConvSynapse) or synapse.dilation > 1 or weight_shape[:2] != (synapse.groups, 1):
+        return None
+    if kernels_of(grad) is not native or grad.dtype == torch.float64:
+        return None
+    if operand.values is not None and operand.values.dtype == torch.float64:
+        return None
+    geometry = plan_synapse(synapse, operand.folded_shape, weight_shape).forward
+    return _sum_by_step(native.count_depthwise_pairs(geometry, operand.events, grad), operand.steps), (operand.total,)
 
 
 def _counting_kernels(synapse: Synapse, counts: Tensor) -> ModuleType | None:

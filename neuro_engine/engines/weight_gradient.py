@@ -13,7 +13,7 @@ from torch import Tensor
 
 from neuro_engine.engines import dispatch
 from neuro_engine.engines.backward import CurrentGradient
-from neuro_engine.engines.counting import pair_counts
+from neuro_engine.engines.counting import count_depthwise_pairs, pair_counts
 from neuro_engine.engines.forward import LayerSpec, input_count
 from neuro_engine.engines.operand import Operand
 from neuro_engine.engines.plan import plan_synapse
@@ -39,7 +39,9 @@ def weight_gradient(
     grad_weight = None
     if wanted[0]:
         if spec.trace is not None:
-            counted = pair_counts(spec.synapse, operand, grad.by_position(spec.synapse.groups), weight_shape)
+            counted = count_depthwise_pairs(spec.synapse, operand, grad.folded, weight_shape)
+            if counted is None:
+                counted = pair_counts(spec.synapse, operand, grad.by_position(spec.synapse.groups), weight_shape)
             shapes = operand.without_tensors(), weight_shape, spec
             spec.record_when_known(
                 Engine.WG, counted, lambda step_counts: count_weights(step_counts[0], step_counts[1][0], *shapes)

@@ -92,6 +92,13 @@ class EngineLayer(TemporalLayer):
             self._deferred, self.input_spikes,
         )  # fmt: skip
 
+    def describe(self) -> LayerSpec:
+        """`spec` without what changes from step to step, so that a plan can be kept for it."""
+        return LayerSpec(
+            self.name, self.synapse, self.neuron, self.surrogate, self.analog_input, None, self.precision, None,
+            self.input_spikes,
+        )  # fmt: skip
+
     def follow(self, values: bool) -> bool:
         """See `PropagatesInputKind`. The output is spikes, except that of a readout, and numbers of spikes."""
         self.analog_input |= values

@@ -173,6 +173,18 @@ class Flatten(nn.Module):
         return values
 
 
+class JoinSteps(nn.Module):
+    """Puts the features of all time steps side by side: (T, B, F) to (1, B, T F)."""
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Join the steps of each example."""
+        return x.transpose(0, 1).flatten(1).unsqueeze(0)
+
+    def follow(self, values: bool) -> bool:
+        """See `PropagatesInputKind`. Spikes stay spikes."""
+        return values
+
+
 class Unflatten(nn.Module):
     """Give the features several axes: (T, B, ...) to (T, B, *shape).
 

@@ -22,6 +22,7 @@ def create_tuning_optimizer(
     lr: float,
     run_sample: Callable[[], object] | None,
     head_lr_factor: float = HEAD_LR_FACTOR,
+    whitening_rank: int = 0,
 ) -> Optimizer:
     """The optimizer of a round. `run_sample` runs the model on `SAMPLE_IMAGES`; None if there are no images."""
     if settings.optimizer != "adam" or run_sample is None:
@@ -29,5 +30,5 @@ def create_tuning_optimizer(
     convs = list_trainable_convs(model)
     tuned = {parameter for conv in convs for parameter in conv.parameters()}
     head = [parameter for parameter in model.parameters() if parameter not in tuned]
-    moments = measure_inputs(convs, run_sample)
-    return WhitenedAdam(zip(convs, moments, strict=True), head, lr, settings.weight_decay, head_lr_factor)
+    measured = zip(convs, measure_inputs(convs, run_sample), strict=True)
+    return WhitenedAdam(measured, head, lr, settings.weight_decay, head_lr_factor, whitening_rank)

@@ -14,6 +14,7 @@ from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.layers import Chain
 from neuro_engine.models.pretrained.stages import run_stages
 from neuro_engine.models.pretrained.trainable import RoundedStages, list_trainable_convs
+from neuro_engine.models.pretrained.trained_stages import train_stages_at_once
 from workloads.pretrained.family import Backbone
 
 _BIAS_UNIT = 256.0
@@ -84,6 +85,14 @@ class TunedStages(PooledStages):
         self._rounded: RoundedStages | None = None
         for conv in list_trainable_convs(self):
             conv.scale_bias(_BIAS_UNIT)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Compute the vector, in training with one kernel call if that is possible."""
+        if torch.is_grad_enabled():
+            images = x.reshape(*x.shape[:2], *self._maps_shape) if x.dim() == 3 else x
+            if (vector := train_stages_at_once(self._choose_stages(), images)) is not None:
+                return vector
+        return super().forward(x)
 
     def _choose_stages(self) -> list[nn.Module]:
         if self.training or torch.is_grad_enabled():

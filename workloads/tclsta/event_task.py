@@ -12,6 +12,7 @@ from torch import Tensor, nn
 
 from neuro_engine.calibration import calibrate
 from neuro_engine.layers import Readout
+from neuro_engine.layers.shaping import JoinSteps
 from neuro_engine.models import BuildOptions
 from neuro_engine.models.building import build_modules
 from neuro_engine.models.topology import output_shape
@@ -30,17 +31,6 @@ from workloads.tclsta.settings import Settings
 
 _CALIBRATION_CLIPS, _CALIBRATION_RATE = 12, 0.02
 _LABEL_SMOOTHING = 0.1
-
-
-class JoinSteps(nn.Module):
-    """Puts the features of all time steps side by side: (T, B, F) to (1, B, T F)."""
-
-    def forward(self, x: Tensor) -> Tensor:
-        return x.transpose(0, 1).flatten(1).unsqueeze(0)
-
-    def follow(self, values: bool) -> bool:
-        """Spikes stay spikes."""
-        return values
 
 
 class SteppedRecordings(Dataset[Labelled]):

@@ -45,6 +45,7 @@ int arrange(const void *weight, int is_half, int64_t a, int64_t b, int64_t taps,
             int threads);
 int collect(float *partial, int64_t chunks, int64_t a, int64_t b, int64_t taps, float *out, int threads);
 int gather(const geometry *g, int kind, const void *source, weights w, const target *to, int threads);
+int gather_blocks(const geometry *g, int kind, const void *source, weights w, const target *to, int apart, int threads);
 int synapse_scatter(const geometry *g, int kind, const void *source, const void *grad, int is_half, float *partial,
                     int64_t chunks, int threads);
 uint64_t read_gradient(const geometry *g, const void *grad, int is_half, int64_t width, int64_t column, int64_t begin,

@@ -107,6 +107,25 @@ int count_pairs(const geometry *g, const int32_t *count, const int32_t *grad, in
     return failed;
 }
 
+/* `count_pairs` of a depthwise convolution, from the bits of its input and of its gradient. */
+int count_depthwise_pairs(const geometry *g, const uint64_t *x, const uint64_t *grad, int64_t *ops, int threads) {
+    const int64_t wide = words(g->c), area = g->oh * g->ow;
+    events e;
+    const int open = events_open(&e, g, BITS, x, threads);
+    TEAM for (int64_t image; open && (image = take(&counter)) < g->n;) {
+        const uint64_t *inputs = x + image * g->h * g->w * wide, *outputs = grad + image * area * wide;
+        const int32_t *met = e.meetings;
+        int64_t total = 0;
+        for (int64_t tap = 0; tap < g->kh * g->kw; tap++)
+            for (int64_t p = 0; p < area; p++, met++)
+                for (int64_t word = 0; *met >= 0 && word < wide; word++)
+                    total += __builtin_popcountll(inputs[*met * wide + word] & outputs[p * wide + word]);
+        ops[image] = total;
+    }
+    events_close(&e);
+    return failed || !open;
+}
+
 /* counts [steps][rows][w] -> by step, their sum, and the sum of each times by_row[its row] times by_column[its column].
  * The rows are those of images of h rows. */
 int tally(const int32_t *counts, int64_t steps, int64_t rows, int64_t h, int64_t w, const int32_t *by_row,

@@ -26,28 +26,23 @@ INLINE void add_spikes(int64_t units, int64_t count, const uint64_t *selected, u
     for (int64_t v = 0; v < count * vectors; v++) store_float(out + v * LANES, sum[v]);
 }
 
-/* Values of events in a map of c channels: from `first` on, of event j the j-th, or the one at pixel met[j]. */
+/* The values of a panel's events. For FP and BP, those of pixel p begin at first + met[p] c. For WG, they are
+ * [pixels][PANEL]. */
 typedef struct {
     const void *x;
     int64_t first, c;
     const int32_t *met;
 } values;
 
-INLINE vec value_of(const values *of, int kind, int64_t j) {
-    int64_t at = of->first + (of->met ? of->met[j] * of->c : j);
-    return kind == HALVES ? splat_half((const half *)of->x + at) : splat(((const float *)of->x)[at]);
-}
-
-/* Adds to `out` the rows that `bits` select, times their values. */
-INLINE void add_values(int64_t units, int kind, uint64_t bits, const float *rows, const values *of, float *out) {
+/* Adds to `out` the rows that `bits` select, row j times the value at x[j stride]. */
+INLINE void add_values(int64_t units, int kind, uint64_t bits, const float *rows, const void *x, int64_t stride, float *out) {
     const int64_t width = units * UNIT, vectors = width / LANES;
-    if (!bits) return;
     vec sum[BLOCK / LANES];
     for (int64_t v = 0; v < vectors; v++) sum[v] = load_float(out + v * LANES);
     do {
-        int64_t j = __builtin_ctzll(bits);
-        vec x = value_of(of, kind, j);
-        for (int64_t v = 0; v < vectors; v++) sum[v] += x * load_float(rows + j * width + v * LANES);
+        int64_t j = lowest(bits);
+        vec value = kind == HALVES ? splat_half((const half *)x + j * stride) : splat(((const float *)x)[j * stride]);
+        for (int64_t v = 0; v < vectors; v++) sum[v] += value * load_float(rows + j * width + v * LANES);
     } while (bits &= bits - 1);
     for (int64_t v = 0; v < vectors; v++) store_float(out + v * LANES, sum[v]);
 }
@@ -61,17 +56,17 @@ typedef void kernel(const uint64_t *bits, uint64_t live, int64_t count, const fl
 INLINE void add_panel(int64_t units, int kind, int is_scatter, const uint64_t *bits, uint64_t live, int64_t count,
                       const float *rows, values of, float *out) {
     const int64_t together = units < 4 ? 2 : 1, width = units * UNIT;
-    const int32_t *met = of.met;
-    int64_t p = 0, channel = of.first;
+    int64_t p = 0;
     if (kind == BITS) {
         for (; p + together <= count; p += together) add_spikes(units, together, bits + p, live, rows, out + p * width);
         for (; p < count; p++) add_spikes(units, 1, bits + p, live, rows, out + p * width);
         return;
     }
-    if (!is_scatter) of.met = NULL;
     for (; p < count; p++) {
-        of.first = channel + (is_scatter ? p : met[p] * of.c);
-        add_values(units, kind, bits[p] & live, rows, &of, out + p * width);
+        if (!(bits[p] & live)) continue;
+        const int64_t first = is_scatter ? p : of.first + of.met[p] * of.c;
+        const char *x = (const char *)of.x + first * (kind == HALVES ? sizeof(half) : sizeof(float));
+        add_values(units, kind, bits[p] & live, rows, x, is_scatter ? PANEL : 1, out + p * width);
     }
 }
 
@@ -190,12 +185,17 @@ void finish_block(const geometry *g, const target *to, int64_t step, int64_t beg
 }
 
 /* FP and BP: for each target pixel, the sum over taps and events of value * weight[tap][channel]. A task is a run of
- * pixels at all steps, so that their current stays in a cache for the neurons. Returns 0, or 1 where memory ran out. */
-int gather(const geometry *g, int kind, const void *source, weights w, const target *to, int threads) {
+ * pixels at all steps, so that their current stays in a cache for the neurons. With `apart`, different threads may finish
+ * the blocks of a pixel's channels. Returns 0, or 1 where memory ran out. */
+int gather_blocks(const geometry *g, int kind, const void *source, weights w, const target *to, int apart, int threads) {
     if (kind != BITS && is_narrow(g)) return narrow_gather(g, source, kind == HALVES, w, to, threads);
     if (kind != BITS && can_spread(g, to)) return spread(g, source, kind == HALVES, w, to, threads);
     int64_t steps = to->steps, pixels = g->n / steps * g->oh * g->ow;
-    int64_t run = maximum(SHORTEST_RUN, minimum(LONGEST_RUN / steps, threads > 1 ? pixels / (4 * threads) : pixels));
+    /* Each run reads all weights of its channels. So with few pixels, threads divide the channels first */
+    const int is_small = threads > 1 && steps * pixels < 4 * threads * LONGEST_RUN;
+    const int64_t parts = apart && is_small ? maximum(1, words(g->oc)) : 1;
+    const int64_t share = threads > 1 ? minimum(pixels, pixels * parts / (4 * threads)) : pixels;
+    const int64_t run = maximum(SHORTEST_RUN, minimum(LONGEST_RUN / steps, share));
     events e;
     int open = events_open(&e, g, kind, source, threads);
     TEAM {
@@ -203,11 +203,11 @@ int gather(const geometry *g, int kind, const void *source, weights w, const tar
         float *acc = scratch(((steps + 1) * run + PANEL + 1) * BLOCK * sizeof(float));
         float *state = acc + steps * run * BLOCK, *rows = state + run * BLOCK;
         failed = !open || !acc || !fields_open(&f, &e, steps * run);
-        for (int64_t task; !failed && (task = take(&counter)) * run < pixels;) {
-            int64_t begin = task * run, count = minimum(run, pixels - begin), units;
+        for (int64_t task; !failed && (task = take(&counter)) / parts * run < pixels;) {
+            int64_t begin = task / parts * run, count = minimum(run, pixels - begin), units;
             for (int64_t t = 0; t < steps; t++)
                 fields_fill(&f, &e, t * pixels + begin, t * pixels + begin + count, t * count);
-            for (int64_t column = 0; column < g->oc; column += units * UNIT) {
+            for (int64_t column = task % parts * BLOCK; column < g->oc; column += parts * BLOCK) {
                 units = block_units(g->oc - column);
                 sum_block(&e, &f, steps * count, w, column, units, rows, acc);
                 for (int64_t t = 0; t < steps; t++)
@@ -219,6 +219,10 @@ int gather(const geometry *g, int kind, const void *source, weights w, const tar
     }
     events_close(&e);
     return failed;
+}
+
+int gather(const geometry *g, int kind, const void *source, weights w, const target *to, int threads) {
+    return gather_blocks(g, kind, source, w, to, !to->finish, threads);
 }
 
 /* `gather` for Python. With neurons `n`, `values` are their spikes, and fired[steps] counts them. */
@@ -278,6 +282,17 @@ INLINE void transpose_bits(const uint64_t *x, quad *out) {
     exchange(out, 32, 0x00000000ffffffff);
 }
 
+/* out [pixels][PANEL] = the values of a panel's channels. In their map, those of one channel would share a few places in
+ * the cache. */
+INLINE void copy_values(const events *e, panel at, const int32_t *met, int64_t pixels, int64_t size, char *out) {
+    for (int64_t p = 0; p < pixels; p++, out += PANEL * size) {
+        if (met[p] < 0) continue;
+        const char *from = (const char *)e->values + (met[p] * e->g->c + at.channel) * size;
+        if (at.rows == PANEL) memcpy(out, from, PANEL * size); /* faster for the common case */
+        else memcpy(out, from, at.rows * size);
+    }
+}
+
 /* partial[chunk][block][taps * c][width] = sum over the target pixels of a chunk of gradient x event. A task is one
  * block of output channels in one chunk: the order of additions depends only on the shape, not on the number of
  * threads. */
@@ -305,7 +320,10 @@ int synapse_scatter(const geometry *g, int kind, const void *source, const void 
                 uint64_t live = read_gradient(g, grad, is_half, width, column, begin, count, gradient);
                 for (int64_t k = 0; k < f.panels; k++) {
                     panel at = panel_at(&e, k);
-                    values of = {e.values, at.channel, g->c, f.met + at.tap * 64};
+                    _Alignas(64) float copied[64 * PANEL];
+                    if (kind == HALVES) copy_values(&e, at, f.met + at.tap * 64, count, sizeof(half), (char *)copied);
+                    if (kind == FLOATS) copy_values(&e, at, f.met + at.tap * 64, count, sizeof(float), (char *)copied);
+                    const values of = {copied, 0, 0, NULL};
                     union {
                         quad quads[16];
                         uint64_t words[64];

@@ -1,12 +1,10 @@
 /* All of FP, or all of BP and WG, of a small chain of layers in one call. The layers' kernels do the work. */
-#include "layer.h"
+#include "training.h"
 
-enum { LAYER, MAX_POOL, FLATTEN, READOUT, MEAN_POOL };
+enum { LAYER, MAX_POOL, FLATTEN, READOUT, MEAN_POOL, JOIN_STEPS };
 enum { NO_NORM, WEIGHT_NORM, BATCH_NORM };
 /* A layer's tensors. With a batch norm, gain and bias are gamma and beta. */
 enum { WEIGHT, GAIN, BIAS, LEAK, THRESHOLD, RECURRENT, RUNNING_MEAN, RUNNING_VARIANCE, TENSORS };
-/* A synapse's numbers, each by time step. A stage has them for its synapse, then for the recurrent one. */
-enum { EVENTS, FP_OPS, FIRED, GRADIENTS, BP_OPS, WG_OPS, NUMBERS };
 
 /* Matches `TrainingStage` in native/training.py. A stage without weights has only `l.forward` and `l.is_half`. */
 typedef struct {
@@ -44,18 +42,10 @@ typedef struct {
 } workspace;
 
 INLINE int has_weights(const stage *s) { return s->kind == LAYER || s->kind == READOUT; }
-INLINE int64_t count_inputs(const geometry *g) { return g->n * g->h * g->w; }
-INLINE int64_t count_outputs(const geometry *g) { return g->n * g->oh * g->ow; }
 INLINE int64_t count_weights(const geometry *g) { return g->kh * g->kw * g->c * g->oc; }
 INLINE int64_t value_bytes(const layer *l) { return l->is_half ? sizeof(half) : sizeof(float); }
 INLINE float *find(const stage *s, float *const *all, int which) {
     return s->places[which] < 0 ? NULL : all[s->places[which]];
-}
-
-static void *reserve(uintptr_t *end, int64_t bytes) {
-    void *begin = (void *)*end;
-    *end += (bytes + 63) / 64 * 64;
-    return begin;
 }
 
 static operands reserve_operands(uintptr_t *end, const layer *l) {
@@ -254,8 +244,14 @@ static int pool_means(const geometry *g, const void *x, int is_half, int backwar
     return 0;
 }
 
-/* x -> the membranes of the last stage, a readout. `numbers` [count][2][NUMBERS][steps] begin as zeros. *invalid is set
- * where weights are not finite. */
+/* x [a][b][bytes] -> out [b][a][bytes] */
+static int swap_axes(const char *x, char *out, int64_t a, int64_t b, int64_t bytes) {
+    for (int64_t i = 0; i < a * b; i++) memcpy(out + (i % b * a + i / b) * bytes, x + i * bytes, bytes);
+    return 0;
+}
+
+/* x -> the membranes of the last stage, a readout. `numbers` [count][2][NUMBERS][steps] begin as zeros: those of a
+ * stage's synapse, then of its recurrent one. *invalid is set where weights are not finite. */
 int train_forward(const stage *stages, int64_t count, float *const *all, const void *x, uintptr_t kept, uintptr_t shared,
                   float *out, int64_t *numbers, int32_t *invalid, int threads) {
     record records[count];
@@ -270,6 +266,7 @@ int train_forward(const stage *stages, int64_t count, float *const *all, const v
         if (has_weights(s)) failed = forward_layer(s, records + k, x, next, all, &w, numbers + k * per_stage, invalid);
         else if (s->kind == FLATTEN) failed = transpose_maps(x, next, is_half, g->n, g->h * g->w, g->c, threads);
         else if (s->kind == MEAN_POOL) failed = pool_means(g, x, is_half, 0, next);
+        else if (s->kind == JOIN_STEPS) failed = swap_axes(x, next, g->h, g->n, g->c * value_bytes(&stages->l));
         else failed = pool_forward(x, is_half, g->n, g->h, g->w, g->c, g->kh, next, records[k].membrane, threads);
         x = next;
     }
@@ -443,6 +440,7 @@ int train_backward(const stage *stages, int64_t count, float *const *all, const 
                                     numbers + k * per_stage, counting);
         else if (s->kind == FLATTEN) failed = transpose_maps(grad, error, is_half, g->n, g->c, g->h * g->w, threads);
         else if (s->kind == MEAN_POOL) failed = pool_means(g, grad, is_half, 1, error);
+        else if (s->kind == JOIN_STEPS) failed = swap_axes(grad, error, g->n, g->h, g->c * value_bytes(&stages->l));
         else failed = pool_backward(grad, records[k].membrane, is_half, g->n, g->h, g->w, g->c, g->kh, error, threads);
         grad = error;
     }

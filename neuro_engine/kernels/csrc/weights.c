@@ -22,6 +22,23 @@ int to_half(const float *x, int64_t count, half *out, int32_t *overflow, int thr
     return failed;
 }
 
+/* Multiplies tensors by a factor, in place; *overflow is set where a value was not finite. */
+int unscale(float *const *tensors, const int64_t *sizes, int64_t count, float factor, int32_t *overflow, int threads) {
+    TEAM {
+        mask other = {0};
+        int64_t task = take(&counter), before = 0; /* the tasks of earlier tensors */
+        for (int64_t k = 0; k < count; before += (sizes[k++] + STRIP - 1) / STRIP)
+            for (float *x = tensors[k]; (task - before) * STRIP < sizes[k]; task = take(&counter))
+                for (int64_t i = (task - before) * STRIP, end = minimum(i + STRIP, sizes[k]); i < end; i += LANES) {
+                    vec v = load(x, i, 0, end - i);
+                    other |= ~(absolute(v) < __builtin_inff());
+                    store(x, i, 0, end - i, v * factor);
+                }
+        if (any(other)) __atomic_store_n(overflow, 1, __ATOMIC_RELAXED);
+    }
+    return failed;
+}
+
 /* Adds up WIDE partial sums, always in the same order. */
 INLINE float total(const vec *part) {
     float sum[WIDE];

@@ -6,7 +6,16 @@ Maps are torch tensors whose channels are next to each other in memory: (N, C, H
 
 from neuro_engine.kernels.native.binding import library, unavailable_reason
 from neuro_engine.kernels.native.checks import pixels
-from neuro_engine.kernels.native.events import Geometry, Spikes, count_pairs, count_planes, pack, tally, unpack
+from neuro_engine.kernels.native.events import (
+    Geometry,
+    Spikes,
+    count_depthwise_pairs,
+    count_pairs,
+    count_planes,
+    pack,
+    tally,
+    unpack,
+)
 from neuro_engine.kernels.native.layer import BackwardResult, DensityLimits, Layer, Steps
 from neuro_engine.kernels.native.maps import WIDEST_POOL, flatten_maps, pool_backward, pool_forward, round_half
 from neuro_engine.kernels.native.neuron import integrate, neuron_backward, neuron_forward, supports, supports_sequence
@@ -41,6 +50,7 @@ __all__ = [
     "Steps",
     "arrange_weights",
     "channel_statistics",
+    "count_depthwise_pairs",
     "count_pairs",
     "count_planes",
     "flatten_maps",

@@ -30,6 +30,7 @@ class StageKind(IntEnum):
     FLATTEN = 2
     READOUT = 3
     MEAN_POOL = 4
+    JOIN_STEPS = 5
 
 
 class ChainStage(ctypes.Structure):

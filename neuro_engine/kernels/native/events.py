@@ -85,6 +85,12 @@ def pack(x: Tensor) -> tuple[Spikes | None, Tensor]:
     Raises:
         ValueError: if `x` is not a map of float32 or float16.
     """
+    events, graded = _find_events(x)
+    return None if graded else events, events.counts
+
+
+def _find_events(x: Tensor) -> tuple[Spikes, bool]:
+    """A bit for each value that is not zero, and whether any of them is not 1."""
     x = check_map("spikes", x)
     count, c = pixels(x.shape), x.shape[1]
     bits = torch.empty(count, -(-c // 64), dtype=torch.int64)
@@ -95,7 +101,7 @@ def pack(x: Tensor) -> tuple[Spikes | None, Tensor]:
         pointer("bits", bits, torch.int64), pointer("counts", counts, torch.int32), ctypes.byref(graded),
         tasks=-(-count // _ROWS),
     )  # fmt: skip
-    return None if graded.value else Spikes(bits, counts, x.shape), counts
+    return Spikes(bits, counts, x.shape), bool(graded.value)
 
 
 def count_planes(tensors: Sequence[Tensor], channels: int, area: int, zero: float) -> tuple[Tensor, list[bool]]:
@@ -192,5 +198,21 @@ def count_pairs(geometry: Geometry, counts: Tensor, grad_counts: Tensor) -> Tens
     call(
         kernel("count_pairs"), ctypes.byref(geometry), pointer("counts", counts, torch.int32),
         pointer("gradient counts", grad_counts, torch.int32), pointer("operations", ops, torch.int64), tasks=geometry.n,
+    )  # fmt: skip
+    return ops
+
+
+def count_depthwise_pairs(geometry: Geometry, source: Spikes | Tensor, grad: Tensor) -> Tensor:
+    """For each image, the connected pairs of non-zeros in an input and a gradient of the same channel: int64 (N,)."""
+    g = geometry
+    if g.stride < 1 or min(g.kh, g.kw) < 1:
+        raise ValueError(f"geometry: expected a stride and a kernel of at least 1, got {g.stride} and {g.kh}x{g.kw}")
+    check_shape("gradient", grad.shape, g.n, g.c, g.oh, g.ow)
+    _, bits = source_of(_find_events(source)[0] if isinstance(source, Tensor) else source, g)
+    grad_bits = _find_events(grad)[0].bits
+    ops = torch.empty(g.n, dtype=torch.int64)
+    call(
+        kernel("count_depthwise_pairs"), ctypes.byref(g), pointer("events", bits, torch.int64),
+        pointer("gradient", grad_bits, torch.int64), pointer("operations", ops, torch.int64), tasks=g.n,
     )  # fmt: skip
     return ops

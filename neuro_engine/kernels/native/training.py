@@ -82,7 +82,7 @@ class TrainingChain:
         self._learned = sum(place >= 0 for stage in stages for place in stage.places[:LEARNED])
         self._strides = [torch.empty(shape, device="meta").stride() for shape in shapes[: self._learned]]
         self._steps = stages[0].layer.steps * stages[0].layer.repeats
-        self._output_shape = self._steps, geometries[-1].n // self._steps, geometries[-1].oc
+        self._output_shape = stages[-1].layer.steps, geometries[-1].n // stages[-1].layer.steps, geometries[-1].oc
         self._new_numbers = ctypes.c_int64 * (len(stages) * 2 * len(SynapseCounts._fields) * self._steps)
         self._new_addresses, self._tasks = ctypes.c_void_p * len(shapes), self._first.n * self._first.oh
         sizes = (ctypes.c_int64 * 2)()
@@ -124,8 +124,10 @@ class TrainingChain:
     def read_counts(self, numbers: Sequence[int], stage: int, *, recurrent: bool = False) -> SynapseCounts:
         """The counts of a stage's synapse, at the steps that it has run."""
         rows, described = len(SynapseCounts._fields), self._stages[stage]
-        begin, steps = (2 * stage + recurrent) * rows, (described.loop if recurrent else described.layer).steps
-        found = [tuple(numbers[row * self._steps : (row + 1) * self._steps]) for row in range(begin, begin + rows)]
+        steps = (described.loop if recurrent else described.layer).steps
+        length = described.layer.steps * described.layer.repeats
+        begin = (2 * stage * self._steps + recurrent * length) * rows
+        found = [tuple(numbers[start : start + length]) for start in range(begin, begin + rows * length, length)]
         return SynapseCounts(*(row[:steps] for row in found))._replace(fired=SynapseCounts(*found).fired)
 
     def _point(self, tensors: Sequence[Tensor], count: int) -> ctypes.Array[ctypes.c_void_p]:

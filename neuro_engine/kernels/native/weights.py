@@ -45,6 +45,46 @@ def to_half(x: Tensor) -> tuple[Tensor, bool]:
     return out, not overflow.value
 
 
+def put_outputs_last(weight: Tensor) -> Tensor:
+    """Weights (O, I, K, K) whose memory is (K, K, I, O), as the synapses read it. They are copied if it is not."""
+    if _has_outputs_last(weight):
+        return weight
+    return weight.detach().permute(2, 3, 1, 0).contiguous().permute(3, 2, 0, 1)
+
+
+def outputs_last_pointer(name: str, weight: Tensor, shape: Sequence[int]) -> ctypes.c_void_p:
+    """`pointer` for float32 weights of this shape after `put_outputs_last`."""
+    if not (weight.shape == shape and weight.is_cpu and weight.dtype == torch.float32 and _has_outputs_last(weight)):
+        raise ValueError(
+            f"{name}: expected float32 {tuple(shape)} with the outputs last on the CPU, got {weight.dtype} "
+            f"{tuple(weight.shape)} with strides {weight.stride()} on {weight.device}"
+        )
+    return ctypes.c_void_p(weight.data_ptr())
+
+
+def _has_outputs_last(weight: Tensor) -> bool:
+    return weight.dim() == 4 and weight.permute(2, 3, 1, 0).is_contiguous()
+
+
+def can_unscale(x: Tensor) -> bool:
+    """Whether `unscale` takes this tensor."""
+    return x.is_cpu and x.dtype == torch.float32 and (x.is_contiguous() or _has_outputs_last(x))
+
+
+def unscale(gradients: Sequence[Tensor], factor: float) -> bool:
+    """Multiply gradients by a factor, in place. Returns whether all were finite."""
+    if not all(map(can_unscale, gradients)):
+        raise ValueError("gradients: expected float32 without gaps, on the CPU")
+    addresses = (ctypes.c_void_p * len(gradients))(*[x.data_ptr() for x in gradients])
+    sizes = (ctypes.c_int64 * len(gradients))(*[x.numel() for x in gradients])
+    overflow = ctypes.c_int32(0)
+    call(
+        kernel("unscale"), addresses, sizes, int64(len(gradients)), ctypes.c_float(factor), ctypes.byref(overflow),
+        tasks=sum(sizes) // (8 * _STRIP),
+    )  # fmt: skip
+    return not overflow.value
+
+
 def standardise(rows: Tensor, gain: Tensor, epsilon: float) -> tuple[Tensor, Tensor, Tensor]:
     """Give each row mean 0 and norm 1, times `gain`.
 

@@ -25,7 +25,7 @@ from neuro_engine.kernels.integer_check import choose_instructions
 from neuro_engine.kernels.native.integer import IntegerNetwork, MapFormat, Operands, Step
 from neuro_engine.layers import Chain, Current, MaxPool2d
 from neuro_engine.layers.current import count_current
-from neuro_engine.models.pretrained.convolution import IntegerConv2d
+from neuro_engine.models.pretrained.convolution import ConvertedConv2d, IntegerConv2d
 from neuro_engine.plain_chain import is_changed
 from neuro_engine.precision import FP16, FP32, Precision
 from neuro_engine.spike_units import rounding_neuron
@@ -46,10 +46,10 @@ class StageOutput(NamedTuple):
 
 def run_stages(stages: Sequence[nn.Module], x: Tensor, *, means: bool = False) -> list[StageOutput]:
     """The output of each stage for the input of the first. A stage's blocks are its children `block1`, `block2`, ..."""
-    if stages and _suits_integers(x):
+    if stages and suits_one_call(x) and choose_instructions() is not None:
         try:
             return _run_at_once(stages, x, means)
-        except _NeedsFloatsError:
+        except NeedsLayersError:
             pass
     outputs = []
     for stage in stages:
@@ -71,16 +71,17 @@ def _average(sums: list[Tensor], maps: Tensor) -> Tensor:
     return torch.stack(sums).sum(0) / (len(sums) * maps.shape[3] * maps.shape[4])
 
 
-def _suits_integers(x: Tensor) -> bool:
+def suits_one_call(x: Tensor) -> bool:
+    """Whether kernels may take this input of the first stage, and pass over the modules."""
     if torch.compiler.is_compiling() or is_exporting() or _global_forward_hooks or _global_forward_pre_hooks:
         return False
     is_one_step = x.dim() == 5 and len(x) == 1 and x.numel() > 0 and x.dtype in (torch.float32, torch.float16)
     learns = x.requires_grad and torch.is_grad_enabled()
-    return is_one_step and not learns and kernels_of(x) is native and choose_instructions() is not None
+    return is_one_step and not learns and kernels_of(x) is native
 
 
-class _NeedsFloatsError(Exception):
-    """The integer kernel would not do what the layers do. Nothing has been computed or counted."""
+class NeedsLayersError(Exception):
+    """One kernel call would not do what the layers do. Nothing has been computed or counted."""
 
 
 class Wiring:
@@ -96,12 +97,12 @@ class Wiring:
     def check(self, module: nn.Module) -> None:
         """Give up if hooks expect that the module is called."""
         if is_changed(module):
-            raise _NeedsFloatsError
+            raise NeedsLayersError
 
     def add(self, module: Any, source: int) -> int:
         """Add the steps of any module."""
         kind = type(module)
-        if kind is IntegerConv2d:
+        if kind in (IntegerConv2d, ConvertedConv2d):
             return self.convolve(module, source)
         self.check(module)
         if kind is Chain:
@@ -113,13 +114,30 @@ class Wiring:
         if kind is MaxPool2d:
             return self._append(Step(source, module.kernel_size, module.stride, module.padding), None)
         if "wire" not in vars(kind):
-            raise _NeedsFloatsError
+            raise NeedsLayersError
         return module.wire(self, source)  # type: ignore[no-any-return]
+
+    def add_stages(self, stages: Sequence[nn.Module]) -> tuple[list[int], list[list[int]]]:
+        """Add all steps. Returns the output of each stage, and those of its blocks."""
+        last = 0
+        ends = []
+        blocks: list[list[int]] = []
+        for stage in stages:
+            self.check(stage)
+            if type(stage) is not Chain:
+                raise NeedsLayersError
+            blocks.append([])
+            for name, layer in stage.items():
+                last = self.add(layer, last)
+                if name.startswith("block"):
+                    blocks[-1].append(last)
+            ends.append(last)
+        return ends, blocks
 
     def round_input(self, source: int, unit: float, limit: float) -> int:
         """Round the network's input to multiples of `unit`, a power of two, of at most the magnitude `limit`."""
         if self.steps or self.rounding:
-            raise _NeedsFloatsError
+            raise NeedsLayersError
         self.rounding = unit, limit
         return source
 
@@ -133,13 +151,13 @@ class Wiring:
         """Add a layer. Its current also gets the map `skip`: a current, or spikes times `factors`."""
         self.check(layer)
         if type(layer) is not IntegerConv2d or (weights := layer.integers) is None or layer._watched:
-            raise _NeedsFloatsError
+            raise NeedsLayersError
         bias, neuron, synapse = layer._parameters["bias"], layer.neuron, layer.synapse
         self.precision = self.precision or layer.precision
         if layer._mask is not None or bias is None or (bias.requires_grad and torch.is_grad_enabled()):
-            raise _NeedsFloatsError
+            raise NeedsLayersError
         if (layer.precision, neuron) != (self.precision, rounding_neuron(neuron.max_spikes)):
-            raise _NeedsFloatsError
+            raise NeedsLayersError
         channels, _, side, _ = weights.shape
         max_spikes = neuron.max_spikes if fires else 0
         if layer.trace is not None:
@@ -155,28 +173,18 @@ class Wiring:
 
 
 def _run_at_once(stages: Sequence[nn.Module], x: Tensor, means: bool) -> list[StageOutput]:
-    wiring, last, ends = Wiring(), 0, []
-    blocks: list[list[int]] = []
-    for stage in stages:
-        wiring.check(stage)
-        if type(stage) is not Chain:
-            raise _NeedsFloatsError
-        blocks.append([])
-        for name, layer in stage.items():
-            last = wiring.add(layer, last)
-            if means and name.startswith("block"):
-                blocks[-1].append(last)
-        ends.append(last)
+    wiring = Wiring()
+    ends, blocks = wiring.add_stages(stages)
     if wiring.precision is None or wiring.precision not in (FP16, FP32):
-        raise _NeedsFloatsError
+        raise NeedsLayersError
     whole, limit, unit = _read_input(wiring, x[0].detach())
     counts = bool(wiring.counted)
     try:
         network = _plan_network(tuple(wiring.steps), MapFormat(tuple(whole.shape), limit), unit)  # type: ignore[arg-type]
-        summed = [n for stage in blocks for n in stage]
+        summed = [n for stage in blocks for n in stage] if means else []
         result = network.run(whole, wiring.operands, wiring.precision.storage, ends, summed, counts=counts)
     except ValueError:  # the layers say better what is wrong
-        raise _NeedsFloatsError from None
+        raise NeedsLayersError from None
     for trace, layers in wiring.counted.items():
         numbers = [number for layer in layers for number in result.counts[layer[0]]]
         trace.record_later(_Recorder(network, tuple(layers)), numbers)
@@ -197,7 +205,7 @@ def _read_input(wiring: Wiring, x: Tensor) -> tuple[Tensor, int, float]:
         whole = x.clamp(0, limit).round_()
         fits = torch.equal(whole, x)
     if not fits:
-        raise _NeedsFloatsError
+        raise NeedsLayersError
     return whole, limit, unit
 
 

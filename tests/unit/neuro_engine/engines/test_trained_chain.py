@@ -12,6 +12,7 @@ from neuro_engine import layers
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.kernels import native
+from neuro_engine.layers.shaping import JoinSteps
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF, alif
 from neuro_engine.surrogate import atan, rectangle, triangle
@@ -63,6 +64,8 @@ def draw_network(seed):
         parts["flatten"] = layers.Flatten()
     for _ in range(draw.randint(not axes, 2)):
         add(draw.choice((layers.SpikingLinear, layers.SpikingRecurrent)))
+    if seed % 5 == 4:
+        parts["steps"] = JoinSteps()
     readout = layers.Readout(find_features()[0], 5, leak=draw.choice((0.0, 0.5)), mean=draw.random() < 0.7)
     return SpikingNetwork({**parts, "readout": readout}), x
 

@@ -1,0 +1,317 @@
+/* All of FP, or all of BP and WG, of a converted ResNet in one call, in binary16. Its neurons round their current in one
+ * time step. Weights and their gradients are [taps][inputs][outputs], which FP and WG need not transpose. */
+#include "training.h"
+
+enum { WEIGHT, ROW_SCALE, BIAS, FACTORS, WEIGHT_GRAD, BIAS_GRAD, TENSORS };
+
+/* Matches `ResidualStep` in native/residual.py. Map 0 is the input, and map k + 1 the output of step k. */
+typedef struct {
+    layer l;            /* a maximum over windows has only `l.forward` */
+    int64_t is_pool, source;
+    int64_t skip;       /* a map that is added to the current, or -1: another current, or spikes times FACTORS */
+    int64_t max_spikes; /* with 0, the output is the current, in binary32 */
+    int64_t feature;    /* the first of the features to which its spikes are added, or -1 */
+    int64_t learns;     /* whether its output needs a gradient */
+    float bias_unit;
+} step;
+
+/* A map, and what else FP keeps of the step that made it. A pool's winners are its `membrane`. */
+typedef struct {
+    void *values, *membrane;
+    half *rows, *grad;
+    int32_t *counts; /* non-zeros of the step's input */
+    int has_grad;
+} record;
+
+/* What the kernels of a step share. */
+typedef struct {
+    const step *s;
+    float *const *tensors;
+    record *own, *source, *skip;
+} operands;
+
+/* Divides the memory that FP keeps and that of the gradients. Returns the memory that the steps use in turn. */
+static void *lay_out(const step *steps, int64_t count, uintptr_t *kept, uintptr_t *shared, record *records) {
+    int64_t bytes = 0;
+    records[0] = (record){0};
+    for (int64_t k = 0; k < count; k++) {
+        const step *s = steps + k;
+        const geometry *g = &s->l.forward;
+        const int64_t outputs = count_outputs(g) * g->oc, is_current = !s->is_pool && !s->max_spikes;
+        record *r = records + k + 1;
+        *r = (record){0};
+        r->values = reserve(kept, outputs * (is_current ? sizeof(float) : sizeof(half)));
+        if (!is_current) r->membrane = reserve(kept, outputs * (s->is_pool ? 1 : sizeof(half)));
+        if (s->learns) r->grad = reserve(shared, outputs * sizeof(half));
+        if (s->is_pool) continue;
+        r->rows = reserve(kept, g->kh * g->kw * g->c * padded(g->oc) * sizeof(half));
+        r->counts = reserve(kept, count_inputs(g) * sizeof(int32_t));
+        bytes = maximum(bytes, s->l.chunks * g->kh * g->kw * padded(g->c) * padded(g->oc) * sizeof(float));
+        bytes = maximum(bytes, count_inputs(g) * words(g->c) * sizeof(uint64_t));
+        bytes = maximum(bytes, g->n * (sizeof(int64_t) + g->oc * sizeof(float)) + count_outputs(g) * sizeof(int32_t));
+    }
+    return reserve(shared, bytes);
+}
+
+/* bytes[0]: of what FP keeps for BP and WG; bytes[1]: of what one call needs besides. */
+int measure_residual(const step *steps, int64_t count, uintptr_t *bytes) {
+    record records[count + 1];
+    bytes[0] = bytes[1] = 0;
+    lay_out(steps, count, bytes, bytes + 1, records);
+    return 0;
+}
+
+static operands find_operands(const step *steps, int64_t k, float *const *tensors, record *records) {
+    const step *s = steps + k;
+    return (operands){s, tensors + k * TENSORS, records + k + 1, records + s->source, s->skip < 0 ? NULL : records + s->skip};
+}
+
+/* With these constants, the compiler drops the divisions and branches of other neurons. */
+INLINE neuron rounding_neuron(int64_t max_spikes) {
+    return (neuron){1.f, 1.f, .5f, 1.f, 1.f, SOFT, 1, RECTANGLE, (int32_t)max_spikes};
+}
+
+/* Scales and rounds the weights into the blocks that `gather` reads. Returns 1 if one is not finite then. */
+static int store_rows(const operands *o, int threads) {
+    const geometry *g = &o->s->l.forward;
+    const int64_t rows = g->kh * g->kw * g->c, c = g->oc;
+    const float *weight = o->tensors[WEIGHT], *scale = o->tensors[ROW_SCALE];
+    half *out = o->own->rows;
+    TEAM for (int64_t first; (first = take(&counter) * PANEL) < rows;) {
+        mask other = {0};
+        for (int64_t row = first; row < minimum(first + PANEL, rows); row++)
+            for (int64_t column = 0; column < c; column += BLOCK) {
+                const int64_t width = block_units(c - column) * UNIT;
+                for (int64_t v = 0, i = column; v < width; v += LANES, i += LANES) {
+                    vec w = load(weight, row * c + i, 0, c - i) * load(scale, i, 0, c - i);
+                    other |= ~(absolute(w) < 65520.f);
+                    store_half(out + column * rows + row * width + v, w);
+                }
+            }
+        failed |= any(other);
+    }
+    return failed;
+}
+
+/* Adds bias and skip to the sums, and fires. */
+static void finish_forward(const geometry *g, const target *to, int64_t t, int64_t begin, int64_t pixels, const float *acc,
+                           int64_t width, int64_t column, float *state) {
+    const operands *o = to->context;
+    const neuron n = rounding_neuron(o->s->max_spikes);
+    const float *factors = o->tensors[FACTORS], *bias = o->tensors[BIAS], unit = o->s->bias_unit;
+    const void *skip = o->skip ? o->skip->values : NULL;
+    void *values = o->own->values, *membrane = o->own->membrane;
+    const int64_t c = g->oc, end = minimum(c, column + width);
+    int64_t fired = 0;
+    for (int64_t p = 0; p < pixels; p++)
+        for (int64_t i = column; i < end; i += LANES) {
+            const int64_t at = (begin + p) * c + i, left = c - i;
+            vec x = load_float(acc + p * width + i - column) + unfused(load(bias, i, 0, left) * unit);
+            if (factors) x += unfused(load(skip, at, 1, left) * load(factors, i, 0, left));
+            else if (skip) x += load(skip, at, 0, left);
+            if (n.max_spikes) fired += fire(&n, x, state, 1, values, membrane, at, 1, left);
+            else store(values, at, 0, left, x);
+        }
+    __atomic_fetch_add(to->fired + t, fired, __ATOMIC_RELAXED);
+}
+
+/* The maximum over windows that may overlap; the first of equal values wins. `backward` adds up its gradient. */
+static int run_pool(const operands *o, int backward, int threads) {
+    const geometry *g = &o->s->l.forward;
+    const int64_t c = g->c, taps = g->kh * g->kw, area = g->oh * g->ow, size = g->h * g->w * c;
+    TEAM for (int64_t image; (image = take(&counter)) < g->n;) {
+        half *x = (backward ? o->source->grad : (half *)o->source->values) + image * size;
+        if (backward && !o->source->has_grad) memset(x, 0, size * sizeof(half));
+        for (int64_t p = 0; p < area; p++) {
+            int64_t met[taps];
+            for (int64_t ky = 0; ky < g->kh; ky++)
+                for (int64_t kx = 0; kx < g->kw; kx++) met[ky * g->kw + kx] = meet(g, p / g->ow, p % g->ow, ky, kx) * c;
+            for (int64_t i = 0, at = (image * area + p) * c; i < c; i += LANES, at += LANES) {
+                uint8_t *winners = (uint8_t *)o->own->membrane + at;
+                if (backward) {
+                    const vec grad = load(o->own->grad, at, 1, c - i);
+                    const mask winner = load_bytes(winners, c - i);
+                    for (int32_t j = 0; j < taps; j++)
+                        if (met[j] >= 0)
+                            store(x, met[j] + i, 1, c - i, load(x, met[j] + i, 1, c - i) + blend(winner == j, grad, splat(0.f)));
+                    continue;
+                }
+                vec best = splat(-__builtin_inff());
+                mask winner = {0};
+                for (int32_t j = 0; j < taps; j++) {
+                    if (met[j] < 0) continue;
+                    const vec value = load(x, met[j] + i, 1, c - i);
+                    const mask better = value > best;
+                    best = larger(value, best);
+                    winner = (better & j) | (~better & winner);
+                }
+                store(o->own->values, at, 1, c - i, best);
+                store_bytes(winners, c - i, winner);
+            }
+        }
+    }
+    return failed;
+}
+
+/* Adds the spikes of each image and channel to sums [n][features]. They are whole numbers. */
+static void add_features(const geometry *g, const half *spikes, float *sums, int64_t features) {
+    const int64_t c = g->oc, area = g->oh * g->ow;
+    for (int64_t image = 0; image < g->n; image++, sums += features)
+        for (int64_t i = 0; i < c; i += LANES) {
+            vec sum = load(sums, i, 0, c - i);
+            for (int64_t p = image * area; p < (image + 1) * area; p++) sum += load(spikes, p * c + i, 1, c - i);
+            store(sums, i, 0, c - i, sum);
+        }
+}
+
+/* x -> sums [n][features]. They and `numbers` [count][NUMBERS] begin as zeros. *invalid is set where weights are not
+ * finite. */
+int residual_forward(const step *steps, int64_t count, float *const *tensors, void *x, uintptr_t kept, uintptr_t shared,
+                     float *sums, int64_t features, int64_t *numbers, int32_t *invalid, int threads) {
+    record records[count + 1];
+    void *space = lay_out(steps, count, &kept, &shared, records);
+    records[0].values = x;
+    for (int64_t k = 0; k < count; k++, numbers += NUMBERS) {
+        const operands o = find_operands(steps, k, tensors, records);
+        const layer *l = &o.s->l;
+        const geometry *g = &l->forward;
+        if (o.s->is_pool) {
+            run_pool(&o, 0, threads);
+            continue;
+        }
+        if ((*invalid = store_rows(&o, threads))) return 0;
+        int32_t graded;
+        pack(o.source->values, 1, count_inputs(g), g->c, space, o.own->counts, &graded, threads);
+        tallied(o.own->counts, 1, g, l->input_rows, l->input_columns, l->input_factor, numbers + EVENTS, numbers + FP_OPS);
+        const target to = {NULL, NULL, 1, 1, NULL, NULL, 1, numbers + FIRED, finish_forward, &o};
+        if (gather_blocks(g, HALVES, o.source->values, (weights){o.own->rows, 1}, &to, 1, threads)) return 1;
+        if (o.s->feature >= 0) add_features(g, o.own->values, sums + o.s->feature, features);
+    }
+    return 0;
+}
+
+/* Turns the gradient of a step's output into that of its current, in place, and passes it on to the skip. Writes its
+ * non-zeros by pixel, and its sums [n][channels]. */
+static int run_neurons_backward(const operands *o, const float *feature_grad, int64_t features, int32_t *nonzeros,
+                                float *sums, int threads) {
+    const geometry *g = &o->s->l.forward;
+    TEAM for (int64_t image; (image = take(&counter)) < g->n;) {
+        const neuron n = rounding_neuron(o->s->max_spikes);
+        const record own = *o->own, skip = o->skip ? *o->skip : (record){0};
+        const int64_t c = g->oc, area = g->oh * g->ow;
+        const float *factors = o->tensors[FACTORS];
+        const float *of_sum = o->s->feature < 0 ? NULL : feature_grad + image * features + o->s->feature;
+        float *sum = memset(sums + image * c, 0, c * sizeof(float));
+        for (int64_t p = image * area; p < (image + 1) * area; p++) {
+            int32_t found = 0;
+            for (int64_t i = 0, at = p * c; i < c; i += LANES, at += LANES) {
+                const int64_t left = c - i;
+                vec grad = own.has_grad ? load(own.grad, at, 1, left) : splat(0.f);
+                if (of_sum) grad += load(of_sum, i, 0, left);
+                if (n.max_spikes) grad *= surrogate(above_threshold(load(own.membrane, at, 1, left), &n), &n);
+                grad = store_rounded(own.grad, at, 1, left, grad);
+                store(sum, i, 0, left, load(sum, i, 0, left) + grad);
+                found += __builtin_popcount(nonzero_bits(grad));
+                if (!skip.grad) continue;
+                if (factors) grad = unfused(grad * load(factors, i, 0, left));
+                if (skip.has_grad) grad += load(skip.grad, at, 1, left);
+                store(skip.grad, at, 1, left, grad);
+            }
+            nonzeros[p] = found;
+        }
+    }
+    if (o->skip) o->skip->has_grad = 1;
+    return failed;
+}
+
+/* Adds up WG's parts to the gradient of the weights before their scale. */
+static int collect_rows(const operands *o, const float *partial, int threads) {
+    const geometry *g = &o->s->l.forward;
+    const int64_t rows = g->kh * g->kw * g->c, c = g->oc, chunks = o->s->l.chunks;
+    float *out = o->tensors[WEIGHT_GRAD], *scale = o->tensors[ROW_SCALE];
+    TEAM for (int64_t first; (first = take(&counter) * PANEL) < rows;)
+        for (int64_t row = first; row < minimum(first + PANEL, rows); row++)
+            for (int64_t column = 0; column < c; column += BLOCK) {
+                const float *from = partial + column * rows + row * block_units(c - column) * UNIT;
+                for (int64_t i = column; i < minimum(c, column + BLOCK); i += LANES, from += LANES) {
+                    vec sum = load_float(from);
+                    for (int64_t chunk = 1; chunk < chunks; chunk++) sum += load_float(from + chunk * padded(c) * rows);
+                    store(out, row * c + i, 0, c - i, sum * load(scale, i, 0, c - i));
+                }
+            }
+    return failed;
+}
+
+/* FP's blocks of weights as those of BP. A task is a tap of a block of inputs. */
+static int transpose_rows(const geometry *g, const half *rows, half *out, int threads) {
+    const int64_t taps = g->kh * g->kw;
+    TEAM for (int64_t task; (task = take(&counter)) < taps * words(g->c);) {
+        const int64_t tap = task % taps, first = task / taps * BLOCK, inputs = minimum(g->c - first, BLOCK);
+        const int64_t length = padded(inputs);
+        for (int64_t column = 0; column < g->oc; column += BLOCK) {
+            const int64_t outputs = minimum(g->oc - column, BLOCK), width = padded(outputs);
+            const half *from = rows + column * taps * g->c + (tap * g->c + first) * width;
+            half *to = out + first * taps * g->oc + (tap * g->oc + column) * length;
+            if (inputs == length && outputs == width) {
+                transpose(from, NULL, inputs, outputs, to, NULL, sizeof(half));
+                continue;
+            }
+            for (int64_t j = 0; j < outputs; j++)
+                for (int64_t i = 0; i < length; i++) to[j * length + i] = i < inputs ? from[i * width + j] : 0;
+        }
+    }
+    return failed;
+}
+
+/* Adds the sums to the gradient that other steps have given a map. */
+static void finish_backward(const geometry *g, const target *to, int64_t t, int64_t begin, int64_t pixels, const float *acc,
+                            int64_t width, int64_t column, float *state) {
+    (void)t, (void)state;
+    const int64_t c = g->oc, end = minimum(c, column + width);
+    half *grad = to->values;
+    for (int64_t p = 0; p < pixels; p++)
+        for (int64_t i = column, at = (begin + p) * c + i; i < end; i += LANES, at += LANES)
+            store(grad, at, 1, c - i, load(grad, at, 1, c - i) + load_float(acc + p * width + i - column));
+}
+
+static int run_conv_backward(const operands *o, const float *feature_grad, int64_t features, void *space,
+                             int64_t *numbers, int threads) {
+    const layer *l = &o->s->l;
+    const geometry *g = &l->forward;
+    int64_t *pairs = space;
+    float *sums = (float *)(pairs + g->n);
+    int32_t *nonzeros = (int32_t *)(sums + g->n * g->oc);
+    run_neurons_backward(o, feature_grad, features, nonzeros, sums, threads);
+    tallied(nonzeros, 1, &l->backward, l->output_rows, l->output_columns, l->output_factor, numbers + GRADIENTS,
+            numbers + BP_OPS);
+    if (count_pairs(g, o->own->counts, nonzeros, pairs, 1)) return 1;
+    for (int64_t image = 0; image < g->n; image++) numbers[WG_OPS] += pairs[image];
+    for (int64_t i = 0; i < g->oc; i++) {
+        double sum = 0.;
+        for (int64_t image = 0; image < g->n; image++) sum += sums[image * g->oc + i];
+        o->tensors[BIAS_GRAD][i] = (float)sum * o->s->bias_unit;
+    }
+    if (synapse_scatter(g, HALVES, o->source->values, o->own->grad, 1, space, l->chunks, threads)) return 1;
+    collect_rows(o, space, threads);
+    if (!o->source->grad) return 0;
+    transpose_rows(g, o->own->rows, space, threads);
+    const target to = {NULL, NULL, 1, 1, o->source->grad, NULL, 1, NULL, o->source->has_grad ? finish_backward : NULL, NULL};
+    return gather_blocks(&l->backward, HALVES, o->own->grad, (weights){space, 1}, &to, 1, threads);
+}
+
+/* The gradient of the sums -> those of the tensors. x, `kept` and `numbers` are those of `residual_forward`; only the
+ * last changes. */
+int residual_backward(const step *steps, int64_t count, float *const *tensors, void *x, uintptr_t kept, uintptr_t shared,
+                      const float *grad, int64_t features, int64_t *numbers, int threads) {
+    record records[count + 1];
+    void *space = lay_out(steps, count, &kept, &shared, records);
+    records[0].values = x;
+    for (int64_t k = count - 1; k >= 0; k--) {
+        const operands o = find_operands(steps, k, tensors, records);
+        if (!o.s->learns) continue;
+        if (o.s->is_pool) run_pool(&o, 1, threads);
+        else if (run_conv_backward(&o, grad, features, space, numbers + k * NUMBERS, threads)) return 1;
+        o.source->has_grad = 1;
+    }
+    return 0;
+}

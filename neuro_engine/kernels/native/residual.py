@@ -1,0 +1,160 @@
+"""A training step of a converted ResNet as one call for each direction."""
+
+from __future__ import annotations
+
+import ctypes
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import torch
+from torch import Tensor
+
+from neuro_engine.kernels import buffers
+from neuro_engine.kernels.native.binding import address, call, flat_pointer, int64, kernel, pointer
+from neuro_engine.kernels.native.checks import check_map, check_shape
+from neuro_engine.kernels.native.layer import LayerStruct
+from neuro_engine.kernels.native.training import SynapseCounts
+from neuro_engine.kernels.native.weights import outputs_last_pointer
+
+_NUMBERS = len(SynapseCounts._fields)
+_TENSORS = 6  # as in csrc
+_MAX_WINDOW = 256  # a byte names its winner
+
+
+class ResidualStep(ctypes.Structure):
+    """See `step` in csrc/residual.c."""
+
+    _fields_ = (
+        ("layer", LayerStruct),
+        *((name, ctypes.c_int64) for name in ("is_pool", "source", "skip", "max_spikes", "feature", "learns")),
+        ("bias_unit", ctypes.c_float),
+    )
+
+    @property
+    def is_current(self) -> bool:
+        """Whether its output is no spikes."""
+        return not self.is_pool and not self.max_spikes
+
+
+class ConvTensors(NamedTuple):
+    """Weights after `put_outputs_last`; and for each output their scale, the bias, and the factor of skipped spikes."""
+
+    weight: Tensor
+    row_scale: Tensor
+    bias: Tensor
+    factors: Tensor | None
+
+
+class ResidualPass(NamedTuple):
+    """The sums of spikes (N, F), what BP and WG need, and the numbers for `read_counts`."""
+
+    sums: Tensor
+    input: Tensor
+    record: Tensor
+    numbers: list[int]
+
+
+class ResidualNetwork:
+    """Convolutions with skips, and maximum pools. Its output is sums of spikes by channel.
+
+    Args:
+        steps: the steps. What their addresses point at must outlive this object.
+
+    Raises:
+        ValueError: if a step does not fit the maps that it takes.
+    """
+
+    def __init__(self, steps: Sequence[ResidualStep]) -> None:
+        _check_steps(steps)
+        self._steps = (ResidualStep * len(steps))(*steps)
+        self._first = self._steps[0].layer.forward
+        self._features = max(step.feature + step.layer.forward.oc for step in steps if step.feature >= 0)
+        self._bytes = (ctypes.c_size_t * 2)()
+        kernel("measure_residual")(self._steps, int64(len(steps)), self._bytes)
+
+    def forward(self, x: Tensor, convs: Sequence[ConvTensors]) -> ResidualPass | None:
+        """FP of the input (N, C, H, W). None if weights are not finite."""
+        g = self._first
+        x = check_map("input", x.half())
+        check_shape("input", x.shape, g.n, g.c, g.h, g.w)
+        record, shared = (buffers.empty((size,), torch.uint8) for size in self._bytes)
+        sums = x.new_zeros((g.n, self._features), dtype=torch.float32)
+        numbers = (ctypes.c_int64 * (len(self._steps) * _NUMBERS))()
+        invalid = ctypes.c_int32(0)
+        call(
+            kernel("residual_forward"), self._steps, int64(len(self._steps)), self._point(convs),
+            pointer("input", x, torch.float16), address(record), address(shared), address(sums), int64(self._features),
+            numbers, ctypes.byref(invalid), tasks=g.n * g.oh,
+        )  # fmt: skip
+        return None if invalid.value else ResidualPass(sums, x, record, numbers[:])
+
+    def backward(
+        self, grad: Tensor, done: ResidualPass, convs: Sequence[ConvTensors]
+    ) -> tuple[list[Tensor], list[int]]:
+        """BP and WG, from the gradient of the sums: those of each learning step's weights and bias, and all numbers."""
+        shape = self._first.n, self._features
+        if grad.shape != shape or len(done.record) != self._bytes[0]:
+            raise ValueError(f"gradient: expected {shape} of this network's pass, got {tuple(grad.shape)}")
+        addresses = self._point(convs)
+        grads: list[Tensor] = []
+        for (n, step), conv in zip(self._list_convs(), convs, strict=True):
+            if step.learns:
+                pair = [buffers.empty_strided(x.shape, x.stride(), torch.float32) for x in (conv.weight, conv.bias)]
+                addresses[n * _TENSORS + len(conv) : (n + 1) * _TENSORS] = [x.data_ptr() for x in pair]
+                grads += pair
+        grad = grad.contiguous()
+        shared = buffers.empty((self._bytes[1],), torch.uint8)
+        numbers = (ctypes.c_int64 * (len(self._steps) * _NUMBERS))(*done.numbers)
+        call(
+            kernel("residual_backward"), self._steps, int64(len(self._steps)), addresses, address(done.input),
+            address(done.record), address(shared), pointer("gradient", grad, torch.float32), int64(self._features),
+            numbers, tasks=self._first.n * self._first.oh,
+        )  # fmt: skip
+        return grads, numbers[:]
+
+    def read_counts(self, numbers: Sequence[int], step: int) -> SynapseCounts:
+        """The counts of a convolution."""
+        return SynapseCounts(*[(number,) for number in numbers[step * _NUMBERS : (step + 1) * _NUMBERS]])
+
+    def _list_convs(self) -> list[tuple[int, ResidualStep]]:
+        return [(n, step) for n, step in enumerate(self._steps) if not step.is_pool]
+
+    def _point(self, convs: Sequence[ConvTensors]) -> ctypes.Array[ctypes.c_void_p]:
+        addresses = (ctypes.c_void_p * (len(self._steps) * _TENSORS))()
+        for (n, step), conv in zip(self._list_convs(), convs, strict=True):
+            g = step.layer.forward
+            addresses[n * _TENSORS] = outputs_last_pointer("weights", conv.weight, (g.oc, g.c, g.kh, g.kw))
+            skips_spikes = step.skip > 0 and not self._steps[step.skip - 1].is_current
+            vectors = conv[1:] if skips_spikes else conv[1:-1]
+            for slot, x in enumerate(vectors, 1):
+                if x is None or x.numel() != g.oc:
+                    raise ValueError(f"{conv._fields[slot]}: expected one value for each of {g.oc} channels")
+                addresses[n * _TENSORS + slot] = flat_pointer(conv._fields[slot], x, torch.float32)
+        return addresses
+
+
+def _check_steps(steps: Sequence[ResidualStep]) -> None:
+    g = steps[0].layer.forward
+    shapes = [(g.n, g.h, g.w, g.c)]
+    currents = set()
+    learning = set()
+    for number, step in enumerate(steps, 1):
+        g = step.layer.forward
+        shapes.append((g.n, g.oh, g.ow, g.oc))
+        needs_gradient = bool(learning & {step.source, step.skip})
+        fits = (
+            0 <= step.source < number
+            and step.source not in currents
+            and shapes[step.source] == (g.n, g.h, g.w, g.c)
+            and min(shapes[number]) > 0
+            and (step.skip < 0 or (0 < step.skip < number and shapes[step.skip] == shapes[number]))
+            and (step.feature < 0 or step.max_spikes)
+            and (step.learns or not needs_gradient)
+            and (not step.is_pool or (g.c == g.oc and g.kh * g.kw <= _MAX_WINDOW and step.learns == needs_gradient))
+        )
+        if not fits:
+            raise ValueError(f"steps: step {number} does not fit its maps {step.source} and {step.skip}")
+        if step.is_current:
+            currents.add(number)
+        if step.learns:
+            learning.add(number)
