@@ -36,9 +36,12 @@ _PAUSE_FACTOR: Final = 2
 
 
 class CameraAnswer(NamedTuple):
-    """A camera's image or clip, its last frame before the crop, and the answer. Without a model, that is None."""
+    """A camera's image or clip, its last frame before the crop, and the answer. Without a model, that is None.
 
-    snapshot: CameraFile
+    Between actions, it has the newest frame with the clip of the last action. Before the first one, there is no clip.
+    """
+
+    snapshot: CameraFile | None
     live: LiveFrame
     taken: datetime
     prediction: Prediction | None
@@ -136,6 +139,8 @@ class BoardCamera:
         Raises:
             NeuroFedError: if the folder cannot take it.
         """
+        if answer.snapshot is None:
+            raise ConfigError("the camera has seen no action yet: make one, and keep it then")
         if not self._folder.is_dir():  # a disk that is mounted later would hide the frames
             raise StorageError(f"the folder {self._folder} is missing: make it, or mount its disk")
         with self._keep_lock:
@@ -170,9 +175,14 @@ class BoardCamera:
         model_input = self._describe_input()
         before_model_s = ASSUMED_CLIP_S if model_input.missing_reason and self._has_clips() else None
         window_s = choose_window_s(model_input, before_model_s)
-        snapshot = self._camera.take(window_s, timeout_s=_RETRY_S)
+        if model_input.finds_actions:
+            snapshot = self._camera.take_action(model_input.clip_s, timeout_s=_RETRY_S)
+        else:
+            snapshot = self._camera.take(window_s, timeout_s=_RETRY_S)
         live = self._camera.newest
         self._note("frames", self._camera.problem and f"the camera sends no frames: {self._camera.problem}")
+        if model_input.finds_actions and live and not snapshot:
+            self._show_between_actions(live)
         if not snapshot or not live:
             self.newest = self.newest if live else None
             return 0.0
@@ -182,6 +192,8 @@ class BoardCamera:
                 prediction, used = self._model.predict(file.finish(snapshot.ending), self._data)
             require_usable(prediction)
             answer = answer._replace(prediction=prediction, model=used)
+            if model_input.finds_actions:
+                self._note("answer", "")  # a repeated action is news too
             self._note(
                 "answer", "unknown" if prediction.unknown else prediction.label or prediction.caption, logging.INFO
             )
@@ -189,14 +201,23 @@ class BoardCamera:
         self.newest = answer
         if answer.prediction is None or needs_label(answer.prediction, KEEP_BELOW):
             self._keep_or_explain(answer)
+        if model_input.finds_actions:
+            return 0.0
         return window_s or IMAGE_EVERY_S
+
+    def _show_between_actions(self, live: LiveFrame) -> None:
+        last = self.newest
+        if last and last.snapshot and last.snapshot.action_s is not None:
+            self.newest = last._replace(live=live)
+        else:
+            self.newest = CameraAnswer(None, live, datetime.now().astimezone(), None, None)
 
     def _describe_input(self) -> ModelInput:
         try:
             predictor = self._model.find(self._data).predictor
         except ConfigError as error:
             return ModelInput(missing_reason=str(error))
-        return ModelInput(predictor.reading.endings, predictor.clip_s)
+        return ModelInput(predictor.reading.endings, predictor.clip_s, finds_actions=predictor.finds_actions)
 
     def _keep_or_explain(self, answer: CameraAnswer) -> None:
         try:

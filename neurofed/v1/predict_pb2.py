@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19neurofed/v1/predict.proto\x12\x0bneurofed.v1\"%\n\x14\x44\x65scribeModelRequest\x12\r\n\x05model\x18\x01 \x01(\t\"P\n\x15\x44\x65scribeModelResponse\x12\x0f\n\x07\x65ndings\x18\x01 \x03(\t\x12\x0e\n\x06\x63lip_s\x18\x02 \x01(\x01\x12\x16\n\x0emissing_reason\x18\x03 \x01(\t\"M\n\x0ePredictRequest\x12\x0f\n\x07\x63ontent\x18\x01 \x01(\x0c\x12\x0e\n\x06\x65nding\x18\x02 \x01(\t\x12\x0b\n\x03top\x18\x03 \x01(\r\x12\r\n\x05model\x18\x04 \x01(\t\"\xf5\x01\n\x0fPredictResponse\x12(\n\x07\x63lasses\x18\x01 \x03(\x0b\x32\x17.neurofed.v1.ClassScore\x12\x0f\n\x07\x63\x61ption\x18\x02 \x01(\t\x12\x0b\n\x03png\x18\x03 \x01(\x0c\x12\x0c\n\x04\x63hip\x18\x04 \x01(\t\x12\x0e\n\x06time_s\x18\x05 \x01(\x01\x12\x10\n\x08\x65nergy_j\x18\x06 \x01(\x01\x12\x0e\n\x06run_id\x18\x07 \x01(\t\x12\r\n\x05round\x18\x08 \x01(\x05\x12\x0f\n\x07warning\x18\t \x01(\t\x12\x1a\n\runknown_score\x18\n \x01(\x01H\x00\x88\x01\x01\x12\x0c\n\x04\x64\x61ta\x18\x0b \x01(\tB\x10\n\x0e_unknown_score\".\n\nClassScore\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nconfidence\x18\x02 \x01(\x01\x32\xae\x01\n\x0ePredictService\x12\x44\n\x07Predict\x12\x1b.neurofed.v1.PredictRequest\x1a\x1c.neurofed.v1.PredictResponse\x12V\n\rDescribeModel\x12!.neurofed.v1.DescribeModelRequest\x1a\".neurofed.v1.DescribeModelResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19neurofed/v1/predict.proto\x12\x0bneurofed.v1\"%\n\x14\x44\x65scribeModelRequest\x12\r\n\x05model\x18\x01 \x01(\t\"g\n\x15\x44\x65scribeModelResponse\x12\x0f\n\x07\x65ndings\x18\x01 \x03(\t\x12\x0e\n\x06\x63lip_s\x18\x02 \x01(\x01\x12\x16\n\x0emissing_reason\x18\x03 \x01(\t\x12\x15\n\rfinds_actions\x18\x04 \x01(\x08\"M\n\x0ePredictRequest\x12\x0f\n\x07\x63ontent\x18\x01 \x01(\x0c\x12\x0e\n\x06\x65nding\x18\x02 \x01(\t\x12\x0b\n\x03top\x18\x03 \x01(\r\x12\r\n\x05model\x18\x04 \x01(\t\"\xf5\x01\n\x0fPredictResponse\x12(\n\x07\x63lasses\x18\x01 \x03(\x0b\x32\x17.neurofed.v1.ClassScore\x12\x0f\n\x07\x63\x61ption\x18\x02 \x01(\t\x12\x0b\n\x03png\x18\x03 \x01(\x0c\x12\x0c\n\x04\x63hip\x18\x04 \x01(\t\x12\x0e\n\x06time_s\x18\x05 \x01(\x01\x12\x10\n\x08\x65nergy_j\x18\x06 \x01(\x01\x12\x0e\n\x06run_id\x18\x07 \x01(\t\x12\r\n\x05round\x18\x08 \x01(\x05\x12\x0f\n\x07warning\x18\t \x01(\t\x12\x1a\n\runknown_score\x18\n \x01(\x01H\x00\x88\x01\x01\x12\x0c\n\x04\x64\x61ta\x18\x0b \x01(\tB\x10\n\x0e_unknown_score\".\n\nClassScore\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nconfidence\x18\x02 \x01(\x01\x32\xae\x01\n\x0ePredictService\x12\x44\n\x07Predict\x12\x1b.neurofed.v1.PredictRequest\x1a\x1c.neurofed.v1.PredictResponse\x12V\n\rDescribeModel\x12!.neurofed.v1.DescribeModelRequest\x1a\".neurofed.v1.DescribeModelResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,13 +34,13 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DESCRIBEMODELREQUEST']._serialized_start=42
   _globals['_DESCRIBEMODELREQUEST']._serialized_end=79
   _globals['_DESCRIBEMODELRESPONSE']._serialized_start=81
-  _globals['_DESCRIBEMODELRESPONSE']._serialized_end=161
-  _globals['_PREDICTREQUEST']._serialized_start=163
-  _globals['_PREDICTREQUEST']._serialized_end=240
-  _globals['_PREDICTRESPONSE']._serialized_start=243
-  _globals['_PREDICTRESPONSE']._serialized_end=488
-  _globals['_CLASSSCORE']._serialized_start=490
-  _globals['_CLASSSCORE']._serialized_end=536
-  _globals['_PREDICTSERVICE']._serialized_start=539
-  _globals['_PREDICTSERVICE']._serialized_end=713
+  _globals['_DESCRIBEMODELRESPONSE']._serialized_end=184
+  _globals['_PREDICTREQUEST']._serialized_start=186
+  _globals['_PREDICTREQUEST']._serialized_end=263
+  _globals['_PREDICTRESPONSE']._serialized_start=266
+  _globals['_PREDICTRESPONSE']._serialized_end=511
+  _globals['_CLASSSCORE']._serialized_start=513
+  _globals['_CLASSSCORE']._serialized_end=559
+  _globals['_PREDICTSERVICE']._serialized_start=562
+  _globals['_PREDICTSERVICE']._serialized_end=736
 # @@protoc_insertion_point(module_scope)

@@ -49,10 +49,13 @@ class DescribeModelResponse(_message.Message):
     ENDINGS_FIELD_NUMBER: _builtins.int
     CLIP_S_FIELD_NUMBER: _builtins.int
     MISSING_REASON_FIELD_NUMBER: _builtins.int
+    FINDS_ACTIONS_FIELD_NUMBER: _builtins.int
     clip_s: _builtins.float
     """clip_s is the usual length of the videos that the model was trained on, in seconds; 0 if it is not known."""
     missing_reason: _builtins.str
     """missing_reason says why the worker has no model; empty if it has one."""
+    finds_actions: _builtins.bool
+    """finds_actions is set if the model expects a clip of each action, cut at the pauses, and not windows of clip_s."""
     @_builtins.property
     def endings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """endings are those of the files that the model reads, such as `.jpg`."""
@@ -63,10 +66,11 @@ class DescribeModelResponse(_message.Message):
         endings: _abc.Iterable[_builtins.str] | None = ...,
         clip_s: _builtins.float = ...,
         missing_reason: _builtins.str = ...,
+        finds_actions: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["clip_s", b"clip_s", "endings", b"endings", "missing_reason", b"missing_reason"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clip_s", b"clip_s", "endings", b"endings", "finds_actions", b"finds_actions", "missing_reason", b"missing_reason"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

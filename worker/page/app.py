@@ -162,7 +162,10 @@ class _Page:
         if not self._shown or self._shown[-1] is not answer:
             self._shown.append(answer)
         time = answer.taken.isoformat(timespec="milliseconds")
-        return {**fields, "live": {"number": _number(answer), "time": time, "answer": _view(answer.prediction, _TOP)}}
+        live = {"number": _number(answer), "time": time, "answer": _view(answer.prediction, _TOP)}
+        if answer.snapshot is None:
+            live["awaits_action"] = True
+        return {**fields, "live": live}
 
     def _find_shown(self, number: int) -> CameraAnswer:
         if answer := next((answer for answer in tuple(self._shown) if _number(answer) == number), None):
@@ -186,7 +189,7 @@ class _Page:
 
 
 def _number(answer: CameraAnswer) -> int:
-    return round(1000 * answer.snapshot.arrived_s)
+    return round(1000 * answer.live.arrived_s)
 
 
 def _view(prediction: Prediction | None, top: int) -> dict[str, Any] | None:

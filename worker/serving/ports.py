@@ -49,7 +49,11 @@ class _PredictService(PredictServiceServicer):
             if error.status == HTTPStatus.NOT_FOUND:
                 context.abort(grpc.StatusCode.NOT_FOUND, str(error))
             return DescribeModelResponse(missing_reason=str(error))
-        return DescribeModelResponse(endings=sorted(predictor.reading.endings), clip_s=predictor.clip_s or 0.0)
+        return DescribeModelResponse(
+            endings=sorted(predictor.reading.endings),
+            clip_s=predictor.clip_s or 0.0,
+            finds_actions=predictor.finds_actions,
+        )
 
     def Predict(self, request: PredictRequest, context: grpc.ServicerContext) -> PredictResponse:  # noqa: N802
         if len(content := request.content) > MAX_BYTES:

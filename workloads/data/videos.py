@@ -69,6 +69,7 @@ class Video:
         self._path = path
         self._frames: Iterator[Any] = iter(())
         self._position: int | None = None  # the number of the next of `_frames`
+        self._other_formats: dict[FrameFormat, Video] = {}
         self._kept: list[Bytes] = []
         self._last_read: dict[int, Bytes] = {}  # the next window may need them, and going back needs a key frame
         with convert_video_errors(path):
@@ -92,6 +93,14 @@ class Video:
         """Close the file."""
         self._frames = iter(())
         self._stream.close()
+        for other in self._other_formats.values():
+            other.close()
+
+    def open_in_format(self, frames: FrameFormat) -> Video:
+        """The same file with other frames. It stays open as long as this video."""
+        if frames not in self._other_formats:
+            self._other_formats[frames] = frames.open(self._path)
+        return self._other_formats[frames]
 
     @cached_property
     def times_s(self) -> NDArray[np.float64]:
@@ -171,6 +180,19 @@ class Video:
         if self._count_before(end_s) - self._count_before(start_s) <= gap:  # the next windows need those between
             return self.sample_frames(count, gap, start_s=start_s, end_s=end_s)[:, [0, -1]].swapaxes(0, 1)
         return self._read_selected(lambda: np.add.outer((0, gap), self.select_indices(count, gap, start_s, end_s)))
+
+    def read_spaced(self, step_s: float, start_s: float = 0.0, end_s: float = math.inf) -> DecodedVideo:
+        """The frames of a window that are at least `step_s` apart, with their times from the video's first frame."""
+
+        def select() -> Indices:
+            numbers = [min(self._count_before(start_s), len(self.times_s) - 1)]
+            for number in range(numbers[0] + 1, self._count_before(end_s)):
+                if self.times_s[number] - self.times_s[numbers[-1]] >= step_s:
+                    numbers.append(number)
+            return np.array(numbers)
+
+        frames = self._read_selected(select)
+        return DecodedVideo(frames, self.times_s[select()] - self.times_s[0])
 
     def read_all(self) -> Bytes:
         """All frames, (N, S, S). This is for short videos."""
@@ -305,6 +327,12 @@ class FrameScaler:
         upright = (pixels.swapaxes(0, 1) if self._swap else pixels)[:: self._steps[0], :: self._steps[1]]
         left, top = (max(0, -offset) for offset in self._offsets)
         return pad_to_square(upright[top : top + self._size, left : left + self._size], self._size)
+
+    def remove_bars(self, frames: Bytes) -> Bytes:
+        """Frames (N, S, S, ...) without the black bars of the fit `pad`."""
+        left, top = (max(0, offset) for offset in self._offsets)
+        width, height = self._upright_scaled
+        return np.ascontiguousarray(frames[:, top : top + height, left : left + width])
 
     def scale_boxes(self, boxes: NDArray[np.float32]) -> NDArray[np.float32]:
         """Where boxes (N, 4) of an upright frame are in the square: left, top, right and bottom, in pixels."""

@@ -56,10 +56,12 @@ class WindowInput:
     Attributes:
         frames: the format in which the video is opened.
         read: as `FileInput.read`, with the same result if the window is the whole video.
+        finds_actions: whether a long video or a camera is cut at its pauses, and not into windows of equal length.
     """
 
     frames: FrameFormat
     read: Callable[[VideoWindow], torch.Tensor]
+    finds_actions: bool = False
 
     def read_file(self, path: Path) -> torch.Tensor:
         """Read a whole video, for `FileInput.read`."""

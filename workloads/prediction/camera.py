@@ -21,6 +21,8 @@ class ModelInput(NamedTuple):
     endings: Collection[str] = ()
     clip_s: float | None = None
     missing_reason: str = ""
+    finds_actions: bool = False
+    """See `WindowInput`."""
 
 
 def require_camera_model(settings: object, endings: Collection[str]) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -16,11 +16,13 @@ from neuro_engine.chip import Chip
 from neuro_engine.trace import Trace
 from neurofed.errors import CheckpointError, ConfigError, DataError
 from workloads.base import FederatedTask
+from workloads.data.motion.actions import find_actions
+from workloads.data.motion.change import FRAME_FORMAT
 from workloads.data.private.listing import is_archive
-from workloads.data.videos import VideoWindow
+from workloads.data.videos import Video, VideoWindow
 from workloads.notices import warn_once
 from workloads.own_data import KINDS, describe_read_error
-from workloads.prediction import FileAnswer, FileInput, Prediction
+from workloads.prediction import FileAnswer, FileInput, Prediction, WindowInput
 from workloads.prediction.cost_table import CostTable
 from workloads.prediction.counted_network import CountedNetwork
 from workloads.prediction.timeline import ASSUMED_CLIP_S, check_window, is_long
@@ -98,7 +100,7 @@ class Predictor:
         Args:
             file: the file.
             window_s: length of a window, or infinity for the whole video. By default a long video has windows as long
-                as the model's clips, and a short one is read as a whole.
+                as the model's clips, or those of `finds_actions`, and a short one is read as a whole.
             draw: whether each prediction has an image: of a classifier's attention, or of the objects of a caption.
             boxes: the file of a detector's boxes, for a model that writes captions.
 
@@ -107,6 +109,20 @@ class Predictor:
         """
         self.check_options(window_s, attention=draw and isinstance(self.reading, FileInput))
         return self._predict_parts(file, window_s, draw, boxes, divide=True)
+
+    @property
+    def finds_actions(self) -> bool:
+        """See `WindowInput`."""
+        return isinstance(self.reading.windows, WindowInput) and self.reading.windows.finds_actions
+
+    def predict_actions(self, file: Path) -> Iterator[Prediction]:
+        """The timeline of a model that `finds_actions`, also for a short video."""
+        assert self.reading.windows
+        try:
+            with self.reading.windows.frames.open(file) as video:
+                yield from self._predict_windows(file, self._iter_actions(file, video), False, None)
+        except (ConfigError, DataError, OSError) as error:
+            yield Prediction(file, (), describe_read_error(file, error))
 
     def check_options(self, window_s: float | None = None, *, attention: bool = False) -> None:
         """Raise `ConfigError` if this model cannot read such windows, or cannot draw its attention."""
@@ -131,19 +147,36 @@ class Predictor:
                 return
             with windows.frames.open(file) as video:
                 too_long = window_s is None and is_long(video.length_s, self.clip_s)
+                if too_long and divide and self.finds_actions:
+                    yield from self._predict_windows(file, self._iter_actions(file, video), draw, boxes)
+                    return
                 if too_long and divide:
                     window_s = self._choose_window_s()
                 if window_s is None or window_s == math.inf:
                     whole = self._add_cost(partial(self._run_on_window, file, video.as_window(), draw, boxes))
                     yield _add_warning(whole, _describe_long_video(video.length_s)) if too_long else whole
                     return
-                for window in video.iter_windows(window_s):
-                    part = self._add_cost(partial(self._run_on_window, file, window, draw, boxes))
-                    video_s = video.length_s  # it shrinks if this window has found that the rest is damaged
-                    if window.start_s < video_s:
-                        yield replace(part, start_s=window.start_s, end_s=min(window.end_s, video_s), video_s=video_s)
+                yield from self._predict_windows(file, video.iter_windows(window_s), draw, boxes)
         except (ConfigError, DataError, OSError) as error:
             yield Prediction(file, (), describe_read_error(file, error))
+
+    def _iter_actions(self, file: Path, video: Video) -> Iterator[VideoWindow]:
+        # The finder reads ahead, so it has a decoder of its own
+        is_still = True
+        for action in find_actions(video.open_in_format(FRAME_FORMAT), self.clip_s):
+            is_still = False
+            yield VideoWindow(video, *action)
+        if is_still:
+            warn_once(f"{file}: nothing moves, so there is no action; --window SECONDS answers for each window")
+
+    def _predict_windows(
+        self, file: Path, windows: Iterable[VideoWindow], draw: bool, boxes: Path | None
+    ) -> Iterator[Prediction]:
+        for window in windows:
+            part = self._add_cost(partial(self._run_on_window, file, window, draw, boxes))
+            video_s = window.video.length_s  # it shrinks if this window has found that the rest is damaged
+            if window.start_s < video_s:
+                yield replace(part, start_s=window.start_s, end_s=min(window.end_s, video_s), video_s=video_s)
 
     def _choose_window_s(self) -> float:
         if self.clip_s is None:

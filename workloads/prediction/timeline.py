@@ -36,11 +36,13 @@ def check_window(window_s: float | None) -> None:
 
 
 def join_windows(first: Prediction, second: Prediction) -> Prediction | None:
-    """Two neighbouring windows as one, or None if their answers differ.
+    """Two neighbouring windows as one, or None if their answers differ or a pause lies between them.
 
     Confidences are means over time, and costs are sums. All unknown windows have the same answer.
     """
     if first.start_s is None or second.start_s is None or second.end_s is None or first.unknown != second.unknown:
+        return None
+    if first.end_s != second.start_s:
         return None
     if first.caption != second.caption or (first.label != second.label and not first.unknown):
         return None

@@ -81,9 +81,10 @@ class CameraWatcher:
         """Returns the `time.monotonic` at which the next answer is due."""
         model_input = self._model.describe_input() if self._model else _NO_MODEL
         window_s = choose_window_s(model_input, self._options.window_s)
-        while not (snapshot := self._camera.take(window_s, timeout_s=_RETRY_S)):
-            if problem := self._camera.problem:
-                self._printer.show_error(f"no frames, trying again: {problem}")
+        finds_actions = model_input.finds_actions and not (self._options.window_s or self._options.every_s)
+        snapshot = self._take_action(model_input.clip_s) if finds_actions else self._take_window(window_s)
+        if not snapshot:
+            return 0.0
         began_s = time.monotonic()
         taken = datetime.now().astimezone() - timedelta(seconds=began_s - snapshot.arrived_s)
         answer = ModelAnswer(Prediction(Path(), (), warning=model_input.missing_reason))
@@ -91,9 +92,29 @@ class CameraWatcher:
             answer = self._model.predict(snapshot)
         require_usable(answer.prediction)
         kept = self._keep(snapshot, taken) if needs_label(answer.prediction, self._options.keep_below) else None
-        self._printer.show(answer, taken, time.monotonic() - snapshot.arrived_s, window_s, kept)
+        self._printer.show(answer, taken, time.monotonic() - snapshot.arrived_s, window_s, kept, snapshot.action_s)
         self._has_answered = True
+        if finds_actions:
+            return 0.0
         return began_s + (self._options.every_s or window_s or IMAGE_EVERY_S)
+
+    def _take_window(self, window_s: float | None) -> CameraFile:
+        while not (snapshot := self._camera.take(window_s, timeout_s=_RETRY_S)):
+            self._show_camera_problem()
+        return snapshot
+
+    def _take_action(self, clip_s: float | None) -> CameraFile | None:
+        """It does not wait long, because a worker's model may be replaced while the scene is still."""
+        snapshot = self._camera.take_action(clip_s, timeout_s=_RETRY_S)
+        if self._camera.newest:
+            self._printer.show_waiting()
+        elif not snapshot:
+            self._show_camera_problem()
+        return snapshot
+
+    def _show_camera_problem(self) -> None:
+        if problem := self._camera.problem:
+            self._printer.show_error(f"no frames, trying again: {problem}")
 
     def _keep(self, snapshot: CameraFile, taken: datetime) -> Path | None:
         if not (folder := self._folder):
@@ -120,25 +141,47 @@ class CameraPrinter:
         self._warnings: dict[str, str] = {}
 
     def show(
-        self, answer: ModelAnswer, taken: datetime, delay_s: float, window_s: float | None, kept: Path | None
+        self,
+        answer: ModelAnswer,
+        taken: datetime,
+        delay_s: float,
+        window_s: float | None,
+        kept: Path | None,
+        action_s: float | None = None,
     ) -> None:
-        """Print an answer for the frame that arrived at the time `taken`, which was `delay_s` ago."""
+        """Print an answer for the frame that arrived at the time `taken`, which was `delay_s` ago.
+
+        `action_s` is the length of an action that has ended then. Each action has a line, also a repeated one.
+        """
         prediction, has_model = answer.prediction, bool(answer.chip)
         is_known = has_model and not prediction.unknown
         changed = self._change_state(("answer", prediction.label or prediction.caption) if is_known else None)
+        when = f"{taken:%Y-%m-%d %H:%M:%S}"
+        span: dict[str, Any] = {"window_s": window_s}
+        if action_s is not None:
+            changed = True
+            began = taken - timedelta(seconds=action_s)
+            when = f"{began:%Y-%m-%d} {_format_clock(began)}-{_format_clock(taken)}"
+            span = {"start": began.isoformat(timespec="milliseconds"), "end": taken.isoformat(timespec="milliseconds")}
         if not self._as_json:
             if changed:
                 text = format_answer(prediction, self._top) if has_model else "unknown (no model)"
-                click.echo(escape_line(f"{taken:%Y-%m-%d %H:%M:%S} {text}"))
+                click.echo(escape_line(f"{when} {text}"))
             self.warn("answer", prediction.warning)
             return
         fields: dict[str, Any] = {"classes": [], "unknown": True, "warning": prediction.warning}
         if has_model:
             fields = prediction.view(answer.chip, self._top)
             fields["model"] = {"run": answer.run, "round": answer.round_number}
-        optional = {"window_s": window_s, "kept": kept and str(kept)}
+        optional = {**span, "kept": kept and str(kept)}
         fields |= {key: value for key, value in optional.items() if value}
         self._print_json(taken, {"changed": changed, "delay_s": round(delay_s, 3), **fields})
+
+    def show_waiting(self) -> None:
+        """Say on standard error that frames arrive, at first and after an error. A still scene has no other line."""
+        if self._state is None or self._state[0] == "error":
+            self._state = ("waiting", "")
+            click.echo(escape_line(f"{self._camera}: waiting for actions"), err=True)
 
     def show_error(self, error: str) -> None:
         """Say why there is no answer: on standard error, and with `--json` also in a line of its own."""
@@ -161,3 +204,7 @@ class CameraPrinter:
 
     def _print_json(self, when: datetime, fields: dict[str, Any]) -> None:
         click.echo(json.dumps({"camera": self._camera, "time": when.isoformat(timespec="milliseconds"), **fields}))
+
+
+def _format_clock(when: datetime) -> str:
+    return f"{when:%H:%M:%S}.{when.microsecond // 100_000}"

@@ -65,7 +65,9 @@ class WorkerModel:
             if error.code() == grpc.StatusCode.NOT_FOUND:
                 raise UnknownNameError(one_line(error.details() or "no reason")) from None
             raise self._reopen_after(error) from None
-        return ModelInput(frozenset(answer.endings), answer.clip_s or None, one_line(answer.missing_reason))
+        return ModelInput(
+            frozenset(answer.endings), answer.clip_s or None, one_line(answer.missing_reason), answer.finds_actions
+        )
 
     def predict(self, snapshot: CameraFile) -> ModelAnswer:
         request = PredictRequest(content=snapshot.content, ending=snapshot.ending, top=self._top, model=self._name)
@@ -94,7 +96,8 @@ class LocalModel:
         self._follower = RunFollower(self._predictor, run, out) if run else None
 
     def describe_input(self) -> ModelInput:
-        return ModelInput(self._predictor.reading.endings, self._predictor.clip_s)
+        predictor = self._predictor
+        return ModelInput(predictor.reading.endings, predictor.clip_s, finds_actions=predictor.finds_actions)
 
     def predict(self, snapshot: CameraFile) -> ModelAnswer:
         if self._follower and (loaded := self._follower.reload()) is not None:

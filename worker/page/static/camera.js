@@ -31,15 +31,16 @@ function drawLive() {
   show(at("answer"), !draft);
   text(at("time"), shown ? clock(Date.parse(shown.time) / 1000) : "");
   at("answer").classList.toggle("unsure", Boolean(shown?.answer?.unknown));
-  redraw(at("answer"), [Boolean(shown), shown?.answer], () => (shown ? describe(shown.answer) : []));
+  redraw(at("answer"), [Boolean(shown), shown?.answer, shown?.awaits_action], () => (shown ? describe(shown) : []));
   const crop = draft ?? saved;
   at("view").classList.toggle("drawing", Boolean(draft));
   show(at("crop"), Boolean(draft) || crop[2] < 1 || crop[3] < 1);
   ["left", "top", "width", "height"].forEach((side, i) => { at("crop").style[side] = `${100 * crop[i]}%`; });
 }
 
-function describe(answer) {
+function describe({ answer, awaits_action: awaitsAction }) {
   const hint = (words) => words && h("p", { class: "hint soft" }, words);
+  if (awaitsAction) return [h("p", { class: "verdict soft" }, "No action yet"), hint("The model answers when a movement has ended.")];
   if (!answer) return [h("p", { class: "verdict soft" }, "No model yet"), hint("Every frame that differs from earlier ones is kept.")];
   if (!answer.classes) return [h("p", { class: "verdict long" }, answer.caption), hint(answer.warning)];
   return [

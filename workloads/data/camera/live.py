@@ -5,9 +5,11 @@ from __future__ import annotations
 import contextlib
 import math
 import threading
+import time
 from typing import Final, Self
 
 from neurofed.errors import AccessError, LinkError
+from workloads.data.camera.action_clips import ActionBuffer
 from workloads.data.camera.address import CameraAddress
 from workloads.data.camera.connection import STALL_S, LiveFrame, read_frames
 from workloads.data.camera.crop import WHOLE_FRAME
@@ -42,7 +44,7 @@ class LiveCamera:
         self.problem, self.crop, self._insists = "", WHOLE_FRAME, insists
         self._address, self._stall_s, self._encoder = address, stall_s, JpegEncoder()
         self.newest: LiveFrame | None = None
-        self._clip: ClipBuffer | None = None
+        self._clip: ClipBuffer | ActionBuffer | None = None
         self._taken_s = -math.inf
         self._failure: Exception | None = None
         self._changed, self._stop = threading.Event(), threading.Event()
@@ -66,8 +68,21 @@ class LiveCamera:
         Raises:
             AccessError: if the camera refuses access, and has never sent a frame.
         """
-        if window_s != (self._clip and self._clip.window_s):
+        if isinstance(self._clip, ActionBuffer) or window_s != (self._clip and self._clip.window_s):
             self._clip = ClipBuffer(window_s) if window_s else None
+        return self._wait_for_snapshot(timeout_s)
+
+    def take_action(self, clip_s: float | None, timeout_s: float) -> CameraFile | None:
+        """The clip of the next action, see `ActionFinder`. None if none ends in time. Errors are those of `take`."""
+        if not isinstance(self._clip, ActionBuffer) or self._clip.clip_s != clip_s:
+            self._clip = ActionBuffer(clip_s)
+        end_s = time.monotonic() + timeout_s
+        while True:
+            snapshot = self._wait_for_snapshot(max(0.0, end_s - time.monotonic()))
+            if snapshot or time.monotonic() >= end_s:
+                return snapshot
+
+    def _wait_for_snapshot(self, timeout_s: float) -> CameraFile | None:
         self._changed.clear()
         if not (snapshot := self._make_snapshot()) and self._changed.wait(timeout_s):
             snapshot = self._make_snapshot()

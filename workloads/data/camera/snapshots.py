@@ -20,10 +20,10 @@ MAX_WINDOW_S: Final = 600.0
 MAX_CLIP_BYTES: Final = 24 << 20
 """A clip that would be larger gets fewer frames. So it fits into memory, and into a request to a worker."""
 _IMAGE_SIDE: Final = 720
-_CLIP_SIDE: Final = 360
+CLIP_SIDE: Final = 360
 """Most pixels on the shorter side of an image, and of a clip."""
 _JPEG_QUALITY: Final = 90
-_MAX_GAP_S: Final = 5.0
+MAX_GAP_S: Final = 5.0
 """A longer step of the camera's clock, forwards or backwards, begins a new clip."""
 _MILLISECOND: Final = Fraction(1, 1000)
 
@@ -34,9 +34,13 @@ class CameraFile(NamedTuple):
     content: bytes
     ending: str
     arrived_s: float
+    action_s: float | None = None
+    """The length of the clip, if it is an action that was found."""
 
 
-class _ClipFrame(NamedTuple):
+class ClipFrame(NamedTuple):
+    """A frame that waits for its clip, with its time by the camera's clock."""
+
     jpeg: bytes
     size: tuple[int, int]
     crop: Crop
@@ -58,6 +62,10 @@ class JpegEncoder:
 
     def encode(self, live: LiveFrame) -> bytes:
         """The content of a JPEG file."""
+        return encode_jpeg(self.scale(live))
+
+    def scale(self, live: LiveFrame) -> Image.Image:
+        """The image that `encode` compresses."""
         width, height = self.find_size(live)
         columns, rows = round(width / live.crop.width), round(height / live.crop.height)
         scaled = self._reformatter.reformat(live.frame, columns, rows, "rgb24", interpolation="AREA").to_ndarray()
@@ -65,9 +73,14 @@ class JpegEncoder:
             min(round(live.crop.left * columns), columns - width),
             min(round(live.crop.top * rows), rows - height),
         )
-        content = io.BytesIO()
-        Image.fromarray(scaled[top : top + height, left : left + width]).save(content, "JPEG", quality=_JPEG_QUALITY)
-        return content.getvalue()
+        return Image.fromarray(scaled[top : top + height, left : left + width])
+
+
+def encode_jpeg(image: Image.Image) -> bytes:
+    """The content of a JPEG file."""
+    content = io.BytesIO()
+    image.save(content, "JPEG", quality=_JPEG_QUALITY)
+    return content.getvalue()
 
 
 class ClipBuffer:
@@ -75,8 +88,8 @@ class ClipBuffer:
 
     def __init__(self, window_s: float) -> None:
         self.window_s = window_s
-        self._encoder = JpegEncoder(_CLIP_SIDE)
-        self._frames = collections.deque[_ClipFrame]()
+        self._encoder = JpegEncoder(CLIP_SIDE)
+        self._frames = collections.deque[ClipFrame]()
         self._is_full = False
         self._lock = threading.Lock()
 
@@ -88,11 +101,11 @@ class ClipBuffer:
         if self._frames:
             last = self._frames[-1]
             least_gap_s = max(float(_MILLISECOND), self.window_s * len(last.jpeg) / MAX_CLIP_BYTES)
-            if (size, live.crop) != (last.size, last.crop) or abs(time_s - last.time_s) > _MAX_GAP_S + least_gap_s:
+            if (size, live.crop) != (last.size, last.crop) or abs(time_s - last.time_s) > MAX_GAP_S + least_gap_s:
                 self.clear()
             elif time_s - last.time_s < least_gap_s:
                 return
-        added = _ClipFrame(self._encoder.encode(live), size, live.crop, time_s, live.arrived_s)
+        added = ClipFrame(self._encoder.encode(live), size, live.crop, time_s, live.arrived_s)
         with self._lock:
             self._frames.append(added)
             # Motion needs two frames, also if the window is shorter than their distance.
@@ -112,10 +125,11 @@ class ClipBuffer:
             if not self._is_full or self._frames[-1].arrived_s <= after_s:
                 return None
             frames = list(self._frames)
-        return CameraFile(_write_clip(frames), CLIP_ENDING, frames[-1].arrived_s)
+        return CameraFile(write_clip(frames), CLIP_ENDING, frames[-1].arrived_s)
 
 
-def _write_clip(frames: list[_ClipFrame]) -> bytes:
+def write_clip(frames: list[ClipFrame]) -> bytes:
+    """The content of a Motion JPEG file with at least two frames."""
     av, content, first = import_av(), io.BytesIO(), frames[0]
     rate = Fraction((len(frames) - 1) / (frames[-1].time_s - first.time_s)).limit_denominator(1000)
     with av.open(content, "w", format="matroska") as container:

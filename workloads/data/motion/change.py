@@ -1,0 +1,100 @@
+"""Measures what has moved between frames: their difference, without camera shake, changes of light, and noise."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+
+from workloads.data.events.frames import Floats
+from workloads.data.motion.shake import ShakeTracker
+from workloads.data.opencv import import_opencv
+from workloads.data.videos import Bytes, FrameFormat
+
+FRAME_FORMAT: Final = FrameFormat(176, fit="pad")
+"""Frames are compared in grey, with this longer side."""
+MIN_STEP_S: Final = 0.055
+"""Frames that follow sooner are skipped, so that all cameras give about 15 a second."""
+_BLUR_PIXELS: Final = 0.8
+_EDGE_TOLERANCE: Final = 0.08
+"""So much of the contrast around a pixel may remain of an edge that stands still, after compression and alignment."""
+_NOISE_PER_MEDIAN: Final = 3.0
+_MIN_NOISE_LEVELS: Final = 1.5
+_MAX_NOISE_LEVELS: Final = 16.0
+_SAMPLE_STRIDE: Final = 6
+_LIGHT_ITERATIONS: Final = 4
+_MIN_LIGHT_LEVELS: Final = 0.5
+_DARK_LEVELS: Final = 16
+_MIN_RELIT_SHARE: Final = 0.25
+_LIGHT_RIDGE: Final = 0.02
+_BORDER_PIXELS: Final = 2
+
+
+class ChangeMeter:
+    """Compares each grey frame of one camera with the frame before it. All frames must have the same size."""
+
+    def __init__(self) -> None:
+        self._shake = ShakeTracker()
+        self._previous: tuple[Bytes, Floats] | None = None
+
+    def measure(self, frame: Bytes) -> Bytes:
+        """By how many grey levels each pixel has changed because something moved. The first frame has no change."""
+        cv2 = import_opencv()
+        after = cv2.GaussianBlur(frame.astype(np.float32), (5, 5), _BLUR_PIXELS)
+        previous = self._previous
+        self._previous = frame, after
+        if previous is None:
+            return np.zeros_like(frame)
+        earlier_frame, before = previous
+        visible = None
+        if (transform := self._shake.estimate(earlier_frame, frame)) is not None:
+            before, visible = _warp(before, transform)
+        change = cv2.min(cv2.absdiff(before, after), cv2.absdiff(_match_light(before, after), after))
+        edges = cv2.morphologyEx(after, cv2.MORPH_GRADIENT, np.ones((3, 3), np.uint8))
+        change -= _estimate_noise(change) + np.float32(_EDGE_TOLERANCE) * edges
+        levels: Bytes = cv2.convertScaleAbs(cv2.max(change, 0.0))
+        return levels if visible is None else levels * visible
+
+
+def _warp(frame: Floats, transform: Floats) -> tuple[Floats, Bytes]:
+    """A frame as the moved camera would have seen it, and 1 where both positions show the scene."""
+    cv2 = import_opencv()
+    size = frame.shape[::-1]
+    margin = _BORDER_PIXELS + int(np.abs(transform @ (size[0] / 2, size[1] / 2, 1) - np.divide(size, 2)).max())
+    visible = np.zeros(frame.shape, np.uint8)
+    visible[margin:-margin, margin:-margin] = 1
+    return cv2.warpAffine(frame, transform, size, borderMode=cv2.BORDER_REPLICATE), visible
+
+
+def _match_light(before: Floats, after: Floats) -> Floats:
+    """The first frame in the light of the second: an offset, a curve, and a gain that varies smoothly with the place.
+
+    The fit is that of least absolute errors, so that what moves has little weight.
+    """
+    sampled = np.s_[::_SAMPLE_STRIDE, ::_SAMPLE_STRIDE]
+    differences = (after[sampled] - before[sampled]).ravel()
+    is_lit = after[sampled].ravel() > _DARK_LEVELS
+    if np.count_nonzero(np.abs(differences[is_lit]) > _MIN_NOISE_LEVELS) <= _MIN_RELIT_SHARE * is_lit.sum():
+        return before
+    down = np.linspace(-1, 1, before.shape[0], dtype=np.float32)[:, None]
+    across = np.linspace(-1, 1, before.shape[1], dtype=np.float32)[None]
+    grey = before[sampled] / 255
+    y = down[sampled]
+    x = across[sampled]
+    terms = np.stack([np.ones_like(grey), grey, grey * grey, grey * x, grey * x * x, grey * y, grey * y * y])
+    terms = terms.reshape(len(terms), -1)
+    errors = differences
+    for _ in range(_LIGHT_ITERATIONS):
+        weighted = terms / np.maximum(np.abs(errors), _MIN_LIGHT_LEVELS)
+        fit = np.linalg.solve(weighted @ terms.T + _LIGHT_RIDGE * np.eye(len(terms)), weighted @ differences)
+        errors = differences - fit @ terms
+    gain, curve, by_x, by_xx, by_y, by_yy = (fit[1:] / 255).tolist()
+    gains = (1 + gain + across * (by_x + by_xx * across)) + down * (by_y + by_yy * down)
+    lit: Floats = np.minimum(before * (gains + curve / 255 * before) + float(fit[0]), 255)
+    return lit
+
+
+def _estimate_noise(change: Floats) -> float:
+    """The change that noise rarely exceeds, in grey levels. Most of a frame stands still."""
+    sample = np.sort(change[::_SAMPLE_STRIDE, ::_SAMPLE_STRIDE], axis=None)
+    return min(max(_NOISE_PER_MEDIAN * float(sample[len(sample) // 2]), _MIN_NOISE_LEVELS), _MAX_NOISE_LEVELS)
