@@ -25,6 +25,7 @@ class FeatureDataset(Dataset[Labelled]):
 
     def __init__(self, source: Dataset[Labelled], extract: Callable[[Array], Array], key: str, batch_size: int) -> None:
         self.labels, self.groups, self.independent = source.labels, source.groups, source.independent
+        self.video_files = source.video_files
         self._source, self._extract, self._batch_size = source, extract, batch_size
         self._in_memory: dict[int, Labelled] = {}
         self._files: FileDataset | None = None

@@ -39,10 +39,15 @@ def check_backbone_settings(settings: Any, with_backbone: Sequence[str], without
         if getattr(settings, name) != getattr(type(settings), name):
             advice = "remove it, or use --preset " + ("small" if settings.backbone else "pretrained")
             raise ConfigError(f"setting {name!r} has no effect {has} a backbone; {advice}")
-    source, digest = frozen.split_pin(settings.backbone)
-    if "backbone" in frozen.list_files(settings) and not (digest or pretrained.is_pretrained_name(source)):
+    check_backbone_name(settings, "backbone")
+
+
+def check_backbone_name(settings: Any, name: str) -> None:
+    """Raise `ConfigError` unless the setting of this name can be a backbone."""
+    source, digest = frozen.split_pin(getattr(settings, name))
+    if name in frozen.list_files(settings) and not (digest or pretrained.is_pretrained_name(source)):
         raise ConfigError(
-            f"setting 'backbone': expected a name such as {pretrained.DEFAULT_BACKBONE} or a .safetensors file, "
+            f"setting {name!r}: expected a name such as {pretrained.DEFAULT_BACKBONE} or a .safetensors file, "
             f"got {source!r}"
         )
 

@@ -26,6 +26,10 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "pretrained": "For real videos, also with few examples: the streams learn on a frozen ResNet-50, which is "
         "downloaded once.",
         "clip": f"Like pretrained, on CLIP's ResNet-50, which is more accurate on varied scenes. {CLIP_WARNING}",
+        "fine-tuned": "For gestures before a fixed camera: a small motion stream trains on the chip, and finds the "
+        "actions in a continuous video. It ignores appearance, and needs the least energy.",
+        "fused": "For any real videos: the motion stream of fine-tuned, together with the frozen streams of "
+        "pretrained, which see appearance.",
         "events": "For event recordings: one small network of binary spikes, trained from random weights on the "
         "published chip.",
         "actions24": "Like small, on generated videos of 24 classes.",
@@ -37,6 +41,7 @@ WORKLOAD: Workload[Settings] = BackbonePlugin(
         "fed-dvs-gesture": "Repeats the federation of Abad et al. on DVS Gesture. It needs that data set on each "
         "worker.",
     },
+    codecs={"fine-tuned": "int8", "fused": "int8"},
     chips={"events": "core32_28nm"},
     suggested={"clips": "pretrained", "recordings": "events"},
     conflicts=CONFLICTS,

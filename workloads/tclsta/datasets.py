@@ -35,6 +35,7 @@ from workloads.settings import data_folder, require
 from workloads.tclsta import videos
 from workloads.tclsta.cameras import create_cameras
 from workloads.tclsta.decoding import DECODED_SIDE, Motion, pairs_to_input, read_input
+from workloads.tclsta.fine_tuned.clips import ChangeReader
 from workloads.tclsta.pretrained.clips import ViewReader
 from workloads.tclsta.settings import Settings
 from workloads.tclsta.spool import Spool
@@ -81,6 +82,8 @@ def create_file_reader(settings: Settings) -> Decode:
     """The function with which a task reads a private file."""
     if settings.streams == "events":
         return EventSampler.from_settings(settings)
+    if settings.fine_tune:
+        return ChangeReader.from_settings(settings)
     return ViewReader.from_settings(settings) if settings.backbone else FileDecoder.from_settings(settings)
 
 

@@ -23,6 +23,7 @@ from neurofed.storage.files import write_atomically
 from neurofed.storage.npy_lock import NPY_LOCK
 from workloads.data.events.frames import Floats, emulate_events
 from workloads.data.fit import Fit
+from workloads.data.opencv import import_opencv as import_opencv  # noqa: PLC0414 - its released place
 from workloads.data.videos import Bytes, read_frames
 
 Motion: TypeAlias = Literal["events", "dis", "farneback", "tvl1"]
@@ -58,7 +59,7 @@ def compute_flow(before: Bytes, after: Bytes, method: Motion, *, fine: bool = Fa
         ConfigError: if the method's package is not installed.
     """
     if method == "tvl1":
-        field = _import_extra("skimage.registration").optical_flow_tvl1(before / 255.0, after / 255.0)
+        field = _import_scikit_image("skimage.registration").optical_flow_tvl1(before / 255.0, after / 255.0)
         return np.asarray(field[::-1], dtype=np.float32)
     cv2 = import_opencv()
     before, after = np.ascontiguousarray(before), np.ascontiguousarray(after)
@@ -121,17 +122,8 @@ def read_input(
     return example.astype(np.float32)
 
 
-def import_opencv() -> Any:
-    """The package OpenCV, on one thread. Raises `ConfigError` if it is not installed."""
-    cv2 = _import_extra("cv2")
-    if cv2.getNumThreads() > 1:  # the images are so small that more threads mostly wait for each other
-        cv2.setNumThreads(1)
-    return cv2
-
-
-def _import_extra(name: str) -> Any:
+def _import_scikit_image(name: str) -> Any:
     try:
         return importlib.import_module(name)
     except ImportError:
-        package, extra = ("OpenCV", "video") if name == "cv2" else ("scikit-image", "images")
-        raise ConfigError(f"optical flow needs {package}: run {install_command(extra)}") from None
+        raise ConfigError(f"optical flow needs scikit-image: run {install_command('images')}") from None

@@ -9,6 +9,8 @@ from neuro_engine.network import SpikingNetwork
 from workloads.backbones import DEFAULT_MODEL, blame_setting
 from workloads.settings import require
 from workloads.tclsta.event_task import EventClassifier
+from workloads.tclsta.fine_tuned.fused_task import FusedTask
+from workloads.tclsta.fine_tuned.task import MotionTask
 from workloads.tclsta.model import MOTION_CHANNELS, split_streams
 from workloads.tclsta.pretrained.task import PretrainedTclsta
 from workloads.tclsta.settings import Settings
@@ -50,8 +52,14 @@ class MotionAlone(ClipClassifier[MotionNetwork]):
             model.initialize(self.calibration_inputs())
 
 
-def create_task(settings: Settings, seed: int) -> Tclsta | MotionAlone | PretrainedTclsta | EventClassifier:
-    """The task that the settings `backbone` and `streams` name."""
+def create_task(
+    settings: Settings, seed: int
+) -> Tclsta | MotionAlone | PretrainedTclsta | EventClassifier | MotionTask:
+    """The task that the settings name."""
+    if settings.frozen_backbone:
+        return FusedTask(settings, seed)
+    if settings.fine_tune:
+        return MotionTask(settings, seed)
     if settings.backbone:
         return PretrainedTclsta(settings, seed)
     if settings.streams == "events":

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from neurofed.options.earlier_presets import EarlierPreset, omits_changed_values
-from neurofed.transport.protocol import LATER_SUMS
+from neurofed.transport.protocol import LATER_SUMS, VALIDATED_SUMS
 from workloads.rules import WorkerNeed, WorkloadConflict
 from workloads.tclsta.settings import Settings
 
 CONFLICTS: tuple[WorkloadConflict[Settings], ...] = (
     WorkloadConflict(
         lambda run, settings, _setup: (
-            run.new_classes and settings.backbone and settings.start == "ridge" and (run.initial or run.replay)
+            run.new_classes
+            and settings.backbone
+            and not settings.fine_tune
+            and settings.start == "ridge"
+            and (run.initial or run.replay)
         ),
         "--new-classes needs new sums for the linear heads on tclsta's backbone, but these would "
         "replace what --initial or --replay keeps: leave that option out",
@@ -29,6 +33,7 @@ WORKER_NEEDS: tuple[WorkerNeed[Settings], ...] = (
         "cannot compute today's features of a clip",
         refused=True,
     ),
+    WorkerNeed(VALIDATED_SUMS, lambda _run, settings: settings.fine_tune, "cannot fine-tune on videos", refused=True),
 )
 EARLIER_PRESETS = (
     EarlierPreset(

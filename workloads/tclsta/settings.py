@@ -8,14 +8,20 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Annotated, ClassVar, Final, Literal, TypeAlias
 
-from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
+from neuro_engine.models.pretrained import CLIP_BACKBONE, DEFAULT_BACKBONE, DEFAULT_SPIKES, MAX_SPIKES
 from neuro_engine.models.topology import Conv, Flatten, Layer, Pool, output_shape
 from workloads.backbones import choose_width
 from workloads.data.fit import Fit
 from workloads.data.videos import is_video
 from workloads.own_data import Layout
-from workloads.pretrained.frozen import FrozenFile
-from workloads.pretrained.settings import FROZEN_FILES, VIDEO_BACKBONE, check_backbone_settings
+from workloads.pretrained.frozen import FrozenFile, Recipe, split_pin
+from workloads.pretrained.settings import (
+    FROZEN_FILES,
+    VIDEO_BACKBONE,
+    check_backbone_name,
+    check_backbone_settings,
+    plan_backbone,
+)
 from workloads.settings import ClassificationSettings, Count, Epochs, NonNegative, Range, Rounds, require
 from workloads.training.footprint import BYTES_PER_LABEL, count_network, estimate_feature_classifier
 from workloads.traits import Footprint
@@ -35,7 +41,15 @@ Features: TypeAlias = Literal["coarse", "fine"]
 
 HOG: Final = "hog"
 """The value of the setting `backbone` that needs no weights."""
-_BACKBONE_SETTINGS = ("spikes", "start", "features")
+_BACKBONE_SETTINGS = ("spikes", "start", "features", "fine_tune", "frozen_backbone")
+_SETTINGS_WITHOUT_FINE_TUNING = (
+    *("motion", "fit", "channels", "hidden", "carry_state", "leak", "weighted_pool", "temporal", "collaboration"),
+    *("schedule", "spatial_rounds", "temporal_rounds", "joint_rounds", "joint_lr_factor", "features"),
+)
+COLOURS: Final = 3
+"""With `fine_tune`, so many intervals of a clip are one image."""
+_MAX_INTERVALS = 36
+"""The size of the sums grows with the square of their number."""
 _SETTINGS_WITHOUT_BACKBONE = (
     *("sensor", "cameras", "distractors", "shake", "noise", "drops", "cache", "train_clips", "test_clips", "colour"),
     *("model", "streams", "width", "norm", "neuron", "event_threshold"),
@@ -51,10 +65,11 @@ _SETTINGS_WITHOUT_EVENTS = (
 class Settings(ClassificationSettings):
     """Settings for `--set workload.KEY=VALUE`. The defaults are those of the preset `small`."""
 
-    trusts_training: ClassVar[bool] = False
-    """See `WorkloadTraits`. The rounds rarely improve the linear heads of the sums."""
     frozen_files: ClassVar[Mapping[str, FrozenFile]] = {
-        "backbone": replace(FROZEN_FILES["backbone"], applies=lambda value: value not in ("", HOG))
+        "backbone": replace(FROZEN_FILES["backbone"], applies=lambda value: value not in ("", HOG)),
+        "frozen_backbone": FrozenFile(
+            "workloads.tclsta.settings:plan_frozen_backbone", ("spikes",), applies=lambda value: value not in ("", HOG)
+        ),
     }
 
     rounds: Rounds = 18
@@ -148,6 +163,10 @@ class Settings(ClassificationSettings):
     """With a `backbone`. `ridge`: the workers' summed statistics set linear heads and fusion. `random`: no sums."""
     features: Features = "coarse"
     """With a `backbone`. `fine`: smaller cells of motion, with edges and their moments. `coarse`: as in version 0.3."""
+    fine_tune: bool = False
+    """Whether two stages of the `backbone` train as a motion stream. It sees the changes in `frames` intervals."""
+    frozen_backbone: str = ""
+    """With `fine_tune`: adds the frozen streams of the preset `pretrained`, on this backbone. They see appearance."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -158,10 +177,20 @@ class Settings(ClassificationSettings):
                 f"setting 'backbone' needs video files, but the data are {self.data!r}: use --data with your own "
                 "folders, or set workload.data to a published set of videos",
             )
-            require(self.motion != "events", "setting 'backbone' needs optical flow: set workload.motion=dis")
+            require(
+                self.fine_tune or self.motion != "events",
+                "setting 'backbone' needs optical flow: set workload.motion=dis",
+            )
             require(
                 self.backbone != HOG or self.spikes == DEFAULT_SPIKES,
                 f"setting 'spikes' has no effect with workload.backbone={HOG}; remove it",
+            )
+        if self.fine_tune:
+            self._check_fine_tuning()
+        else:
+            require(
+                not self.frozen_backbone,
+                "setting 'frozen_backbone' has no effect without fine_tune; remove it, or use --preset fine-tuned",
             )
         if self.streams == "events":
             require(
@@ -174,6 +203,36 @@ class Settings(ClassificationSettings):
                     getattr(self, name) == getattr(Settings, name),
                     f"setting {name!r} has no effect with workload.streams=events; remove it, or use --preset small",
                 )
+
+    def _check_fine_tuning(self) -> None:
+        require(self.backbone != HOG, f"setting 'backbone': {HOG} has no weights to fine-tune; use --preset pretrained")
+        for name in _SETTINGS_WITHOUT_FINE_TUNING:
+            require(
+                getattr(self, name) == getattr(Settings, name),
+                f"setting {name!r} has no effect with fine_tune; use --preset fine-tuned without it",
+            )
+        require(
+            self.frames % COLOURS == 0 and self.frames <= _MAX_INTERVALS,
+            f"setting 'frames': fine_tune needs a multiple of {COLOURS} up to {_MAX_INTERVALS}, got {self.frames}",
+        )
+        if self.frozen_backbone:
+            check_backbone_name(self, "frozen_backbone")
+            require(
+                self.start == "ridge",
+                "setting 'frozen_backbone': only sums set the frozen streams; remove workload.start=random",
+            )
+
+    @property
+    def frozen_streams(self) -> Settings:
+        """The settings of the streams that `frozen_backbone` adds."""
+        preset = PRESETS["clip" if split_pin(self.frozen_backbone)[0] == CLIP_BACKBONE else "pretrained"]
+        spikes = DEFAULT_SPIKES if self.frozen_backbone == HOG else self.spikes
+        return replace(preset, backbone=self.frozen_backbone, spikes=spikes)
+
+    @property
+    def trusts_training(self) -> bool:
+        """See `WorkloadTraits`. On a frozen backbone, the rounds rarely improve the linear heads of the sums."""
+        return self.fine_tune
 
     @property
     def takes(self) -> Layout:
@@ -216,6 +275,11 @@ class Settings(ClassificationSettings):
         )
 
 
+def plan_frozen_backbone(settings: Settings) -> Recipe:
+    """`plan_backbone` for the setting `frozen_backbone`."""
+    return plan_backbone(settings.frozen_streams)
+
+
 _ABAD = Settings(
     rounds=10,
     frames=16,
@@ -245,6 +309,17 @@ _PRETRAINED = Settings(
     lr=1e-2,
     lr_schedule="cosine",
 )
+_FINE_TUNED = Settings(
+    rounds=10,
+    data="own",
+    backbone=DEFAULT_BACKBONE,
+    fine_tune=True,
+    frames=12,
+    size=48,
+    batch_size=8,
+    lr=1e-3,
+    lr_schedule="cosine",
+)
 PRESETS: Mapping[str, Settings] = MappingProxyType(
     {
         "small": Settings(),
@@ -265,6 +340,8 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         ),
         "pretrained": _PRETRAINED,
         "clip": replace(_PRETRAINED, backbone=CLIP_BACKBONE, size=224),
+        "fine-tuned": _FINE_TUNED,
+        "fused": replace(_FINE_TUNED, frozen_backbone=VIDEO_BACKBONE),
         "events": Settings(
             rounds=30,
             data="own",
@@ -288,5 +365,5 @@ PRESETS: Mapping[str, Settings] = MappingProxyType(
         "fed-dvs-gesture": replace(_ABAD, data="dvs-gesture", model="dvs_gesture", size=128),
     }
 )
-"""`small` is the default. `tiny` is for tests: it takes seconds and learns little. `pretrained` is for real
-videos. The last five need `folder`."""
+"""`small` is the default. `tiny` is for tests: it takes seconds and learns little. `fine-tuned` is for
+gestures, `fused` for any real videos. The last five need `folder`."""

@@ -110,9 +110,17 @@ class ViewReader:
 
     def unpack(self, vector: Tensor) -> ClipViews:
         """The views in a vector of this reader."""
+        return ClipViews(*split_vector(vector / LEVELS, self._list_shapes()))
+
+    @property
+    def length(self) -> int:
+        """The number of bytes in a clip's vector."""
+        return sum(map(math.prod, self._list_shapes()))
+
+    def _list_shapes(self) -> list[tuple[int, ...]]:
         images = (self.frames, self.size, self.size, 3)
         histogram = motion.FINE_HISTOGRAM_SHAPE if self.features == "fine" else motion.HISTOGRAM_SHAPE
-        return ClipViews(*split_vector(vector / LEVELS, (images, images, (2, self.frames, *histogram))))
+        return [images, images, (2, self.frames, *histogram)]
 
     def _sample_pairs(self, window: VideoWindow) -> tuple[Bytes, list[float]]:
         """Frames and later ones (2, T, S, S, 3), and the time between them."""

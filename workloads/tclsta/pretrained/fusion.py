@@ -151,10 +151,13 @@ class LinearHeads(nn.Module):
         self.weight.mul_(factor)
         self.shares.mul_(factor)
 
+    def can_leave_out(self, label: int, clips: int) -> bool:
+        """Whether a class is still known without a session of so many clips."""
+        return clips <= _MAX_SESSION_SHARE * float(self.shares[label] * self._heads[0][0].examples)
+
     def _divide_if_large(self, session: Session) -> list[Session]:
         summaries, labels = session
-        in_class = float(self.shares[labels[0]] * self._heads[0][0].examples)
-        if len(labels) <= _MAX_SESSION_SHARE * in_class:
+        if self.can_leave_out(int(labels[0]), len(labels)):
             return [session]
         return [([x[n : n + 1] for x in summaries], labels[n : n + 1]) for n in range(len(labels))]
 

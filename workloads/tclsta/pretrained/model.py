@@ -36,11 +36,11 @@ _MOTION_MEAN, _MOTION_STD, _FINE_MEAN, _FINE_STD = 0.08, 0.1, 0.7 / MAX_CONTRAST
 """About those of the motion maps of real videos."""
 _STATIC_SCALE = 0.1
 """Small inputs and large weights, because one of Adam's steps on thousands of inputs would saturate a neuron."""
-_FINE_MOTION_FACTOR = 2.0
+FINE_MOTION_FACTOR = 2.0
 """On the scores of the linear heads of motion. Least squares favours the surer stream more than accuracy does."""
-_FINE_RIDGE = 1.0
+FINE_RIDGE = 1.0
 _ROOT_FLOOR, _COINCIDENCE_GAIN = 1e-3, 0.4
-_LOGITS_PER_SCORE = 10.0
+LOGITS_PER_SCORE = 10.0
 _SMOOTHING = 0.1
 """This share of a trained head's probability is spread over all classes, so that no head can veto a class."""
 _STREAMS = ("static", "motion")
@@ -136,9 +136,9 @@ class FeatureStreams(TwoStreams):
         super().__init__(layers, heads, clock)
         self.layout, self._shapes, self._classes = layout, layers.shapes, classes
         fine = isinstance(layout, FineLayout)
-        ridge = _FINE_RIDGE if fine else DETECTOR_RIDGE
+        ridge = FINE_RIDGE if fine else DETECTOR_RIDGE
         self.linear = LinearHeads(layout.summary_sizes, class_names, balanced=s.balance_classes, ridge=ridge)
-        self._score_factors = torch.where(self.select_heads("motion") & fine, _FINE_MOTION_FACTOR, 1.0)
+        self._score_factors = torch.where(self.select_heads("motion") & fine, FINE_MOTION_FACTOR, 1.0)
         self.coincidences = CoincidenceHead(s.channels, classes, clock) if fine else None
         rows = {"fixed": 0, "co-attention": 0, "global": 1}.get(s.collaboration, classes)
         # The difference from equal weights, which is 0 for a class that `--initial` adds
@@ -205,7 +205,7 @@ class FeatureStreams(TwoStreams):
 
     def compute_linear_logits(self, scores: Tensor, weights: Tensor) -> Tensor:
         """The linear heads' part (B, K) of the logits, from their scores (B, K, E) and fusion weights (K, E)."""
-        return _LOGITS_PER_SCORE * self.linear.fuse(scores, weights * self._score_factors)
+        return LOGITS_PER_SCORE * self.linear.fuse(scores, weights * self._score_factors)
 
     def _smooth(self, probability: Tensor) -> Tensor:
         return ((1 - _SMOOTHING) * probability + _SMOOTHING / self._classes).log()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import cached_property, partial
+from functools import partial
 from typing import Any, cast
 
 import numpy as np
@@ -14,28 +14,25 @@ from torch import Tensor
 
 from neuro_engine.trace import Trace
 from neurofed import metrics
-from workloads.data.dataset import Labelled, Splits, file_splits
+from workloads.data.dataset import Labelled, Splits
 from workloads.data.private.duplicates import group_by
-from workloads.data.private.listing import Example
-from workloads.dataset_task import parse_classes
 from workloads.own_data import KINDS, Array, OwnData, format_class_names
 from workloads.prediction import FileInput, WindowInput
-from workloads.pretrained.backbone import FrozenBackbone
 from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_confidences
 from workloads.pretrained.features import FeatureDataset
 from workloads.pretrained.statistics import Sums
 from workloads.samples import Sample, png
-from workloads.settings import data_folder
 from workloads.task import RoundContext, SumsMethod, SumsValidation, ValidationQuery
-from workloads.tclsta import videos
 from workloads.tclsta.model import TwoStreams
 from workloads.tclsta.plots import draw_key_frames, draw_views
 from workloads.tclsta.pretrained import descriptors, features
-from workloads.tclsta.pretrained.clips import LEVELS, ClipViews, ViewReader
+from workloads.tclsta.pretrained.clips import LEVELS, ClipViews
+from workloads.tclsta.pretrained.extractor import FeatureExtractor
 from workloads.tclsta.pretrained.fusion import EQUAL_WEIGHT, Session, fit_fusion
 from workloads.tclsta.pretrained.model import FeatureStreams, VideoClassifier
-from workloads.tclsta.settings import HOG, Settings
+from workloads.tclsta.settings import Settings
 from workloads.tclsta.task import StreamsTask
+from workloads.tclsta.video_files import load_video_files
 
 _CHANNEL_DROPOUT = 0.3
 _MAX_SESSION_CLIPS = 256
@@ -50,52 +47,28 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
     """Whether augmentation mirrors clips. Only the linear heads could then tell left from right."""
 
     def __init__(self, settings: Settings, seed: int) -> None:
-        self._reader = ViewReader.from_settings(settings)
-        self._backbone = None if settings.backbone == HOG else FrozenBackbone(settings)
+        self._extractor = FeatureExtractor(settings)
+        self._reader = self._extractor.reader
+        self._backbone = self._extractor.backbone
         super().__init__(settings, seed)
 
-    @cached_property
+    @property
     def _layout(self) -> features.FeatureLayout:
-        info = self._backbone.converted.info if self._backbone else None
-        kind = features.FineLayout if self.settings.features == "fine" else features.FeatureLayout
-        return kind.create(self.settings.frames, self.settings.size, info)
+        return self._extractor.layout
 
     def datasets(self, own: OwnData | None) -> Splits[Labelled]:
         """The features of a worker's private videos, or of a published data set."""
-        s, private = self.settings, own is not None or self.settings.data == "own"
-        folder = data_folder(s.folder, s.data, used=not private)
-        if private:
-            clips = file_splits(own, parse_classes(s.classes), self._reader)
-        else:
-            examples = []
-            for split in ("test", "train"):
-                classes, listed = videos.list_clips(s.data, folder, split, s.split)
-                examples += [
-                    Example(str(clip.path.relative_to(folder)), classes[clip.label], split == "test", clip.group)
-                    for clip in listed
-                ]
-            clips = file_splits(OwnData(folder, examples), classes, self._reader, partitioned=True)
-        key = f"video features {features.VERSION} {self._backbone.digest if self._backbone else HOG}"
+        clips = load_video_files(self.settings, own, self._reader)
         self._train, self._test = (
-            FeatureDataset(part, self.extract_features, key, batch_size=1) for part in (clips.train, clips.test)
+            FeatureDataset(part, self.extract_features, self._extractor.key, batch_size=1)
+            for part in (clips.train, clips.test)
         )
-        if not private:
-            self._test.video_files = [folder / example.path for example in examples if example.held_out]
         self._shown_clips: dict[int, list[Array]] = {}
         return replace(clips, train=self._train, test=self._test)
 
-    @torch.no_grad()
     def extract_features(self, clips: Array) -> Array:
-        """The vectors of `FeatureLayout` for those of `ViewReader`."""
-        views = map(self._reader.unpack, torch.tensor(clips))
-        return torch.stack([self._layout.extract(clip, self._compute_static) for clip in views]).numpy()
-
-    def _compute_static(self, frames: Tensor) -> features.StaticFeatures:
-        if not self._backbone:
-            return features.StaticFeatures(features.compute_hog(frames))
-        pixels = (frames.movedim(1, 3) * LEVELS).round().byte().numpy()
-        maps = self._backbone.compute_maps(pixels, last=True)
-        return features.describe_spikes(maps, self._backbone.converted, embeds=self._layout.embeds)
+        """See `FeatureExtractor.extract`."""
+        return self._extractor.extract(clips)
 
     def encode(self, arrays: Array | Tensor, rng: np.random.Generator | None = None) -> Tensor:
         """Features (B, ...) as one time step. Augmentation drops the backbone's channels, and varies fine motion."""
@@ -147,6 +120,11 @@ class PretrainedTclsta(StreamsTask[FeatureStreams]):
 
     def sum_sizes(self, model: FeatureStreams) -> Sequence[int]:
         return model.linear.sum_sizes if self.settings.start == "ridge" else ()
+
+    @property
+    def learns_after_sums(self) -> bool:
+        """On no real data set have rounds improved the linear heads."""
+        return False
 
     @property
     def sums_in_bursts(self) -> bool:

@@ -1,0 +1,1 @@
+"""The preset `fine-tuned`: a motion stream whose pretrained stages train on the chip."""

@@ -1,0 +1,89 @@
+"""The motion stream.
+
+chip    each image of a clip -> two stages of a converted ResNet;  standardised features -> readout
+host    spikes -> how often and where each channel fires, image by image;  the choice of a view
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, cast
+
+import torch
+from torch import Tensor
+
+from neuro_engine.models.pretrained.stages import run_stages
+from workloads.pretrained.classifier import LinearClassifier
+from workloads.pretrained.family import Backbone
+from workloads.pretrained.stages import TunedStages
+from workloads.tclsta.settings import COLOURS, Settings
+
+STAGES: Final = 2
+_VIEW_ADVANTAGE: Final = 1.15
+"""A view that leaves somebody out is taken if it divides the squared distance from the training clips by this."""
+
+
+class MotionStages(TunedStages):
+    """From the images of clips (1, B, intervals S S) to their features (1, B, F), in the order of the images."""
+
+    def __init__(self, backbone: Backbone, settings: Settings) -> None:
+        super().__init__(backbone, STAGES, settings.size)
+        self._size = settings.size
+        channels = [backbone.info.channels(stage + 1) for stage in range(STAGES)]
+        self.features = settings.frames // COLOURS * (sum(channels) + 2 * channels[0])
+
+    def forward(self, x: Tensor) -> Tensor:
+        outputs = run_stages(self._choose_stages(), x.reshape(1, -1, COLOURS, self._size, self._size), means=True)
+        parts = [cast(Tensor, output.means) for output in outputs]
+        return torch.cat([*parts, compute_place_moments(outputs[0].maps)], 2).reshape(1, -1, self.features)
+
+
+def compute_place_moments(maps: Tensor) -> Tensor:
+    """(..., 2 C): the means of maps (..., C, S, S) under ramps from -1 to 1. Plain means forget where a hand is."""
+    side = int(maps.shape[-1])
+    ramp = torch.arange(1 - side, side, 2, device=maps.device).float()  # whole numbers: exact in any order
+    profiles = torch.cat([maps.sum(axis, dtype=torch.float32) for axis in (-2, -1)], -2)
+    return (profiles * ramp).sum(-1) / (side * side * (side - 1))
+
+
+class MotionClassifier(LinearClassifier):
+    """From the views of clips (1, B, V intervals S S) to logits. Absent views are 0. Training sees only the first."""
+
+    def __init__(self, backbone: Backbone, settings: Settings, class_names: Sequence[str]) -> None:
+        stages = MotionStages(backbone, settings)
+        super().__init__(stages, stages.features, backbone.info.max_spikes, class_names)
+        self.view_size = settings.frames * settings.size**2
+
+    def forward(self, x: Tensor) -> Tensor:
+        if self.training:
+            return super().forward(x[..., : self.view_size])
+        return self.classify(x)[0]
+
+    def compute_features(self, inputs: Tensor) -> Tensor:
+        """Those of the first view."""
+        return super().compute_features(inputs[..., : self.view_size])
+
+    def classify(self, x: Tensor) -> tuple[Tensor, Tensor | None]:
+        """The logits, and the `FeatureStatistics.unknown_scores` if the model has a detector."""
+        features, scores, _ = self.choose_views(x)
+        return self.layers["readout"](self.statistics(features)[None]), scores
+
+    def choose_views(self, x: Tensor) -> tuple[Tensor, Tensor | None, Tensor]:
+        """Of each clip, the view that is most like the training clips: its features, unknown score and images."""
+        images = x[0, :, : self.view_size]
+        features = self.layers["stages"](images[None])[0]
+        scores = self.statistics.unknown_scores(features) if self.has_sums else None
+        if scores is None:
+            return features, None, images
+        for start in range(self.view_size, int(x.shape[2]), self.view_size):
+            view = x[0, :, start : start + self.view_size]
+            present = view.any(1)
+            if not present.any():
+                break
+            others = features.index_put((present,), self.layers["stages"](view[present][None])[0])
+            other_scores = cast(Tensor, self.statistics.unknown_scores(others))
+            is_better = present & (_VIEW_ADVANTAGE * other_scores < scores)
+            scores = torch.where(is_better, other_scores, scores)
+            features = torch.where(is_better[:, None], others, features)
+            images = torch.where(is_better[:, None], view, images)
+        return features, scores, images

@@ -1,0 +1,41 @@
+"""Learns the weights of the motion stream and of the frozen streams, from sums over clips that are left out.
+
+A worker adds up the loss of its clips under each of some pairs of weights, and the aggregator takes the best pair.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import torch
+from torch import Tensor
+
+from neurofed.errors import UpdateError
+from workloads.pretrained.statistics import Sums
+
+_OCTAVES: Final = torch.cartesian_prod(torch.arange(-12, 7) / 3, torch.arange(-12, 7) / 3)
+"""The binary logarithms of the pairs."""
+LOSS_SUMS_SIZE: Final = len(_OCTAVES)
+_LEVELS_PER_NAT: Final = 1 << 10
+_WRONG_LABEL_SHARE: Final = 0.02
+"""It bounds the loss of a clip, so that a few wrong labels do not decide."""
+_PRIOR_NATS: Final = 0.5
+"""The cost of a squared octave away from equal weights. It decides if the clips are few, or all of them are easy."""
+
+
+def sum_losses(motion: Tensor, frozen: Tensor, labels: Tensor) -> Sums:
+    """The sums for both logits (N, classes), and class indices (N,)."""
+    sums = []
+    for motion_weight, frozen_weight in _OCTAVES.exp2():
+        right = (motion_weight * motion + frozen_weight * frozen).softmax(1).gather(1, labels[:, None])
+        losses = -((1 - _WRONG_LABEL_SHARE) * right + _WRONG_LABEL_SHARE / motion.shape[1]).log()
+        sums.append((losses * _LEVELS_PER_NAT).round().long().sum())
+    return torch.stack(sums).numpy()
+
+
+def fit_stream_weights(totals: Sums) -> Tensor:
+    """The weights (2,) of motion and frozen streams. Raises `UpdateError` if no clips can have these totals."""
+    if totals.min() < 0:
+        raise UpdateError("no clips can have these totals, so a worker has sent wrong sums")
+    costs = torch.tensor(totals / _LEVELS_PER_NAT) + _PRIOR_NATS * _OCTAVES.square().sum(1)
+    return _OCTAVES[costs.argmin()].exp2()
