@@ -26,7 +26,7 @@ class GatePage:
     def add_classes(self, *names: str) -> None:
         for name in names:
             self.page.get_by_role("button", name="Add a class").click()
-            self.page.get_by_label("Name").fill(name)
+            self.page.get_by_label("Name", exact=True).fill(name)
             self.page.keyboard.press("Enter")
             self.page.locator("#new-class").wait_for(state="hidden")
 
@@ -34,7 +34,7 @@ class GatePage:
         """Label two frames with quick keys, as a class whose name is markup, and take all of that back."""
         self.add_classes(MARKUP)
         first = self._list_frames(2)
-        for key in ("ArrowRight", "1", "1"):
+        for key in ("ArrowRight", "3", "3"):
             self.page.keyboard.press(key)
         self.page.get_by_role("button", name=f"Label as {MARKUP}").get_by_text("2", exact=True).wait_for()
         assert sorted(path.name for path in (self._folder / MARKUP).iterdir()) == first

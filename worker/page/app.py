@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
+import re
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -20,7 +22,7 @@ from neurofed.errors import ConfigError, DataError, RunStateError
 from neurofed.web.routes import ERROR_HANDLERS, build_page_routes, read_body
 from worker.camera import BoardCamera, CameraAnswer
 from worker.page.guesses import Guesses
-from worker.page.labels import Labeller
+from worker.page.labels import Labeller, Step
 from worker.page.previews import make_preview
 from worker.page.progress import LabelProgress
 from worker.serving.model import ModelInfo, ServedModel
@@ -32,7 +34,7 @@ from workloads.prediction import FileInput, Prediction
 STATIC: Final = Path(__file__).with_name("static")
 _MAX_BODY_BYTES: Final = 1 << 20
 _MAX_FRAMES: Final = 1000
-"""Most waiting frames that the page shows at once."""
+"""Most frames or examples that the page shows at once."""
 _TOP: Final = 3
 _SHOWN_ANSWERS: Final = 4
 """So many of the last live frames can still be fetched and kept."""
@@ -69,6 +71,10 @@ def build_app(board: Board) -> Starlette:
         "discard": page.discard,
         "undo": page.undo,
         "classes": page.add_class,
+        "relabel": page.relabel,
+        "delete": page.delete,
+        "rename-class": page.rename_class,
+        "delete-class": page.delete_class,
         "keep": page.keep,
         "crop": page.crop,
     }
@@ -77,6 +83,7 @@ def build_app(board: Board) -> Starlette:
         Route("/api/board", page.describe),
         Route("/api/live/{number:int}", page.send_live_frame),
         Route("/api/frames/{name}", page.send_frame),
+        Route("/api/example", page.send_example),
         *(Route(f"/api/{name}", _take_json(change), methods=["POST"]) for name, change in changes.items()),
     ]
     return Starlette(routes=routes, exception_handlers=ERROR_HANDLERS)
@@ -88,11 +95,10 @@ class _Page:
         self._labeller = board.labeller
         self._shown = deque[CameraAnswer](maxlen=_SHOWN_ANSWERS)
 
-    def describe(self, _: Request) -> Response:
+    def describe(self, request: Request) -> Response:
         board = self._board
         model = self._find_model()
         waiting = self._labeller.list_waiting()
-        guesses = board.guesses.collect(waiting[:_MAX_FRAMES])
         step = self._labeller.get_last_step()
         try:
             sizes = self._labeller.count_examples()
@@ -103,6 +109,13 @@ class _Page:
             problem = str(error)
             labels = None
         known = self._list_model_classes()
+        names = sorted({*sizes, *known}, key=lambda name: (name.casefold(), name))
+        keys = self._labeller.keys.assign(names)
+        reviewed = request.query_params.get("class", "")
+        if reviewed in names and not problem:
+            shown = self._describe_examples(reviewed, _get_offset(request))
+        else:
+            shown = self._describe_waiting(waiting, _get_offset(request))
         problems = (problem, board.model.describe_problem(), board.camera and board.camera.keep_problem)
         return JSONResponse(
             {
@@ -111,14 +124,14 @@ class _Page:
                 "model": model and {"run": model.run, "round": model.round_number},
                 "camera": board.camera and self._describe_camera(board.camera),
                 "classes": [
-                    {"name": name, "examples": sizes.get(name, 0), "in_model": name in known}
-                    for name in sorted({*sizes, *known}, key=lambda name: (name.casefold(), name))
+                    {"name": name, "examples": sizes.get(name, 0), "in_model": name in known, "key": keys.get(name)}
+                    for name in dict.fromkeys([*keys, *names])
                 ],
                 "labels": labels,
                 "waiting": len(waiting),
                 "max_waiting": KEEP_MAX_FILES,
-                "frames": [{"name": path.name, "guess": _view(guesses.get(path), 1)} for path in waiting[:_MAX_FRAMES]],
-                "last_step": step and {"number": step.number, "class": step.label, "frames": len(step.frames)},
+                **shown,
+                "last_step": step and _describe_step(step),
                 "problems": [text for text in problems if text],
             }
         )
@@ -137,6 +150,14 @@ class _Page:
             raise HTTPException(404, "no readable frame of this name waits for a label") from None
         return Response(content, media_type=media_type)
 
+    def send_example(self, request: Request) -> Response:
+        try:
+            path = self._labeller.find_example(request.query_params.get("path", ""))
+            content, media_type = make_preview(path, is_large="whole" in request.query_params)
+        except (RunStateError, OSError, DataError):
+            raise HTTPException(404, "no readable example has this path") from None
+        return Response(content, media_type=media_type)
+
     def label(self, fields: dict[str, Any]) -> None:
         self._labeller.label(_get_frames(fields), _get_field(fields, "class", str), self._list_model_classes())
 
@@ -149,11 +170,38 @@ class _Page:
     def add_class(self, fields: dict[str, Any]) -> None:
         self._labeller.add_class(_get_field(fields, "class", str), self._list_model_classes())
 
+    def relabel(self, fields: dict[str, Any]) -> None:
+        self._labeller.relabel(_get_frames(fields), _get_field(fields, "class", str), self._list_model_classes())
+
+    def delete(self, fields: dict[str, Any]) -> None:
+        self._labeller.delete(_get_frames(fields))
+
+    def rename_class(self, fields: dict[str, Any]) -> None:
+        label = _get_field(fields, "class", str)
+        self._labeller.rename_class(label, _get_field(fields, "name", str), self._list_model_classes())
+
+    def delete_class(self, fields: dict[str, Any]) -> None:
+        self._labeller.delete_class(_get_field(fields, "class", str))
+
     def keep(self, fields: dict[str, Any]) -> None:
         self._require_camera().keep(self._find_shown(_get_field(fields, "number", int)), always=True)
 
     def crop(self, fields: dict[str, Any]) -> None:
         self._require_camera().set_crop(parse_crop(fields.get("crop")))
+
+    def _describe_waiting(self, waiting: list[Path], offset: int) -> dict[str, Any]:
+        view = _describe_view(None, len(waiting), offset)
+        shown = waiting[view["offset"] :][:_MAX_FRAMES]
+        guesses = self._board.guesses.collect(shown, f"/{view['offset']}")
+        return {"view": view, "frames": [{"name": path.name, "guess": _view(guesses.get(path), 1)} for path in shown]}
+
+    def _describe_examples(self, label: str, offset: int) -> dict[str, Any]:
+        files = self._labeller.list_class(label)
+        guesses = self._board.guesses.collect(files.values(), label) if label in self._list_model_classes() else {}
+        view = _describe_view(label, len(files), offset) | {"guessed": len(guesses)}
+        names = sorted(files, key=lambda name: _rate_label(guesses.get(files[name]), label))
+        shown = names[view["offset"] :][:_MAX_FRAMES]
+        return {"view": view, "frames": [{"name": name, "guess": _view(guesses.get(files[name]), 1)} for name in shown]}
 
     def _describe_camera(self, camera: BoardCamera) -> dict[str, Any]:
         fields = {"name": camera.name, "problem": camera.problem, "crop": camera.crop, "live": None}
@@ -186,6 +234,32 @@ class _Page:
     def _list_model_classes(self) -> tuple[str, ...]:
         reading = model.predictor.reading if (model := self._find_model()) else None
         return reading.classes if isinstance(reading, FileInput) else ()
+
+
+def _describe_view(label: str | None, total: int, offset: int) -> dict[str, Any]:
+    if offset >= total:  # the last page was labelled away
+        offset = max(total - 1, 0) // _MAX_FRAMES * _MAX_FRAMES
+    return {"class": label, "total": total, "offset": offset, "page_size": _MAX_FRAMES}
+
+
+def _describe_step(step: Step) -> dict[str, Any]:
+    return {"number": step.number, "kind": step.kind, "class": step.label, "frames": len(step.moves)}
+
+
+def _rate_label(guess: Prediction | None, label: str) -> float:
+    """By how much the model prefers an example's label to the best other class. Without a guess, it comes last."""
+    if guess is None:
+        return math.inf
+    confidences = dict(guess.scores)
+    own = confidences.pop(label, 0.0)
+    return own - max(confidences.values(), default=1.0)
+
+
+def _get_offset(request: Request) -> int:
+    text = request.query_params.get("offset", "0")
+    if not re.fullmatch(r"[0-9]{1,9}", text):
+        raise ConfigError(f"offset: expected a whole number from 0, got {text[:100]!r}")
+    return int(text)
 
 
 def _number(answer: CameraAnswer) -> int:
@@ -221,5 +295,5 @@ def _get_field(fields: dict[str, Any], name: str, kind: type) -> Any:
 def _get_frames(fields: dict[str, Any]) -> list[str]:
     frames: list[str] = _get_field(fields, "frames", list)
     if not frames or not all(isinstance(name, str) for name in frames):
-        raise ConfigError("frames: expected a list with names of waiting frames")
+        raise ConfigError("frames: expected a list with names of waiting frames, or with paths of examples")
     return frames

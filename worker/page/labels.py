@@ -1,39 +1,52 @@
-"""Labels waiting frames by moving them into the folders of their classes."""
+"""Labels waiting frames and corrects labels, by moving files between the folders of the classes."""
 
 from __future__ import annotations
 
-import contextlib
 import itertools
+import os
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal
 
 from neurofed.errors import ConfigError, RunStateError
 from neurofed.options.own_data import MAX_CLASSES
 from neurofed.storage.files import make_folder, move_file
+from worker.page.keys import ClassKeys
 from workloads.data.camera.limits import KEEP_MAX_FILES, UNLABELLED_FOLDER
-from workloads.data.camera.unlabelled import list_unlabelled, mark_unlabelled
-from workloads.data.private.class_folders import ClassFolders, check_new_class, find_class_folders
+from workloads.data.camera.unlabelled import delete_oldest, list_unlabelled, mark_unlabelled
+from workloads.data.private.class_folders import ClassFolders, check_new_class, find_class_folders, find_class_path
 from workloads.data.private.class_names import normalize_name
+from workloads.data.private.layouts import Entry
 from workloads.data.private.listing import Listing
 
 DISCARDED_FOLDER: Final = ".discarded"
+DELETED_FOLDER: Final = ".deleted"
+"""Has the examples that were deleted on the page, until their owner removes it."""
 _MAX_STEPS: Final = 200
 _MIN_SCAN_PAUSE_S, _SCAN_PAUSE_FACTOR = 10.0, 100
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """Frames that were moved together, and can be moved back. `label` is None if they were discarded."""
+    """Files or folders that were moved together, and can be moved back.
+
+    Attributes:
+        number: identifies it.
+        kind: the route that has made it.
+        label: the class that the files have got, or that was deleted; None if they have got none.
+        earlier_label: the name that a renamed class had.
+        moves: where each was, and where it is.
+    """
 
     number: int
-    label: str | None
-    folder: Path
-    frames: list[str] = field(default_factory=list)
+    kind: Literal["label", "discard", "relabel", "delete", "rename-class", "delete-class"]
+    label: str | None = None
+    earlier_label: str = ""
+    moves: list[tuple[Path, Path]] = field(default_factory=list)
 
 
 class Labeller:
@@ -43,10 +56,12 @@ class Labeller:
 
     Args:
         folder: the private data.
-        on_change: called after examples were added or taken back.
+        on_change: called after examples were added, moved or deleted.
+        state_dir: keeps the keys of the classes.
     """
 
-    def __init__(self, folder: Path, on_change: Callable[[], object]) -> None:
+    def __init__(self, folder: Path, on_change: Callable[[], object], state_dir: Path | None = None) -> None:
+        self.keys = ClassKeys(state_dir)
         self._folder = folder
         self._waiting = folder / UNLABELLED_FOLDER
         self._on_change = on_change
@@ -76,6 +91,16 @@ class Labeller:
         with self._lock:
             return self._scan().listing
 
+    def list_class(self, label: str) -> dict[str, Path]:
+        """The files of a class, by their paths in the folder, sorted."""
+        entries = self.list_examples().entries
+        return {path: self._folder / path for path in sorted(entries) if entries[path].label == label}
+
+    def find_example(self, path: str) -> Path:
+        """The file of an example. No other path is accepted."""
+        with self._lock:
+            return self._folder / self._find_entries([path])[0].path
+
     def add_class(self, name: str, known: Collection[str] = ()) -> str:
         """Make the folder of a class, and return its name. `known` are the classes of the model."""
         with self._lock:
@@ -87,32 +112,73 @@ class Labeller:
         with self._lock:
             self._require_waiting(frames)
             label = normalize_name(label)
-            self._move(frames, label, self._make_class(label, known))
+            folder = self._make_class(label, known)
+            self._move_waiting(Step(next(self._numbers), "label", label), frames, folder)
 
     def discard(self, frames: Sequence[str]) -> None:
         """Move waiting frames aside. Frames that were discarded before are deleted, except for the last ones."""
         with self._lock:
             self._require_waiting(frames)
-            make_folder(folder := self._waiting / DISCARDED_FOLDER)
-            self._move(frames, None, folder)
-            with contextlib.suppress(OSError):
-                for path in sorted(folder.iterdir(), key=lambda path: path.stat().st_ctime_ns)[:-KEEP_MAX_FILES]:
-                    if path.name not in frames:
-                        path.unlink()
+            folder = self._waiting / DISCARDED_FOLDER
+            self._move_waiting(Step(next(self._numbers), "discard"), frames, folder)
+            delete_oldest(folder, KEEP_MAX_FILES, frames)
+
+    def relabel(self, paths: Sequence[str], label: str, known: Collection[str] = ()) -> None:
+        """Move examples into another class. Each keeps its split and its session."""
+        with self._lock:
+            self._require_no_tables()
+            entries = self._find_entries(paths)
+            label = normalize_name(label)
+            self._make_class(label, known)
+            name = self._scan().find_top_folder(label).name
+            moves = ((self._folder / e.path, self._choose_target(e, name)) for e in entries if e.label != label)
+            self._move(Step(next(self._numbers), "relabel", label), moves)
+
+    def delete(self, paths: Sequence[str]) -> None:
+        """Move examples to `DELETED_FOLDER`."""
+        with self._lock:
+            self._require_no_tables()
+            files = [self._folder / entry.path for entry in self._find_entries(paths)]
+            self._move_to_deleted(Step(next(self._numbers), "delete"), files)
+
+    def rename_class(self, label: str, name: str, known: Collection[str] = ()) -> None:
+        """Rename the folders of a class in all splits."""
+        with self._lock:
+            folders = self._list_class_folders(label)
+            name = normalize_name(name.strip())
+            classes = self._scan()
+            classes.find_folder(name)  # checks that it is no path
+            moves = [(folder, folder.with_name(name)) for folder in folders]
+            if name in classes.folders or any(os.path.lexists(target) for _, target in moves):
+                raise ConfigError(f"there is already a folder {name!r}: to join two classes, relabel their examples")
+            if name not in known:
+                _check_name(name, {*classes.folders, *known} - {label})
+            self._move(Step(next(self._numbers), "rename-class", name, label), moves)
+            self.keys.swap(label, name)
+
+    def delete_class(self, label: str) -> None:
+        """Move the folders of a class to `DELETED_FOLDER`."""
+        with self._lock:
+            self._move_to_deleted(Step(next(self._numbers), "delete-class", label), self._list_class_folders(label))
 
     def undo(self, number: int) -> None:
-        """Let the frames of the last step wait again. Its `number` shows that nobody has labelled since."""
+        """Move the files of the last step back. Its `number` shows that nobody has labelled since."""
         with self._lock:
             if not self._steps or (step := self._steps[-1]).number != number:
                 raise RunStateError("this is no longer the last step, so it was not undone")
-            mark_unlabelled(self._waiting)
-            present = [name for name in step.frames if (step.folder / name).exists()]
-            for name in present:
-                move_file(step.folder / name, self._waiting / name)
-                self._count(step.label, -1)
+            if step.kind in ("label", "discard"):
+                mark_unlabelled(self._waiting)
+            missing = [target for _, target in step.moves if not os.path.lexists(target)]
+            for source, target in step.moves:
+                if target not in missing:
+                    _make_folders(source.parent)
+                    move_file(target, source)
+                    self._count(step, -1)
             self._steps.pop()
-            if missing := len(step.frames) - len(present):
-                raise RunStateError(f"{missing} of these frames are no longer in {step.folder}, and cannot come back")
+            if step.label and step.earlier_label:
+                self.keys.swap(step.label, step.earlier_label)
+            if missing:
+                raise RunStateError(f"{len(missing)} files are no longer in {missing[0].parent}, and cannot come back")
 
     def _scan(self) -> ClassFolders:
         if self._classes is None or time.monotonic() > self._next_scan_s:
@@ -129,13 +195,10 @@ class Labeller:
         classes = self._scan()
         folder = classes.find_folder(name)
         if name not in classes.folders and name not in known:
-            if name == UNLABELLED_FOLDER:
-                raise ConfigError(f"{name!r} is the folder of the waiting frames: choose another name")
             if len(classes.folders) >= MAX_CLASSES:
                 raise ConfigError(f"a data set can have at most {MAX_CLASSES} classes: use one of them")
-            check_new_class(name, [*classes.folders, *known])
-        for parent in (*reversed(folder.parents), folder):  # each must be on the disk before a frame is in it
-            make_folder(parent)
+            _check_name(name, [*classes.folders, *known])
+        _make_folders(folder)
         classes.folders[name] = folder
         return folder
 
@@ -143,19 +206,74 @@ class Labeller:
         if missing := sorted(set(frames) - set(list_unlabelled(self._waiting))):
             raise RunStateError(f"no frame named {missing[0][:100]!r} waits: somebody else may have labelled it")
 
-    def _move(self, frames: Sequence[str], label: str | None, folder: Path) -> None:
-        step = Step(next(self._numbers), label, folder)
+    def _require_no_tables(self) -> None:
+        if tables := self._scan().listing.tables:
+            raise ConfigError(f"{tables[0]} lists the examples, and would become wrong: change both on the board")
+
+    def _find_entries(self, paths: Sequence[str]) -> list[Entry]:
+        entries = self._scan().listing.entries
+        for path in paths:
+            if path not in entries or not entries[path].label or not (self._folder / path).exists():
+                raise RunStateError(f"there is no example {path[:200]!r}: somebody else may have moved it")
+        return [entries[path] for path in dict.fromkeys(paths)]
+
+    def _list_class_folders(self, label: str) -> list[Path]:
+        self._classes = None  # files that have just arrived may be in a further split
+        self._require_no_tables()
+        classes = self._scan()
+        entries = (entry for entry in classes.listing.entries.values() if label and entry.label == label)
+        folders = {self._folder / find_class_path(entry) for entry in entries}
+        if label in classes.folders:
+            folders.add(classes.find_top_folder(label))
+        if not folders:
+            raise RunStateError(f"this board has no folder {label[:100]!r}; a model keeps its classes until a new run")
+        return sorted(folders)
+
+    def _choose_target(self, entry: Entry, class_name: str) -> Path:
+        """Classes often number their files alike. A prefix keeps them apart, because a name's end may be its group."""
+        earlier = find_class_path(entry)
+        target = self._folder / earlier.with_name(class_name) / Path(entry.path).relative_to(earlier)
+        while os.path.lexists(target):
+            target = target.with_name(f"moved-{target.name}")
+        return target
+
+    def _move_waiting(self, step: Step, frames: Sequence[str], folder: Path) -> None:
+        self._move(step, [(self._waiting / name, folder / name) for name in dict.fromkeys(frames)])
+
+    def _move_to_deleted(self, step: Step, paths: Sequence[Path]) -> None:
+        folder = self._folder / DELETED_FOLDER / str(step.number)
+        self._move(step, [(path, folder / path.relative_to(self._folder)) for path in paths])
+
+    def _move(self, step: Step, moves: Iterable[tuple[Path, Path]]) -> None:
         try:
-            for name in dict.fromkeys(frames):
-                move_file(self._waiting / name, folder / name)
-                step.frames.append(name)
-                self._count(label, 1)
+            for source, target in moves:
+                _make_folders(target.parent)
+                move_file(source, target)
+                step.moves.append((source, target))
+                self._count(step, 1)
         finally:
-            if step.frames:
+            if step.moves:
                 self._steps.append(step)
 
-    def _count(self, label: str | None, change: int) -> None:
-        if label is not None and self._classes:
-            self._classes.sizes[label] += change
+    def _count(self, step: Step, change: int) -> None:
+        """Labels come too quickly to read a large folder after each. A correction must be seen at once."""
+        if step.kind == "discard":
+            return
+        if step.kind == "label" and step.label and self._classes:
+            self._classes.sizes[step.label] += change
             self._next_scan_s = self._earliest_scan_s
-            self._on_change()
+        else:
+            self._classes = None
+        self._on_change()
+
+
+def _check_name(name: str, others: Collection[str]) -> None:
+    if name == UNLABELLED_FOLDER:
+        raise ConfigError(f"{name!r} is reserved for unlabelled frames: choose another name")
+    check_new_class(name, others)
+
+
+def _make_folders(folder: Path) -> None:
+    """Each must be on the disk before a file is in it."""
+    for parent in (*reversed(folder.parents), folder):
+        make_folder(parent)

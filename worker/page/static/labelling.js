@@ -1,10 +1,10 @@
-// The waiting frames: select some, and give them a class.
+// The waiting frames, or the examples of a class: select some, and give them a class.
 
 import { at, h, redraw, show, text } from "./shared/dom.js";
 import { toast } from "./shared/shell.js";
 import { Tile } from "./tile.js";
 
-const CLASS_KEYS = [..."1234567890"], ALL = "", UNKNOWN = "?";
+const ALL = "", UNKNOWN = "?";
 const tiles = new Map(), selected = new Set();
 /** Frames whose change is on its way. They are hidden at once, so that the next key finds the next frame. */
 const leaving = new Set();
@@ -21,6 +21,7 @@ const listSelected = () => listShown().filter((frame) => selected.has(frame.name
 // -- drawing
 
 export function drawFrames(newest, may) {
+  if (newest.view.class !== board?.view.class) filter = ALL;
   [board, mayLabel] = [newest, may];
   draw();
 }
@@ -30,24 +31,35 @@ function draw() {
   const shown = listShown(), names = new Set(shown.map((frame) => frame.name)), chosen = listSelected();
   for (const name of selected) if (!names.has(name)) selected.delete(name);
   drawTiles(shown, names);
-  text(at("waiting"), board.waiting - (board.frames.length - listWaiting().length));
-  show(at("full"), Boolean(board.camera) && board.waiting >= board.max_waiting);
-  text(at("full"), `No more frames are kept while ${board.max_waiting} wait. Label or discard some.`);
+  text(at("waiting"), board.view.total - (board.frames.length - listWaiting().length));
+  show(at("full"), Boolean(board.camera) && !board.view.class && board.waiting >= board.max_waiting);
+  text(at("full"), `While ${board.max_waiting} frames wait, only those of a new scene are kept, in place of others. Label or discard some.`);
   show(at("none"), !shown.length);
-  text(at("none"), board.model ? "No frame waits. Frames appear here when the model is unsure of them." : "No frame waits. Frames appear here when the scene changes.");
+  text(at("none"), describeNone());
   show(at("all"), shown.length > 0);
   text(at("all"), chosen.length === shown.length ? "Select none" : "Select all");
   show(at("accept"), chosen.some(guessOf));
   at("dock").classList.toggle("ready", chosen.length > 0);
   at("dock").classList.toggle("resting", !chosen.length && shown.length > 0 && board.classes.length > 0);
-  text(at("selected"), chosen.length ? `${chosen.length} selected` : board.classes.length ? "Select frames to label" : "Add your classes first");
+  text(at("selected"), chosen.length ? `${chosen.length} selected` : board.classes.length ? `Select ${board.view.class ? "examples to correct" : "frames to label"}` : "Add your classes first");
   show(at("discard"), chosen.length > 0);
+  text(at("discard"), board.view.class ? "Delete" : "Discard");
   const step = board.last_step;
   show(at("undo"), Boolean(step));
-  if (step) text(at("undo"), `Undo: ${step.frames} ${step.class === null ? "discarded" : `as ${step.class}`}`);
-  redraw(at("classes"), board.classes, () => board.classes.map(({ name, examples }, i) => h("button",
+  if (step) text(at("undo"), `Undo: ${describeStep(step)}`);
+  redraw(at("classes"), board.classes, () => board.classes.map(({ name, examples, key }) => h("button",
     { type: "button", "aria-label": `Label as ${name}`, title: `${name}: ${examples} examples on this board`, onclick: () => label(listSelected(), name) },
-    i < CLASS_KEYS.length ? h("kbd", {}, CLASS_KEYS[i]) : null, h("span", {}, name), h("small", {}, examples))));
+    key ? h("kbd", {}, key) : null, h("span", {}, name), h("small", {}, examples))));
+}
+
+function describeNone() {
+  if (board.view.class) return "This board has no example of this class.";
+  return `No frame waits. Frames appear here when ${board.model ? "the model is unsure of them" : "the scene changes"}.`;
+}
+
+function describeStep({ kind, frames, class: name }) {
+  const words = { discard: `${frames} discarded`, delete: `${frames} deleted`, "rename-class": `renamed to ${name}`, "delete-class": `${name} deleted` };
+  return words[kind] ?? `${frames} as ${name}`;
 }
 
 function drawFilters() {
@@ -70,7 +82,7 @@ function drawTiles(shown, names) {
   }
   let next = at("frames").firstChild;
   for (const frame of shown) {
-    if (!tiles.has(frame.name)) tiles.set(frame.name, new Tile(frame.name, pick, (one) => label([one], guessOf(one))));
+    if (!tiles.has(frame.name)) tiles.set(frame.name, new Tile(frame.name, board.view.class, pick, (one) => label([one], guessOf(one))));
     const tile = tiles.get(frame.name);
     tile.draw(frame, selected.has(frame.name), mayLabel);
     if (tile.node === next) next = next.nextSibling;
@@ -131,23 +143,13 @@ async function send(what, frames, fields = {}) {
   draw();
 }
 
-const label = (frames, name) => send("label", frames, { class: name });
-const discard = () => send("discard", listSelected());
+const label = (frames, name) => send(board.view.class ? "relabel" : "label", frames, { class: name });
+const discard = () => send(board.view.class ? "delete" : "discard", listSelected());
 const undo = () => (board.last_step || leaving.size) && change("undo", () => ({ number: board.last_step?.number ?? 0 })).catch((error) => toast(error.message));
 
 function acceptGuesses() {
   const frames = listSelected();
   for (const name of new Set(frames.map(guessOf).filter(Boolean))) label(frames.filter((frame) => guessOf(frame) === name), name);
-}
-
-async function addClass(event) {
-  event.preventDefault();
-  try {
-    await change("classes", { class: at("new-class-name").value });
-    at("new-class").close();
-  } catch (error) {
-    text(at("new-class-error"), error.message);
-  }
 }
 
 function findAction({ key, code, shiftKey, ctrlKey, metaKey }) {
@@ -156,13 +158,13 @@ function findAction({ key, code, shiftKey, ctrlKey, metaKey }) {
   const columns = getComputedStyle(at("frames")).gridTemplateColumns.split(" ").length;
   const step = { ArrowLeft: -1, ArrowRight: 1, ...(selected.size && { ArrowUp: -columns, ArrowDown: columns }) }[key];
   if (step) return () => moveBy(step, shiftKey);
-  const chosen = board.classes[CLASS_KEYS.indexOf(code.replace(/^(Digit|Numpad)/, ""))];
+  const chosen = board.classes.find((one) => one.key === code.replace(/^(Digit|Numpad)/, ""));
   if (chosen) return () => label(listSelected(), chosen.name);
   return { ...letters, g: acceptGuesses, x: discard, delete: discard, escape: () => selectAll(false) }[key.toLowerCase()];
 }
 
 function pressKey(event) {
-  if (!mayLabel || at("board").hidden || event.altKey || event.defaultPrevented || document.querySelector("dialog[open]")) return;
+  if (!mayLabel || at("board").hidden || event.altKey || event.target === at("shown") || event.defaultPrevented || document.querySelector("dialog[open]")) return;
   const action = findAction(event);
   if (!action) return;
   event.preventDefault();
@@ -175,12 +177,5 @@ export function offerLabelling(sendChange) {
   at("accept").onclick = acceptGuesses;
   at("discard").onclick = discard;
   at("undo").onclick = undo;
-  at("add").onclick = () => {
-    at("new-class-form").reset();
-    text(at("new-class-error"), "");
-    at("new-class").showModal();
-  };
-  at("new-class-close").onclick = () => at("new-class").close();
-  at("new-class-form").onsubmit = addClass;
   addEventListener("keydown", pressKey);
 }

@@ -2,6 +2,7 @@
 
 import { drawCamera, offerCamera } from "./camera.js";
 import { drawFrames, offerLabelling } from "./labelling.js";
+import { describeView, drawReview, offerReview } from "./review.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
 import { get, post } from "./shared/requests.js";
 import { connection, offerLogin, offerThemes } from "./shared/shell.js";
@@ -28,7 +29,7 @@ const change = (what, fields) => enqueue(async () => {
 async function refresh() {
   try {
     role ??= (await get("api/session")).role;
-    draw(await get("api/board"));
+    draw(await get(`api/board?${describeView()}`));
     connection("live");
   } catch (error) {
     connection(error.status === 401 ? "connecting" : "lost");
@@ -55,6 +56,7 @@ function draw(board) {
   text(at("next"), describeNextStep(board));
   drawProgress(board.labels);
   drawCamera(board);
+  drawReview(board);
   drawFrames(board, role === "operator");
 }
 
@@ -86,5 +88,6 @@ offerThemes();
 offerLogin(() => enqueue(refresh));
 offerCamera(change);
 offerLabelling(change);
+offerReview(change, () => enqueue(refresh));
 poll();
 setInterval(poll, POLL_MS);

@@ -1,4 +1,4 @@
-// One waiting frame: its image, and the model's guess.
+// One waiting frame or example: its image, and the model's guess.
 
 import { at, h, redraw, s, text } from "./shared/dom.js";
 import { percent } from "./shared/format.js";
@@ -16,19 +16,21 @@ function takeShape({ target }) {
 }
 
 export class Tile {
-  /** `pick(name, event)` is called for a tap on the image, and `accept(frame)` for one on the guess. */
-  constructor(name, pick, accept) {
-    const source = `api/frames/${encodeURIComponent(name)}`, time = readTime(name), when = time.join(" ").trim();
+  /** `pick(name, event)` is called for a tap on the image, and `accept(frame)` for one on the guess. `label` is null while the frame waits. */
+  constructor(name, label, pick, accept) {
+    const source = label ? `api/example?path=${encodeURIComponent(name)}` : `api/frames/${encodeURIComponent(name)}`;
+    const time = readTime(name.split("/").at(-1)), when = time.join(" ").trim();
     const enlarge = () => {
-      at("large-image").src = `${source}?whole`;
+      at("large-image").src = `${source}${label ? "&" : "?"}whole`;
       text(at("large-time"), when);
       at("large").showModal();
     };
+    this.label = label;
     this.time = time[1];
     this.picker = h("button", { type: "button", class: "pick", title: when, onclick: (event) => pick(name, event) },
       h("img", { loading: "lazy", src: source, alt: `Frame of ${when}`, draggable: "false", onload: takeShape }));
     this.guess = h("button", { type: "button", class: "guess", onclick: () => accept(this.frame) });
-    this.badge = h("span", { class: "badge" }, "unknown");
+    this.badge = h("span", { class: "badge" });
     const icon = s("svg", { viewBox: "0 0 14 14", width: 13, height: 13, "aria-hidden": "true" },
       s("path", { d: "M8.5 1.5h4v4M5.5 12.5h-4v-4M12.5 1.5l-4 4M1.5 12.5l4-4", fill: "none", stroke: "currentColor", "stroke-width": 1.5 }));
     this.node = h("li", { "data-name": name }, this.picker, this.badge,
@@ -40,10 +42,12 @@ export class Tile {
     this.frame = frame;
     this.node.classList.toggle("selected", isSelected);
     this.picker.setAttribute("aria-pressed", isSelected);
-    this.badge.hidden = !frame.guess?.unknown;
-    this.guess.disabled = !best || !mayLabel;
-    this.guess.title = best ? `Accept the guess ${best.class}` : frame.guess?.error ?? "";
-    redraw(this.guess, [best], () => (best ? [h("span", {}, `${best.class}?`), h("small", {}, percent(best.confidence, 0))] : h("small", {}, this.time)));
+    const differs = Boolean(best) && best.class !== this.label, isDoubted = differs && Boolean(this.label);
+    text(this.badge, isDoubted ? "doubtful" : "unknown");
+    this.badge.hidden = !isDoubted && !frame.guess?.unknown;
+    this.guess.disabled = !differs || !mayLabel;
+    this.guess.title = differs ? `Accept the guess ${best.class}` : frame.guess?.error ?? "";
+    redraw(this.guess, [best], () => (best ? [h("span", {}, differs ? `${best.class}?` : best.class), h("small", {}, percent(best.confidence, 0))] : h("small", {}, this.time)));
   }
 
   focus() {

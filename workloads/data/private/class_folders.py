@@ -11,6 +11,7 @@ from typing import Final
 from neurofed.errors import ConfigError
 from neurofed.options.own_data import is_class_name
 from workloads.data.private.class_names import find_similar_names, normalize_name
+from workloads.data.private.layouts import Entry
 from workloads.data.private.listing import Listing, scan_folder
 from workloads.data.private.split_names import TRAIN, is_container, match_splits
 from workloads.data.private.walk import UNLABELLED_MARK, may_be_data
@@ -51,8 +52,21 @@ class ClassFolders:
                 "the start, and not the name of a system file"
             )
         if (self.parent / name / UNLABELLED_MARK).exists():
-            raise ConfigError(f"{name!r} is the folder of the waiting frames: choose another name")
+            raise ConfigError(f"{name!r} is reserved for unlabelled frames: choose another name")
         return self.parent / name / self.below
+
+    def find_top_folder(self, name: str) -> Path:
+        """The folder with the class's name: that of `find_folder`, or one above it."""
+        return _cut_below_class(self.find_folder(name), name)
+
+
+def find_class_path(entry: Entry) -> Path:
+    """The start of an example's path, up to the folder of its class."""
+    return _cut_below_class(Path(entry.path.removesuffix(entry.name)), entry.label)
+
+
+def _cut_below_class(folder: Path, label: str) -> Path:
+    return next(path for path in (folder, *folder.parents) if normalize_name(path.name) == label)
 
 
 def check_new_class(name: str, known: Collection[str]) -> None:

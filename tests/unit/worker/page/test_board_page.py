@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import ANY
 
 import httpx
 import numpy as np
@@ -20,7 +21,7 @@ from benchmarks.support.cameras import iter_attempts
 from neurofed.api import trained_model
 from neurofed.v1.control_pb2 import RunSpec
 from worker.camera import BoardCamera
-from worker.page import serve
+from worker.page import app, serve
 from worker.page.app import STATIC, Board
 from worker.page.guesses import Guesses
 from worker.page.labels import Labeller
@@ -82,7 +83,7 @@ def test_a_label_needs_the_token_and_the_pages_origin(page, headers: dict, statu
     assert_refused(page, status, headers=headers)
 
 
-@pytest.mark.parametrize("path", ["api/board", "api/frames/a.jpg", "api/live/1"])
+@pytest.mark.parametrize("path", ["api/board", "api/frames/a.jpg", "api/live/1", "api/example?path=open/a.jpg"])
 def test_nothing_of_the_board_is_seen_without_the_token(page, path: str) -> None:
     assert page.client.get(path, headers={"authorization": "Bearer none"}).status_code == 401
 
@@ -106,7 +107,7 @@ def test_only_waiting_frames_are_labelled_or_shown(page, frames: list[str]) -> N
 
 @pytest.mark.parametrize("content", [b"", b"[]", b"[" * 100_000, b'{"frames": [1]}', b'{"frames": "a.jpg"}', b"\xff"])
 def test_malformed_requests_are_explained(page, content: bytes) -> None:
-    for change in ("label", "discard", "undo", "classes", "keep", "crop"):
+    for change in ("label", "discard", "undo", "classes", "keep", "crop", "relabel", "delete", "rename-class"):
         assert page.client.post(f"api/{change}", content=content).status_code == 400
 
 
@@ -115,10 +116,33 @@ def test_a_class_name_stays_text(page) -> None:
     page.client.post("api/label", json={"frames": ["a.jpg"], "class": NASTY}).raise_for_status()
     answer = page.client.get("api/board")
     assert (page.folder / NASTY / "a.jpg").exists()
-    assert answer.json()["classes"][0] == {"name": NASTY, "examples": 1, "in_model": False}
+    assert answer.json()["classes"].count({"name": NASTY, "examples": 1, "in_model": False, "key": ANY}) == 1
     assert "script-src 'self';" in answer.headers["content-security-policy"]
     assert not any("HTML" in path.read_text() for path in STATIC.glob("*.js"))
     page.client.post("api/undo", json=answer.json()["last_step"]).raise_for_status()
+
+
+@pytest.mark.parametrize("path", ["../state/page.token", "unlabelled/a.jpg", "open/../unlabelled/a.jpg", "open", ""])
+def test_only_examples_are_reviewed(page, path: str) -> None:
+    assert page.client.get("api/example", params={"path": path}).status_code == 404
+    for change in ("relabel", "delete"):
+        assert page.client.post(f"api/{change}", json={"frames": [path], "class": "open"}).status_code == 409
+
+
+def test_every_frame_and_example_can_be_reached(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(app, "_MAX_FRAMES", 2)
+    mark_unlabelled(tmp_path / "data" / "unlabelled")
+    (tmp_path / "data" / NASTY).mkdir()
+    for number in range(3):
+        for name in (f"unlabelled/{number}.jpg", f"{NASTY}/{number} #&.png"):
+            Image.new("L", (8, 8)).save(tmp_path / "data" / name)
+    with open_page(tmp_path) as page:
+        for label, pattern in (("", "{}.jpg"), (NASTY, NASTY + "/{} #&.png")):
+            for offset, numbers in ((0, "01"), (2, "2"), (4, "2")):
+                frames = page.client.get("api/board", params={"class": label, "offset": offset}).json()["frames"]
+                assert [frame["name"] for frame in frames] == list(map(pattern.format, numbers))
+        page.client.get("api/example", params={"path": frames[0]["name"]}).raise_for_status()
+        assert page.client.get("api/board?offset=-1").status_code == 400
 
 
 def test_other_machines_get_https_with_a_certificate_that_stays(tmp_path: Path, monkeypatch, caplog) -> None:
@@ -141,7 +165,8 @@ def test_a_clip_has_a_moving_preview(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_camera_is_cropped_for_good_and_a_model_guesses_its_frames(tmp_path: Path) -> None:
+def test_a_camera_is_cropped_for_good_and_a_model_guesses_its_frames(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("workloads.data.camera.stillness.MAX_AGE_S", 3600)
     need("av", "video")
 
     def wait_for(holds) -> dict:
@@ -162,6 +187,13 @@ def test_a_camera_is_cropped_for_good_and_a_model_guesses_its_frames(tmp_path: P
             assert Image.open(io.BytesIO(page.client.get(f"api/live/{live['number']}").content)).size == (64, 48)
             page.client.post("api/keep", json=live).raise_for_status()
             board = wait_for(lambda board: all(frame["guess"] for frame in board["frames"]))
+            asked, guess = [], page.model.predict
+            page.model.predict = lambda *arguments: asked.append(camera.grey) or guess(*arguments)
+            shown = board["camera"]["live"]
+            again = wait_for(lambda board: board["camera"]["live"] != shown)["camera"]["live"]
+            camera.grey = 110
+            wait_for(lambda _: asked)
+    assert (asked, again["answer"]) == ([110], live["answer"]), "only a changed frame reaches the network"
     assert board["frames"][-1]["guess"]["classes"] == live["answer"]["classes"][:1]
     assert [one["name"] for one in board["classes"]] == ["a", "b"]
     assert {Image.open(io.BytesIO(path.read_bytes())).size for path in page.folder.glob("unlabelled/*.jpg")} == {

@@ -80,6 +80,59 @@ def test_old_discarded_frames_are_deleted_but_not_those_of_the_last_step(tmp_pat
     assert sorted(path.name for path in tmp_path.rglob("*.jpg")) == FRAMES[1:]
 
 
+def read_files(folder: Path) -> dict[str, str]:
+    return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*.jpg")}
+
+
+@pytest.mark.parametrize(
+    ("files", "target"),
+    [
+        ("cat/1.jpg cat/2.jpg dog/1.jpg", "dog/moved-1.jpg"),
+        ("cat/monday/1.jpg cat/3.jpg dog/2.jpg", "dog/monday/1.jpg"),
+        ("test/cat/1.jpg test/cat/5.jpg train/cat/2.jpg train/dog/3.jpg val/cat/4.jpg", "test/dog/1.jpg"),
+        ("cat/test/1.jpg cat/test/5.jpg cat/train/2.jpg dog/train/3.jpg dog/test/4.jpg", "dog/test/1.jpg"),
+    ],
+)
+def test_corrections_keep_split_and_session_and_are_undone(tmp_path: Path, files: str, target: str) -> None:
+    labeller = make_labeller(tmp_path, files)
+    before, sizes = read_files(tmp_path), labeller.count_examples()
+    labeller.relabel(files.split()[:1], "dog")
+    assert target in labeller.list_class("dog")
+    labeller.delete([target])
+    labeller.rename_class("cat", "Cat")
+    assert labeller.count_examples() == {"Cat": sizes["cat"] - 1, "dog": sizes["dog"]}
+    labeller.add_class("owl")
+    labeller.delete_class("owl")
+    labeller.delete_class("Cat")
+    assert labeller.count_examples() == {"dog": sizes["dog"]}
+    while step := labeller.get_last_step():
+        labeller.undo(step.number)
+    assert read_files(tmp_path) == before
+
+
+@pytest.mark.parametrize("name", ["dog", "Dog", "unlabelled", "test", "../cat", "..", ""])
+def test_a_class_is_not_renamed_to_another_folder(tmp_path: Path, name: str) -> None:
+    labeller = make_labeller(tmp_path, "cat/1.jpg dog/2.jpg")
+    with pytest.raises(ConfigError):
+        labeller.rename_class("cat", name)
+    if name != "dog":
+        with pytest.raises(RunStateError, match="no folder"):
+            labeller.delete_class(name)
+    assert labeller.count_examples() == {"cat": 1, "dog": 1}
+
+
+def test_keys_stay_with_their_classes(tmp_path: Path) -> None:
+    (data := tmp_path / "data").mkdir()
+    labeller = Labeller(data, bool, tmp_path)
+    labeller.keys.assign([labeller.add_class("closed"), labeller.add_class("open")])
+    labeller.rename_class("open", "wide")
+    keys = Labeller(data, bool, tmp_path).keys
+    assert keys.assign(["ajar", "wide"]) == {"wide": "2", "ajar": "3"}
+    assert "".join(keys.assign([*"abcdefghij", "ajar", "wide"])) == "hwideajarabcdefg"
+    labeller.undo(labeller.get_last_step().number)
+    assert labeller.keys.assign(["open"]) == {"open": "2"}
+
+
 class PowerCut(BaseException):
     pass
 
