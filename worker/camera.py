@@ -21,10 +21,10 @@ from workloads.data.camera.crop import WHOLE_FRAME, Crop, parse_crop
 from workloads.data.camera.limits import KEEP_BELOW, KEEP_MAX_FILES, UNLABELLED_FOLDER
 from workloads.data.camera.live import LiveCamera
 from workloads.data.camera.snapshots import CameraFile, JpegEncoder
+from workloads.data.camera.stillness import StillScene
 from workloads.data.camera.unlabelled import UnlabelledFolder, list_unlabelled
 from workloads.prediction import Prediction
 from workloads.prediction.camera import IMAGE_EVERY_S, ModelInput, choose_window_s, needs_label, require_usable
-from workloads.prediction.timeline import ASSUMED_CLIP_S
 
 _LOG = logging.getLogger(__name__)
 SETTINGS_FILE: Final = "camera.json"
@@ -58,6 +58,7 @@ class BoardCamera:
         folder: folder of that data.
         state_dir: keeps the crop.
         has_clips: returns whether the folder has videos. Until there is a model, that decides what is kept.
+        window_s: the usual length of an action. With it, clips are kept also while the folder has none.
 
     Attributes:
         newest: the last answer; None while there are no frames.
@@ -71,6 +72,7 @@ class BoardCamera:
         folder: Path,
         state_dir: Path,
         has_clips: Callable[[], bool],
+        window_s: float | None = None,
     ) -> None:
         self.name = address.name
         self.newest: CameraAnswer | None = None
@@ -79,6 +81,8 @@ class BoardCamera:
         self._data = data
         self._folder = folder
         self._has_clips = has_clips
+        self._window_s = window_s
+        self._answered: StillScene | None = None
         self._settings = state_dir / SETTINGS_FILE
         self._camera = LiveCamera(address, insists=True)
         self._camera.crop = self._read_crop()
@@ -144,8 +148,10 @@ class BoardCamera:
         if not self._folder.is_dir():  # a disk that is mounted later would hide the frames
             raise StorageError(f"the folder {self._folder} is missing: make it, or mount its disk")
         with self._keep_lock:
-            self._unlabelled = self._unlabelled or UnlabelledFolder(self._folder / UNLABELLED_FOLDER, KEEP_MAX_FILES)
-            return self._unlabelled.add(answer.snapshot, answer.taken, always=always)
+            if self._unlabelled is None:
+                self._unlabelled = UnlabelledFolder(self._folder / UNLABELLED_FOLDER, KEEP_MAX_FILES, makes_room=True)
+            is_unknown = bool(answer.prediction and answer.prediction.unknown)
+            return self._unlabelled.add(answer.snapshot, answer.taken, always=always, is_unknown=is_unknown)
 
     def _read_crop(self) -> Crop:
         try:
@@ -172,27 +178,61 @@ class BoardCamera:
 
     def _answer_once(self) -> float:
         """Returns the time between the starts of this answer and the next."""
-        model_input = self._describe_input()
-        before_model_s = ASSUMED_CLIP_S if model_input.missing_reason and self._has_clips() else None
-        window_s = choose_window_s(model_input, before_model_s)
-        if model_input.finds_actions:
-            snapshot = self._camera.take_action(model_input.clip_s, timeout_s=_RETRY_S)
-        else:
-            snapshot = self._camera.take(window_s, timeout_s=_RETRY_S)
+        model = self._find_model()
+        snapshot, every_s = self._take(model)
         live = self._camera.newest
         self._note("frames", self._camera.problem and f"the camera sends no frames: {self._camera.problem}")
-        if model_input.finds_actions and live and not snapshot:
-            self._show_between_actions(live)
-        if not snapshot or not live:
-            self.newest = self.newest if live else None
-            return 0.0
-        answer = CameraAnswer(snapshot, live, datetime.now().astimezone(), None, None)
-        if not model_input.missing_reason:
+        if not live:
+            self.newest = None
+        elif snapshot:
+            answer = CameraAnswer(snapshot, live, datetime.now().astimezone(), None, model)
+            if not self._repeat_answer(answer, snapshot):
+                self._answer_anew(answer, snapshot)
+            return every_s or 0.0
+        elif every_s is None:
+            self._show_between_actions(live, model)
+        return 0.0
+
+    def _find_model(self) -> ModelInfo | None:
+        try:
+            return self._model.find(self._data)
+        except ConfigError:
+            return None
+
+    def _take(self, model: ModelInfo | None) -> tuple[CameraFile | None, float | None]:
+        """The next file if there is one, and the time between such files. That is None for actions."""
+        window_s = None
+        if model and model.predictor.finds_actions:
+            return self._camera.take_action(model.predictor.clip_s, _RETRY_S), None
+        if model:
+            window_s = choose_window_s(ModelInput(model.predictor.reading.endings, model.predictor.clip_s), None)
+            if self._window_s and not window_s:
+                self._note("window", "--window has no effect, because the model in use reads images")
+        elif self._window_s or self._has_clips():
+            return self._camera.take_action(self._window_s, _RETRY_S), None
+        return self._camera.take(window_s, _RETRY_S), window_s or IMAGE_EVERY_S
+
+    def _repeat_answer(self, answer: CameraAnswer, snapshot: CameraFile) -> bool:
+        """Skip the network, if neither the model nor the scene has changed. Returns whether it was skipped."""
+        last = self.newest
+        if not last or not last.prediction or last.model != answer.model or last.live.crop != answer.live.crop:
+            return False
+        if not self._answered or not self._answered.is_shown_by(snapshot):
+            return False
+        self._model.activity.add_answer(last.prediction)
+        self.newest = answer._replace(prediction=last.prediction)
+        return True
+
+    def _answer_anew(self, answer: CameraAnswer, snapshot: CameraFile) -> None:
+        self._answered = None
+        if answer.model:
             with TemporaryFile(snapshot.content) as file:
                 prediction, used = self._model.predict(file.finish(snapshot.ending), self._data)
             require_usable(prediction)
             answer = answer._replace(prediction=prediction, model=used)
-            if model_input.finds_actions:
+            if snapshot.action_s is None:
+                self._answered = StillScene(snapshot)
+            else:
                 self._note("answer", "")  # a repeated action is news too
             self._note(
                 "answer", "unknown" if prediction.unknown else prediction.label or prediction.caption, logging.INFO
@@ -201,23 +241,13 @@ class BoardCamera:
         self.newest = answer
         if answer.prediction is None or needs_label(answer.prediction, KEEP_BELOW):
             self._keep_or_explain(answer)
-        if model_input.finds_actions:
-            return 0.0
-        return window_s or IMAGE_EVERY_S
 
-    def _show_between_actions(self, live: LiveFrame) -> None:
+    def _show_between_actions(self, live: LiveFrame, model: ModelInfo | None) -> None:
         last = self.newest
-        if last and last.snapshot and last.snapshot.action_s is not None:
+        if last and last.snapshot and last.snapshot.action_s is not None and bool(last.model) == bool(model):
             self.newest = last._replace(live=live)
         else:
             self.newest = CameraAnswer(None, live, datetime.now().astimezone(), None, None)
-
-    def _describe_input(self) -> ModelInput:
-        try:
-            predictor = self._model.find(self._data).predictor
-        except ConfigError as error:
-            return ModelInput(missing_reason=str(error))
-        return ModelInput(predictor.reading.endings, predictor.clip_s, finds_actions=predictor.finds_actions)
 
     def _keep_or_explain(self, answer: CameraAnswer) -> None:
         try:

@@ -3,82 +3,114 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import secrets
+from collections import defaultdict
+from collections.abc import Container
 from datetime import datetime
 from pathlib import Path
 from typing import Final
 
-import numpy as np
-from numpy.typing import NDArray
-
 from neurofed.errors import ConfigError, DataError
-from neurofed.storage.files import convert_write_errors, make_folder, write_atomically
+from neurofed.storage.files import convert_write_errors, make_folder, move_file, write_atomically
 from neurofed.storage.temporary import TemporaryFile
+from workloads.data.camera.occasions import OccasionTracker, Scene, find_scene
 from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING, CameraFile
+from workloads.data.camera.thumbnails import REMEMBERED, RecentThumbnails, read_thumbnail
 from workloads.data.private.walk import UNLABELLED_MARK, may_be_data
-from workloads.data.transforms import SquareReader
-from workloads.data.videos import read_frames
 
 _MARK_TEXT: Final = b"A camera of NeuroFed fills this folder. With this file, the folder is not a class.\n"
-_THUMBNAIL_SIDE: Final = 32
-_THUMBNAIL_FRAMES: Final = 4
-_NOISE_SHARE, _MIN_NOISE_LEVELS, _MAX_NOISE_LEVELS = 0.2, 6, 24
-"""Noise is a share of the mean brightness, within limits, because all differences shrink in dim light."""
-_MAX_CHANGED_SHARE: Final = 0.004
-"""Two files are near duplicates if at most this share of their thumbnails' values differ by more than the noise."""
-_REMEMBERED: Final = 500
-"""Number of the newest files with which a new one is compared, also after they were moved or deleted."""
+REPLACED_FOLDER: Final = ".replaced"
+_REPLACEABLE_NAME: Final = re.compile(r"(?P<day>\d{8})T\d{6}-[0-9a-f]{8}\.")
+"""The start of a file's name if the camera has kept it by itself."""
+_NEW_SCENE_SHARE: Final = 0.25
+"""So much of a full folder can go to one scene in a day."""
 
 
 class UnlabelledFolder:
-    """Adds files up to a limit, but no near duplicates. It never deletes or replaces a file.
+    """Adds files up to a limit, but no near duplicates.
 
     Args:
         folder: a new or empty folder, or one that was used in this way before.
         max_files: no file is added while the folder has so many.
+        makes_room: a full folder still takes a rare scene, and moves a file of a frequent one to `REPLACED_FOLDER`.
 
     Raises:
         ConfigError: if the folder has other content. It may be a class, which the mark would take out of training.
         StorageError: if it cannot be written.
     """
 
-    def __init__(self, folder: Path, max_files: int) -> None:
+    def __init__(self, folder: Path, max_files: int, *, makes_room: bool = False) -> None:
         self.folder, self.max_files = folder, max_files
+        self._makes_room = makes_room
+        self._scenes: dict[str, Scene] = {}
+        self._occasions = OccasionTracker()
         make_folder(folder)
         names = self._list_names()
         if names and not (folder / UNLABELLED_MARK).exists():
             raise ConfigError(f"{folder} already has files: a camera's frames need a new or empty folder")
         mark_unlabelled(folder)
-        self._recent = {ending: _RecentThumbnails() for ending in (IMAGE_ENDING, CLIP_ENDING)}
-        for path in (folder / name for name in sorted(names)[-_REMEMBERED:]):
+        self._recent = {ending: RecentThumbnails() for ending in (IMAGE_ENDING, CLIP_ENDING)}
+        for path in (folder / name for name in sorted(names)[-REMEMBERED:]):
             if path.suffix in self._recent:
                 with contextlib.suppress(DataError):
-                    self._recent[path.suffix].add(_read_thumbnail(path))
+                    thumbnail = read_thumbnail(path)
+                    self._recent[path.suffix].add(thumbnail)
+                    self._scenes[path.name] = find_scene(thumbnail)
 
     def is_full(self) -> bool:
         """Whether files have to be moved away before more are added. Errors are those of `add`."""
         return len(self._list_names()) >= self.max_files
 
-    def add(self, snapshot: CameraFile, taken: datetime, *, always: bool = False) -> Path | None:
+    def add(
+        self, snapshot: CameraFile, taken: datetime, *, always: bool = False, is_unknown: bool = False
+    ) -> Path | None:
         """Write a file, and return its path. None if the folder is full, or has had a near duplicate.
 
-        With `always`, the file is written also then.
+        With `always`, the file is written also then, and never makes room. `is_unknown` is the model's answer.
 
         Raises:
             StorageError: if the file cannot be written.
         """
-        if not always and self.is_full():
+        needs_room = not always and self.is_full()
+        if needs_room and not self._makes_room:
             return None
         with TemporaryFile(snapshot.content) as file:
-            thumbnail = _read_thumbnail(file.finish(snapshot.ending))
+            thumbnail = read_thumbnail(file.finish(snapshot.ending))
         if not always and self._recent[snapshot.ending].has_near_duplicate(thumbnail):
+            return None
+        scene = find_scene(thumbnail, is_unknown=is_unknown)
+        self._scenes = {name: self._scenes[name] for name in self._list_names() if name in self._scenes}
+        if needs_room and not self._make_room(f"{taken:%Y%m%d}", scene):
             return None
         mark_unlabelled(self.folder)  # the owner may have deleted or renamed the folder
         # Files of several cameras meet in the classes, and a board's clock may jump back: the time alone is not unique.
-        path = self.folder / f"{taken:%Y%m%dT%H%M%S}-{secrets.token_hex(4)}{snapshot.ending}"
+        stem = f"{taken:%Y%m%dT%H%M%S}-{secrets.token_hex(4)}"
+        if always:
+            stem += "-kept"
+        occasion = self._occasions.assign(thumbnail, scene, snapshot.arrived_s)
+        path = self.folder / f"{stem}.{occasion}{snapshot.ending}"
         write_atomically(path, snapshot.content)
         self._recent[snapshot.ending].add(thumbnail)
+        self._scenes[path.name] = scene
         return path
+
+    def _make_room(self, day: str, scene: Scene) -> bool:
+        """Only another day or a larger scene gives way. So two scenes do not replace each other without end."""
+        waiting = defaultdict(list)
+        for name in sorted(self._scenes):
+            if found := _REPLACEABLE_NAME.match(name):
+                waiting[found["day"], self._scenes[name]].append(name)
+        alike = len(waiting[day, scene])
+        others = [names for (their_day, _), names in waiting.items() if their_day != day or len(names) > alike + 1]
+        if not others or alike >= _NEW_SCENE_SHARE * self.max_files:
+            return False
+        name = max(others, key=len)[-1]  # a person may be labelling the first ones
+        replaced = self.folder / REPLACED_FOLDER
+        make_folder(replaced)
+        move_file(self.folder / name, replaced / name)
+        delete_oldest(replaced, self.max_files)
+        return True
 
     def _list_names(self) -> list[str]:
         with convert_write_errors(self.folder):
@@ -105,26 +137,9 @@ def list_unlabelled(folder: Path) -> list[str]:
     return sorted(path.name for path in paths if path.suffix in (IMAGE_ENDING, CLIP_ENDING) and may_be_data(path.name))
 
 
-def _read_thumbnail(path: Path) -> NDArray[np.uint8]:
-    if path.suffix == CLIP_ENDING:
-        return read_frames(path, _THUMBNAIL_FRAMES, _THUMBNAIL_SIDE, colour=True)
-    return SquareReader(_THUMBNAIL_SIDE, "stretch")(path)
-
-
-class _RecentThumbnails:
-    """The newest thumbnails of one size. They share one array, because single ones would fragment the heap."""
-
-    def __init__(self) -> None:
-        self._rows, self._count = np.empty((0, 0), np.uint8), 0
-
-    def add(self, thumbnail: NDArray[np.uint8]) -> None:
-        if not self._count:
-            self._rows = np.empty((_REMEMBERED, thumbnail.size), np.uint8)
-        self._rows[self._count % _REMEMBERED] = thumbnail.ravel()
-        self._count += 1
-
-    def has_near_duplicate(self, thumbnail: NDArray[np.uint8]) -> bool:
-        values = thumbnail.ravel().astype(np.int16)
-        noise = np.clip(_NOISE_SHARE * values.mean(), _MIN_NOISE_LEVELS, _MAX_NOISE_LEVELS)
-        changed = (np.count_nonzero(np.abs(values - row) > noise) for row in self._rows[: self._count])
-        return any(count <= _MAX_CHANGED_SHARE * values.size for count in changed)
+def delete_oldest(folder: Path, max_files: int, spared: Container[str] = ()) -> None:
+    """Leave only the files that were last moved into a folder, and those with the names `spared`."""
+    with contextlib.suppress(OSError):
+        for path in sorted(folder.iterdir(), key=lambda path: path.stat().st_ctime_ns)[:-max_files]:
+            if path.name not in spared:
+                path.unlink()

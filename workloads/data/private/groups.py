@@ -5,7 +5,8 @@ The first of these that an example has is its group:
 1. the group that a table gives it;
 2. its session: the first folder below its class, apart from folders like `images`;
 3. its recording, if it is a time range; or its original, if it is one of Roboflow's augmented copies;
-4. its track, if names are TRACK_FRAME.
+4. its occasion, if a camera of NeuroFed has kept it;
+5. its track, if names are TRACK_FRAME.
 
 Each follows from the example's own path or row. Only whether a folder has tracks may be guessed from all its names.
 """
@@ -25,6 +26,7 @@ from workloads.data.private.split_names import TRAIN, is_container
 
 _FRAME_NAME = re.compile(r"([0-9]+(?:[_-][0-9]+)*)[_-]([0-9]+)\.\w+")
 _GTSRB_NAME = re.compile(r"[0-9]{5}(?:_[0-9]{5}){1,2}\.\w+")
+_OCCASION_NAME = re.compile(r".+\.(occasion-[0-9a-f]{8})\.\w+")
 _ROBOFLOW_NAME = re.compile(r"(.+)\.rf\.[0-9a-f]{32}\.\w+")
 
 
@@ -59,8 +61,14 @@ def _find_group(entry: Entry, options: ReadingOptions, *, tracks: bool) -> str:
         return f"{entry.label}-{session}" if options.sessions == "per-class" else session
     if (clip := ClipPath.parse(entry.path)).time_range:
         return normalize_name(clip.source)
+    return _find_group_by_name(entry, options, tracks=tracks)
+
+
+def _find_group_by_name(entry: Entry, options: ReadingOptions, *, tracks: bool) -> str:
     if not options.earlier_rules and (copy := _ROBOFLOW_NAME.fullmatch(entry.name)):
         return normalize_name(copy[1])
+    if occasion := _OCCASION_NAME.fullmatch(entry.name):
+        return occasion[1]
     if tracks and (frame := _FRAME_NAME.fullmatch(entry.name)):
         return f"{entry.label}-{frame[1]}"  # each class counts its tracks from 0
     return ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import itertools
 import shutil
 import threading
 from contextlib import closing
@@ -23,6 +24,7 @@ from workloads.data.camera.address import is_address, parse_address
 from workloads.data.camera.connection import LiveFrame, PacketBacklog, read_frames
 from workloads.data.camera.crop import Crop
 from workloads.data.camera.snapshots import CameraFile, ClipBuffer, JpegEncoder
+from workloads.data.camera.stillness import MAX_AGE_S, StillScene
 from workloads.data.camera.unlabelled import UnlabelledFolder
 from workloads.data.private.listing import scan_folder
 from workloads.data.videos import Video, read_video
@@ -224,3 +226,64 @@ def test_unlabelled_frames_are_no_class_until_they_are_moved(tmp_path: Path) -> 
     with pytest.raises(ConfigError, match="dark already has files"):
         UnlabelledFolder(tmp_path / "dark", 10)
     assert scan_folder(tmp_path)[0].examples == 2
+
+
+def make_visit(grey: int, place: int, time_s: float = 0.0) -> CameraFile:
+    """A small white object at one of 48 places."""
+    pixels = np.full((6, 8, 3), grey, np.uint8)
+    pixels[divmod(place, 8)] = 255
+    return make_image(pixels.repeat(8, 0).repeat(8, 1))._replace(arrived_s=time_s)
+
+
+@pytest.mark.parametrize(
+    ("grey", "is_unknown", "day", "expected"),
+    [(20, False, 2, 3), (150, True, 2, 3), (150, False, 3, 3), (150, False, 2, 0)],
+)
+def test_a_full_folder_gives_a_new_scene_a_quarter(tmp_path: Path, grey, is_unknown, day, expected) -> None:
+    folder = UnlabelledFolder(tmp_path, 12)
+    first = [folder.add(make_visit(150, place), NOW.replace(second=place), always=place == 11) for place in range(12)]
+    folder = UnlabelledFolder(tmp_path, 12, makes_room=True)
+    later = [folder.add(make_visit(grey, 20 + n), NOW.replace(day=day), is_unknown=is_unknown) for n in range(8)]
+    assert {*tmp_path.glob("*.jpg")} == {*first[: 11 - expected], first[11], *later[:expected]}
+    assert len(list(tmp_path.glob(".replaced/*"))) == expected
+
+
+def test_an_occasion_is_one_group_in_all_classes_and_each_tenth_is_held_out(tmp_path: Path) -> None:
+    folder = UnlabelledFolder(tmp_path / "unlabelled", 99)
+    shots = [(150, 0)] * 12 + [(20, 1)] * 3 + [(20, 60 * minute) for minute in range(1, 10)]
+    for number, (grey, time_s) in enumerate(shots):
+        path = folder.add(make_visit(grey, number, time_s), NOW.replace(second=number))
+        (target := tmp_path / "ab"[number % 2]).mkdir(exist_ok=True)
+        path.rename(target / path.name)
+    summary, listing = scan_folder(tmp_path)
+    examples = sorted(listing.examples, key=lambda example: Path(example.path).name)
+    assert summary == ("images", 24, ("a", "b"))
+    assert [len(list(group)) for _, group in itertools.groupby(e.group for e in examples)] == [10, 2, 3] + [1] * 9
+    assert [example for example in examples if example.held_out] == examples[-1:]
+
+
+@pytest.mark.parametrize("noise", [0, 3, 8])
+@pytest.mark.parametrize(
+    ("place", "levels"), [(np.s_[50:56, 50:56], 60), (np.s_[:80, :100], 4), (np.s_[:], -3), (np.s_[:20, :20, 2], 40)]
+)
+def test_noise_leaves_a_scene_still_but_a_small_or_faint_change_does_not(noise, place, levels) -> None:
+    rng, scene = np.random.default_rng(0), np.full((240, 320, 3), 100.0)
+
+    def film() -> CameraFile:
+        return make_image(rng.normal(scene, noise).astype(np.uint8))
+
+    still = StillScene(film())
+    assert still.is_shown_by(film())
+    assert not still.is_shown_by(film()._replace(arrived_s=MAX_AGE_S))
+    scene[place] += levels
+    assert not still.is_shown_by(film())
+
+
+def test_a_clip_is_still_only_if_each_frame_is() -> None:
+    def film(flash: int) -> CameraFile:
+        buffer = ClipBuffer(1.0)
+        for number in range(12):
+            buffer.add(make_frame(100 + flash * (number == 7), number))
+        return buffer.take(0)
+
+    assert [StillScene(film(a)).is_shown_by(film(b)) for a, b in ((0, 0), (0, 9), (9, 0))] == [True, False, False]
