@@ -4,8 +4,14 @@ Five boards run the preset `pretrained` as real processes. *Night*: they have 90
 others, made grey, dim and noisy. *Another camera*: they have Office-31's `amazon`, and one then gets five `webcam`
 photos of each class. Accuracies are on the test photos of both scenes. The central head is scikit-learn's, on the same
 features and on all the boards' files, also those that they hold out. *Tracks*: they have 20 tracks of four traffic
-signs as sessions; the other tracks of these signs should not be unknown. This takes about ten CPU minutes. With
---quick, only the night is measured, on digits and with a tiny backbone.
+signs as sessions; the other tracks of these signs should not be unknown.
+
+*One board* with `--trust-aggregator` gets the files of the night, and so do three without it. *Night videos*: three
+boards with `tclsta` have 120 Weizmann clips of six people, one of them then gets 20 night clips, and 32 clips of three
+other people test the model. *Alerts* come from drawn answers. *Still scene*: a camera sends a photo with noise as
+Motion JPEG, 640x480 at 10 frames a second; a change is an object of 32x32 pixels.
+
+This takes about 25 CPU minutes. With --quick, only alerts and the night are measured, on digits with a tiny backbone.
 """
 
 from __future__ import annotations
@@ -21,17 +27,25 @@ from typing import cast
 import torch
 
 from benchmarks.adaptation import scenes
+from benchmarks.adaptation.alerts import measure_alerts
 from benchmarks.adaptation.boards import start_boards
+from benchmarks.adaptation.night_videos import measure_night_videos
+from benchmarks.adaptation.one_board import measure_one_board
+from benchmarks.adaptation.still_scene import measure_still_scene
 from benchmarks.pretrained.features import read_features
 from benchmarks.pretrained.federation import describe_run, share_caches, simulate, write_tiny_backbone
 from benchmarks.pretrained.photos import Photos, PhotoSet
 from benchmarks.pretrained.relu import score_ridge
+from benchmarks.real_video import clip_sets
 from benchmarks.support.common import finish, must
 from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, subtract, summarise
 from workloads.image_classification.model import FeatureClassifier
 
 NIGHT, CAMERA, TRACKS = "night", "another camera", "tracks"
+ONE_BOARD, VIDEOS, ALERTS, STILL = "one board", "night videos", "alerts", "still scene"
 _PRESET, _NIGHT_FRAMES = "pretrained", 100
+_ONE_STATE = "1/worker-0/neurofed/worker-0"
+"""The state folder of the one board, which has its model."""
 _TUTORIAL = Path(__file__).parents[2] / "docs/tutorials/three-cameras.md"
 
 
@@ -94,7 +108,10 @@ def count_lasting_commands(tutorial: str) -> int:
 
 
 def list_targets(rows: Sequence[Row]) -> Iterator[Row]:
-    """The targets, as means over the seeds."""
+    """The targets, as means over the seeds. Counts are those of the worst seed."""
+
+    def find_most(variant: str, name: str) -> float | None:
+        return max((row[name] for row in rows if row["variant"] == variant), default=None)
 
     def differ(variant: str, name: str, other: str) -> float | None:
         return subtract(mean_of(rows, variant, name), mean_of(rows, variant, other))
@@ -105,6 +122,14 @@ def list_targets(rows: Sequence[Row]) -> Iterator[Row]:
     yield must("webcam, the burst minus the central head", differ(CAMERA, "new_burst", "new_central"), ">=", 0.03)
     yield must("amazon, accuracy lost in the burst", differ(CAMERA, "old_before", "old_burst"), "<=", 0.02)
     yield must("new tracks of signs that are unknown", mean_of(rows, TRACKS, "unknown"), "<=", 0.08)
+    for scene, words in (("old", "by day"), ("new", "at night")):
+        gap = differ(ONE_BOARD, f"{scene}_one", f"{scene}_three")
+        yield must(f"{words}, the gap between one trusting board and three boards", gap and abs(gap), "<=", 0.01)
+    yield must("night videos that stay unknown after 20 labels", mean_of(rows, VIDEOS, "night_unknown"), "<=", 0.15)
+    yield must("most answers until the alert, if 30 % are unknown", find_most(ALERTS, "most_answers"), "<=", 200)
+    yield must("alerts in 100,000 answers, if 5 % are unknown", find_most(ALERTS, "false_alerts"), "==", 0)
+    yield must("CPU time for a still scene, over that without skipping", mean_of(rows, STILL, "cpu_ratio"), "<=", 0.5)
+    yield must("changes of a still scene that are missed, of 50", find_most(STILL, "missed_changes"), "==", 0)
     commands = count_lasting_commands(_TUTORIAL.read_text())
     yield must("lasting commands for three camera boards and their aggregator, counted", commands, "<=", 4)
 
@@ -123,6 +148,7 @@ def main() -> None:
         for seed in seeds:
             night = scenes.plan_nightfall(day, _NIGHT_FRAMES, seed)
             ledger.once({"variant": NIGHT, "seed": seed}, partial(measure_change, night, seed, settings))
+            ledger.once({"variant": ALERTS, "seed": seed}, partial(measure_alerts, 100_000, seed))
             if options.quick:
                 continue
             office = PhotoSet.unpack("office31", work).folder
@@ -130,6 +156,14 @@ def main() -> None:
             ledger.once({"variant": CAMERA, "seed": seed}, partial(measure_change, camera, seed, settings))
             signs = PhotoSet.unpack("gtsrb32", work)
             ledger.once({"variant": TRACKS, "seed": seed}, partial(measure_tracks, signs, seed))
+            fleets = work / f"fleets-{seed}"
+            ledger.once(
+                {"variant": ONE_BOARD, "seed": seed}, partial(measure_one_board, night, fleets, seed), needed=True
+            )
+            watch = partial(measure_still_scene, fleets / _ONE_STATE, day.list_test().files, seed)
+            ledger.once({"variant": STILL, "seed": seed}, watch)
+            actions = clip_sets.unpack(clip_sets.ACTIONS, work)
+            ledger.once({"variant": VIDEOS, "seed": seed}, partial(measure_night_videos, actions, _PRESET, seed))
     rows = ledger.everything()
     finish("adaptation", options, seeds, [*summarise(rows), *rows], list(list_targets(rows)), ("scikit-learn",))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -44,8 +44,8 @@ class Boards:
 
 
 @contextlib.contextmanager
-def start_boards(folder: Path, data_name: str) -> Iterator[Boards]:
-    """Context manager: `neurofed server`, and `neurofed worker join` for each folder `parts/worker-N`."""
+def start_boards(folder: Path, data_name: str, count: int = WORKERS, options: Sequence[str] = ()) -> Iterator[Boards]:
+    """Context manager: `neurofed server`, and `neurofed worker join` with `options` for each `parts/worker-N`."""
     with contextlib.ExitStack() as stack:
         processes, address = list[ChildProcess](), folder / "address"
 
@@ -57,8 +57,9 @@ def start_boards(folder: Path, data_name: str) -> Iterator[Boards]:
         start("server", "server", "--listen", "127.0.0.1:0", "--out", f"{folder}/runs", "--address-file", str(address))
         _wait_until(address.exists, processes)
         host = address.read_text().split()[0]
-        for name in (f"worker-{number}" for number in range(WORKERS)):
-            start(name, "worker", "join", host, "--name", name, "--data", f"{data_name}={folder / 'parts' / name}")
+        for name in (f"worker-{number}" for number in range(count)):
+            data = f"{data_name}={folder / 'parts' / name}"
+            start(name, "worker", "join", host, "--name", name, "--data", data, *options)
         _wait_until(lambda: all(process.has_said("joined the aggregator") for process in processes[1:]), processes)
         yield Boards(stack.enter_context(AggregatorClient(host)), folder / "runs", processes)
 

@@ -36,7 +36,7 @@ class Change:
 
 def plan_nightfall(day: PhotoSet, frames: int, seed: int) -> Change:
     """Some training photos are never seen by day. All boards get them as night frames."""
-    night, files = _darken(day), _shuffle(day.folder.glob("train/*/*"), seed)
+    night, files = _darken(day), shuffle(day.folder.glob("train/*/*"), seed)
     added = [night.folder / file.relative_to(day.folder).with_suffix(".png") for file in files[:frames]]
     return Change(day, night, _deal(files[frames:]), _deal(added))
 
@@ -44,15 +44,15 @@ def plan_nightfall(day: PhotoSet, frames: int, seed: int) -> Change:
 def plan_new_camera(old: PhotoSet, new: PhotoSet, seed: int) -> Change:
     """One board gets a few photos of each class from another camera."""
     folders = sorted(new.folder.glob("train/*"))
-    added = [file for folder in folders for file in _shuffle(folder.iterdir(), seed)[:_PHOTOS_PER_CLASS]]
-    return Change(old, new, _deal(_shuffle(old.folder.glob("train/*/*"), seed)), [added])
+    added = [file for folder in folders for file in shuffle(folder.iterdir(), seed)[:_PHOTOS_PER_CLASS]]
+    return Change(old, new, _deal(shuffle(old.folder.glob("train/*/*"), seed)), [added])
 
 
 def write_tracks(signs: PhotoSet, parts: Path, seed: int) -> list[Path]:
     """Give each board a track of each of a few signs, as a session. Returns the images of their other tracks."""
     unseen = []
-    for folder in _shuffle(signs.folder.glob("train/*"), seed)[:_SIGN_CLASSES]:
-        tracks = _shuffle(folder.iterdir(), seed)
+    for folder in shuffle(signs.folder.glob("train/*"), seed)[:_SIGN_CLASSES]:
+        tracks = shuffle(folder.iterdir(), seed)
         for board, track in enumerate(tracks[:_TRACKS_PER_CLASS]):
             shutil.copytree(track, parts / f"worker-{board % WORKERS}" / folder.name / track.name)
         unseen += [file for track in tracks[_TRACKS_PER_CLASS:] for file in sorted(track.iterdir())[::6]]
@@ -67,23 +67,28 @@ def copy_photos(photos: Sequence[Sequence[Path]], parts: Path, prefix: str) -> N
             shutil.copyfile(file, folder / f"{prefix}{file.name}")
 
 
+def darken_frame(image: Image.Image, rng: np.random.Generator) -> Image.Image:
+    """An image as a camera might see it at night: grey, dim, darker in the corners, and noisy."""
+    grey = np.asarray(image.convert("L"), float)
+    rows, columns = np.meshgrid(*(np.linspace(-1, 1, size) for size in grey.shape), indexing="ij")
+    dim = _NIGHT_GAIN * grey * (1 - _NIGHT_VIGNETTE * (rows**2 + columns**2))
+    noisy = dim + rng.normal(0, _NIGHT_NOISE, grey.shape)
+    return Image.fromarray(noisy.clip(0, 255).astype(np.uint8))
+
+
 def _darken(day: PhotoSet) -> PhotoSet:
-    """The set as a camera might see it at night: grey, dim, darker in the corners, and noisy."""
     folder, partial = day.folder.with_name(f"{day.name} at night"), day.folder.with_name("partial night")
     if not folder.exists():
         for number, file in enumerate(sorted(day.folder.glob("*/*/*"))):
-            grey = np.asarray(Image.open(file).convert("L"), float)
-            rows, columns = np.meshgrid(*(np.linspace(-1, 1, size) for size in grey.shape), indexing="ij")
-            dim = _NIGHT_GAIN * grey * (1 - _NIGHT_VIGNETTE * (rows**2 + columns**2))
-            noisy = dim + np.random.default_rng(number).normal(0, _NIGHT_NOISE, grey.shape)
             target = partial / file.relative_to(day.folder).with_suffix(".png")
             target.parent.mkdir(parents=True, exist_ok=True)
-            Image.fromarray(noisy.clip(0, 255).astype(np.uint8)).save(target, compress_level=1)
+            darken_frame(Image.open(file), np.random.default_rng(number)).save(target, compress_level=1)
         partial.rename(folder)
     return PhotoSet(folder)
 
 
-def _shuffle(paths: Iterable[Path], seed: int) -> list[Path]:
+def shuffle(paths: Iterable[Path], seed: int) -> list[Path]:
+    """The paths in an order that depends only on them and the seed."""
     ordered = sorted(paths)
     return [ordered[index] for index in np.random.default_rng([seed, len(ordered)]).permutation(len(ordered))]
 
