@@ -67,6 +67,7 @@ class WorkerOptions:
         serve: `HOST:PORT` that answers predictions with the models in use; None: no predictions.
         serve_tls_dir: folder with a server certificate for that port; None: the worker's own certificate.
         camera: the worker's own camera. It belongs to the first of `data`.
+        window_s: the usual length of its clips; None: images, unless the model or the folder has videos.
         page: `HOST:PORT` of the board's page, which labels frames of the first of `data`; None: no page.
         hours: the hours in which the board may start to train, see `TrainingHours.parse`; empty: always.
     """
@@ -94,6 +95,7 @@ class WorkerOptions:
     page: str | None = None
     privacy_budget: float | None = None
     trust_aggregator: bool = False
+    window_s: float | None = None
 
     @property
     def serves(self) -> bool:
@@ -241,14 +243,16 @@ def _start_camera_and_page(
     data, folder = next(iter(options.data.items()))
     camera = None
     if options.camera:
-        camera = BoardCamera(options.camera, model, data, folder, state_dir, lambda: watch.has_clips(data))
+        camera = BoardCamera(
+            options.camera, model, data, folder, state_dir, lambda: watch.has_clips(data), options.window_s
+        )
         model.activity.count_waiting_frames = camera.get_waiting_frames
     else:  # another program keeps the frames
         model.activity.count_waiting_frames = lambda: watch.waiting_frames[data]
     if options.page:
         guesses = closing.enter_context(contextlib.closing(Guesses(model, data)))
-        labeller = Labeller(folder, watch.notice_change)
-        progress = LabelProgress(state_dir, data, folder)
+        labeller = Labeller(folder, watch.notice_change, state_dir)
+        progress = LabelProgress(state_dir, data, folder, trusts=options.trust_aggregator)
         shown = Board(options.name, data, model, labeller, guesses, progress, camera)
         model.activity.page_url = serve_page(shown, options.page, state_dir, options.serve_tls_dir, options.address)
     return camera and closing.enter_context(camera)

@@ -22,6 +22,7 @@
 #   --serve PORT     answer predictions at this port, or at HOST:PORT; off ends that
 #   --camera ADDRESS answer for this camera, and keep frames that need a label in the first folder of --data: rtsp://...,
 #                    http://..., /dev/video0, or a file with one of them; off ends that
+#   --window SECONDS until there is a model, keep clips of actions of about this length; off keeps images
 #   --page PORT      the board's page at this port, or at HOST:PORT, such as 0.0.0.0:8080; off ends it
 #   --privacy-budget EPSILON
 #                    the most that all runs may spend on each data name, from 0.1 to 1000; off ends the limit
@@ -39,7 +40,7 @@ root=/opt/neurofed # has two environments, a and b: one is in use, the other has
 settings=/etc/neurofed
 dropins=/etc/systemd/system/neurofed-worker.service.d
 lock=/run/neurofed-install.lock
-token='' tls='' wheels='' memory='' rest_above='' chip='' device='' serve='' camera='' page='' budget='' trust='' extras='' check='' back='' address=''
+token='' tls='' wheels='' memory='' rest_above='' chip='' device='' serve='' camera='' window='' page='' budget='' trust='' extras='' check='' back='' address=''
 data='' # NAME=FOLDER:NAME=FOLDER
 group=neurofed-data # may write to the folder of a camera
 if ls "$here"/neurofed-*.whl >/dev/null 2>&1; then wheels=$here; fi
@@ -261,6 +262,7 @@ write_settings() {
   set_option NEUROFED_WORKER_JOIN_DEVICE "$new_device"
   set_option NEUROFED_WORKER_JOIN_SERVE "$serve"
   set_option NEUROFED_WORKER_JOIN_CAMERA "$camera"
+  set_option NEUROFED_WORKER_JOIN_WINDOW "$window"
   set_option NEUROFED_WORKER_JOIN_PAGE "$page"
   set_option NEUROFED_WORKER_JOIN_PRIVACY_BUDGET "$budget"
   set_option NEUROFED_WORKER_JOIN_TRUST_AGGREGATOR "$trust"
@@ -280,7 +282,7 @@ write_settings() {
 while [ $# -gt 0 ]; do
   case $1 in
     --token | --tls | --wheels | --memory | --rest-above | --chip | --data | --device | --serve | --camera | --page | \
-      --privacy-budget | --extras)
+      --window | --privacy-budget | --extras)
       [ $# -gt 1 ] || fail "expected a value after $1"
       case $1 in
         --token) token=$2 ;;
@@ -293,6 +295,7 @@ while [ $# -gt 0 ]; do
         --device) device=$2 ;;
         --serve) serve=$2 ;;
         --camera) camera=$2 ;;
+        --window) window=$2 ;;
         --page) page=$2 ;;
         --privacy-budget) budget=$2 ;;
         --extras) extras=${extras:+$extras,}$2 ;;

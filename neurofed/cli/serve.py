@@ -26,6 +26,7 @@ from neurofed.options import spec
 from neurofed.security.options import Security
 from neurofed.system.processors import choose_threads
 from workloads.data.camera.address import CameraAddress, is_address, parse_address, read_address
+from workloads.data.camera.limits import MAX_WINDOW_S
 
 
 @click.command()
@@ -177,6 +178,14 @@ def worker() -> None:
     "http://... or /dev/video0. Put an address with a password into a file.",
 )
 @click.option(
+    "--window",
+    "window_s",
+    type=numbers.FloatRange(0.1, MAX_WINDOW_S),
+    metavar="SECONDS",
+    help="Until there is a model, keep a clip of each action that the camera sees. SECONDS is the usual length of an "
+    "action. Default: images, unless the folder has videos.",
+)
+@click.option(
     "--page",
     metavar="[HOST:]PORT",
     help="Address of the board's page, which shows the camera and labels its frames. Its token is in the state folder. "
@@ -253,6 +262,8 @@ def join(
     options["data_tells"] = options["data_tells"] or ("name" if has_budget else "classes")
     if has_budget and options["data_tells"] != "name":
         raise ConfigError(f"--privacy-budget cannot cover --data-tells {options['data_tells']}: leave one of them out")
+    if not options["camera"]:
+        warn_of_options("window_s", reason="without --camera")
     if not token_file:
         warn_of_options("enrol_address", reason="without --token-file")
     if not (options["serve"] or options["page"]):

@@ -204,7 +204,7 @@ def test_three_cameras(reader: Reader, port: int) -> None:
             board.page.get_by_text("Label at least 10 more").wait_for()
             board.label(16, at_night=True)
             if board is boards[0]:  # after the last board, the burst may be faster
-                board.page.get_by_text("enough for the next training").wait_for()
+                board.page.get_by_text("The next training takes them").wait_for()
         for board in boards:
             board.page.get_by_text(f"Run gates, round {day_model['round'] + 1}").wait_for()
             board.wait_for_answers("open", "closed")

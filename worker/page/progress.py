@@ -1,9 +1,10 @@
-"""How many more labels a board needs before a burst may renew its sums."""
+"""Which changes of a board's examples are not in the model yet, and why."""
 
 from __future__ import annotations
 
 import contextlib
 from pathlib import Path
+from typing import Any
 
 from neurofed.errors import DataError
 from neurofed.options.standing import MIN_NEW_EXAMPLES
@@ -13,16 +14,20 @@ from workloads.data.private.listing import Listing
 
 
 class LabelProgress:
-    """Counts again only for another listing of `folder` or another model. Any thread may use it."""
+    """Counts again only for another listing of `folder` or another model. Any thread may use it.
 
-    def __init__(self, state_dir: Path, data: str, folder: Path) -> None:
+    The page reads its folder again and again, so it also sees an obstacle that comes without a new model.
+    """
+
+    def __init__(self, state_dir: Path, data: str, folder: Path, *, trusts: bool = False) -> None:
+        self._trusts = trusts
         self._state_dir = state_dir
         self._data = data
         self._folder = folder
-        self._last: tuple[Listing, str, int, dict[str, int] | None] | None = None
+        self._last: tuple[Listing, str, int, dict[str, Any] | None] | None = None
 
-    def describe(self, listing: Listing, run: str, round_number: int) -> dict[str, int] | None:
-        """The numbers of `new` training examples and of those `needed`. None if the run has no sums of this board."""
+    def describe(self, listing: Listing, run: str, round_number: int) -> dict[str, Any] | None:
+        """The numbers of `new` changes and of all that are `needed`, and the `obstacle`. None without sums."""
         if (last := self._last) and last[0] is listing and last[1:3] == (run, round_number):
             return last[3]
         progress = None
@@ -30,6 +35,8 @@ class LabelProgress:
             history = read_history(self._state_dir / run / f"{STATE_PREFIX}{self._data}") or SplitHistory()
             training = [example for example in history.choose_sides(listing) if not example.held_out]
             pending = find_pending(self._state_dir / run, self._data, self._folder, training)
-            progress = None if pending is None else {"new": pending.changed, "needed": MIN_NEW_EXAMPLES}
+            if pending:
+                needed = 0 if self._trusts else (pending.changed + pending.needed or MIN_NEW_EXAMPLES)
+                progress = {"new": pending.changed, "needed": needed, "obstacle": pending.obstacle}
         self._last = (listing, run, round_number, progress)
         return progress

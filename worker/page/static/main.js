@@ -54,26 +54,38 @@ function draw(board) {
   text(at("data"), `data ${board.data}`);
   text(at("model"), board.model ? `Run ${board.model.run}, round ${board.model.round}` : "None yet");
   text(at("next"), describeNextStep(board));
-  drawProgress(board.labels);
+  drawProgress(board);
   drawCamera(board);
   drawReview(board);
   drawFrames(board, role === "operator");
 }
 
 /** A board's sums change only with enough new examples, so that two totals do not reveal them. */
-function drawProgress(labels) {
+function drawProgress({ labels, classes }) {
   show(at("progress"), Boolean(labels));
   if (!labels) return;
   const missing = Math.max(0, labels.needed - labels.new);
-  at("progress-bar").style.width = `${100 * (1 - missing / labels.needed)}%`;
-  text(at("progress-words"), missing
-    ? `Label at least ${missing} more, so that this board’s new frames stop being unknown.`
-    : `${labels.new} new training examples: enough for the next training.`);
+  show(at("progress-bar").parentNode, missing > 0);
+  at("progress-bar").style.width = `${100 * labels.new / Math.max(1, labels.needed)}%`;
+  text(at("progress-words"), describePending(labels, missing, classes).join(" "));
+}
+
+function describePending({ new: changed, obstacle }, missing, classes) {
+  const sentences = [changed ? `${changed} ${changed === 1 ? "change is" : "changes are"} not in the model yet.` : "No changes are waiting."];
+  if (missing) sentences.push(`Label at least ${missing} more: for privacy, this board sends its changes together.`);
+  if (obstacle) sentences.push(`The last training was held back: ${obstacle}.`);
+  if (changed && !missing && !obstacle && !listUnlearned(classes).length) sentences.push(`The next training takes ${changed === 1 ? "it" : "them"}.`);
+  return sentences;
+}
+
+function listUnlearned(classes) {
+  if (!classes.some((one) => one.in_model)) return [];
+  return classes.filter((one) => one.examples && !one.in_model).map((one) => one.name);
 }
 
 function describeNextStep({ model, classes, data }) {
   if (!model) return `Label frames of at least two classes. Then start a run on the data ${data}, on the aggregator’s page.`;
-  const unlearned = classes.some((one) => one.in_model) ? classes.filter((one) => one.examples && !one.in_model).map((one) => one.name) : [];
+  const unlearned = listUnlearned(classes);
   return unlearned.length ? `The model does not know these classes yet: ${unlearned.join(", ")}.` : "A standing run trains when the boards have enough new labels together, or on its schedule.";
 }
 

@@ -7,3 +7,4 @@ UNLABELLED_FOLDER: Final = "unlabelled"
 KEEP_MAX_FILES: Final = 200
 KEEP_BELOW: Final = 0.8
 """An answer with less confidence is uncertain."""
+MAX_WINDOW_S: Final = 600.0
