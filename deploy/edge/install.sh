@@ -76,13 +76,13 @@ check_port() { # OPTION VALUE
   esac
 }
 
-check_budget() {
-  case $budget in
+check_number() { # OPTION VALUE MAXIMUM
+  case $2 in
     '' | off) return ;;
     *[!0-9.]* | *.*.*) ;;
-    *) if LC_ALL=C awk -v epsilon="$budget" 'BEGIN {exit !(epsilon + 0 >= 0.1 && epsilon + 0 <= 1000)}'; then return; fi ;;
+    *) if LC_ALL=C awk -v value="$2" -v most="$3" 'BEGIN {exit !(value + 0 >= 0.1 && value + 0 <= most)}'; then return; fi ;;
   esac
-  fail "expected --privacy-budget from 0.1 to 1000, or off, got $budget"
+  fail "expected $1 from 0.1 to $3, or off, got $2"
 }
 
 # What the worker's user cannot read in a folder, with the unit's view: in /home, the folders above it do not count
@@ -262,7 +262,7 @@ write_settings() {
   set_option NEUROFED_WORKER_JOIN_DEVICE "$new_device"
   set_option NEUROFED_WORKER_JOIN_SERVE "$serve"
   set_option NEUROFED_WORKER_JOIN_CAMERA "$camera"
-  set_option NEUROFED_WORKER_JOIN_WINDOW "$window"
+  set_option NEUROFED_WORKER_JOIN_WINDOW_S "$window"
   set_option NEUROFED_WORKER_JOIN_PAGE "$page"
   set_option NEUROFED_WORKER_JOIN_PRIVACY_BUDGET "$budget"
   set_option NEUROFED_WORKER_JOIN_TRUST_AGGREGATOR "$trust"
@@ -319,7 +319,8 @@ case $device in
 esac
 check_port --serve "$serve"
 check_port --page "$page"
-check_budget
+check_number --privacy-budget "$budget" 1000
+check_number --window "$window" 600
 tells=$(get_option NEUROFED_WORKER_JOIN_DATA_TELLS)
 if [ "${budget:-off}" != off ] && [ "${tells:-name}" != name ]; then
   fail "--privacy-budget cannot cover NEUROFED_WORKER_JOIN_DATA_TELLS=$tells: remove that line from $settings/worker.env"

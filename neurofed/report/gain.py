@@ -73,7 +73,9 @@ def describe_comparison(
         before = format_score(compared.score, compared.before)
         after = format_score(compared.score, compared.after)
         examples += f" ({before} → {after})"
-    if of_burst:
+    if of_burst and plan.start == "sums" and not compared.keeps_trained:
+        outcome = "the burst keeps the model that it began with, including any new sums"
+    elif of_burst:
         outcome = "the burst keeps " + (
             "its trained model" if compared.keeps_trained else "the model that it began with"
         )

@@ -166,7 +166,7 @@ def _unknown_alerts(boards: Sequence[JsonObject]) -> Iterator[ActiveAlert]:
     if found := [board for board in boards if board["connected"] and board["many_unknown"]]:
         activity = found[0]["activity"]
         detail = (
-            f"{found[0]['name']}: {100 * activity['unknown_share']:.0f} % of its last {activity['answers']} answers, "
+            f"{100 * activity['unknown_share']:.0f} % of the last {activity['answers']} answers of {found[0]['name']}, "
             "where 5 % are normal. The run's scores may not hold for what it sees now"
         )
         yield ActiveAlert("NeuroFedMostAnswersUnknown", [_join_names(board["name"] for board in found)], detail)

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from neurofed.link.addresses import to_page_origin
+from neurofed.scoring.unknown_answers import has_many_unknown
 from neurofed.v1.fleet_pb2 import BoardActivity
 from worker.offers import Disclosure
 from workloads.prediction import Prediction
@@ -55,6 +56,12 @@ class Activity:
         """Count a prediction that has failed."""
         with self._lock:
             self._recent.append(_Answer(self._clock(), True))
+
+    def notice_new_model(self) -> None:
+        """End an alert for unknown answers. Where answers are rare, it would else blame the new model for an hour."""
+        with self._lock:
+            if has_many_unknown(sum(bool(answer.unknown) for answer in self._recent), len(self._recent)):
+                self._recent.clear()
 
     def describe(self, disclosure: Disclosure) -> BoardActivity:
         """The figures that `disclosure` allows. Classes of answers describe the scene, so they need `counts`."""

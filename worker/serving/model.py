@@ -167,6 +167,7 @@ class ServedModel:
         else:
             return
         held.version = version
+        self.activity.notice_new_model()
         self._store(data)
 
     def predict(self, file: Path, name: str = "") -> tuple[Prediction, ModelInfo]:

@@ -188,7 +188,7 @@ SETTINGS = {
     ),
     "NEUROFED_FILES": ("/srv/files", "cli.volumes"),
     "NEUROFED_CAMERA": ("rtsp://camera.example/1", "camera.environment.NEUROFED_WORKER_JOIN_CAMERA"),
-    "NEUROFED_CAMERA_WINDOW": ("2", "camera.environment.NEUROFED_WORKER_JOIN_WINDOW"),
+    "NEUROFED_CAMERA_WINDOW": ("2", "camera.environment.NEUROFED_WORKER_JOIN_WINDOW_S"),
     "NEUROFED_CAMERA_PAGE": ("8181", "camera.ports", "camera.environment.NEUROFED_PAGE"),
     "NEUROFED_CAMERA_SERVE": ("8170", "camera.ports"),
     "NEUROFED_CHIP": ("vcu128", "worker.command"),

@@ -380,7 +380,8 @@ def test_data_that_cannot_be_offered_are_refused_before_anything_changes(
 def test_the_privacy_budget_stays_until_it_is_switched_off(tmp_path, board):
     settings = tmp_path / "etc/neurofed/worker.env"
     assert board("agg:9050", "--token", str(tmp_path / "token"), "--privacy-budget", "2.5").returncode == 0
-    assert board("--chip", "fpga_worker").returncode == 0
+    assert board("--chip", "fpga_worker", "--window", "2").returncode == 0
+    assert "NEUROFED_WORKER_JOIN_WINDOW_S=2\n" in settings.read_text()
     assert "NEUROFED_WORKER_JOIN_PRIVACY_BUDGET=2.5\n" in settings.read_text()
     for option, is_set in (("--trust-aggregator", True), ("--no-trust-aggregator", False)):
         assert board(option).returncode == 0

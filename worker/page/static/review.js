@@ -17,7 +17,7 @@ export function drawReview(newest) {
   if (!names.includes(wanted.class)) wanted.class = WAITING;
   redraw(at("shown"), [names, wanted.class], () => [
     h("option", { value: WAITING }, "Waiting frames"),
-    ...names.map((one) => h("option", { value: one, selected: one === wanted.class }, `Examples of ${one}`)),
+    ...names.map((one) => h("option", { value: one, selected: one === wanted.class }, `Class ${one}`)),
   ]);
   show(at("review"), Boolean(name));
   text(at("order"), describeOrder(board));

@@ -69,3 +69,12 @@ def test_impossible_figures_do_not_reach_the_page(age_s):
     sent = BoardActivity(answers=4, failed=9, unknown=9, last_age_s=age_s, last_class="a\nb")
     expected = {"answers": 4, "failed_share": 1, "unknown_share": 0, "last_class": "a b", "last_unknown": False}
     assert shown(sent) == expected | {"withheld": False}
+
+
+@pytest.mark.parametrize(("unknown_score", "left"), [(0.5, 10), (2, 0)])
+def test_a_new_model_is_not_blamed_for_earlier_unknown_answers(unknown_score, left):
+    activity = Activity()
+    for _ in range(10):
+        activity.add_answer(answer(unknown_score))
+    activity.notice_new_model()
+    assert activity.describe("size").answers == left
