@@ -30,6 +30,7 @@ _LOG = logging.getLogger(__name__)
 SETTINGS_FILE: Final = "camera.json"
 _RETRY_S: Final = 1.0
 _CLOSE_S: Final = 5.0
+_IMAGE_GAP_S: Final = IMAGE_EVERY_S / 4
 _PREVIEW_SIDE: Final = 540
 _PAUSE_FACTOR: Final = 2
 """Answers are at least this many times their CPU time apart, so that a slow board still trains."""
@@ -85,6 +86,7 @@ class BoardCamera:
         self._answered: StillScene | None = None
         self._settings = state_dir / SETTINGS_FILE
         self._camera = LiveCamera(address, insists=True)
+        self._camera.image_gap_s = _IMAGE_GAP_S
         self._camera.crop = self._read_crop()
         self._unlabelled: UnlabelledFolder | None = None
         self._previews = JpegEncoder(_PREVIEW_SIDE)

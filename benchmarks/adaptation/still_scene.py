@@ -43,7 +43,7 @@ def measure_still_scene(state_dir: Path, photos: Sequence[Path], seed: int) -> R
     with _serve_stream([_film(scenes[0], rng).content for _ in range(_LOOP_FRAMES)]) as address:
         for _ in range(2):
             ours.append(_measure_cores(address, model, data))
-            with mock.patch("worker.camera.StillScene", return_value=None):
+            with mock.patch("worker.camera.StillScene", return_value=None), mock.patch("worker.camera._IMAGE_GAP_S", 0):
                 every_frame.append(_measure_cores(address, model, data))
     return {
         "cores": statistics.mean(ours),

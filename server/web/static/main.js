@@ -77,7 +77,7 @@ function drawHero(run, rounds, done) {
   const pill = at("run-state"), entry = entryOf(run), endless = isEndless(run.standing, run.rounds_planned);
   pill.className = `pill ${conditionOf(entry)}`;
   text(pill, conditionOf(entry));
-  text(at("run-what"), [run.workload, run.preset, `${run.workers_wanted} workers`, run.chips.join(", "), run.strategy, `${run.codec} updates`,
+  text(at("run-what"), [run.workload, run.preset, `${run.workers_wanted} ${run.workers_wanted === 1 ? "worker" : "workers"}`, run.chips.join(", "), run.strategy, `${run.codec} updates`,
     run.parameters ? `${amount(run.parameters)} parameters` : "", `seed ${run.seed}`].filter(Boolean).join(" · "));
   text(at("run-data"), describeData(run));
   at("report-link").href = ofRun(run.run_id, "report");

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import math
 import threading
 import time
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from typing import Any, Final, NamedTuple
 
 from neurofed.errors import AccessError, LinkError, NeuroFedError
@@ -101,8 +102,12 @@ class PacketBacklog:
             self._changed.notify()
 
 
-def read_frames(address: CameraAddress, stop: threading.Event, stall_s: float) -> Generator[LiveFrame, None, None]:
+def read_frames(
+    address: CameraAddress, stop: threading.Event, stall_s: float, get_gap_s: Callable[[], float] = lambda: 0.0
+) -> Generator[LiveFrame, None, None]:
     """Connect, and decode frames until `stop` is set.
+
+    JPEG frames do not build on each other, so those within `get_gap_s()` of the last one are not even decoded.
 
     Raises:
         AccessError: if the camera refuses the user or password, or the device may not be opened.
@@ -119,7 +124,7 @@ def read_frames(address: CameraAddress, stop: threading.Event, stall_s: float) -
             receiver = threading.Thread(target=_receive, args=(source.packets, backlog, stall_s), daemon=True)
             receiver.start()
             try:
-                for frame, arrived_s in _decode(source.decoder, backlog, stop, _KEY_FRAME_STALLS * stall_s):
+                for frame, arrived_s in _decode(source.decoder, backlog, stop, _KEY_FRAME_STALLS * stall_s, get_gap_s):
                     yield LiveFrame(frame, arrived_s, source.pixel_aspect)
             finally:
                 backlog.close()
@@ -184,11 +189,14 @@ def _copy_packet(packet: Any) -> Any:
     return copy
 
 
-def _decode(decoder: Any, backlog: PacketBacklog, stop: threading.Event, limit_s: float) -> Iterator[tuple[Any, float]]:
+def _decode(
+    decoder: Any, backlog: PacketBacklog, stop: threading.Event, limit_s: float, get_gap_s: Callable[[], float]
+) -> Iterator[tuple[Any, float]]:
     """Damage spreads to the frames that build on it, so all are left out until the next whole key frame."""
     av = import_av()
     decoded_s = time.monotonic()
     is_damaged = False
+    last_arrived_s = -math.inf
     while not stop.is_set():
         if time.monotonic() - decoded_s > limit_s:
             if is_damaged:
@@ -197,6 +205,8 @@ def _decode(decoder: Any, backlog: PacketBacklog, stop: threading.Event, limit_s
         if not (taken := backlog.take(timeout_s=0.5)):
             continue
         packet, arrived_s = taken
+        if decoder.name == "mjpeg" and arrived_s - last_arrived_s < get_gap_s():
+            continue
         try:
             frames = decoder.decode(packet)
         except av.error.FFmpegError:
@@ -206,6 +216,7 @@ def _decode(decoder: Any, backlog: PacketBacklog, stop: threading.Event, limit_s
             is_damaged = frame.is_corrupt or (is_damaged and not frame.key_frame)
             if not is_damaged:
                 yield frame, arrived_s
+                last_arrived_s = arrived_s
                 decoded_s = time.monotonic()
 
 

@@ -34,6 +34,7 @@ class LiveCamera:
     Attributes:
         problem: why no frames arrive; empty while they do, and during the first attempt.
         crop: the part of the next frames that images and clips show.
+        image_gap_s: while no clips are taken, frames may be skipped for this long to save CPU time.
         newest: the newest frame; None while none arrive.
 
     Raises:
@@ -46,6 +47,7 @@ class LiveCamera:
         self.newest: LiveFrame | None = None
         self._clip: ClipBuffer | ActionBuffer | None = None
         self._taken_s = -math.inf
+        self.image_gap_s = 0.0
         self._failure: Exception | None = None
         self._changed, self._stop = threading.Event(), threading.Event()
         self._reader = threading.Thread(target=self._read_forever, name="camera", daemon=True)
@@ -111,7 +113,9 @@ class LiveCamera:
         freeze = FreezeDetector()
         while not self._stop.is_set():
             try:
-                with contextlib.closing(read_frames(self._address, self._stop, self._stall_s)) as frames:
+                with contextlib.closing(
+                    read_frames(self._address, self._stop, self._stall_s, self._get_gap_s)
+                ) as frames:
                     for whole in frames:
                         if freeze.is_frozen(whole):  # a new connection may cure it
                             raise LinkError(f"it is frozen, and has repeated one image for {FROZEN_S:g} s: restart it")
@@ -129,6 +133,9 @@ class LiveCamera:
                 self._forget_frames(str(error))
                 self._stop.wait(retry_s)
                 retry_s = min(2 * retry_s, _MAX_RETRY_S)
+
+    def _get_gap_s(self) -> float:
+        return 0.0 if self._clip else self.image_gap_s
 
     def _forget_frames(self, problem: str) -> None:
         if clip := self._clip:

@@ -94,6 +94,14 @@ def test_damaged_images_of_a_stream_are_left_out():
     assert [frame.mean() for frame in frames] == pytest.approx([SCENE.mean()] * 2, abs=3)
 
 
+def test_jpeg_frames_that_nobody_needs_are_skipped():
+    with HttpCamera() as camera:
+        address = parse_address(camera.format_address("stream"))
+        with closing(connection.read_frames(address, threading.Event(), 60, lambda: 0.2)) as frames:
+            first, second = itertools.islice(frames, 2)
+    assert second.arrived_s - first.arrived_s >= 0.2
+
+
 def test_frames_that_build_on_a_damaged_one_are_left_out():
     encoder = av.CodecContext.create("libx264", "w")
     encoder.height, encoder.width, encoder.pix_fmt = *SCENE.shape[:2], "yuv420p"
@@ -105,7 +113,7 @@ def test_frames_that_build_on_a_damaged_one_are_left_out():
         packet.update(bytes(whole)[: packet.size])
         packet.pts, packet.is_keyframe = number, whole.is_keyframe
         backlog.put(packet, 0.0)
-    frames = connection._decode(av.CodecContext.create("h264", "r"), backlog, threading.Event(), 60)
+    frames = connection._decode(av.CodecContext.create("h264", "r"), backlog, threading.Event(), 60, lambda: 9)
     assert [frame.pts for frame, _ in itertools.islice(frames, 5)] == [0, 1, 2, 6, 7]
 
 
