@@ -68,8 +68,8 @@ def _collect(visits: Iterable[Sequence[Path]], folder: Path, night_noise: np.ran
     for number, clips in enumerate(visits):
         times_s = itertools.count(number * _VISIT_EVERY_S, _CLIP_EVERY_S)
         for clip in sorted(clips):
-            snapshot = CameraFile(_film(clip, night_noise), CLIP_ENDING, next(times_s))
-            kept = waiting.add(snapshot, datetime.now().astimezone(), always=True)
+            snapshot = CameraFile(_film(clip, night_noise), CLIP_ENDING, next(times_s), action_s=1.0)
+            kept = waiting.add(snapshot, datetime.now().astimezone())
             assert kept is not None
             labeller.label([kept.name], _get_label(clip), known=[_get_label(clip)])
 

@@ -6,7 +6,8 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from neurofed.errors import ConfigError, DataError
-from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING, MAX_WINDOW_S
+from workloads.data.camera.limits import MAX_WINDOW_S
+from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING
 from workloads.prediction import Prediction
 from workloads.prediction.timeline import ASSUMED_CLIP_S, MIN_WINDOW_S
 from workloads.traits import describe_settings

@@ -17,8 +17,9 @@ from neurofed.cli.predict.timeline import format_answer
 from neurofed.errors import ConfigError, DataError, StorageError, UnreachableError
 from neurofed.system.terminal import escape_line
 from workloads.data.camera.address import CameraAddress
+from workloads.data.camera.limits import MAX_WINDOW_S
 from workloads.data.camera.live import LiveCamera
-from workloads.data.camera.snapshots import MAX_WINDOW_S, CameraFile
+from workloads.data.camera.snapshots import CameraFile
 from workloads.data.camera.unlabelled import UnlabelledFolder
 from workloads.prediction import Prediction
 from workloads.prediction.camera import IMAGE_EVERY_S, ModelInput, choose_window_s, needs_label, require_usable

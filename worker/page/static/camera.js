@@ -40,8 +40,8 @@ function drawLive() {
 
 function describe({ answer, awaits_action: awaitsAction }) {
   const hint = (words) => words && h("p", { class: "hint soft" }, words);
-  if (awaitsAction) return [h("p", { class: "verdict soft" }, "No action yet"), hint("The model answers when a movement has ended.")];
-  if (!answer) return [h("p", { class: "verdict soft" }, "No model yet"), hint("Every frame that differs from earlier ones is kept.")];
+  if (awaitsAction) return [h("p", { class: "verdict soft" }, "No action yet"), hint("A clip is made when a movement has ended.")];
+  if (!answer) return [h("p", { class: "verdict soft" }, "No model yet"), hint("Whatever is new is kept for a label.")];
   if (!answer.classes) return [h("p", { class: "verdict long" }, answer.caption), hint(answer.warning)];
   return [
     h("p", { class: answer.unknown ? "verdict warn" : "verdict" }, answer.unknown ? "Unknown" : answer.classes[0].class),

@@ -16,7 +16,6 @@ from workloads.data.video_stream import import_av
 
 IMAGE_ENDING: Final = ".jpg"
 CLIP_ENDING: Final = ".mkv"
-MAX_WINDOW_S: Final = 600.0
 MAX_CLIP_BYTES: Final = 24 << 20
 """A clip that would be larger gets fewer frames. So it fits into memory, and into a request to a worker."""
 _IMAGE_SIDE: Final = 720

@@ -77,7 +77,8 @@ class UnlabelledFolder:
             return None
         with TemporaryFile(snapshot.content) as file:
             thumbnail = read_thumbnail(file.finish(snapshot.ending))
-        if not always and self._recent[snapshot.ending].has_near_duplicate(thumbnail):
+        is_action = snapshot.action_s is not None  # a small gesture hardly shows in a thumbnail
+        if not always and not is_action and self._recent[snapshot.ending].has_near_duplicate(thumbnail):
             return None
         scene = find_scene(thumbnail, is_unknown=is_unknown)
         self._scenes = {name: self._scenes[name] for name in self._list_names() if name in self._scenes}

@@ -3,6 +3,7 @@
 import contextlib
 import hashlib
 import io
+import itertools
 import ssl
 from collections.abc import Iterator
 from pathlib import Path
@@ -30,16 +31,17 @@ from worker.page.progress import LabelProgress
 from worker.serving.model import MODEL_FILE, ServedModel
 from workloads.data.camera.address import parse_address
 from workloads.data.camera.unlabelled import mark_unlabelled
+from workloads.data.private.listing import scan_folder
 
 NASTY = "<img src=x onerror='alert(1)'> ü"
 
 
 @contextlib.contextmanager
-def open_page(root: Path, address: str = "") -> Iterator[SimpleNamespace]:
+def open_page(root: Path, address: str = "", window_s: float | None = None) -> Iterator[SimpleNamespace]:
     folder, state = root / "data", root / "state"
     folder.mkdir(exist_ok=True)
     model = ServedModel(state, ["gate"])
-    camera = BoardCamera(parse_address(address), model, "gate", folder, state, bool) if address else None
+    camera = BoardCamera(parse_address(address), model, "gate", folder, state, bool, window_s) if address else None
     with camera or contextlib.nullcontext(), contextlib.closing(Guesses(model, "gate")) as guesses:
         parts = Labeller(folder, bool), guesses, LabelProgress(state, "gate", folder), camera
         url = serve.serve_page(Board("gate-1", "gate", model, *parts), "0", state)
@@ -200,3 +202,27 @@ def test_a_camera_is_cropped_for_good_and_a_model_guesses_its_frames(tmp_path: P
         (32, 24)
     }
     assert page.model.activity.describe("size").answers >= 1
+
+
+@pytest.mark.slow
+def test_an_empty_folder_gets_clips_of_actions_but_none_of_a_still_scene(tmp_path: Path) -> None:
+    need("av", "video")
+    need("cv2", "video")
+    places = itertools.cycle(range(0, 50, 3))
+
+    def film_movement() -> bytes:
+        image = Image.new("L", (64, 48), 100)
+        image.paste(Image.new("L", (10, 10), 255), (next(places), 20))
+        image.save(jpeg := io.BytesIO(), "JPEG")
+        return jpeg.getvalue()
+
+    with HttpCamera() as camera, open_page(tmp_path, camera.format_address("stream"), 0.5) as page:
+        boards = (page.client.get("api/board").json() for _ in iter_attempts("the page"))
+        still = next(board for board in boards if board["camera"]["live"])
+        assert (still["camera"]["live"]["awaits_action"], still["frames"]) == (True, [])
+        camera.film = film_movement
+        names = [frame["name"] for frame in next(board for board in boards if board["waiting"] >= 2)["frames"][:2]]
+        page.client.post("api/label", json={"frames": names, "class": "slide"}).raise_for_status()
+    summary, listing = scan_folder(page.folder)
+    assert summary == ("clips", 2, ("slide",))
+    assert len({example.group for example in listing.examples}) == 1
