@@ -25,6 +25,7 @@ RUNS = {
     "super-resolution photos": (None, {"data": "leaves", "images": 3}),
     "tclsta tiny": (None, CLIPS),
     "tclsta events": (write_recording, {}),
+    "tclsta fused": (write_video, {**BACKBONE, "frozen_backbone": "hog"}),
     "tclsta pretrained": (write_video, BACKBONE),
     "video-captioning tiny": (write_video, {}),
     "video-captioning pretrained": (write_video, {**BACKBONE, "min_count": 1}),

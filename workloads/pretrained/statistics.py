@@ -215,12 +215,16 @@ class FeatureStatistics(nn.Module):
         return torch.cat(errors).float(), torch.cat(distances)
 
     @torch.no_grad()
-    def count_group_distances(self, groups: Iterable[Tensor]) -> Sums:
-        """The sums of step 1 if examples come in groups (G, F): an example's near copies must be left out with it."""
+    def count_group_distances(self, groups: Iterable[Tensor], every: int = 1) -> Sums:
+        """The sums of step 1 if examples come in groups (G, F): an example's near copies must be left out with it.
+
+        With `every`, each example is followed by augmented copies, which make so many rows, and are not counted.
+        """
         sums = torch.zeros(self.sum_sizes[1], dtype=torch.int64)
         parts = (part for group in groups for part in group.to(self.mean.device).split(_MAX_GROUP_EXAMPLES))
         for chunk in _join_groups(parts):
-            sums += self.count_distances(self.leave_groups_out(chunk, [torch.empty(len(x), 0) for x in chunk])[1])
+            _, distances = self.leave_groups_out(chunk, [torch.empty(len(x), 0) for x in chunk])
+            sums += self.count_distances(distances[::every])
         return sums.numpy()
 
     def count_distances(self, distances: Tensor) -> Tensor:

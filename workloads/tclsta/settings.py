@@ -310,7 +310,8 @@ _PRETRAINED = Settings(
     lr_schedule="cosine",
 )
 _FINE_TUNED = Settings(
-    rounds=10,
+    rounds=8,
+    local_epochs=3,
     data="own",
     backbone=DEFAULT_BACKBONE,
     fine_tune=True,

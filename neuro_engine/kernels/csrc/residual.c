@@ -11,6 +11,7 @@ typedef struct {
     int64_t skip;       /* a map that is added to the current, or -1: another current, or spikes times FACTORS */
     int64_t max_spikes; /* with 0, the output is the current, in binary32 */
     int64_t feature;    /* the first of the features to which its spikes are added, or -1 */
+    int64_t moments;    /* the first of the features that are its spikes under a ramp across, then down; or 0 */
     int64_t learns;     /* whether its output needs a gradient */
     float bias_unit;
 } step;
@@ -164,6 +165,26 @@ static void add_features(const geometry *g, const half *spikes, float *sums, int
         }
 }
 
+/* Whole numbers that rise evenly along an axis, and are 0 in its middle. */
+INLINE vec ramp(int64_t place, int64_t length) { return splat((float)(2 * place + 1 - length)); }
+
+/* As `add_features`, with each place weighted by a ramp. */
+static void write_moments(const geometry *g, const half *spikes, float *sums, int64_t features) {
+    const int64_t c = g->oc;
+    for (int64_t image = 0; image < g->n; image++, sums += features)
+        for (int64_t i = 0; i < c; i += LANES) {
+            vec across = splat(0.f), down = splat(0.f);
+            for (int64_t y = 0; y < g->oh; y++)
+                for (int64_t x = 0; x < g->ow; x++) {
+                    const vec fired = load(spikes, ((image * g->oh + y) * g->ow + x) * c + i, 1, c - i);
+                    across += fired * ramp(x, g->ow);
+                    down += fired * ramp(y, g->oh);
+                }
+            store(sums, i, 0, c - i, across);
+            store(sums, c + i, 0, c - i, down);
+        }
+}
+
 /* x -> sums [n][features]. They and `numbers` [count][NUMBERS] begin as zeros. *invalid is set where weights are not
  * finite. */
 int residual_forward(const step *steps, int64_t count, float *const *tensors, void *x, uintptr_t kept, uintptr_t shared,
@@ -186,6 +207,7 @@ int residual_forward(const step *steps, int64_t count, float *const *tensors, vo
         const target to = {NULL, NULL, 1, 1, NULL, NULL, 1, numbers + FIRED, finish_forward, &o};
         if (gather_blocks(g, HALVES, o.source->values, (weights){o.own->rows, 1}, &to, 1, threads)) return 1;
         if (o.s->feature >= 0) add_features(g, o.own->values, sums + o.s->feature, features);
+        if (o.s->moments) write_moments(g, o.own->values, sums + o.s->moments, features);
     }
     return 0;
 }
@@ -201,6 +223,7 @@ static int run_neurons_backward(const operands *o, const float *feature_grad, in
         const int64_t c = g->oc, area = g->oh * g->ow;
         const float *factors = o->tensors[FACTORS];
         const float *of_sum = o->s->feature < 0 ? NULL : feature_grad + image * features + o->s->feature;
+        const float *of_moments = o->s->moments ? feature_grad + image * features + o->s->moments : NULL;
         float *sum = memset(sums + image * c, 0, c * sizeof(float));
         for (int64_t p = image * area; p < (image + 1) * area; p++) {
             int32_t found = 0;
@@ -208,6 +231,10 @@ static int run_neurons_backward(const operands *o, const float *feature_grad, in
                 const int64_t left = c - i;
                 vec grad = own.has_grad ? load(own.grad, at, 1, left) : splat(0.f);
                 if (of_sum) grad += load(of_sum, i, 0, left);
+                if (of_moments) {
+                    grad += unfused(load(of_moments, i, 0, left) * ramp(p % g->ow, g->ow));
+                    grad += unfused(load(of_moments, c + i, 0, left) * ramp(p % area / g->ow, g->oh));
+                }
                 if (n.max_spikes) grad *= surrogate(above_threshold(load(own.membrane, at, 1, left), &n), &n);
                 grad = store_rounded(own.grad, at, 1, left, grad);
                 store(sum, i, 0, left, load(sum, i, 0, left) + grad);

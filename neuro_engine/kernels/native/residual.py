@@ -26,7 +26,10 @@ class ResidualStep(ctypes.Structure):
 
     _fields_ = (
         ("layer", LayerStruct),
-        *((name, ctypes.c_int64) for name in ("is_pool", "source", "skip", "max_spikes", "feature", "learns")),
+        *(
+            (name, ctypes.c_int64)
+            for name in ("is_pool", "source", "skip", "max_spikes", "feature", "moments", "learns")
+        ),
         ("bias_unit", ctypes.c_float),
     )
 
@@ -68,7 +71,9 @@ class ResidualNetwork:
         _check_steps(steps)
         self._steps = (ResidualStep * len(steps))(*steps)
         self._first = self._steps[0].layer.forward
-        self._features = max(step.feature + step.layer.forward.oc for step in steps if step.feature >= 0)
+        ends = [step.feature + step.layer.forward.oc for step in steps if step.feature >= 0]
+        ends += [step.moments + 2 * step.layer.forward.oc for step in steps if step.moments]
+        self._features = max(ends)
         self._bytes = (ctypes.c_size_t * 2)()
         kernel("measure_residual")(self._steps, int64(len(steps)), self._bytes)
 
@@ -149,6 +154,7 @@ def _check_steps(steps: Sequence[ResidualStep]) -> None:
             and min(shapes[number]) > 0
             and (step.skip < 0 or (0 < step.skip < number and shapes[step.skip] == shapes[number]))
             and (step.feature < 0 or step.max_spikes)
+            and (not step.moments or (step.moments > 0 and step.max_spikes))
             and (step.learns or not needs_gradient)
             and (not step.is_pool or (g.c == g.oc and g.kh * g.kw <= _MAX_WINDOW and step.learns == needs_gradient))
         )

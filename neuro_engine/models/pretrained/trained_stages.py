@@ -44,15 +44,28 @@ class _ConvSettings(NamedTuple):
     learns: bool
 
 
-def train_stages_at_once(stages: Sequence[nn.Module], x: Tensor) -> Tensor | None:
-    """The means of `run_stages` side by side (1, B, F), differentiable; None if the layers must run one by one."""
+def compute_place_moments(maps: Tensor) -> Tensor:
+    """(..., 2 C): the means of maps (..., C, H, W) under a ramp from about -1 to 1, across and then down."""
+    rows, columns = int(maps.shape[-2]), int(maps.shape[-1])
+    moments = []
+    for other_axis, length in ((-2, columns), (-1, rows)):
+        ramp = torch.arange(1 - length, length, 2, device=maps.device).float()  # whole numbers: exact in any order
+        moments.append((maps.sum(other_axis, dtype=torch.float32) * ramp).sum(-1) / (rows * columns * length))
+    return torch.cat(moments, -1)
+
+
+def train_stages_at_once(stages: Sequence[nn.Module], x: Tensor, *, moments: bool = False) -> Tensor | None:
+    """The means of `run_stages` side by side (1, B, F), differentiable; None if the layers must run one by one.
+
+    With `moments`, they are followed by `compute_place_moments` of the first stage's output.
+    """
     if not torch.is_grad_enabled() or not suits_one_call(x):
         return None
     wiring = _TrainingWiring()
     try:
         _, blocks = wiring.add_stages(stages)
         (trace,) = wiring.traces
-        plan = _make_plan(tuple(wiring.steps), tuple(wiring.settings), tuple(map(tuple, blocks)), x.shape[1:])
+        plan = _make_plan(tuple(wiring.steps), tuple(wiring.settings), tuple(map(tuple, blocks)), x.shape[1:], moments)
         done = plan.kernels.forward(round_input(x[0]) if wiring.rounding else x[0], wiring.tensors)
     except (NeedsLayersError, ValueError):  # the layers say better what is wrong
         return None
@@ -149,6 +162,7 @@ class _Plan:
         settings: Sequence[_ConvSettings],
         blocks: Sequence[Sequence[int]],
         input_shape: torch.Size,
+        moments: bool,
     ) -> None:
         self._maps = [torch.empty(1, *input_shape, device="meta")]
         self._convs: list[_CountedConv] = []
@@ -160,6 +174,11 @@ class _Plan:
                 described[number - 1].feature = len(summands)
             channels, rows, columns = self._maps[numbers[-1]].shape[2:]
             summands += [len(numbers) * rows * columns] * channels
+        if moments:
+            described[blocks[0][-1] - 1].moments = len(summands)
+            channels, rows, columns = self._maps[blocks[0][-1]].shape[2:]
+            for length in (columns, rows):
+                summands += [rows * columns * length] * channels
         self.summands = torch.tensor(summands, dtype=torch.float32, device="cpu")
         self.kernels = ResidualNetwork(described)
 

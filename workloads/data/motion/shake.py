@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import statistics
+from collections import deque
 from typing import Final
 
 import numpy as np
@@ -22,6 +24,9 @@ _STILL_PIXELS: Final = 0.15
 _MIN_INLIER_SHARE: Final = 0.35
 _MIN_SCENE_SHARE: Final = 0.25
 """Corners that enclose so much of the frame belong to the scene. Others may be those of a subject."""
+_REMEMBERED_FRAMES: Final = 20
+_MIN_SHAKE_PIXELS: Final = 0.5
+"""Without a scene, the camera shakes only if even the calmest corners keep moving so far. A subject sways less."""
 _MAX_SHAKE_SHARE: Final = 0.04
 """A subject before a plain wall may be shaken by so much of the frame. If it goes further, it moves by itself."""
 
@@ -31,6 +36,7 @@ class ShakeTracker:
 
     def __init__(self) -> None:
         self._subject_offset = np.zeros(2)
+        self._least_movements = deque[float](maxlen=_REMEMBERED_FRAMES)
 
     def estimate(self, before: Bytes, after: Bytes) -> Floats | None:
         """The affine map (2, 3) from places in a grey frame to those in the next. None if the camera stood still."""
@@ -38,16 +44,22 @@ class ShakeTracker:
         corners, moved = _track_corners(before, after)
         if len(corners) < _MIN_CORNERS:
             return None
+        distances = np.linalg.norm(moved - corners, axis=1)
+        self._least_movements.append(float(np.sort(distances)[len(distances) // 8]))
+        still_corners = np.count_nonzero(distances < _STILL_PIXELS)
+        if 2 * still_corners > len(corners):
+            return None
         transform, found = cv2.estimateAffinePartial2D(
             corners, moved, ransacReprojThreshold=_INLIER_PIXELS, maxIters=100
         )
         if transform is None:
             return None
         inliers = found[:, 0] > 0
-        still = np.linalg.norm(moved - corners, axis=1) < _STILL_PIXELS
-        if inliers.sum() < max(_MIN_CORNERS, _MIN_INLIER_SHARE * len(corners), 2 * still.sum()):
+        if inliers.sum() < max(_MIN_CORNERS, _MIN_INLIER_SHARE * len(corners), 2 * still_corners):
             return None
         if cv2.contourArea(cv2.convexHull(corners[inliers])) < _MIN_SCENE_SHARE * before.size:
+            if statistics.median_high(self._least_movements) < _MIN_SHAKE_PIXELS:
+                return None
             offset = self._subject_offset + (moved - corners)[inliers].mean(0)
             limit = _MAX_SHAKE_SHARE * max(before.shape)
             self._subject_offset = offset.clip(-limit, limit)

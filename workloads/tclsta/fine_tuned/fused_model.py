@@ -33,7 +33,7 @@ class FusedClassifier(MotionClassifier):
 
     def __init__(self, backbone: Backbone, layout: FeatureLayout, settings: Settings, names: Sequence[str]) -> None:
         super().__init__(backbone, settings, names)
-        self._layout = layout
+        self.layout = layout
         self.linear = LinearHeads(layout.summary_sizes, names, balanced=settings.balance_classes, ridge=FINE_RIDGE)
         self.register_buffer("head_weights", torch.full((1, len(layout.summaries)), EQUAL_WEIGHT))
         self.register_buffer("stream_weights", torch.ones(2))
@@ -52,7 +52,7 @@ class FusedClassifier(MotionClassifier):
 
     def compute_frozen_logits(self, scores: Tensor) -> Tensor:
         """(B, K) from the scores of the linear heads (B, K, E)."""
-        factors = [FINE_MOTION_FACTOR if name.startswith("motion") else 1.0 for name in self._layout.summaries]
+        factors = [FINE_MOTION_FACTOR if name.startswith("motion") else 1.0 for name in self.layout.summaries]
         weights = self.head_weights * self.head_weights.new_tensor(factors)
         return LOGITS_PER_SCORE * self.linear.fuse(scores, weights)
 
@@ -60,7 +60,7 @@ class FusedClassifier(MotionClassifier):
         """See `MotionClassifier`. The unknown scores are weighted like the logits."""
         views, rest = self.split_input(x)
         motion, motion_scores = super().classify(views)
-        summaries = rest[0].split(self._layout.summary_sizes, 1)
+        summaries = rest[0].split(self.layout.summary_sizes, 1)
         frozen_scores = self.linear.compute_unknown_scores(summaries, self.head_weights)
         if motion_scores is None or frozen_scores is None:
             return motion, motion_scores

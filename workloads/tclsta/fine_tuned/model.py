@@ -13,6 +13,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.models.pretrained.stages import run_stages
+from neuro_engine.models.pretrained.trained_stages import compute_place_moments, train_stages_at_once
 from workloads.pretrained.classifier import LinearClassifier
 from workloads.pretrained.family import Backbone
 from workloads.pretrained.stages import TunedStages
@@ -33,17 +34,14 @@ class MotionStages(TunedStages):
         self.features = settings.frames // COLOURS * (sum(channels) + 2 * channels[0])
 
     def forward(self, x: Tensor) -> Tensor:
-        outputs = run_stages(self._choose_stages(), x.reshape(1, -1, COLOURS, self._size, self._size), means=True)
+        """Plain means would forget where a hand is, so the first stage also gives its moments."""
+        images = x.reshape(1, -1, COLOURS, self._size, self._size)
+        stages = self._choose_stages()
+        if (features := train_stages_at_once(stages, images, moments=True)) is not None:
+            return features.reshape(1, -1, self.features)
+        outputs = run_stages(stages, images, means=True)
         parts = [cast(Tensor, output.means) for output in outputs]
         return torch.cat([*parts, compute_place_moments(outputs[0].maps)], 2).reshape(1, -1, self.features)
-
-
-def compute_place_moments(maps: Tensor) -> Tensor:
-    """(..., 2 C): the means of maps (..., C, S, S) under ramps from -1 to 1. Plain means forget where a hand is."""
-    side = int(maps.shape[-1])
-    ramp = torch.arange(1 - side, side, 2, device=maps.device).float()  # whole numbers: exact in any order
-    profiles = torch.cat([maps.sum(axis, dtype=torch.float32) for axis in (-2, -1)], -2)
-    return (profiles * ramp).sum(-1) / (side * side * (side - 1))
 
 
 class MotionClassifier(LinearClassifier):

@@ -36,7 +36,7 @@ from workloads.tclsta.video_files import load_video_files
 from workloads.tuning_recipe import TuningRecipe, trace_sums
 
 Progress = Callable[[int, int], None]
-_RECIPE: Final = TuningRecipe(sample_examples=8, head_lr_factor=1.0)
+_RECIPE: Final = TuningRecipe(sample_examples=8, head_lr_factor=1.0, whitening_rank=18)
 _VARIED_COPIES: Final = 4
 """The sums have so many augmented copies of each clip, because there are more features than clips."""
 _COPY_STREAM: Final = 105
@@ -121,6 +121,12 @@ class MotionTask(ClassificationTask[Settings, MotionClassifier]):
         """See `TuningRecipe`."""
         return _RECIPE.create_loss(self, context)
 
+    def evaluate(self, model: MotionClassifier) -> dict[str, float]:
+        """The scores of a classifier, and the work of the optimizer on the host."""
+        if scores := super().evaluate(model):
+            scores.update(_RECIPE.count_host_work(self, model))
+        return scores
+
     def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
         """A pass for each clip and each of its copies, in both rounds of sums."""
         return self.trace_clips(self.partition_indices(partitions)[partition][:_TRACED_CLIPS].tolist())
@@ -151,11 +157,11 @@ class MotionTask(ClassificationTask[Settings, MotionClassifier]):
     def compute_sums(
         self, model: MotionClassifier, step: int, partition: int, partitions: int, report: Progress
     ) -> Sums:
-        """See `SumsMethod`. Step 1 leaves out a session with all its copies."""
+        """See `SumsMethod`. Step 1 leaves out a session with all its copies, and counts only the clips themselves."""
         sessions = self.read_sessions(model, partition, partitions, report)
         rows = ((session.features.flatten(0, 1), session.label) for session in sessions)
         if step:
-            return model.statistics.count_group_distances(features for features, _ in rows)
+            return model.statistics.count_group_distances((features for features, _ in rows), every=1 + self._copies)
         return model.statistics.compute_sums(0, ((x, torch.full((len(x),), label)) for x, label in rows))
 
     def list_sessions(self, partition: int, partitions: int) -> Iterator[list[int]]:

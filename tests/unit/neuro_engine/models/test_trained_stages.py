@@ -7,7 +7,7 @@ from support.random_stages import draw_stages
 from neuro_engine.kernels import native
 from neuro_engine.models.pretrained.stages import run_stages
 from neuro_engine.models.pretrained.trainable import list_trainable_convs
-from neuro_engine.models.pretrained.trained_stages import train_stages_at_once
+from neuro_engine.models.pretrained.trained_stages import compute_place_moments, train_stages_at_once
 from neuro_engine.threads import use_threads
 from neuro_engine.trace import Engine, Trace
 
@@ -45,6 +45,20 @@ def test_results_and_counts_are_those_of_the_layers(seed, frozen, monkeypatch):
         # Two gradients of a map may cancel in only one order of rounding
         assert a.executed_ops == pytest.approx(b.executed_ops, rel=0.005)
         assert list_sizes(a) == list_sizes(b)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_moments_are_those_of_the_first_stages_maps(seed):
+    def with_layers(stages, x):
+        outputs = run_stages(stages, x, means=True)
+        return torch.cat([*(output.means for output in outputs), compute_place_moments(outputs[0].maps)], 2)
+
+    network, x = draw_stages(seed)
+    wanted_output, wanted, _ = run_passes(with_layers, network, x)
+    output, found, _ = run_passes(lambda stages, x: train_stages_at_once(stages, x, moments=True), network, x)
+    assert torch.equal(output, wanted_output)
+    for a, b in zip(found, wanted, strict=True):
+        assert (a - b).norm() < 2e-3 * b.norm()
 
 
 def list_sizes(count):
