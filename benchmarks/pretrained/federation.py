@@ -48,11 +48,11 @@ def describe_run(preset: str, seed: int, settings: Mapping[str, str], workload: 
     return neurofed.run_spec(workload, preset=preset, workers=WORKERS, seed=seed, data=_DATA, settings=changed)
 
 
-def run_in_processes(run: RunSpec, parts: Path) -> Row:
+def run_in_processes(run: RunSpec, parts: Path, keep: Path | None = None) -> Row:
     """Train with `neurofed server` and five times `neurofed worker join`, each with its defaults and empty caches.
 
     The CPU time is that of all six processes from their start: with imports, the conversion and all evaluations.
-    Afterwards, the caches of `share_caches` have the features and the backbone.
+    Afterwards, the caches of `share_caches` have the features and the backbone, and `keep` is the run's folder.
     """
     with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as stack:
         folder, processes = Path(temporary), list[ChildProcess]()
@@ -82,10 +82,13 @@ def run_in_processes(run: RunSpec, parts: Path) -> Row:
         with AggregatorClient(host) as client:
             run_id = client.submit(run)
             wait_until(lambda: is_over(client.runs()[0].state))
-        cpu_s, peaks_mib = zip(*(_read_usage(process.pid) for process in processes), strict=True)
+        cpu_s, peaks_mib = zip(*(read_usage(process.pid) for process in processes), strict=True)
         for name in (TEST_FOLDER, *workers):
             shutil.copytree(folder / name, os.environ[FOLDER_VARIABLE], dirs_exist_ok=True)
         report = _open_completed(folder / "runs" / run_id).report
+        if keep:
+            shutil.rmtree(keep, ignore_errors=True)
+            shutil.copytree(folder / "runs" / run_id, keep)
     final = report["final"]
     backbone_bytes = sum(file["size_bytes"] for file in report["frozen_files"])  # a worker gets it once for all runs
     return {
@@ -101,7 +104,7 @@ def run_in_processes(run: RunSpec, parts: Path) -> Row:
     }
 
 
-def _read_usage(pid: int) -> tuple[float, float]:
+def read_usage(pid: int) -> tuple[float, float]:
     """The CPU seconds of a process and its ended children, and its peak resident memory in MiB."""
     status, stat = (Path(f"/proc/{pid}/{file}").read_text() for file in ("status", "stat"))
     ticks = sum(map(int, stat.rpartition(")")[2].split()[11:15]))
@@ -111,7 +114,7 @@ def _read_usage(pid: int) -> tuple[float, float]:
 def simulate(run: RunSpec, parts: Path, folder: Path) -> neurofed.Run:
     """Train as `neurofed simulate` does, in this process. The new run replaces what is in `folder`."""
     shutil.rmtree(folder, ignore_errors=True)
-    data, options = LocalData(_DATA, parts), simulation.SimulationOptions(WORKERS, (run.chip,))
+    data, options = LocalData(_DATA, parts), simulation.SimulationOptions(run.workers, (run.chip,))
     simulation.train(simulation.begin(folder, run, options, data), options, data=data)
     return _open_completed(folder)
 

@@ -1,4 +1,4 @@
-"""The presets `pretrained` of TCLSTA and OA-BTG on real clips: against plain baselines, and without each part.
+"""The presets of TCLSTA and OA-BTG for real clips: against plain baselines, and without each part.
 
 `--keep FILE` keeps the finished rows in FILE, and the clips and caches in a folder beside it. `--part NAME` measures
 one part, and leaves the others in the file of `--json` as they are. With --quick, the backbone is tiny and random.
@@ -17,7 +17,7 @@ from benchmarks.pretrained.federation import share_caches
 from benchmarks.support.common import finish
 from benchmarks.support.ledger import Ledger, Row, make_parser
 
-PARTS = ("classification", "captioning", "captioning_pretrained", "long_video", "events")
+PARTS = ("gestures", "fusion", "classification", "captioning", "captioning_pretrained", "long_video", "events")
 """Modules with `measure(ledger, work, seeds, quick)`, which returns the rows and the targets."""
 SEEDS = (0, 1, 2)
 

@@ -93,7 +93,9 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
         rows.append(ledger.once({"variant": variant, "set": name, **more}, work, needed=True))
 
     def describe(variant: str, seed: int) -> RunSpec:
-        return describe_run(CLIP if variant == CLIP else RESNET, seed, settings[variant], WORKLOAD.name)
+        run = describe_run(CLIP if variant == CLIP else RESNET, seed, settings[variant], WORKLOAD.name)
+        run.rounds = 1 if quick else PRESETS[RESNET].rounds  # by default there are none
+        return run
 
     for (name, seed), split in parts.items():
         for variant in (variant for variant in sets if name in sets[variant]):

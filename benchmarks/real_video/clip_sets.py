@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import shutil
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import av
@@ -26,7 +26,9 @@ CAPTIONED = "captioned"
 """The clips of msvd514 with their captions. It has no classes."""
 SIGNS = "dvs-sign-v2e"
 """Event recordings, which were simulated from videos."""
+GESTURES = "msr-action3d"
 _ARCHIVES = {
+    GESTURES: "msr-action3d.tar.gz",
     FILMS: "jhmdb.tar.gz",
     SIGNS: "dvs-sign-v2e.tar.gz",
     ACTIONS: "weizmann9.tar",
@@ -63,6 +65,24 @@ def unpack(name: str, work: Path) -> Path:
             raise SystemExit(f"there is no {archive}: set NEUROFED_DATA, or use --quick")
         (partial / name).rename(folder)
     return folder
+
+
+def give_each_person_a_worker(source: Path, target: Path, validators: Sequence[str] = ()) -> Path:
+    """Make the parts of a run, unless they are there. Training people who are `validators` replace the test clips."""
+    if target.exists():
+        return target
+    files = sorted((source / "train").rglob("*.mp4"))
+    people = sorted({file.parent.name for file in files} - set(validators))
+    owners = {person: f"worker-{number}" for number, person in enumerate(people)}
+    if not validators:
+        files += (source / "test").rglob("*.mp4")
+    partial = target.with_name("partial")
+    shutil.rmtree(partial, ignore_errors=True)
+    for file in files:
+        link = partial.joinpath(owners.get(file.parent.name, "test"), *file.parts[-3:])
+        link.parent.mkdir(parents=True, exist_ok=True)
+        link.symlink_to(file)
+    return partial.rename(target)
 
 
 def _select_clips(name: str, source: Path) -> Iterator[tuple[str, Path]]:

@@ -1,0 +1,120 @@
+"""The preset `fused` on four sets, in simulated runs of five workers. It takes about 60 CPU minutes.
+
+A fused model contains those of `fine-tuned` and of `pretrained`, so one run scores all three. Their scores on
+validation clips choose the preset of `run --data`. These are the workers' held-out clips; for MSR Action3D, whose
+workers hold nothing out, they are two of the training people, in a run of the other three.
+"""
+
+from __future__ import annotations
+
+import statistics
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import cast
+
+import torch
+
+from benchmarks.pretrained.federation import describe_run, simulate, write_tiny_backbone
+from benchmarks.pretrained.photos import WORKERS
+from benchmarks.real_video import clip_sets
+from benchmarks.real_video.clip_sets import ACTIONS, DIGITS, FILMS, GESTURES, TOPICS
+from benchmarks.real_video.gestures import FROZEN, OURS, VALIDATORS, hold_out_all, open_model
+from benchmarks.support.common import must
+from benchmarks.support.datasets import split_with_links
+from benchmarks.support.ledger import Ledger, Row, mean_of
+from workloads import registry
+from workloads.own_data import OwnData, list_examples
+from workloads.tclsta import WORKLOAD
+from workloads.tclsta.fine_tuned.fused_model import FusedClassifier
+from workloads.tclsta.fine_tuned.model import MotionClassifier
+
+FUSED = "fused"
+_VALIDATION = f"{GESTURES}, three people"
+_LEAST_ACCURACY = {GESTURES: 0.9, FILMS: 0.63, ACTIONS: 0.96, TOPICS: 0.77}
+
+
+def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
+    """Measure what the ledger does not have yet."""
+    if quick:
+        settings = {"backbone": write_tiny_backbone(work), "frozen_backbone": "hog", "size": "16", "rounds": "1"}
+        return [{"variant": FUSED, "set": DIGITS, **_train(_split(DIGITS, work, 0), 0, work / "run", settings)}], []
+    return summarise([ledger.once(key, job, needed=True) for key, job in list_jobs(work, seeds)])
+
+
+def list_jobs(work: Path, seeds: Sequence[int]) -> list[tuple[Row, Callable[[], Row]]]:
+    """The key of each row, and its function. All splits come first, because they would empty the caches."""
+    runs = [(_VALIDATION, seeds[0]), *((name, seed) for seed in seeds for name in _LEAST_ACCURACY)]
+    return [
+        (
+            {"variant": FUSED, "set": name, "seed": seed},
+            partial(_train, _split(name, work, seed), seed, work / "run", {}),
+        )
+        for name, seed in runs
+    ]
+
+
+def _split(name: str, work: Path, seed: int) -> Path:
+    if name == _VALIDATION:
+        return clip_sets.give_each_person_a_worker(clip_sets.unpack(GESTURES, work), work / "three people", VALIDATORS)
+    folder = clip_sets.unpack(name, work)
+    if name == GESTURES:
+        return clip_sets.give_each_person_a_worker(folder, work / "people")
+    return split_with_links(folder, work / f"{name}, {seed}", f"--workers={WORKERS}", f"--seed={seed}")
+
+
+def _train(parts: Path, seed: int, folder: Path, settings: Mapping[str, str]) -> Row:
+    workers = sorted(parts.glob("worker-*"))
+    run = describe_run(FUSED, seed, settings, WORKLOAD.name)
+    run.workers = len(workers)
+    report = simulate(run, parts, folder).report
+    task, model = open_model(folder)
+    fused = cast(FusedClassifier, model)
+    hits = defaultdict(list)
+    for owner in (*workers, parts / "test"):
+        if owner in workers:
+            task.use_own_data(OwnData(owner, list_examples(owner, task.settings.takes)))
+        else:
+            hold_out_all(task, owner)
+        for batch in task.test_batches():
+            for preset, logits in _compute_logits(fused, batch.inputs):
+                hits[f"held_out_{preset}" if owner in workers else preset] += (
+                    logits.argmax(1) == batch.targets
+                ).tolist()
+    return {
+        "accuracy": report["final"]["accuracy"],
+        "round_0": report["initial"]["accuracy"],
+        **{name: statistics.fmean(values) for name, values in hits.items()},
+        "held_out_clips": len(hits[f"held_out_{FUSED}"]),
+        "motion_weight": float(fused.stream_weights[0] / fused.stream_weights.sum()),
+    }
+
+
+@torch.no_grad()
+def _compute_logits(model: FusedClassifier, inputs: torch.Tensor) -> Iterator[tuple[str, torch.Tensor]]:
+    views, summaries = model.split_input(inputs)
+    yield FUSED, model(inputs)
+    yield OURS, MotionClassifier.classify(model, views)[0]
+    yield FROZEN, model.compute_frozen_logits(model.linear(summaries[0].split(model.layout.summary_sizes, 1)))
+
+
+def summarise(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
+    """The rows after their means over the seeds, and the targets."""
+
+    def mean(name: str, figure: str) -> float | None:
+        return mean_of([row for row in rows if row["set"] == name], FUSED, figure)
+
+    means: list[Row] = []
+    targets = []
+    for name, least in _LEAST_ACCURACY.items():
+        figures = {figure: mean(name, figure) for figure in ("accuracy", "round_0", OURS, FROZEN)}
+        means.append({"mean_of": FUSED, "set": name, "seeds": sum(row["set"] == name for row in rows), **figures})
+        targets.append(must(f"{name}, {FUSED}, accuracy", figures["accuracy"], ">=", least))
+    validation = {}
+    for preset in (FUSED, OURS, FROZEN):
+        scores = [mean(_VALIDATION, preset), *(mean(name, f"held_out_{preset}") for name in (FILMS, ACTIONS, TOPICS))]
+        validation[preset] = statistics.mean(score for score in scores if score is not None)
+    lead = validation[registry.suggest_preset(WORKLOAD, "clips")] - max(validation.values())
+    targets.append(must("the preset of `run --data` minus the best one, on validation clips", lead, ">=", 0.0))
+    return [*means, {"mean_of": "validation clips", "set": "all four", **validation}, *rows], targets

@@ -1,0 +1,213 @@
+"""The preset `fine-tuned` on MSR Action3D, with one person on each of five real workers. It takes 40 CPU minutes.
+
+Each model also meets simulated disturbances and a continuous video. The test clips choose nothing: no worker holds
+clips out, so a run keeps its last model. Attention is tried on two of the training people. --quick leaves this out.
+"""
+
+from __future__ import annotations
+
+import csv
+import json
+import shutil
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+
+import neurofed
+from benchmarks.pretrained.federation import describe_run, read_usage, run_in_processes, simulate
+from benchmarks.real_video import clip_sets
+from benchmarks.real_video.clip_sets import GESTURES, TOPICS
+from benchmarks.real_video.disturbances import DISTURBANCES, Scenery, join_clips
+from benchmarks.real_video.motion_twins import ATTENTION, PLAIN, RELU, train_twin
+from benchmarks.support.cameras import wait_for_port
+from benchmarks.support.common import must
+from benchmarks.support.fleet.processes import free_port
+from benchmarks.support.ledger import Ledger, Row, mean_of, subtract
+from neurofed import metrics
+from neurofed.api.trained_model import load_from_run
+from workloads.own_data import OwnData, list_examples
+from workloads.tclsta import WORKLOAD
+from workloads.tclsta.fine_tuned.fused_task import FusedTask
+from workloads.tclsta.fine_tuned.model import MotionClassifier
+from workloads.tclsta.fine_tuned.task import MotionTask
+from workloads.training.parameters import load_state
+
+OURS, FROZEN = "fine-tuned", "pretrained"
+ALONE, CONTINUOUS, CAMERA = "best worker alone", "continuous video", "camera"
+VALIDATORS = ("person03", "person07")
+_MOCK_CAMERA = Path(__file__).parents[2] / "examples/gesture_camera.py"
+_CAMERA_ACTIONS = 8
+_ENERGY_CLIPS = 20
+
+
+def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
+    """Measure what the ledger does not have yet."""
+    if quick:
+        return [], []
+    rows = [ledger.once(key, job, needed=True) for key, job in list_jobs(work, seeds)]
+    return summarise(rows)
+
+
+def list_jobs(work: Path, seeds: Sequence[int]) -> Iterator[tuple[Row, Callable[[], Row]]]:
+    """The key of each row, and the function that measures it."""
+    clips = clip_sets.unpack(GESTURES, work)
+    parts = clip_sets.give_each_person_a_worker(clips, work / "people")
+    validation = clip_sets.give_each_person_a_worker(clips, work / "three people", VALIDATORS)
+    for seed in seeds:
+        run = work / "runs" / f"gestures-{seed}"
+        jobs = {
+            OURS: partial(_train, parts, seed, run),
+            **{name: partial(_score_disturbed, name, run, work) for name in DISTURBANCES},
+            CONTINUOUS: partial(_find_actions, run, work),
+            ALONE: partial(_train_alone, parts, seed, work),
+            RELU: partial(_train_twin, RELU, parts, seed),
+        }
+        if seed == seeds[0]:
+            jobs[FROZEN] = partial(_train_frozen, parts, work / "run")  # its sums do not depend on the seed
+            jobs[CAMERA] = partial(_watch_camera, run, clips / "test")
+            for twin in (PLAIN, ATTENTION):
+                jobs[f"{twin}, on validation"] = partial(_train_twin, twin, validation, seed)
+        for variant, job in jobs.items():
+            yield {"variant": variant, "set": GESTURES, "seed": seed}, job
+
+
+def open_model(run: Path) -> tuple[MotionTask, MotionClassifier]:
+    """The task and the model of a finished run."""
+    trained = load_from_run(run.name, run.parent)
+    task = (FusedTask if trained.settings.frozen_backbone else MotionTask)(trained.settings, 0)
+    model = task.build_model().eval()
+    load_state(model, trained.weights)
+    return task, model
+
+
+def hold_out_all(task: MotionTask, folder: Path) -> None:
+    """Make all clips of a folder the task's test set. They are cached, unlike those of `neurofed evaluate`."""
+    examples = list_examples(folder, task.settings.takes)
+    task.use_own_data(OwnData(folder, [example._replace(held_out=True) for example in examples]))
+
+
+def _score(task: MotionTask, model: MotionClassifier, folder: Path) -> Row:
+    hold_out_all(task, folder)
+    return {"accuracy": task.evaluate(model)[metrics.ACCURACY]}
+
+
+def _train(parts: Path, seed: int, run: Path) -> Row:
+    row = run_in_processes(describe_run(OURS, seed, {}, WORKLOAD.name), parts, keep=run)
+    round_0 = neurofed.open_run(run).report["initial"][metrics.ACCURACY]
+    return {**row, "round_0": round_0, **_measure_energy(run, parts)}
+
+
+def _train_frozen(parts: Path, run: Path) -> Row:
+    report = simulate(describe_run(FROZEN, 0, {}, WORKLOAD.name), parts, run).report
+    return {"accuracy": report["final"]["accuracy"], **_measure_energy(run, parts)}
+
+
+def _measure_energy(run: Path, parts: Path) -> Row:
+    files = sorted((parts / "test").rglob("*.mp4"))
+    predictions = neurofed.predict(files[:: len(files) // _ENERGY_CLIPS], run=run)
+    return {"prediction_j_modelled": statistics.mean(prediction.energy_j for prediction in predictions)}
+
+
+def _list_classes(parts: Path) -> dict[str, str]:
+    return {"classes": ",".join(sorted({folder.name for folder in parts.glob("*/*/")}))}
+
+
+def _train_twin(variant: str, parts: Path, seed: int) -> Row:
+    settings = WORKLOAD.settings(OURS, _list_classes(parts))
+    return _score(MotionTask(settings, seed), train_twin(variant, settings, parts, seed), parts / "test")
+
+
+def _train_alone(parts: Path, seed: int, work: Path) -> Row:
+    accuracies = []
+    for worker in sorted(parts.glob("worker-*")):
+        shutil.rmtree(work / "alone", ignore_errors=True)
+        shutil.copytree(worker, work / "alone/worker-0", symlinks=True)
+        settings = WORKLOAD.settings(OURS, _list_classes(parts))
+        model = train_twin(PLAIN, settings, work / "alone", seed)
+        accuracies.append(_score(MotionTask(settings, seed), model, parts / "test")["accuracy"])
+    return {"accuracy": max(accuracies), "mean_accuracy": statistics.mean(accuracies)}
+
+
+def _create_scenery(work: Path) -> Scenery:
+    """It has only test clips. The remedies were chosen with the backgrounds and the people of the training clips."""
+    backgrounds = sorted((clip_sets.unpack(TOPICS, work) / "test").rglob("*.mp4"))
+    gestures = sorted((work / GESTURES / "test").rglob("*.mp4"))
+    joggers = [file for file in gestures if file.parts[-3] == "jogging"]
+    return Scenery(backgrounds, joggers, gestures, np.random.default_rng(0))
+
+
+def _score_disturbed(name: str, run: Path, work: Path) -> Row:
+    folder = work / "disturbed" / name
+    if not folder.exists():
+        scenery = _create_scenery(work)
+        unfinished = folder.with_suffix(".partial")
+        for file in scenery.gestures:
+            DISTURBANCES[name].write(file, unfinished.joinpath(*file.parts[-3:]), scenery)
+        unfinished.rename(folder)
+    return _score(*open_model(run), folder)
+
+
+def _find_actions(run: Path, work: Path) -> Row:
+    table = work / "continuous/labels.csv"
+    if not table.exists():
+        scenery = _create_scenery(work)
+        lines: list[Sequence[object]] = [("file", "start", "end", "label")]
+        for person in sorted({file.parent.name for file in scenery.gestures}):
+            files = [file for file in scenery.gestures if file.parent.name == person]
+            files = [files[index] for index in scenery.rng.permutation(len(files))]
+            ranges = join_clips(files, table.with_name(f"{person}.mp4"), scenery)
+            lines += [(f"{person}.mp4", *times, file.parts[-3]) for file, times in zip(files, ranges, strict=True)]
+        with table.open("w", newline="") as stream:
+            csv.writer(stream).writerows(lines)
+    return dict(neurofed.evaluate(table.parent, run=run).to_json()["actions"])
+
+
+def _watch_camera(run: Path, clips: Path) -> Row:
+    """The CPU time of `neurofed predict`, from its first answer on. The mock camera is another process."""
+    port = free_port()
+    command = [sys.executable, "-m", "neurofed", "predict", f"http://127.0.0.1:{port}/", "--run", str(run), "--json"]
+    processes = [subprocess.Popen([sys.executable, _MOCK_CAMERA, clips, str(port)], stdout=subprocess.DEVNULL)]
+    try:
+        wait_for_port(port)
+        processes.append(watcher := subprocess.Popen(command, stdout=subprocess.PIPE))
+        marks = [
+            (time.monotonic(), read_usage(watcher.pid)[0], json.loads(line)["delay_s"])
+            for _, line in zip(range(1 + _CAMERA_ACTIONS), watcher.stdout or (), strict=False)
+        ]
+    finally:
+        for process in processes:
+            process.kill()
+            process.communicate()
+    times_s, cpu_s, delays_s = zip(*marks, strict=True)
+    return {"cores": (cpu_s[-1] - cpu_s[0]) / (times_s[-1] - times_s[0]), "delay_s": statistics.median(delays_s)}
+
+
+def summarise(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
+    """The rows after their means over the seeds, and the targets."""
+    mean = partial(mean_of, rows)
+    variants = [row["variant"] for row in rows if "accuracy" in row]
+    means = [
+        {"mean_of": variant, "set": GESTURES, "seeds": variants.count(variant), "accuracy": mean(variant)}
+        for variant in dict.fromkeys(variants)
+    ]
+    ours_j, frozen_j = (mean(variant, "prediction_j_modelled") for variant in (OURS, FROZEN))
+    name = f"{GESTURES}, {OURS}"
+    targets = [
+        must(f"{name}, accuracy", mean(OURS), ">=", 0.91),
+        must(f"{name}, CPU seconds of all processes", mean(OURS, "run_cpu_s"), "<=", 300.0),
+        must(f"{name}, minus its round 0", subtract(mean(OURS), mean(OURS, "round_0")), ">=", 0.03),
+        must(f"{name}, minus the best worker alone", subtract(mean(OURS), mean(ALONE)), ">=", 0.08),
+        must(f"{name}, F1 of the actions in a continuous video", mean(CONTINUOUS, "f1"), ">=", 0.8),
+        must(f"{name}, modelled energy over {FROZEN}", ours_j and frozen_j and ours_j / frozen_j, "<=", 0.03),
+        must(f"{name}, cores for a camera", mean(CAMERA, "cores"), "<=", 0.25),
+        must(f"{name}, a worker's peak memory in MiB", mean(OURS, "worker_peak_mib"), "<=", 500.0),
+    ]
+    for kind, disturbance in DISTURBANCES.items():
+        targets.append(must(f"{name}, loss by {kind}", subtract(mean(OURS), mean(kind)), "<=", disturbance.most_loss))
+    return [*means, *rows], targets
