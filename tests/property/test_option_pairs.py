@@ -590,7 +590,7 @@ def test_the_sums_of_a_burst_meet_each_option(tmp_path, spy):
 def add_examples(folder, event):
     if event.checkpoint_written.round == ROUNDS - 1:
         for number in range(MIN_NEW_EXAMPLES):
-            write_image(folder / f"train/left/new-{number}.png", "left", np.random.default_rng(number))
+            write_image(folder / f"train/left/new-{number}.png", "left", np.random.default_rng(100 + number))
 
 
 def check_new_class(row, folder, spy, sources):
