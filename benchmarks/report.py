@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.support.common import format_value
-from benchmarks.support.highlights import COST_COLUMNS, QUALITY_COLUMNS, list_cost_rows, list_quality_rows
-from benchmarks.support.origins import list_commits, load_origins
+from benchmarks.support.highlights import list_costs, list_quality, list_readme_costs
+from benchmarks.support.origins import NEXT_RELEASE, list_commits, load_origins
 from benchmarks.support.result_table import Table
 from benchmarks.support.tables import TABLES
 from neurofed.report import tables as html
@@ -57,7 +57,10 @@ def load_results() -> list[Result]:
     origins = load_origins()
     found = [json.loads(path.read_text()) for path in sorted((HERE / "results").glob("*.json"))]
     for result in found:
-        result["origins"] = {commit: origins.get(f"{result['name']} {commit}", {}) for commit in list_commits(result)}
+        result["origins"] = {
+            commit: origins.get(f"{result['name']} {commit}", {"version": NEXT_RELEASE})
+            for commit in list_commits(result)
+        }
     order = " ".join(SUBJECTS.values()).split()
     return sorted(found, key=lambda result: (order.index(result["name"].partition(".")[0]), result["name"]))
 
@@ -69,14 +72,21 @@ def _find_subject(result: Result) -> str:
 def render_markdown(found: Sequence[Result]) -> str:
     """The report as Markdown."""
     lines = ["# Benchmarks", "", "Written by `make bench` from the files in [results](results).", _ABOUT, ""]
-    verdicts = [entry["met"] for result in found for entry in result["must"]]
-    lines += [f"{sum(verdicts)} of {len(verdicts)} aims are met. {_REPEAT}", ""]
+    lines += ["## Results beside peers", "", *_render_summary(found), "", "## All benchmarks", "", _REPEAT, ""]
     chapters = [(subject, list(results)) for subject, results in groupby(found, _find_subject)]
     rows = []
     for subject, results in chapters:
         rows += [[f"**{subject}**", "", "", ""]]
-        rows += [[_link_section(r["name"]), _read_summary(r["name"]), _score(r), _describe_dates(r)] for r in results]
-    lines += _table(["benchmark", "what it asks", "met", "date"], rows)
+        rows += [
+            [
+                _link_section(r["name"]),
+                _read_summary(r["name"]),
+                _describe_span(r, "version"),
+                _describe_span(r, "date"),
+            ]
+            for r in results
+        ]
+    lines += _table(["benchmark", "what it asks", "version", "date"], rows)
     for subject, results in chapters:
         lines += ["", f"## {subject}", *(line for result in results for line in _render_result(result))]
     return "\n".join(lines) + "\n"
@@ -85,19 +95,36 @@ def render_markdown(found: Sequence[Result]) -> str:
 def _render_result(result: Result) -> list[str]:
     name = result["name"]
     about = f"{_read_summary(name)} `python -m benchmarks.{name}`, [all rows](results/{name}.json)."
-    lines = ["", f"### {name}", "", about, "", _provenance(result), "", *_table(["aim", "", "got", ""], _aims(result))]
+    lines = ["", f"### {name}", "", about, "", _provenance(result)]
     for table in TABLES.get(name, ()):
         columns, cells = _grid(table, result)
         lines += ["", f"**{table.title}** ({table.source})", "", *_table(["", *columns], cells)]
+    if aims := _aims(result):
+        lines += ["", *_table(["aim", "", "got", ""], aims)]
     return lines
+
+
+def _render_summary(found: Sequence[Result]) -> list[str]:
+    by_name = {result["name"]: result for result in found}
+    rows = []
+    for one in (*list_quality(by_name), *list_costs(by_name)):
+        version = _describe_span(by_name[one.benchmark], "version")
+        rows.append([one.subject, one.ours, one.peer, one.theirs, _link_section(one.benchmark), version])
+    return _table(["", "NeuroFed", "peer", "its result", "benchmark", "version"], rows)
 
 
 def render_highlights(found: Sequence[Result]) -> str:
     """The README's tables: quality on real data, then energy and speed."""
     by_name = {result["name"]: result for result in found}
-    quality = _table(QUALITY_COLUMNS, list_quality_rows(by_name))
-    cost = _table(COST_COLUMNS, list_cost_rows(by_name))
-    return "\n".join([*quality, "", *cost])
+    quality = [
+        [f"[{one.subject}]({one.page})", one.spikes, one.ours, one.peer, one.theirs] for one in list_quality(by_name)
+    ]
+    costs = [
+        [f"[{one.subject}](benchmarks/report.md#{one.benchmark})", one.ours, one.peer, one.theirs]
+        for one in list_readme_costs(by_name)
+    ]
+    lines = _table(["task", "spikes", "NeuroFed", "baseline", "its result"], quality)
+    return "\n".join([*lines, "", *_table(["cost", "NeuroFed", "baseline", "its result"], costs)])
 
 
 def render_html(found: Sequence[Result]) -> str:
@@ -173,14 +200,15 @@ def _describe_commits(result: Result) -> str:
     """Each commit that has a part in the result, in the order of their dates."""
     texts = []
     for commit, origin in sorted(result["origins"].items(), key=lambda item: item[1].get("date", "")):
-        name = f"a rebased one that {origin['recorded_in']} recorded" if "recorded_in" in origin else commit
+        name = f"before {origin['recorded_in']}" if "recorded_in" in origin else commit
         texts.append(f"{name} ({origin['date']})" if "date" in origin else name)
     return f"Commit{'s' if len(texts) > 1 else ''}: {', '.join(texts)}"
 
 
-def _describe_dates(result: Result) -> str:
-    dates = sorted({origin["date"] for origin in result["origins"].values() if "date" in origin})
-    return f"{dates[0]} to {dates[-1]}" if len(dates) > 1 else "".join(dates)
+def _describe_span(result: Result, field: str) -> str:
+    """The dates or the versions of a result's rows."""
+    values = sorted({origin[field] for origin in result["origins"].values() if field in origin})
+    return f"{values[0]} to {values[-1]}" if len(values) > 1 else "".join(values)
 
 
 def _link_section(name: str) -> str:

@@ -99,11 +99,14 @@ def _train(run: RunSpec, parts: Path, folder: Path) -> Row:
 
 
 def _summarise(rows: Sequence[Row]) -> Iterator[Row]:
-    """Means over the seeds. `low` and `high` are the 95 % interval of the test set."""
+    """Means over the seeds that have a figure. `low` and `high` are the 95 % interval of the test set."""
     for network in NETWORKS:
         mine = [row for row in rows if row["variant"] == network]
         figures = (key for key in mine[0] if key not in ("variant", "set", "seed", "cpu_s", "commit"))
-        yield {"classifier": network, **{key: statistics.mean(row[key] for row in mine) for key in figures}}
+        yield {
+            "classifier": network,
+            **{key: statistics.mean(row[key] for row in mine if key in row) for key in figures},
+        }
 
 
 def _write_bars(folder: Path) -> Path:

@@ -1,4 +1,4 @@
-"""Writes `benchmarks/origins.json`: the date of each result, and a commit of this history that stands for it.
+"""Writes `benchmarks/origins.json`: the date and version of each result, and a commit that stands for it.
 
 A result names the commit that it was measured at. A rebase replaces that commit, and nobody can check it out any more.
 The commit that recorded the result then takes its place, and the report says so. Run this after the merge.
@@ -15,6 +15,8 @@ from typing import Any, Final
 from neurofed.storage.files import write_atomically
 
 _FILE: Final = Path(__file__).parent.parent / "origins.json"
+RELEASES: Final = {"0.1": "bbfda05", "0.2": "56632f8", "0.3": "14e04a4f", "0.4": "11feaa6a"}
+NEXT_RELEASE: Final = "0.5"
 
 
 def load_origins() -> dict[str, dict[str, str]]:
@@ -36,8 +38,17 @@ def find_origin(file: Path, commit: str) -> dict[str, str] | None:
     if not (found := subprocess.check_output(log, text=True).split()):
         return None
     recorded_in, date = found[-2:]
-    ancestry = subprocess.run([*git, "merge-base", "--is-ancestor", commit, "HEAD"], capture_output=True, check=False)
-    return {"date": date} if ancestry.returncode == 0 else {"date": date, "recorded_in": recorded_in}
+    return {"date": date} if _is_ancestor(file, commit, "HEAD") else {"date": date, "recorded_in": recorded_in}
+
+
+def find_version(file: Path, commit: str) -> str:
+    """The first release that has a commit."""
+    return next((version for version, last in RELEASES.items() if _is_ancestor(file, commit, last)), NEXT_RELEASE)
+
+
+def _is_ancestor(file: Path, commit: str, later: str) -> bool:
+    command = ["git", "-C", str(file.parent), "merge-base", "--is-ancestor", commit, later]
+    return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
 def main() -> None:
@@ -47,6 +58,7 @@ def main() -> None:
         result = json.loads(file.read_text())
         for commit in list_commits(result):
             if origin := find_origin(file, commit):
+                origin["version"] = find_version(file, origin.get("recorded_in", commit))
                 origins[f"{result['name']} {commit}"] = origin
     write_atomically(_FILE, (json.dumps(origins, indent=1) + "\n").encode())
 

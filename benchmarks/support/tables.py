@@ -49,7 +49,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
-            "Energy for an image, in batches of ten",
+            "Energy of ResNet-18 for an image, by chip and batch",
+            "modelled",
+            ("chip", "batch"),
+            {"spikes_j_modelled": "31 spikes", "relu_j_modelled": "ReLUs, with multipliers"},
+            show=units.energy,
+        ),
+        Table(
+            "Energy for an image on core20_28nm, in batches of ten",
             "modelled",
             ("network", "stages"),
             {"image_j_modelled": "energy"},

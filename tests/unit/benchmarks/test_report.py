@@ -78,7 +78,7 @@ def test_a_resumed_benchmark_shows_the_commits_and_dates_of_its_older_rows() -> 
     origins = {"bbb": {"date": "2026-01-03"}, "aaa": {"date": "2026-01-02", "recorded_in": "ddd"}}
     text = report.render_markdown([{**report.load_results()[0], "origins": origins}])
     assert "| 2026-01-02 to 2026-01-03 |" in text
-    assert "Commits: a rebased one that ddd recorded (2026-01-02), bbb (2026-01-03); seeds " in text
+    assert "Commits: before ddd (2026-01-02), bbb (2026-01-03); seeds " in text
 
 
 def test_contestants_stand_side_by_side_with_their_spread() -> None:
