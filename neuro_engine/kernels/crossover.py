@@ -23,6 +23,8 @@ CROSSOVERS = {
     SCATTER: ((0.0, 0.9, 0.9), (0.4, 0.9, 0.9), (0.6, 0.9, 0.9), (0.6, 0.9, 0.9)),
 }
 """By kernel, inputs and outputs. Rounded medians on an AMD EPYC with AVX2, as `benchmarks.crossovers` measures them."""
+_LARGE_KERNEL_CROSSOVER = 0.25
+"""The least of WG for few channels and more taps than the table's 3x3, which fill a panel better."""
 _SHORT_SUM = 16
 """Terms of a sum, as in the BP of a readout, for which converting torch's result takes longer than adding them."""
 
@@ -45,6 +47,8 @@ def find_limit(kernel: str, geometry: native.Geometry, *, values: bool) -> float
     is_short = kernel == VALUED and geometry.kh * geometry.kw * geometry.c <= _SHORT_SUM
     if (is_short or (values and geometry.is_narrow)) and read_setting() is None:
         return math.inf
+    if kernel == SCATTER and geometry.has_few_rows and geometry.kh * geometry.kw > 9 and read_setting() is None:
+        return max(_LARGE_KERNEL_CROSSOVER, crossover(kernel, geometry.c, geometry.oc))
     return crossover(kernel, geometry.c, geometry.oc)
 
 

@@ -1,5 +1,7 @@
 #include "kernels.h"
 
+enum { MAX_LINE = 512 }; /* pixels of a line for `slide_words`, with its borders */
+
 uint64_t *find_events(const geometry *g, const void *x, int is_half, int threads) {
     int64_t pixels = g->n * g->h * g->w;
     int32_t graded;
@@ -63,12 +65,33 @@ INLINE void put(fields *f, const events *e, const int32_t *met, int64_t word, in
         }
 }
 
+/* `fill_words` for line y of a convolution with a large kernel: each column of its windows is read only once. */
+INLINE void slide_words(const geometry *g, const uint64_t *bits, int64_t y, uint64_t *out) {
+    const int64_t top = y * g->stride - g->padding - g->more_above, c = g->c, length = g->kw * c;
+    const int64_t width = maximum((g->ow - 1) * g->stride + g->kw, g->padding + g->w), w = g->w, ow = g->ow;
+    uint64_t columns[MAX_LINE];
+    memset(columns, 0, width * sizeof(uint64_t));
+    uint64_t *restrict inside = columns + g->padding;
+    for (int64_t ky = maximum(0, -top); ky < minimum(g->kh, g->h - top); ky++)
+        for (int64_t x = 0; x < w; x++) inside[x] |= bits[(top + ky) * w + x] << ky * length;
+    uint64_t windows[MAX_LINE];
+    const int64_t stride = g->stride, count = (ow - 1) * stride + 1;
+    memcpy(windows, columns, count * sizeof(uint64_t));
+    for (int64_t kx = 1; kx < g->kw; kx++)
+        for (int64_t x = 0; x < count; x++) windows[x] |= columns[x + kx] << kx * c;
+    for (int64_t x = 0; x < ow; x++) out[x] = windows[x * stride];
+}
+
 /* Fills in the fields of pixels begin..end of one image where all of a field fits a word. */
 INLINE void fill_words(const events *e, int64_t begin, int64_t end, int32_t base, uint64_t *out) {
-    int64_t area = e->g->oh * e->g->ow, taps = e->g->kh * e->g->kw, c = e->g->c;
+    const geometry *g = e->g;
+    int64_t area = g->oh * g->ow, taps = g->kh * g->kw, c = g->c;
     const uint64_t *bits = e->bits;
+    const int is_short = maximum(g->ow * g->stride + g->kw, g->padding + g->w) <= MAX_LINE;
+    if (taps > 9 && is_short && !g->transposed && g->padding >= 0 && begin % g->ow == 0)
+        for (; begin + g->ow <= end; begin += g->ow, out += g->ow) slide_words(g, bits + base, begin / g->ow, out);
     memset(out, 0, (end - begin) * sizeof(uint64_t));
-    for (int64_t tap = 0; tap < taps; tap++) {
+    for (int64_t tap = 0; begin < end && tap < taps; tap++) {
         const int32_t *from = e->meetings + tap * area + begin;
         for (int64_t p = 0; p < end - begin; p++)
             out[p] |= seen(bits, 1, (from[p] + base) | from[p] >> 31) << tap * c;

@@ -39,11 +39,17 @@ INLINE void transpose_sized(const char *from, const int64_t *from_rows, int64_t 
         for (int64_t r = k < wide ? high : 0; r < rows; r++) memcpy(TARGET(r, k), SOURCE(r, k), size);
 }
 
+/* Faster for two rows, such as the polarities of an event camera. */
+static void interleave(const half *restrict from, int64_t columns, half *restrict to) {
+    for (int64_t k = 0; k < columns; k++) to[2 * k] = from[k], to[2 * k + 1] = from[columns + k];
+}
+
 /* to [columns][rows] = from [rows][columns], with elements of `size` bytes. One of the two may have its rows anywhere:
  * `from_rows` or `to_rows` are then the elements at which they begin. */
 void transpose(const void *from, const int64_t *from_rows, int64_t rows, int64_t columns, void *to,
                const int64_t *to_rows, int64_t size) {
-    if (size == sizeof(half) && to_rows) transpose_sized(from, NULL, rows, columns, to, to_rows, sizeof(half));
+    if (size == sizeof(half) && rows == 2 && !from_rows && !to_rows) interleave(from, columns, to);
+    else if (size == sizeof(half) && to_rows) transpose_sized(from, NULL, rows, columns, to, to_rows, sizeof(half));
     else if (size == sizeof(half)) transpose_sized(from, from_rows, rows, columns, to, NULL, sizeof(half));
     else transpose_sized(from, from_rows, rows, columns, to, to_rows, sizeof(float));
 }

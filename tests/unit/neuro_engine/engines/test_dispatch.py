@@ -11,10 +11,12 @@ from neuro_engine.engines.forward import LayerSpec, runs_native
 from neuro_engine.engines.normalised import can_run
 from neuro_engine.engines.operand import read_operand
 from neuro_engine.kernels import crossover, native
+from neuro_engine.layers import SpikingConv2d
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import FP16, FP16_STOCHASTIC, FP32
 from neuro_engine.surrogate import triangle
 from neuro_engine.synapse import ConvSynapse, LinearSynapse
+from neuro_engine.trace import Engine, Trace
 
 pytestmark = pytest.mark.skipif(native.library() is None, reason="no kernels for this machine and no compiler")
 
@@ -67,3 +69,29 @@ def test_neurons_run_on_the_kernels_but_for_double_precision_and_stochastic_roun
     assert can_run(x, weight, spec)
     assert not can_run(x, weight.double(), spec)
     assert not can_run(x, weight, replace(spec, precision=FP16_STOCHASTIC))
+
+
+@pytest.mark.parametrize("kernel", [(5, 5), (4, 8), (1, 11)])
+@pytest.mark.parametrize(("stride", "padding", "columns"), [(2, 2, 32), (1, 0, 13), (3, 7, 20), (1, "same", 600)])
+def test_a_large_kernel_finds_the_spikes_of_two_channels(kernel, stride, padding, columns):
+    torch.manual_seed(0)
+    layer = SpikingConv2d(2, 32, kernel, stride, padding, norm="none")
+    x = (torch.rand(2, 3, 2, 9, columns) < 0.1).float()
+    found = layer.current(x)
+    wanted = layer.synapse.current(x.flatten(0, 1), layer.weight, layer.bias).view_as(found)
+    torch.testing.assert_close(found, wanted)
+    grad = torch.randint(-3, 4, found.shape).float()
+    torch.testing.assert_close(*(torch.autograd.grad(y, layer.weight, grad) for y in (found, wanted)))
+
+
+@pytest.mark.parametrize("value", [1.0, 0.5])
+@pytest.mark.parametrize(("channels", "stride", "padding"), [(3, 1, "same"), (70, 2, (0, 2)), (128, 3, 1)])
+def test_depthwise_pairs_from_bits_are_those_of_the_synapse(channels, stride, padding, value):
+    torch.manual_seed(0)
+    layer = SpikingConv2d(channels, channels, (2, 3), stride, padding, groups=channels)
+    x = (torch.rand(1, 2, channels, 7, 8) < 0.3) * value
+    layer.trace = Trace()
+    current = layer.current(x)
+    current.backward(grad := torch.randn(current.shape).relu())
+    pairs = layer.synapse.weight_ops((grad[0] != 0).int(), (x[0] != 0).int(), layer.weight.shape)
+    assert layer.trace.count(layer.name, Engine.WG).executed_ops == pairs.sum()
