@@ -12,6 +12,7 @@ from pathlib import Path
 import numpy as np
 import torch
 from random_chains import draw_chain
+from random_stages import draw_stages
 
 from neuro_engine import layers
 from neuro_engine.engines.forward import LayerSpec
@@ -19,7 +20,10 @@ from neuro_engine.engines.function import run_layer
 from neuro_engine.engines.sequence import run_sequence
 from neuro_engine.kernels import native
 from neuro_engine.kernels.integer_check import choose_instructions, draw_example
+from neuro_engine.kernels.native.weights import put_outputs_last
+from neuro_engine.kernels.native.whitened_adam import ConvUpdate, update_convs
 from neuro_engine.models.pretrained import load_backbone
+from neuro_engine.models.pretrained.trained_stages import train_stages_at_once
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.plain_chain import predict_at_once
@@ -114,6 +118,25 @@ def _chain(draw, neuron, norm, number_format):
     return [output, *(p.grad for p in network.parameters()), *network.buffers()], repr(list(trace))
 
 
+def _fine_tune(seed):
+    """Results of a converted ResNet's training step, and of its optimizer."""
+    rng = np.random.RandomState(seed)
+
+    def draw(*shape):
+        return torch.from_numpy(rng.uniform(0, 1, shape).astype(np.float32))
+
+    network, x = draw_stages(seed)
+    with network.recording(trace := Trace()):
+        output = train_stages_at_once(list(network.layers.values()), x)
+        output.backward(draw(*output.shape))
+    weight, grad = (put_outputs_last(draw(32, 19, 3, 3)) for _ in range(2))
+    bias, moments = draw(32), [draw(size) for size in (weight.numel(), weight.numel(), 32, 32)]
+    basis = (draw(7, 19), draw(19, 7)) if seed else (draw(19, 19), None)
+    update = ConvUpdate(weight, bias, grad, draw(32), moments, draw(32), draw(19), *basis, (0.1, 0.2), 1)
+    update_convs([update], (0.9, 0.99), 1e-8)
+    return [output, *(p.grad for p in network.parameters()), weight, bias, *moments], repr(list(trace))
+
+
 def main():
     torch.set_num_threads(1)
     assert native.library() is not None, native.unavailable_reason()
@@ -135,6 +158,8 @@ def main():
         network, x = draw_chain(number)
         with torch.no_grad(), network.recording(trace := Trace()):
             _print_digest(number, [predict_at_once(network.layers, x)], repr(list(trace)))
+    for number in range(2):
+        _print_digest(number, *_fine_tune(number))
     images = torch.from_numpy(np.random.RandomState(0).uniform(-2, 2, (1, 2, 3, 40, 40)).astype(np.float32))
     for number, (channels, max_spikes) in enumerate(itertools.product((3, 134), (31, 127, 255))):
         network, x, operands = draw_example(number, (2, 3, 21, 30), channels, max_spikes, dot=True)
