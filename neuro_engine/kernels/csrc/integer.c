@@ -8,7 +8,8 @@
 #include "integer.h"
 #include "neuron.h"
 
-enum { CONVOLUTION, MAX_POOL, SUM_POOL };
+enum { CONVOLUTION, MAX_POOL, SUM_POOL, GATHER };
+enum { MAX_PARTS = 8 };
 enum { NO_SKIP, SKIP_SPIKES, SKIP_CURRENT };
 enum { BLOCK = 2 * LANES };        /* output channels whose weights lie together */
 enum { TILE = 6, SHORT_TILE = 4 }; /* pixels whose sums of a block fit the registers */
@@ -24,6 +25,9 @@ typedef struct {
     int64_t shift;                /* SUM_POOL divides by 2 to this power */
     int64_t source, skip, target; /* places of maps in the memory */
     double unit;                  /* the value of an input of 1 */
+    struct {
+        int64_t place, pitch, channels;
+    } parts[MAX_PARTS]; /* what GATHER copies from each pixel; the rest have no channels */
 } step;
 
 /* Matches `IntegerNetwork.run`. */
@@ -204,7 +208,8 @@ SEPARATE void fire_block(const step *s, const operands *o, uint8_t *memory, cons
                          int64_t pixels, int64_t block, int is_half) {
     const int64_t first = block * vectors * LANES, channels = minimum(vectors * LANES, s->oc - first);
 #define FIRE(VECTORS, CHANNELS, SKIP, IS_HALF) fire_channels(s, o, memory, sums, VECTORS, begin, pixels, first, CHANNELS, SKIP, IS_HALF)
-    if (channels < vectors * LANES || !is_half) FIRE(vectors, channels, s->skip_kind, is_half);
+    if (channels == BLOCK && vectors == 2 && !is_half) FIRE(2, BLOCK, s->skip_kind, 0);
+    else if (channels < vectors * LANES || !is_half) FIRE(vectors, channels, s->skip_kind, is_half);
     else if (vectors == 2) FIRE(2, BLOCK, s->skip_kind, 1);
     else FIRE(2 * EVENT_VECTORS, EVENT_BLOCK, s->skip_kind, 1);
 }
@@ -458,6 +463,18 @@ SEPARATE void pool_sums(const step *s, const uint8_t *restrict x, uint8_t *restr
     }
 }
 
+SEPARATE void gather_channels(const step *s, uint8_t *memory) {
+    const step own = *s; /* bytes that are written could otherwise change it */
+    uint8_t *out = memory + s->target;
+    for (int64_t pixel = 0; pixel < own.n * own.h * own.w; pixel++)
+        for (int k = 0; k < MAX_PARTS && own.parts[k].channels; k++) {
+            const uint8_t *x = memory + own.parts[k].place + pixel * own.parts[k].pitch;
+            int64_t left = own.parts[k].channels;
+            for (; left >= 16; left -= 16, x += 16, out += 16) memcpy(out, x, 16);
+            while (left--) *out++ = *x++;
+        }
+}
+
 static void write_outputs(const step *s, const operands *o, const uint8_t *restrict spikes, int is_half) {
     const int64_t area = s->oh * s->ow, c = s->oc, size = s->n * area * c;
     void *values = o->values;
@@ -476,6 +493,7 @@ int run_integer_network(const step *steps, const operands *all, int64_t count, u
         const step *s = steps + k;
         if (s->kind == MAX_POOL) pool_maxima(s, memory + s->source, memory + s->target);
         else if (s->kind == SUM_POOL) pool_sums(s, memory + s->source, memory + s->target);
+        else if (s->kind == GATHER) gather_channels(s, memory);
         else if (convolve(s, all + k, memory, memory + padded, is_half, threads)) return 1;
         write_outputs(s, all + k, memory + s->target, is_half);
         if (!counted || s->kind != CONVOLUTION) continue;

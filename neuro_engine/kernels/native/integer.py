@@ -21,6 +21,7 @@ _MAX_NARROW_INPUT = 127  # NEON multiplies signed bytes, and AVX2 adds two produ
 _MAX_SUM = 2**31 - 1
 _NARROW, _PANEL_PAIRS = 0, 64  # as in csrc/integer.h
 _LINE_BYTES = 64
+_MAX_PARTS = 8  # as in csrc/integer.c
 _OPERANDS = 9  # the fields of `operands` in csrc/integer.c
 
 
@@ -101,7 +102,7 @@ def _fit_winograd(weights: npt.NDArray[Any], limit: int) -> bool:
 
 
 class Step(NamedTuple):
-    """A convolution, or a pool. Map 0 is the network's input, and map n the output of the n-th step.
+    """A convolution, a pool, or a `gather`. Map 0 is the network's input, and map n the output of the n-th step.
 
     Attributes:
         source: the map that it takes.
@@ -114,6 +115,7 @@ class Step(NamedTuple):
         skip: a map that is added to the current: another current, or spikes times a factor for each channel.
         divisor: 0 for a maximum. With 1 or 4, a pool adds windows of 2x2, divides and rounds. An odd last row or column
             counts twice.
+        parts: see `gather`.
     """
 
     source: int
@@ -125,6 +127,12 @@ class Step(NamedTuple):
     max_spikes: int = 0
     skip: int | None = None
     divisor: int = 0
+    parts: tuple[tuple[int, int, int], ...] = ()
+
+    @classmethod
+    def gather(cls, parts: Sequence[tuple[int, int, int]]) -> Step:
+        """The step that concatenates spikes. Each part is a map, its first channel, and the one after its last."""
+        return cls(parts[0][0], 1, 1, 0, parts=tuple(parts))
 
 
 class Operands(NamedTuple):
@@ -161,15 +169,17 @@ class IntegerResult(NamedTuple):
         sums: those that were asked for, summed over the places (1, N, C) in float32.
         counts: for each step, its inputs that are not 0, their connections to one output channel, and the neurons that
             fired. They are 0 for a pool, and the list is empty if nothing was counted.
+        current: the last map (N, C, H, W) in float32, if it is a current.
     """
 
     maps: dict[int, Tensor]
     sums: dict[int, Tensor]
     counts: list[list[int]]
+    current: Tensor | None = None
 
 
 class _StepStruct(ctypes.Structure):
-    _fields_ = (("sizes", ctypes.c_int64 * 19), ("unit", ctypes.c_double))
+    _fields_ = (("sizes", ctypes.c_int64 * 19), ("unit", ctypes.c_double), ("parts", ctypes.c_int64 * 3 * _MAX_PARTS))
 
 
 class IntegerNetwork:
@@ -194,6 +204,7 @@ class IntegerNetwork:
         for step in steps:
             self.formats.append(self._find_format(step))
         places, self._padded_place = self._place_maps()
+        self._last_place = places[-1]
         self._structs, padded_bytes = (_StepStruct * len(steps))(), 0
         for n, (step, struct) in enumerate(zip(steps, self._structs, strict=True), 1):
             (images, c, h, w), limit = self.formats[step.source]
@@ -208,8 +219,12 @@ class IntegerNetwork:
                 kind = 0
             elif step.divisor:
                 kind = 2
+            elif step.parts:
+                kind = 3
             else:
                 kind = 1
+            for fields, (source, start, stop) in zip(struct.parts, step.parts, strict=False):
+                fields[:] = places[source] + start, self.formats[source].shape[1], stop - start
             struct.sizes[:] = (
                 kind, images, h, w, c, oh, ow, oc, step.side, step.stride, step.padding, limit > MAX_BYTE,
                 step.is_wide, skip_kind, step.max_spikes, step.divisor // 2,
@@ -224,7 +239,10 @@ class IntegerNetwork:
         most_padding = step.side - 1 if step.channels else step.side // 2  # as torch's max_pool2d
         has_window = min(step.side, step.stride) > 0 and 0 <= step.padding <= most_padding
         skips = (None, *known) if step.channels else (None,)
-        if step.divisor:
+        if step.parts:
+            if gathered := self._find_gathered_format(step):
+                return gathered
+        elif step.divisor:
             if (
                 step.source in known
                 and step.divisor in (1, 4)
@@ -245,9 +263,24 @@ class IntegerNetwork:
                 return made
         raise ValueError(f"step {len(known)}: {step} does not fit the maps before it")
 
+    def _find_gathered_format(self, step: Step) -> MapFormat | None:
+        is_known = all(0 <= source < len(self.formats) for source, _, _ in step.parts)
+        if not is_known or step != Step.gather(step.parts) or len(step.parts) > _MAX_PARTS:
+            return None
+        images, _, h, w = self.formats[step.source].shape
+        for source, start, stop in step.parts:
+            shape, limit = self.formats[source]
+            if not (shape == (images, shape[1], h, w) and 0 <= start < stop <= shape[1] and 0 < limit <= MAX_BYTE):
+                return None
+        channels = sum(stop - start for _, start, stop in step.parts)
+        return MapFormat((images, channels, h, w), max(self.formats[source].limit for source, _, _ in step.parts))
+
     def _place_maps(self) -> tuple[list[int], int]:
         """Each map's offset, and the end of all. A map takes the place of one that is no longer read."""
-        last_reader = {read: n for n, step in enumerate(self.steps, 1) for read in (step.source, step.skip)}
+        last_reader = {}
+        for n, step in enumerate(self.steps, 1):
+            for read in (step.source, step.skip, *(source for source, _, _ in step.parts)):
+                last_reader[read] = n
         busy_until: list[int] = []
         sizes, slots = [0] * len(self.formats), []
         for n, made in enumerate(self.formats):
@@ -270,7 +303,7 @@ class IntegerNetwork:
 
         Args:
             x: the input (N, C, H, W): whole numbers within its limit, of any type.
-            operands: for each step; None for a pool.
+            operands: for each step; None for a pool or a `gather`.
             dtype: to which the current is rounded before the neurons fire, and of the maps: float16 or float32.
             maps: the maps to return.
             sums: the maps whose sums to return.
@@ -298,6 +331,10 @@ class IntegerNetwork:
             int64(self._padded_place), counted.ctypes if counts else None, dtype == torch.float16,
             tasks=x.numel(),
         )  # fmt: skip
+        if not (last := self.formats[-1]).limit:
+            images, channels, h, w = last.shape
+            current = memory[self._last_place :][: last.bytes].view(torch.float32).view(images, h, w, channels)
+            result = result._replace(current=current.movedim(3, 1))
         return result._replace(counts=counted.tolist()) if counts else result
 
     def _find_addresses(self, step: Step, operands: Operands | None) -> tuple[int, ...]:

@@ -187,7 +187,7 @@ def _run_at_once(stages: Sequence[nn.Module], x: Tensor, means: bool) -> list[St
         raise NeedsLayersError from None
     for trace, layers in wiring.counted.items():
         numbers = [number for layer in layers for number in result.counts[layer[0]]]
-        trace.record_later(_Recorder(network, tuple(layers)), numbers)
+        trace.record_later(StepRecorder(network, tuple(layers)), numbers)
     return [
         StageOutput(result.maps[end], _average([result.sums[n] for n in numbers], result.maps[end]) if means else None)
         for end, numbers in zip(ends, blocks, strict=True)
@@ -210,7 +210,7 @@ def _read_input(wiring: Wiring, x: Tensor) -> tuple[Tensor, int, float]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Recorder:
+class StepRecorder:
     """Records layers from the kernel's three counts for each. It is equal for equal calls, so a trace can add those."""
 
     network: IntegerNetwork
