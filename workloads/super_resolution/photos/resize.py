@@ -20,6 +20,7 @@ from workloads.data.resampling import keys_cubic
 Image = npt.NDArray[Any]
 _Float = npt.NDArray[np.float64]
 _KERNEL_RADIUS = 2.0  # of Keys' kernel, in pixels
+_BAND_PIXELS = 32
 
 
 def resize(image: Image, height: int, width: int) -> _Float:
@@ -33,10 +34,15 @@ def resize(image: Image, height: int, width: int) -> _Float:
     Returns:
         (height, width) or (height, width, C), float64.
     """
-    rows, columns = _build_matrix(image.shape[0], height), _build_matrix(image.shape[1], width)
-    channels = np.atleast_3d(image).astype(np.float64)
-    resized: _Float = np.stack([rows @ channels[..., c] @ columns.T for c in range(channels.shape[2])], axis=-1)
-    return resized if image.ndim == 3 else resized[..., 0]
+    planes = np.moveaxis(np.atleast_3d(image), 2, 0).astype(np.float64, order="C")
+    tall = np.empty((len(planes), height, image.shape[1]))
+    for made, read, weights in _build_bands(image.shape[0], height):
+        np.matmul(weights, planes[:, read], out=tall[:, made])
+    resized = np.empty((len(planes), height, width))
+    for made, read, weights in _build_bands(image.shape[1], width):
+        np.matmul(tall[..., read], weights.T, out=resized[..., made])
+    result: _Float = np.stack(list(resized), axis=-1) if image.ndim == 3 else resized[0]
+    return result
 
 
 def shrink(image: npt.NDArray[np.uint8], factor: int) -> npt.NDArray[np.uint8]:
@@ -56,8 +62,8 @@ def to_bytes(image: Image) -> npt.NDArray[np.uint8]:
 
 
 @functools.lru_cache(maxsize=64)
-def _build_matrix(length: int, new_length: int) -> _Float:
-    """The resizing matrix of one axis, (new_length, length). Each row sums to 1."""
+def _build_bands(length: int, new_length: int) -> list[tuple[slice, slice, _Float]]:
+    """The blocks along the diagonal of an axis's resizing matrix, with their rows and columns. The rest is 0."""
     scale = new_length / length
     shrunk = min(scale, 1.0)
     centres = (np.arange(new_length) + 0.5) / scale - 0.5
@@ -67,6 +73,12 @@ def _build_matrix(length: int, new_length: int) -> _Float:
     weights /= weights.sum(axis=1, keepdims=True)
     mirrored = taps % (2 * length)
     mirrored = np.minimum(mirrored, 2 * length - 1 - mirrored)
-    matrix = np.zeros((new_length, length))
-    np.add.at(matrix, (np.arange(new_length)[:, None], mirrored), weights)
-    return matrix
+    bands = []
+    rows = math.ceil(_BAND_PIXELS * scale)
+    for made in (slice(start, start + rows) for start in range(0, new_length, rows)):
+        columns = mirrored[made]
+        read = slice(columns.min(), columns.max() + 1)
+        matrix = np.zeros((len(columns), read.stop - read.start))
+        np.add.at(matrix, (np.arange(len(columns))[:, None], columns - read.start), weights[made])
+        bands.append((made, read, matrix))
+    return bands
