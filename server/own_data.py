@@ -39,7 +39,15 @@ CLASSES_SETTING = "classes"
 _BALANCE_SETTING = "balance_classes"
 NON_IID_ADVICE = "--set workload.optimizer=sgd --set workload.lr=0.02"
 """It beats the default in every non-IID setting of `benchmarks.non_iid`. No aggregation rule does."""
-_NOTED_REASONS = (Reason.UNREADABLE, Reason.CLOSED, Reason.LINK, Reason.NO_LABEL, Reason.BESIDE_CLASSES)
+_NOTED_REASONS = (
+    Reason.UNREADABLE,
+    Reason.CLOSED,
+    Reason.LINK,
+    Reason.NO_LABEL,
+    Reason.BESIDE_CLASSES,
+    Reason.NO_PARTNER,
+    Reason.PAIR_SIZE,
+)
 """Files that are left out for these reasons were probably meant as test examples."""
 _NON_IID_CLASS_FRACTION = 0.8
 """If workers have on average less than this fraction of the classes, their models drift apart."""

@@ -39,6 +39,8 @@ _LEFT_OUT_ADVICE: Final = {
     Reason.CLOSED: "these folders cannot be opened, so their files are not used: change their permissions",
     Reason.LINK: "these links are not followed: correct them, or delete them",
     Reason.NO_CAPTION: f"training leaves these files out: add them to {CAPTIONS}",
+    Reason.NO_PARTNER: "these images are not used: give each a small or a large partner of the same name",
+    Reason.PAIR_SIZE: "these images are not used: make the large one of a pair four times as wide and high",
     Reason.NO_LABEL: f"these files are not used: move each into the folder of its class, or list it in {LABELS}",
     Reason.BESIDE_CLASSES: "these files are not used: move each into the folder of its class",
     Reason.UNUSED_FOLDER: "these are neither trained on nor held out: move the files that you want to use",

@@ -253,5 +253,9 @@ def iter_examples(own: OwnData, examples: Iterable[Example], read: Decode) -> It
 
 def iter_held_out(own: OwnData, read: Decode, limit: int) -> Iterator[tuple[Example, Array]]:
     """At most `limit` of the examples that are held out. The choice hardly changes when other examples come and go."""
-    shuffled = sorted(own.test, key=lambda example: hashlib.sha256(example.unit.encode()).digest())
-    return islice(iter_examples(own, shuffled, read), limit)
+    return islice(iter_examples(own, shuffle_held_out(own), read), limit)
+
+
+def shuffle_held_out(own: OwnData) -> list[Example]:
+    """The examples that are held out, in the order of `iter_held_out`."""
+    return sorted(own.test, key=lambda example: hashlib.sha256(example.unit.encode()).digest())

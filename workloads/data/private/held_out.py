@@ -39,6 +39,8 @@ class Example(NamedTuple):
     held_out: bool = False
     unit: str = ""
     """Its group, or else the file without its ending. A unit is held out as a whole."""
+    partner: str = ""
+    """If the file is the large image of a pair, the path of the small one."""
 
     @property
     def group(self) -> str:

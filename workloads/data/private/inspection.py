@@ -59,13 +59,18 @@ def inspect_files(
     pool = ThreadPoolExecutor(count_cores())  # decoders release the GIL
     try:
         for start in range(0, len(examples), _BATCH_FILES):
-            paths = [folder / example.path for example in examples[start : start + _BATCH_FILES]]
-            for inspection in pool.map(partial(inspect_file, read), paths):
+            for inspection in pool.map(partial(_inspect_example, read, folder), examples[start : start + _BATCH_FILES]):
                 inspections.append(inspection)
                 on_file()
     finally:
         pool.shutdown(cancel_futures=True)
     return inspections
+
+
+def _inspect_example(read: Decode | None, folder: Path, example: Example) -> Inspection:
+    if example.partner and (error := inspect_file(None, folder / example.partner).error):
+        return Inspection(f"its partner {example.partner}: {error}")
+    return inspect_file(read, folder / example.path)
 
 
 def inspect_file(read: Decode | None, path: Path) -> Inspection:

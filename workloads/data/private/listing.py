@@ -3,6 +3,7 @@
     CLASS/FILE, CLASS/SESSION/FILE        one folder per class
     train/CLASS/FILE, CLASS/train/FILE    the same, divided by the owner
     FILE and labels.csv                   a table gives the classes
+    LR/FILE and HR/FILE                   `pairs` of a small and a large image
     any folders                           if a workload needs no classes
 
 Unless the owner has divided the data, a name decides whether an example is held out: that of its
@@ -39,11 +40,13 @@ from workloads.data.private.label_tables import apply_tables
 from workloads.data.private.labels.assignment import TableReport
 from workloads.data.private.labels.table_names import CSV_ENDINGS, is_split_table, is_table
 from workloads.data.private.layouts import Arrangement, Entry, apply_layout, recognise_layout
+from workloads.data.private.pairs import Pairing, find_pairs
 from workloads.data.private.reading_options import (
     DEFAULT_FRAME_RATE,
     OPTIONS_FILE,
     RECORD_FILE,
     ReadingOptions,
+    advise_option,
     load_options,
 )
 from workloads.data.private.split_names import TEST_SPLITS, TRAIN, VALIDATION_SPLITS
@@ -142,6 +145,7 @@ class Listing:
     def list_warnings(self) -> list[str]:
         """What suggests that the labels or the splits are not as their owner wants them."""
         warnings = list(self.doubts)
+        warnings += [f"left out: {line}" for line in self.describe_left_out((Reason.NO_PARTNER, Reason.PAIR_SIZE))]
         if self.unused_rows:
             place, reason = self.unused_rows[0]
             warnings.append(f"rows of tables are not used ({len(self.unused_rows)}), such as {place}: {reason}")
@@ -167,7 +171,7 @@ class Listing:
             paths = {
                 path: why.detail for path, why in self.left_out.items() if why.reason == reason and reason in reasons
             }
-            if reason == Reason.UNUSED_TABLE:
+            if reason in (Reason.UNUSED_TABLE, Reason.PAIR_SIZE):
                 paths = {f"{path} ({detail})": detail for path, detail in paths.items()}
             by_folder = reason == Reason.UNUSED_FOLDER
             names = sorted({detail if by_folder and path[-1] != "/" else path for path, detail in paths.items()})
@@ -293,6 +297,24 @@ def read_any_layout(folder: Path, kinds: tuple[str, ...], tree: FolderTree | Non
 
 
 def _read_any_layout(folder: Path, tree: FolderTree, kinds: tuple[str, ...], options: ReadingOptions) -> Listing:
+    pairing = _find_pairs(folder, tree, kinds, options)
+    if pairing and pairing.is_certain:
+        return read_tree(folder, tree, Layout(kinds, by_class=False), options)
+    listing = _read_any_labels(folder, tree, kinds, options)
+    if pairing:
+        advice = f"if they are classes, {advise_option('layout', 'CLASS/FILE')}"
+        return replace(listing, doubts=[*listing.doubts, f"{pairing.describe_failure()}; {advice}"])
+    return listing
+
+
+def _find_pairs(folder: Path, tree: FolderTree, kinds: tuple[str, ...], options: ReadingOptions) -> Pairing | None:
+    """A stated layout has no pairs."""
+    if kinds != ("images",) or options.layout or options.earlier_rules:
+        return None
+    return find_pairs(folder, [path for path in tree.files if get_ending(path) in KINDS["images"]])
+
+
+def _read_any_labels(folder: Path, tree: FolderTree, kinds: tuple[str, ...], options: ReadingOptions) -> Listing:
     try:
         listing = read_tree(folder, tree, Layout(kinds), options)
     except ConfigError:
@@ -344,7 +366,7 @@ def _find_file_problem(path: str) -> LeftOut | None:
 
 
 def read_tree(folder: Path, tree: FolderTree, layout: Layout, options: ReadingOptions | None = None) -> Listing:
-    """As `read_folder`, for files that are known. Only tables are opened.
+    """As `read_folder`, for files that are known. Only tables and the headers of pairs are opened.
 
     A classifier of videos gets folders of frames, if these have more classes than the video files.
     """
@@ -387,7 +409,15 @@ def _read_examples(
     folder: Path, tree: FolderTree, layout: Layout, options: ReadingOptions, *, as_frames: bool
 ) -> Listing:
     files, tables, left_out = _sort_files(tree, replace(layout, kinds=("images",)) if as_frames else layout, options)
-    if options.layout:
+    pairing = None if layout.by_class else _find_pairs(folder, tree, layout.kinds, options)
+    if pairing:
+        if not pairing.partners:
+            advice = f"correct them, or if they are no pairs, {advise_option('layout', 'CLASS/FILE')}"
+            raise ConfigError(f"{pairing.describe_failure()}; {advice}")
+        files = sorted(pairing.partners)
+        left_out.update(pairing.left_out)
+        arrangement = pairing.arrange()
+    elif options.layout:
         arrangement = apply_layout(options.layout, files, tree.subfolders, by_class=layout.by_class)
     else:
         split_tables = any(map(is_split_table, tables))
@@ -406,10 +436,23 @@ def _read_examples(
         _convert_to_clips(reading, files, options.frame_rate or DEFAULT_FRAME_RATE)
     has_sides = left_out.pop(SIDES_FILE, None) and layout.by_class
     listing = _create_listing(reading, options, read_sides(folder / SIDES_FILE) if has_sides else {})
+    if pairing:
+        listing = _add_partners(listing, pairing.partners)
     if layout.captioned and CAPTIONS in tree.files:
         del left_out[CAPTIONS]
         listing = replace(listing, tables=[CAPTIONS, *listing.tables])
     return replace(listing, read_again=partial(read_tree, folder, tree, layout))
+
+
+def _add_partners(listing: Listing, partners: Mapping[str, str]) -> Listing:
+    """The small image of a pair is used or left out with the large one."""
+    unused = {small: listing.left_out[large] for large, small in partners.items() if large in listing.left_out}
+    return replace(
+        listing,
+        examples=[example._replace(partner=partners[example.path]) for example in listing.examples],
+        validation=[example._replace(partner=partners[example.path]) for example in listing.validation],
+        left_out={**listing.left_out, **unused},
+    )
 
 
 def _sort_files(

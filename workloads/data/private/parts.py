@@ -18,6 +18,7 @@ from workloads.data.clip_paths import ClipPath
 from workloads.data.private.class_names import normalize_name
 from workloads.data.private.labels.table_names import LABELS
 from workloads.data.private.listing import KINDS, Example, Layout, Listing, read_tree
+from workloads.data.private.pairs import LARGE_FOLDER, SMALL_FOLDER
 from workloads.data.private.reading_options import ReadingOptions
 from workloads.data.private.walk import FolderTree, get_ending, get_name, may_be_data, remove_ending
 
@@ -43,6 +44,8 @@ class Part(NamedTuple):
 
 def arrange_part(examples: Sequence[Example], listing: Listing, *, captioned: bool) -> Part:
     """Choose the new paths of some examples of a listing."""
+    if examples[0].partner:
+        return _arrange_pairs(examples, listing)
     by_path = {_find_new_path(example, listing): example for example in examples}
     options: dict[str, Any] = {}
     if examples[0].label:
@@ -52,6 +55,20 @@ def arrange_part(examples: Sequence[Example], listing: Listing, *, captioned: bo
     elif captioned or len(by_path) < len(examples):  # captions name files by their paths
         by_path = {example.path: example for example in examples}
     return Part(by_path, "", {path: example.path for path, example in by_path.items()}, options)
+
+
+def _arrange_pairs(examples: Sequence[Example], listing: Listing) -> Part:
+    """HR/NAME and LR/NAME. Pairs of one name, from two folders of a split, are numbered."""
+    names = [remove_ending(listing.entries[example.path].name) for example in examples]
+    if len(set(names)) < len(names):
+        names = [f"{name}-{number}" for number, name in enumerate(names)]
+    by_path, files = {}, {}
+    for name, example in zip(names, examples, strict=True):
+        path = f"{LARGE_FOLDER}/{name}{get_ending(example.path)}"
+        by_path[path] = example
+        files[path] = example.path
+        files[f"{SMALL_FOLDER}/{name}{get_ending(example.partner)}"] = example.partner
+    return Part(by_path, "", files)
 
 
 def _find_new_path(example: Example, listing: Listing) -> str:

@@ -13,7 +13,7 @@ from typing import Final
 import numpy as np
 
 from neurofed.errors import DataError
-from workloads.data.images import Bytes, open_strips
+from workloads.data.images import Bytes, open_strips, read_image
 
 REDUCED_SIDE: Final = 1024
 """Least number of rows and columns to which a large photo is reduced."""
@@ -39,16 +39,26 @@ class PhotoReader:
         Raises:
             DataError: if the file is not an image, or too small.
         """
+        photo = self._decode(path)
+        if min(photo.shape[:2]) < self.min_side:
+            size = f"{photo.shape[0]}x{photo.shape[1]}"
+            raise DataError(f"{path}: expected at least {self.min_side}x{self.min_side} pixels, got {size}")
+        return photo
+
+    def _decode(self, path: Path) -> Bytes:
         with open_strips(path, at_least=REDUCED_SIDE, kept_bytes=2) as image:
             halvings = max(0, (min(image.width, image.height) // REDUCED_SIDE).bit_length() - 1)
             strips = image.strips
             for _ in range(halvings):
                 strips = map(_halve, strips)
-            photo = np.concatenate(list(strips))
-        if min(photo.shape[:2]) < self.min_side:
-            size = f"{photo.shape[0]}x{photo.shape[1]}"
-            raise DataError(f"{path}: expected at least {self.min_side}x{self.min_side} pixels, got {size}")
-        return photo
+            return np.concatenate(list(strips))
+
+
+class WholePhotoReader(PhotoReader):
+    """Never reduces a photo, so that it still fits its partner."""
+
+    def _decode(self, path: Path) -> Bytes:
+        return read_image(path)
 
 
 def _halve(photo: Bytes) -> Bytes:

@@ -18,7 +18,9 @@ class PooledData(OwnData):
     def __init__(self, folder: Path, parts: Sequence[OwnData], decoded: DecodeCache | None = None) -> None:
         examples = (
             example._replace(
-                path=f"{part.folder.name}/{example.path}", unit=type(example.unit)(f"{part.folder.name}/{example.unit}")
+                path=f"{part.folder.name}/{example.path}",
+                unit=type(example.unit)(f"{part.folder.name}/{example.unit}"),
+                partner=example.partner and f"{part.folder.name}/{example.partner}",
             )
             for part in parts
             for example in part.train

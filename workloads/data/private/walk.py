@@ -38,6 +38,8 @@ class Reason(StrEnum):
     CLOSED = "closed folders"
     LINK = "unused links"
     NO_CAPTION = "without a caption"
+    NO_PARTNER = "without a partner"
+    PAIR_SIZE = "pairs of the wrong size"
     NO_LABEL = "without a label"
     BESIDE_CLASSES = "beside the classes"
     UNUSED_FOLDER = "unused folders"

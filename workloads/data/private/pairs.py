@@ -1,0 +1,155 @@
+"""Finds pairs of a small and a large image, such as LR/a.png and HR/a.png, from which super-resolution learns.
+
+A word in a folder's name, or else in the file's, says which side an image is. Partners have the same path without it.
+"""
+
+from __future__ import annotations
+
+import functools
+import itertools
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from PIL import ExifTags
+
+from neurofed.errors import DataError
+from workloads.data.images import open_image
+from workloads.data.private.class_names import normalize_name
+from workloads.data.private.disk_cache import read_file_version
+from workloads.data.private.layouts import Arrangement, create_ambiguity_error, recognise_layout
+from workloads.data.private.walk import LeftOut, Reason, get_ending, remove_ending
+
+FACTOR: Final = 4
+"""How much wider and higher the large image of a pair is."""
+SMALL_FOLDER, LARGE_FOLDER = "LR", "HR"
+_SMALL, _LARGE = r"lr(?:bic)?|lq|low[ _-]?res(?:olution)?", r"hr|hq|gt(?:mod)?|high[ _-]?res(?:olution)?"
+_SIDE = re.compile(rf"(?<![a-z])(?:(?P<small>{_SMALL})|{_LARGE})(?:x\d)?(?![a-z])", re.IGNORECASE)
+_FOLDER_WORD = re.compile(
+    rf"(?<![a-z])(?:(?:{_SMALL}|{_LARGE})(?:x?\d+)?|x[2348](?!\d)|bicubic|unknown|mild|difficult|wild)(?![a-z])",
+    re.IGNORECASE,
+)
+"""The side, and DIV2K's words for how the small images were made."""
+_FACTOR_SUFFIX = re.compile(r"(?:[_-]?x|_)[2348][mdw]?$", re.IGNORECASE)
+
+
+@dataclass(slots=True)
+class Pairing:
+    """The images of a folder, as pairs.
+
+    Attributes:
+        partners: the path of each pair's small image, by that of its large one.
+        left_out: why each other image is in no pair.
+        is_certain: whether any image is a whole multiple of its partner. Otherwise the names may be classes.
+    """
+
+    partners: dict[str, str] = field(default_factory=dict)
+    left_out: dict[str, LeftOut] = field(default_factory=dict)
+    is_certain: bool = False
+
+    def arrange(self) -> Arrangement:
+        """An entry for each large image. Its split and its name follow from its path without the side."""
+        paths = {_name_pair(path) + get_ending(path): path for path in self.partners}
+        arrangement = recognise_layout(sorted(paths), {}, by_class=False)
+        for entry in arrangement.entries:
+            entry.path = paths[entry.path]
+        large, small = next(iter(self.partners.items()))
+        arrangement.pattern = f"pairs such as {small} and {large}"
+        return arrangement
+
+    def describe_failure(self) -> str:
+        """Why there is no pair."""
+        path, (reason, detail) = min(self.left_out.items(), key=lambda item: item[1].reason != Reason.PAIR_SIZE)
+        return f"the images are named like pairs, but none can be used as one, such as {path}: {detail or reason}"
+
+
+def has_pair_names(files: Sequence[str]) -> bool:
+    """Whether the names have both sides, and at least half of the images have one."""
+    sides = [side for path in files if (side := _find_side(path))]
+    return len(set(sides)) == 2 and 2 * len(sides) >= len(files)
+
+
+def find_pairs(folder: Path, files: Sequence[str]) -> Pairing | None:
+    """Match images by their names, and check their sizes. None if they are not named like pairs.
+
+    Raises:
+        ConfigError: if an image has two partners.
+    """
+    if not has_pair_names(files):
+        return None
+    pairing = Pairing(left_out=dict.fromkeys(files, LeftOut(Reason.NO_PARTNER)))
+    large_images: dict[str, list[str]] = {}
+    for path in files:
+        if _find_side(path) == LARGE_FOLDER:
+            large_images.setdefault(_name_pair(path), []).append(path)
+    for small in files:
+        if _find_side(small) == SMALL_FOLDER:
+            name = _name_pair(small)
+            for large in large_images.get(name) or large_images.get(_FACTOR_SUFFIX.sub("", name), ()):
+                _try_pair(pairing, folder, small, large)
+    return pairing
+
+
+def _try_pair(pairing: Pairing, folder: Path, small: str, large: str) -> None:
+    sizes = []
+    for path in (small, large):
+        try:
+            sizes.append(_read_size(folder / path, read_file_version(folder / path)))
+        except DataError as error:
+            pairing.left_out[path] = LeftOut(Reason.UNREADABLE, str(error).removeprefix(f"{folder / path}: "))
+            return
+    small_size, large_size = sizes
+    factor = find_factor(small_size, large_size)
+    pairing.is_certain |= factor > 1
+    if factor != FACTOR:
+        for path in pairing.left_out.keys() & {small, large}:
+            pairing.left_out[path] = LeftOut(Reason.PAIR_SIZE, describe_misfit(small_size, large_size))
+        return
+    if not pairing.left_out.keys() >= {small, large}:
+        other = next(pair for pair in pairing.partners.items() if large in pair or small in pair)
+        raise create_ambiguity_error(
+            f"{other[1]} and {other[0]} are a pair", f"{small} and {large} are", "move the other images elsewhere"
+        )
+    pairing.partners[large] = small
+    del pairing.left_out[small], pairing.left_out[large]
+
+
+def find_factor(small: Sequence[int], large: Sequence[int]) -> int:
+    """The whole factor between two sizes, or 0. The large image may have a few more pixels, which are cut off."""
+    factor = large[0] // small[0]
+    return factor if factor and [side // factor for side in large] == list(small) else 0
+
+
+def describe_misfit(small: Sequence[int], large: Sequence[int]) -> str:
+    """Why images of these widths and heights are no pair."""
+    sizes = f"{small[0]}x{small[1]} and {large[0]}x{large[1]} pixels"
+    factor = find_factor(small, large)
+    return f"expected a factor of {FACTOR}, got " + (f"{factor}: {sizes}" if factor else sizes)
+
+
+@functools.lru_cache(maxsize=1 << 16)  # a worker lists its folder in each round
+def _read_size(path: Path, _version: tuple[int, ...]) -> tuple[int, int]:
+    """The upright width and height."""
+    with open_image(path) as image:
+        is_turned = "exif" in image.info and image.getexif().get(ExifTags.Base.Orientation) in (5, 6, 7, 8)
+        return (image.height, image.width) if is_turned else image.size
+
+
+def _find_side(path: str) -> str:
+    if not _SIDE.search(path):
+        return ""
+    *folders, name = path.split("/")
+    for part in (*reversed(folders), name):
+        sides = {SMALL_FOLDER if found["small"] else LARGE_FOLDER for found in _SIDE.finditer(part)}
+        if len(sides) == 1:
+            return sides.pop()
+    return ""
+
+
+def _name_pair(path: str) -> str:
+    """A path without its side and its ending. Archives often unpack into two folders of one name, which count once."""
+    *folders, stem = normalize_name(remove_ending(path)).split("/")
+    names = filter(None, (_FOLDER_WORD.sub("", name).strip(" _-.") for name in folders))
+    return "/".join([*(name for name, _ in itertools.groupby(names)), _SIDE.sub("", stem).strip(" _-.") or "image"])
