@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ from PIL import Image as Pillow
 
 from neurofed.errors import ConfigError
 from neurofed.storage.files import write_atomically
+from workloads.data import images, videos
 from workloads.data.image_metadata import read_metadata
 from workloads.data.images import PILLOW_ERRORS, DecodedImage, decode_image, open_image
 from workloads.notices import warn_once
@@ -29,9 +31,9 @@ _LOSSLESS = ("PNG", "TIFF", "BMP", "PPM", "TGA")
 _OPAQUE = ("BMP", "DIB", "JPEG", "PPM")
 """Formats without transparency."""
 _MAX_SIDES = {"GIF": 65535, "JPEG": 65500, "TGA": 65535, "WEBP": 16383}
-_SAVE_OPTIONS = {"JPEG": {"quality": 95}, "WEBP": {"quality": 95}, "PNG": {"compress_level": 3}}
-"""Pillow's default quality would lose the detail that enlarging has won. Its default for PNG takes three times as
-long, for a file that is a tenth smaller."""
+_SAVE_OPTIONS = {"JPEG": {"quality": 95}, "WEBP": {"quality": 95}, "PNG": {"compress_type": zlib.Z_RLE}}
+"""Pillow's default quality would lose the detail that enlarging has won. Its default for PNG searches for repeated
+strings, which takes several times as long and finds few in an enlarged photo."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +105,8 @@ def prepare_enlarging(
             or cannot store the result.
         DataError: if `source` is not an image.
     """
+    if source.suffix.lower() in set(videos.ENDINGS).difference(images.ENDINGS):
+        raise ConfigError(f"{source} is a video, and only images can be enlarged: save its frames as images")
     with open_image(source) as image:
         if target.exists() and target.samefile(source):
             raise ConfigError(f"{target} is the original image, which is not overwritten: choose another name")
