@@ -12,6 +12,7 @@ from neurofed import metrics, units
 from neurofed.events.summary import WORKER_SYMBOLS
 from neurofed.report.charts import sparkline
 from neurofed.report.data import JsonObject
+from neurofed.scoring.best import PSNR
 
 _TEXT_CELL: Final = ' class="text"'
 _MAX_MEDIUM_COLUMNS: Final = 7
@@ -153,7 +154,16 @@ def render_rounds(report: JsonObject) -> str:
         units.duration(final["wall_s"]),
         "",
     ]
-    return render_table([*head, ("slowest", ""), ("wall time", "measured"), ("model", "")], rows, total if rows else ())
+    head += [("slowest", ""), ("wall time", "measured"), ("model", "")]
+    start_db = report["initial"]["metrics"].get(PSNR)
+    if headline == PSNR and start_db is not None:  # a PSNR says little by itself
+        head.insert(2, ("gain over round 0", "measured"))
+        for cells, row in zip([*rows, total], [*report["rounds"], final], strict=True):
+            psnr_db = row["metrics"].get(PSNR)
+            cells.insert(2, units.MISSING if psnr_db is None else f"{psnr_db - start_db:+.2f} dB")
+        first = ["0", show(start_db), "", units.number(report["initial"]["loss"])]
+        rows.insert(0, first + [""] * (len(head) - len(first)))
+    return render_table(head, rows, total if rows else ())
 
 
 def render_round_details(report: JsonObject) -> str:
